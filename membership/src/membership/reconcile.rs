@@ -44,9 +44,9 @@ pub(super) struct Reconciler {
     /// The digests of other views and when each was first seen, the oldest first.
     other_digests: VecDeque<(u128, Instant)>,
     pub(super) claims: BTreeMap<NodeId, Record>,
-    /// Records that were announced because they are too long for a datagram, and that this node has requested. They are
-    /// treated like rumours when they arrive.
-    announced: BTreeMap<NodeId, Incarnation>,
+    /// Records that were announced because they are too long for a datagram, and that this node has requested, with the time
+    /// after which it may ask again. They are treated like rumours when they arrive.
+    announced: BTreeMap<NodeId, (Incarnation, Instant)>,
 }
 
 impl Reconciler {
@@ -54,16 +54,22 @@ impl Reconciler {
         self.differing.remove(&id);
     }
 
-    fn announce(&mut self, id: NodeId, incarnation: Incarnation) {
+    /// Notes an announcement. Returns whether to request the record: not if an earlier request may still be answered within
+    /// `patience`. A node that was paused reads hundreds of announcements of one record at once.
+    fn announce(&mut self, now: Instant, id: NodeId, incarnation: Incarnation, patience: Duration) -> bool {
+        if self.announced.get(&id).is_some_and(|(requested, until)| incarnation <= *requested && now < *until) {
+            return false;
+        }
         if self.announced.len() >= ROWS_MAX {
             self.announced.pop_first();
         }
-        self.announced.insert(id, incarnation);
+        self.announced.insert(id, (incarnation, now + patience));
+        true
     }
 
     /// Whether this record was requested after an announcement. Clears the request.
     fn was_announced(&mut self, record: &Record) -> bool {
-        self.announced.remove(&record.id()).is_some_and(|announced| record.incarnation() >= announced)
+        self.announced.remove(&record.id()).is_some_and(|(announced, _)| record.incarnation() >= announced)
     }
 
     /// Records that a peer's view differs. Returns since when, either for this peer or for this digest, whichever is
@@ -337,11 +343,11 @@ impl Membership {
 
     /// Handles the announcement of a record that is too long for a datagram. Requests the record if it is newer than
     /// the known one.
-    pub(super) fn on_notice(&mut self, from: Peer, id: NodeId, incarnation: Incarnation) {
+    pub(super) fn on_notice(&mut self, now: Instant, from: Peer, id: NodeId, incarnation: Incarnation) {
         let record = self.roster.get(id).map(|member| member.record.incarnation());
         let held = record.or_else(|| self.roster.tombstone(id).map(|tombstone| tombstone.incarnation));
-        if id != self.me.id && held.is_none_or(|held| incarnation > held) {
-            self.reconciler.announce(id, incarnation);
+        let is_new = id != self.me.id && held.is_none_or(|held| incarnation > held);
+        if is_new && self.reconciler.announce(now, id, incarnation, self.config.rumour_period / 2) {
             self.send_by_stream(from, Message::Want { ids: alloc::vec![id] });
         }
     }
@@ -525,6 +531,21 @@ mod tests {
         exchange(now, &mut local, &mut other);
         assert!(other.roster().present(newcomer.id()).is_some() && other.has_news());
         assert_eq!(other.stats().probes, asked);
+    }
+
+    #[test]
+    fn a_record_that_many_members_announce_is_requested_from_one_at_a_time() {
+        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let (subject, later) = (record(99, false).id(), now + local.config.rumour_period);
+        let mut requests = |now, count| {
+            local.outbox.clear();
+            (2..50)
+                .for_each(|from| local.on_notice(now, record(from, false).peer(), subject, Incarnation::new(1, count)));
+            local.outbox.len()
+        };
+        assert_eq!(requests(now, 0), 1);
+        assert_eq!(requests(now, 1), 1, "the member that was asked may lack the newer record");
+        assert_eq!(requests(later, 1), 1, "the member that was asked has not answered");
     }
 
     #[test]

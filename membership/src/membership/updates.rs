@@ -50,7 +50,7 @@ impl Membership {
                 Ok(record) => self.on_record(now, from.id, record),
                 Err(_) => self.stats.malformed += 1,
             },
-            Update::Notice(id, incarnation) => self.on_notice(from, id, incarnation),
+            Update::Notice(id, incarnation) => self.on_notice(now, from, id, incarnation),
             Update::Suspect(id, incarnation, by) => self.on_accusation(now, id, State::Suspect, incarnation, by),
             Update::Down(id, incarnation, marks) => self.on_down(now, from.id, id, incarnation, &marks),
             Update::Left(id, incarnation) => self.on_accusation(now, id, State::Left, incarnation, from.id),
