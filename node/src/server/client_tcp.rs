@@ -7,13 +7,14 @@ use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
 /// After how much silence the system asks whether the client's machine is still there, how often it asks again, and how often in
-/// all. The values are those of Redis. Shorter ones would cost idle clients on mobile networks their connection.
-const SILENCE: Duration = Duration::from_secs(300);
-const ASK_EVERY: Duration = Duration::from_secs(100);
-const ASKED_MAX: u32 = 3;
+/// all. A live machine answers without waking its application.
+const SILENCE: Duration = Duration::from_secs(15);
+const ASK_EVERY: Duration = Duration::from_secs(5);
+const ASKED_MAX: u32 = 6;
 /// How long a client may leave an answer unacknowledged before its connection ends. Without a limit, Linux tries for 15 to 30 minutes.
+/// Linux applies it to the questions above as well (tcp(7)), so it is their sum.
 #[cfg(target_os = "linux")]
-const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(600);
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(45);
 
 /// Prepares a connection that was just accepted: short answers leave at once, and it ends if the client's machine vanishes.
 pub fn prepare(stream: &TcpStream) {
