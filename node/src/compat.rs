@@ -1,4 +1,4 @@
-//! The module paths of the first release, kept so that existing programs compile. The documentation shows only the
+//! The module paths of earlier releases, kept so that existing programs compile. The documentation shows only the
 //! new paths.
 
 /// Now [`proto`](crate::proto).
@@ -10,8 +10,17 @@ pub mod core {
     pub use crate::proto::*;
 }
 
+/// The decisions about values and Redis commands, which are no longer part of `proto`.
+pub mod proto {
+    /// Now `values::replica`.
+    pub mod store {
+        pub use crate::values::replica::{Replica as Store, *};
+    }
+    pub use crate::redis::commands as redis;
+}
+
 /// Now at the crate's root and in its modules `typed`, `streaming`, `arcs`, `certs`, `server` and `system`.
-#[cfg(feature = "runtime")]
+#[cfg(feature = "library")]
 pub mod runtime {
     pub use crate::api::arcs::ArcEvents;
     pub use crate::api::{builder, fan_out as gather, node, typed};
@@ -20,8 +29,10 @@ pub mod runtime {
     pub use crate::runtime::losses::LostMember;
     pub use crate::runtime::publisher::RingChange;
     pub use crate::runtime::streaming as bodies;
+    #[cfg(feature = "runtime")]
     pub use crate::server::{admin, http, kv, readiness, web};
     pub use crate::telemetry::metrics;
     pub use crate::transport::stream_limits::{DUPLEX_MAX, LANES};
     pub use crate::transport::{certs, identity, system};
+    pub use crate::values::store;
 }

@@ -25,19 +25,21 @@
 #[doc(hidden)]
 pub mod compat;
 pub mod proto;
+mod redis;
+mod values;
 
-#[cfg(feature = "runtime")]
+#[cfg(feature = "library")]
 mod api;
-#[cfg(feature = "runtime")]
+#[cfg(feature = "library")]
 #[doc(hidden)]
 pub mod runtime;
 #[cfg(feature = "runtime")]
 pub mod server;
-#[cfg(feature = "runtime")]
+#[cfg(feature = "library")]
 mod telemetry;
 #[cfg(feature = "test-kit")]
 pub mod test_kit;
-#[cfg(feature = "runtime")]
+#[cfg(feature = "library")]
 mod transport;
 
 pub use swimring_forwarder as forwarder;
@@ -47,28 +49,38 @@ pub use swimring_ring as ring;
 #[doc(hidden)]
 pub use self::compat::core;
 pub use self::proto::view::View;
-#[cfg(feature = "runtime")]
+#[cfg(feature = "library")]
 pub use self::{
     api::builder::{Builder, StartError, is_seed},
     api::fan_out::{CALLS_AT_ONCE_MAX, Gathered, OWNERS_MAX},
-    api::map::{Copies, MAP_NAME_BYTES_MAX, Map, MapError},
     api::node::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, CallRequest, NameLost, NeverReady, Swimring},
     api::{arcs, typed},
     proto::shutdown::Unfinished,
-    proto::store::entries::StoreLimits,
     runtime::calls::CallResponse,
     runtime::losses::LostMember,
     runtime::publisher::RingChange,
     runtime::service::{Handler, Request, ServiceError, handler},
-    runtime::store::Store,
     runtime::streaming,
     telemetry::journal::Journal,
     telemetry::metrics,
     transport::stream_limits::{DUPLEX_MAX, LANES},
     transport::{certs, system},
+    values::map::{Copies, MAP_NAME_BYTES_MAX, Map, MapError},
+    values::replica::entries::StoreLimits,
+    values::store::Store,
 };
 pub use swimring_forwarder::{Limits, NotExecuted, Outcome, Unknown, Why};
 pub use swimring_membership::{Event, Member, Name, NodeId, Preset, Settings};
+
+/// The parts above calls that every node of this build has.
+#[cfg(feature = "library")]
+fn extensions() -> api::extension::Extensions {
+    api::extension::Extensions::new(vec![
+        Box::new(values::extension::Values::default()),
+        #[cfg(feature = "runtime")]
+        Box::new(redis::extension::Redis::default()),
+    ])
+}
 
 /// Compiles the examples in the README and the docs.
 #[cfg(all(doctest, feature = "runtime"))]

@@ -33,12 +33,27 @@ fn protocol_crates_and_the_simulator_do_not_depend_on_tokio_or_quinn() {
 }
 
 /// What protocol code must not contain. It gets time and randomness as arguments, does no I/O, and iterates in a fixed order.
-const FORBIDDEN: [&str; 9] =
-    ["Instant::now", "SystemTime", "thread::", "env::var", "getrandom", "HashMap", "HashSet", "tokio::", "quinn::"];
+const FORBIDDEN: [&str; 13] = [
+    "Instant::now",
+    "SystemTime",
+    "thread::",
+    "env::var",
+    "getrandom",
+    "HashMap",
+    "HashSet",
+    "tokio::",
+    "quinn::",
+    "crate::api",
+    "crate::runtime",
+    "crate::transport",
+    "values::store",
+];
+/// Where the decisions of a node are.
+const DECISIONS: [&str; 3] = ["node/src/proto/", "node/src/values/replica", "node/src/redis/commands"];
 
 #[test]
 fn protocol_code_uses_no_clock_randomness_or_socket() {
-    let is_decision = |path: &PathBuf| path.to_string_lossy().contains("node/src/proto/");
+    let is_decision = |path: &PathBuf| DECISIONS.iter().any(|folder| path.to_string_lossy().contains(folder));
     let decisions: Vec<PathBuf> = sources().into_iter().filter(is_decision).collect();
     assert!(!decisions.is_empty());
     for path in decisions {
@@ -51,7 +66,8 @@ fn protocol_code_uses_no_clock_randomness_or_socket() {
 }
 
 /// The folders of `node/src`, from the top layer to the bottom. A folder may import only from those after it.
-const LAYERS: [&str; 8] = ["test_kit", "command", "server", "api", "runtime", "transport", "telemetry", "proto"];
+const LAYERS: [&str; 10] =
+    ["test_kit", "command", "server", "redis", "values", "api", "runtime", "transport", "telemetry", "proto"];
 
 #[test]
 fn folders_of_the_node_import_only_from_lower_layers() {
@@ -87,7 +103,7 @@ const OUTSIDE: [&str; 12] = [
 ];
 
 /// Files of the node that may use the operating system, and why.
-const MAY_USE_IT: [(&str, &str); 11] = [
+const MAY_USE_IT: [(&str, &str); 7] = [
     ("transport/system.rs", "`OperatingSystem`"),
     ("transport/state_directory.rs", "`OperatingSystem`"),
     ("transport/atomic_file.rs", "`OperatingSystem`"),
@@ -95,10 +111,6 @@ const MAY_USE_IT: [(&str, &str); 11] = [
     ("transport/identity_text.rs", "`OperatingSystem`"),
     ("transport/certs.rs", "creates identities, outside a node"),
     ("transport/tls.rs", "checks an identity when the operating system reads it"),
-    ("runtime/background.rs", "scripts of Redis clients, which need real sockets"),
-    ("runtime/lua.rs", "scripts of Redis clients, which need real sockets"),
-    ("runtime/lua/libraries.rs", "scripts of Redis clients, which need real sockets"),
-    ("runtime/redis.rs", "Redis clients, which need real sockets"),
 ];
 
 #[test]
@@ -108,7 +120,7 @@ fn a_node_gets_everything_from_outside_through_its_system() {
     for path in sources() {
         let Ok(name) = path.strip_prefix(&folder) else { continue };
         let is_exempt = MAY_USE_IT.iter().any(|(file, _)| name == Path::new(file)) || name.ends_with("tests.rs");
-        if is_exempt || !["api", "runtime", "transport"].iter().any(|layer| name.starts_with(layer)) {
+        if is_exempt || !["values", "api", "runtime", "transport"].iter().any(|layer| name.starts_with(layer)) {
             continue;
         }
         checked += 1;

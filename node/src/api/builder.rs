@@ -5,7 +5,7 @@ use std::fmt::{self, Debug, Formatter};
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement}
 use tower::Service;
 
 use super::address::follow_address;
+use super::extension::Extensions;
 use super::node::{Parts, Swimring, discover, follow};
 use super::renewal::{Renewal, keep_identity};
 use super::report;
@@ -24,15 +25,10 @@ use crate::proto::control::Control;
 use crate::proto::hello::Class;
 use crate::proto::link::LinkLimits;
 use crate::proto::peers::{Peers, PeersConfig};
-use crate::proto::store::MESSAGE_BYTES_MAX_MIN;
 use crate::runtime::calls::{Calls, CallsStart};
-use crate::runtime::channels::{self, Channels};
 use crate::runtime::gossip::{self, GossipStart};
-use crate::runtime::known_scripts::{self, KnownScripts};
 use crate::runtime::service::{Entry, Request, ServiceError, Services};
 use crate::runtime::state::{Found, State};
-use crate::runtime::store::{self, Store};
-use crate::runtime::{maps, redis};
 use crate::telemetry::journal::Journal;
 use crate::telemetry::metrics;
 use crate::transport::endpoint::{Port, TransportKeys};
@@ -81,8 +77,7 @@ pub struct Builder {
     hashing: Hashing,
     limits: Limits,
     services: BTreeMap<Arc<str>, Entry>,
-    store: Option<Store>,
-    pub(super) functions: BTreeMap<String, maps::Function>,
+    pub(crate) extensions: Extensions,
     /// A service name that is invalid or was used twice. `start` reports it.
     invalid_service: Option<String>,
     system: Arc<dyn System>,
@@ -111,8 +106,7 @@ impl Builder {
             hashing: Hashing::default(),
             limits: Limits::default(),
             services: BTreeMap::new(),
-            store: None,
-            functions: BTreeMap::new(),
+            extensions: crate::extensions(),
             invalid_service: None,
             system: Arc::new(OperatingSystem),
             journal: Journal::default(),
@@ -273,13 +267,6 @@ impl Builder {
         self
     }
 
-    /// Lets this node keep values of [maps](crate::Map) in its memory. [`limits`](Self::limits) must allow bodies of at least
-    /// 1 MiB. Default: it keeps none, so it should own no keys that have some.
-    pub fn store(mut self, store: Store) -> Self {
-        self.store = Some(store);
-        self
-    }
-
     /// How many calls and bytes this node accepts from other nodes, and how long the bodies of its own calls may be.
     /// A call above a limit is refused at once, and has not run. Default: [`Limits::default`], with bodies of up to
     /// 16 MiB. Bodies can have at most 128 MiB.
@@ -348,9 +335,7 @@ impl Builder {
         if self.limits.body_bytes_max > LinkLimits::default().bytes_max {
             return Err(StartError::Bodies(self.limits.body_bytes_max));
         }
-        if self.store.is_some() && self.limits.body_bytes_max < MESSAGE_BYTES_MAX_MIN {
-            return Err(StartError::BodiesForStore(self.limits.body_bytes_max));
-        }
+        self.extensions.iter().try_for_each(|extension| extension.check(&self.limits))?;
         if let Some(seed) = self.seeds.iter().find(|seed| !is_seed(seed)) {
             return Err(StartError::Seed(seed.clone()));
         }
@@ -409,10 +394,10 @@ impl Builder {
         })?;
         let rng = Rng::new(system.seed());
         let port = Port::open(Class::Calls, calls_socket, &system, tls.clone(), keys(Class::Calls), Some(relay))?;
-        let (store, mut services) = (Arc::clone(&gossip.published.store), self.services);
-        let (answering, channels, scripts) = (report::Answering::default(), Arc::<Channels>::default(), Arc::default());
-        let functions = self.store.is_some().then_some(self.functions);
-        services.extend(own_services(&store, (&answering, &channels, &scripts), functions));
+        let (answering, extensions, mut services) = (report::Answering::default(), self.extensions, self.services);
+        services.insert(report::SERVICE.into(), report::service(answering.clone()));
+        let of_extensions = extensions.iter().flat_map(|extension| extension.services(&extensions));
+        services.extend(of_extensions.map(|(name, entry)| (name.into(), entry)));
         let calls = Calls::start(CallsStart {
             me,
             fingerprint,
@@ -424,7 +409,6 @@ impl Builder {
             control: gossip.inbox.clone(),
             to_dial,
             services: Services::new(services),
-            store,
             port,
             peers: Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1)),
             admission: Admission::new(me, self.limits),
@@ -433,13 +417,10 @@ impl Builder {
         let (cluster, name) = (identity.cluster.clone(), identity.name.clone());
         let renewal = Renewal::new(self.identity, identity, tls, calls.clock.clone());
         let (journal, started, probe_period) = (self.journal, calls.clock.now(), self.settings.probe_period);
-        let parts = Parts { cluster, name, gossip, calls, renewal, channels, scripts, journal, started, probe_period };
+        let parts = Parts { cluster, name, gossip, calls, renewal, extensions, journal, started, probe_period };
         let node = Swimring(Arc::new(parts));
         answering.set(Arc::downgrade(&node.0)).expect("it is set once");
-        if let Some(store) = self.store {
-            store.bind(&node.0.calls);
-            tokio::spawn(store.run_timers());
-        }
+        node.0.extensions.iter().for_each(|extension| extension.start(&node));
         tokio::spawn(follow(node.clone()));
         tokio::spawn(keep_identity(node.clone()));
         if local.ip().is_unspecified() {
@@ -485,26 +466,6 @@ impl Debug for Builder {
 
 /// How the names of the node's own services begin, also those of later releases.
 const OWN_SERVICES: &str = "swimring.";
-
-/// The services that every node has. Without `functions`, its store keeps nothing, and only says so to other stores.
-fn own_services(
-    store: &Arc<OnceLock<Store>>,
-    (answering, channels, scripts): (&report::Answering, &Arc<Channels>, &Arc<KnownScripts>),
-    functions: Option<BTreeMap<String, maps::Function>>,
-) -> Vec<(Arc<str>, Entry)> {
-    let mut services = vec![
-        (store::SERVICE.into(), store::service(Arc::clone(store))),
-        (report::SERVICE.into(), report::service(answering.clone())),
-        (channels::SERVICE.into(), channels::service(Arc::clone(channels))),
-        (known_scripts::SERVICE.into(), known_scripts::service(Arc::clone(scripts))),
-    ];
-    if let Some(functions) = functions {
-        services.push((maps::SERVICE.into(), maps::service(Arc::clone(store), functions)));
-        services.push((redis::SERVICE.into(), redis::service(Arc::clone(store), Arc::clone(channels))));
-        services.push((redis::KEYS_SERVICE.into(), redis::keys_service(Arc::clone(store))));
-    }
-    services
-}
 
 /// Whether the text is one seed, `HOST:PORT`, with a port above 0.
 pub fn is_seed(text: &str) -> bool {

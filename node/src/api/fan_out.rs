@@ -44,9 +44,7 @@ fn is_ok(answered: &CallResponse) -> bool {
 impl CallRequest {
     /// The same call, addressed to one node.
     fn at(&self, node: NodeId, scope: Scope) -> CallOptions {
-        let mut options = self.options.clone();
-        options.payload.scope = scope;
-        CallOptions { at: Some(node), ..options }
+        self.options.clone().at(node, scope)
     }
 }
 

@@ -13,7 +13,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use swimring_forwarder::wire::Scope;
 use swimring_membership::{Event, Instant, InvalidProfile, Member, Name, NodeId, Phase, Profile, State as MemberState};
 use swimring_ring::KeyHash;
 use tokio::sync::{broadcast, oneshot, watch};
@@ -21,16 +20,15 @@ use tokio::task::JoinSet;
 
 use super::arcs::ArcEvents;
 use super::builder::Builder;
+use super::extension::Extensions;
 use super::renewal::Renewal;
-use crate::proto::link::Payload;
 use crate::proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
 use crate::proto::view::View;
 pub use crate::runtime::calls::CALL_TIMEOUT_MAX;
 use crate::runtime::calls::{CallOptions, CallResponse, Calls, Gone};
-use crate::runtime::channels::Channels;
 pub use crate::runtime::gossip::NameLost;
 use crate::runtime::gossip::{ControlRequest, Gossip, Input, address_list};
-use crate::runtime::known_scripts::KnownScripts;
+use crate::runtime::keeper::Keeper;
 use crate::runtime::losses::LostMember;
 use crate::runtime::publisher::{RingChange, listen};
 use crate::runtime::streaming::{BodyReader, BodyWriter, DuplexCall};
@@ -62,10 +60,7 @@ pub(crate) struct Parts {
     pub(crate) gossip: Gossip,
     pub(crate) calls: Arc<Calls>,
     pub(crate) renewal: Renewal,
-    /// What this node's Redis clients have subscribed to.
-    pub(crate) channels: Arc<Channels>,
-    /// The scripts that they have sent.
-    pub(crate) scripts: Arc<KnownScripts>,
+    pub(crate) extensions: Extensions,
     /// What it has logged, for other members that ask.
     pub(crate) journal: Journal,
     pub(crate) started: Instant,
@@ -113,19 +108,7 @@ impl CallRequest {
     /// [`Builder::limits`] says otherwise. A call that breaks a limit ends as
     /// [`NotExecuted`](swimring_forwarder::NotExecuted).
     pub fn new(service: impl Into<Cow<'static, str>>, key: impl Into<Bytes>, body: impl Into<Bytes>) -> Self {
-        let scope = Scope::Owner;
-        let (service, key, body, context) = (service.into(), key.into(), body.into(), Bytes::new());
-        let payload = Payload { service, key, body, scope, context, duplex: false };
-        Self {
-            options: CallOptions {
-                payload,
-                at: None,
-                hash: None,
-                timeout: CALL_TIMEOUT,
-                idempotent: false,
-                duplex: None,
-            },
-        }
+        Self { options: CallOptions::new(service, key, body, CALL_TIMEOUT) }
     }
 
     /// Sets the key's hash, so that it is not computed again. It must come from [`Swimring::hash`] for the same key:
@@ -388,6 +371,15 @@ impl Swimring {
         *since = cordoned.then(|| since.unwrap_or(now));
     }
 
+    /// Takes keys again after [`cordon`](Self::cordon). The same as `cordon(false)`.
+    pub async fn uncordon(&self) {
+        self.cordon(false).await;
+    }
+
+    pub(super) fn keeper(&self) -> Option<&dyn Keeper> {
+        self.0.gossip.published.keeper.get().map(|keeper| &**keeper)
+    }
+
     fn cordoned_since(&self) -> MutexGuard<'_, Option<Instant>> {
         self.0.gossip.cordoned_since.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -405,7 +397,7 @@ impl Swimring {
         let mut cut_off = Unfinished::default();
         loop {
             let unfinished = calls.unfinished();
-            shutdown.note_entries(calls.store.get().is_some_and(|store| store.leftovers() > 0));
+            shutdown.note_entries(self.keeper().is_some_and(Keeper::has_leftovers));
             match shutdown.next(clock.now(), unfinished, calls.connections()) {
                 ShutdownStep::GiveUpKeys => self.ask_by(&clock, shutdown.last(), ControlRequest::Drain).await,
                 ShutdownStep::StopAccepting => calls.stop_accepting(),

@@ -13,12 +13,12 @@ use tokio::sync::oneshot;
 use super::node::{CallRequest, Parts, Swimring};
 use crate::proto::diagnosis::{Death, Situation};
 pub(crate) use crate::proto::report::SERVICE;
-use crate::proto::report::{DataCounts, Entry, KeyReport, Question, Report};
+use crate::proto::report::{Entry, KeyReport, Question, Report};
 use crate::proto::survey::{self, Answers, Round};
 use crate::runtime::gossip::ControlRequest;
+use crate::runtime::keeper::Keeper;
 use crate::runtime::sabotage;
 use crate::runtime::service::{self, Request, ServiceError, handler};
-use crate::runtime::store::Entries;
 use crate::telemetry::client_places;
 
 /// In larger clusters, round trips are not reported: there would be too many.
@@ -73,7 +73,7 @@ impl Swimring {
             probe_period_ms: self.0.probe_period.as_millis() as u64,
             round_trip_us: round_trips.iter().filter_map(|(id, micros)| Some((name(id)?, *micros))).collect(),
             calls: self.0.calls.call_counts(),
-            data: self.data_counts(),
+            data: self.keeper().and_then(Keeper::counts),
             certificate_expires: timestamp(expires),
             certificate_expires_s: expires,
             certificate_lasts_s: expires.saturating_sub(from),
@@ -103,15 +103,10 @@ impl Swimring {
         report
     }
 
-    fn data_counts(&self) -> Option<DataCounts> {
-        let (store, now) = (self.0.calls.store.get()?, self.0.calls.clock.now());
-        store.with(|entries| entries.counts(now, store.copies()))
-    }
-
     fn look_at(&self, key: &str) -> KeyReport {
         let (view, hash) = (self.view(), self.hash(key.as_bytes()));
         let owner = view.ring().owner(hash).ok().and_then(|owner| view.member(owner));
-        let found = self.0.calls.store.get().map(|store| store.at(hash)).unwrap_or_default();
+        let found = self.keeper().map(|keeper| keeper.at(hash)).unwrap_or_default();
         KeyReport {
             owner: owner.map(|member| member.record.profile().name.to_string()),
             values: found.0,
@@ -171,7 +166,7 @@ impl Swimring {
         first.get_mut(&me).into_iter().flatten().for_each(|own| own.note_late(&view, &late));
         let situation = survey::conclude(&view, first, second, self.deaths(), expected);
         if situation.has_all_copies() {
-            self.0.calls.store.get().into_iter().for_each(|store| store.change(Entries::note_whole));
+            self.keeper().into_iter().for_each(Keeper::note_whole);
         }
         situation
     }
@@ -238,7 +233,7 @@ pub(crate) fn timestamp(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::report::{CallCounts, Finding};
+    use crate::proto::report::{CallCounts, DataCounts, Finding};
     use crate::telemetry::journal::unix_ms;
 
     #[test]

@@ -10,21 +10,31 @@ pub mod arcs;
 pub mod backlog;
 pub mod breaker;
 pub mod control;
+#[doc(hidden)]
 pub mod detours;
+#[doc(hidden)]
 pub mod diagnosis;
 pub mod hello;
+#[doc(hidden)]
 pub mod inbound_call;
 pub mod link;
+#[doc(hidden)]
 pub mod losses;
+#[doc(hidden)]
 pub mod outbound_call;
 pub mod peers;
 pub mod publishing;
+#[doc(hidden)]
 pub mod reach;
-pub mod redis;
+#[doc(hidden)]
 pub mod report;
+#[doc(hidden)]
 pub mod shutdown;
-pub mod store;
+#[doc(hidden)]
 pub mod survey;
 pub(crate) mod timebase;
 pub mod transient_owners;
 pub mod view;
+
+#[doc(hidden)]
+pub use crate::compat::proto::*;

@@ -10,8 +10,8 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -32,7 +32,6 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use super::gossip::{ControlRequest, Input, ToDial};
 use super::publisher::Behind;
 use super::service::{self, Services};
-use super::store::Store;
 use crate::proto::breaker::ASKED_AFTER;
 use crate::proto::link::{Link, LinkLimits, Outbound, Payload};
 use crate::proto::outbound_call;
@@ -50,6 +49,7 @@ use self::connections::{accept, dial_on_request, run_deadlines, run_timers};
 use self::drive::Driver;
 use self::in_flight::{Counts, InFlight};
 use self::local::{CallerThreads, LocalStart};
+pub(crate) use self::options::CallOptions;
 use self::peer_link::PeerLink;
 use self::serving::{MERGES_MAX, UNREAD_BYTES_MAX};
 use self::tally::{TIMED_ONE_IN, Tally};
@@ -59,6 +59,7 @@ mod drive;
 pub(crate) mod duplex;
 mod in_flight;
 mod local;
+mod options;
 mod peer_link;
 mod serving;
 pub(crate) mod streams;
@@ -139,20 +140,6 @@ pub(crate) struct Gone {
     pub(crate) state: State,
 }
 
-/// What to call and how.
-#[derive(Clone, Debug)]
-pub(crate) struct CallOptions {
-    pub(crate) payload: Payload<Bytes>,
-    /// The node to call, instead of the key's owner.
-    pub(crate) at: Option<NodeId>,
-    /// The key's hash, if it is known already.
-    pub(crate) hash: Option<KeyHash>,
-    pub(crate) timeout: Duration,
-    pub(crate) idempotent: bool,
-    /// The two body streams of a duplex call.
-    pub(crate) duplex: Option<Arc<DuplexCall>>,
-}
-
 /// The data plane of one node.
 pub(crate) struct Calls {
     me: Instance,
@@ -164,7 +151,6 @@ pub(crate) struct Calls {
     lease: Arc<LivenessLease>,
     control: mpsc::Sender<Input>,
     services: Services,
-    pub(crate) store: Arc<OnceLock<Store>>,
     port: Port,
     peers: OrderedMutex<Peers, { rank::PEERS }>,
     links: DashMap<Instance, Arc<PeerLink>, foldhash::fast::RandomState>,
@@ -208,7 +194,6 @@ pub(crate) struct CallsStart {
     pub(crate) control: mpsc::Sender<Input>,
     pub(crate) to_dial: ToDial,
     pub(crate) services: Services,
-    pub(crate) store: Arc<OnceLock<Store>>,
     pub(crate) port: Port,
     pub(crate) peers: Peers,
     pub(crate) admission: Admission,
@@ -230,7 +215,6 @@ impl Calls {
             lease: start.lease,
             control: start.control,
             services: start.services,
-            store: start.store,
             port: start.port,
             peers: OrderedMutex::new(start.peers),
             links: DashMap::default(),
@@ -262,7 +246,8 @@ impl Calls {
         calls
     }
 
-    fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+    /// Spawns a task that ends with the node.
+    pub(crate) fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
         let ending = self.ending.clone();
         self.spawn_to_end(async move {
             tokio::select! {

@@ -4,16 +4,16 @@
 //! newest is published.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use swimring_membership::{Event, Phase};
 use swimring_ring::Ring;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
+use super::keeper::KeeperSlot;
 use super::sabotage;
-use super::store::Store;
 use crate::proto::publishing::Edition;
 use crate::proto::transient_owners::TransientOwners;
 use crate::proto::view::View;
@@ -59,8 +59,8 @@ pub(crate) struct Published {
     pub(crate) rings: broadcast::WeakSender<RingChange>,
     pub(crate) events: broadcast::WeakSender<Event>,
     pub(crate) behind: Behind,
-    /// The node's store, once it has one. It follows each view before that is published.
-    pub(crate) store: Arc<OnceLock<Store>>,
+    /// Follows each view before that is published.
+    pub(crate) keeper: KeeperSlot,
 }
 
 /// Subscribes to a channel. If its sender is gone, returns a receiver that is closed.
@@ -84,10 +84,10 @@ pub(crate) fn start(first: View, has_threads: bool) -> io::Result<(mpsc::Unbound
         rings: rings.downgrade(),
         events: events.downgrade(),
         behind: Behind::default(),
-        store: Arc::default(),
+        keeper: Arc::default(),
     };
-    let (behind, store) = (Arc::clone(&published.behind), Arc::clone(&published.store));
-    let mut publisher = Publisher::new(view, store, publish, (rings, events), behind);
+    let (behind, keeper) = (Arc::clone(&published.behind), Arc::clone(&published.keeper));
+    let mut publisher = Publisher::new(view, keeper, publish, (rings, events), behind);
     if has_threads {
         let run = move || {
             while let Some(first) = receiver.blocking_recv() {
@@ -108,7 +108,7 @@ pub(crate) fn start(first: View, has_threads: bool) -> io::Result<(mpsc::Unbound
 /// Builds the rings, and publishes the views with them.
 struct Publisher {
     view: Arc<ArcSwap<View>>,
-    store: Arc<OnceLock<Store>>,
+    keeper: KeeperSlot,
     changed: watch::Sender<u64>,
     rings: broadcast::Sender<RingChange>,
     events: broadcast::Sender<Event>,
@@ -123,14 +123,14 @@ struct Publisher {
 impl Publisher {
     fn new(
         view: Arc<ArcSwap<View>>,
-        store: Arc<OnceLock<Store>>,
+        keeper: KeeperSlot,
         changed: watch::Sender<u64>,
         (rings, events): (broadcast::Sender<RingChange>, broadcast::Sender<Event>),
         behind: Behind,
     ) -> Self {
         let mut between = TransientOwners::new(view.load().me().node);
         between.next(Arc::clone(view.load().owners()));
-        Self { view, store, changed, rings, events, behind, last: None, between, _expected: None }
+        Self { view, keeper, changed, rings, events, behind, last: None, between, _expected: None }
     }
 
     /// Publishes the newest of the first publication and of those that wait in `receiver`.
@@ -163,7 +163,7 @@ impl Publisher {
                 }
                 let _ = self.rings.send(RingChange { ring, fence, retaken, passed: false });
             }
-            self.store.get().into_iter().for_each(|store| store.observe(&new, retaken));
+            self.keeper.get().into_iter().for_each(|keeper| keeper.observe(&new, retaken));
             let version = new.version();
             if !sabotage::keeps_old_view(new.members().count()) {
                 self.view.store(Arc::new(new));

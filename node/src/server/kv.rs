@@ -6,13 +6,12 @@ use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::{Deserialize, Serialize};
 
-use crate::api::node::Swimring;
-use crate::proto::store::Terms;
-use crate::proto::store::entries::Entry;
 use crate::runtime::sabotage;
 use crate::runtime::service::{Request, ServiceError};
-pub use crate::runtime::store::{BYTES_MAX, ENTRIES_MAX, Store};
-use crate::runtime::store::{Mode, Step, content, stored_key};
+use crate::values::replica::Terms;
+use crate::values::replica::entries::Entry;
+pub use crate::values::store::{BYTES_MAX, ENTRIES_MAX, Store, StoredData};
+use crate::values::store::{Mode, Step, content, stored_key};
 
 /// The name of the service.
 pub const SERVICE: &str = "kv";
@@ -74,31 +73,6 @@ pub struct Keys {
     pub next: Option<usize>,
 }
 
-/// How much a store keeps.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct StoredData {
-    /// The number of values, including some that have just expired.
-    pub entries: usize,
-    /// Most values.
-    pub entries_max: usize,
-    /// The bytes of keys and values.
-    pub bytes: usize,
-    /// Most bytes of keys and values.
-    pub bytes_max: usize,
-    /// The groups of keys (of 4,096) that the node owns and does not serve completely yet.
-    #[serde(default)]
-    pub claiming: usize,
-    /// The groups of keys and the single changes of which other nodes still have to get a copy.
-    #[serde(default)]
-    pub copying: usize,
-    /// The groups of keys that other nodes own and still have to take over.
-    #[serde(default)]
-    pub offering: usize,
-    /// The groups that are not checked yet since the members have changed.
-    #[serde(default)]
-    pub checking: usize,
-}
-
 impl Store {
     /// Runs a command for a key.
     ///
@@ -115,22 +89,22 @@ impl Store {
         let (mode, mark) = if misrouted { (Mode::Anywhere, MISROUTED) } else { (Mode::Normal, 0) };
         let terms = Terms { expires: None, copies: self.copies(), awaits_copies: true };
         let keys = [&*key];
-        let step = self.run(&request, &keys, mode, |entries, now| match (&command, new.take()) {
+        let step = self.run(&request, &keys, mode, |replica, now| match (&command, new.take()) {
             (Command::Put { .. }, Some(_))
-                if sabotage::reads_are_stale() && entries.get(now, place, &key).is_some() =>
+                if sabotage::reads_are_stale() && replica.get(now, place, &key).is_some() =>
             {
                 Ok(answer(FOUND | mark, &[]))
             }
             (Command::Put { ttl_s }, Some(content)) => {
                 let expires = ttl_s.map(|seconds| now + Duration::from_secs(seconds.min(TTL_S_MAX)));
-                let stored = entries.put(now, place, content, Terms { expires, ..terms });
+                let stored = replica.put(now, place, content, Terms { expires, ..terms });
                 stored.map(|_| answer(FOUND | mark, &[])).map_err(|_| ServiceError(Bytes::from_static(FULL)))
             }
-            (Command::Get, _) => Ok(match entries.get(now, place, &key) {
+            (Command::Get, _) => Ok(match replica.get(now, place, &key) {
                 Some(entry) => answer(FOUND | mark, &[&Entry::writes(entry).to_le_bytes(), entry.content().value()]),
                 None => answer(ABSENT | mark, &[]),
             }),
-            _ => Ok(answer(if entries.delete(now, place, &key, terms) { FOUND } else { ABSENT } | mark, &[])),
+            _ => Ok(answer(if replica.delete(now, place, &key, terms) { FOUND } else { ABSENT } | mark, &[])),
         });
         match step.await {
             Step::Done(result) => result,
@@ -146,32 +120,6 @@ impl Store {
     pub fn list(&self, from: usize) -> Keys {
         let (keys, next) = self.keys(SERVICE, from);
         Keys { keys: keys.iter().map(|key| percent_encode(key, ENCODED).to_string()).collect(), next }
-    }
-
-    /// How much the store keeps, how much it may, and what still moves.
-    pub fn data(&self) -> StoredData {
-        let (limits, progress) = (self.limits(), self.progress());
-        StoredData {
-            entries: self.len(),
-            entries_max: limits.entries_max,
-            bytes: self.with(|entries| entries.entries().bytes()).unwrap_or(0),
-            bytes_max: limits.bytes_max,
-            claiming: progress.claiming,
-            copying: progress.copying,
-            offering: progress.offering,
-            checking: progress.checking,
-        }
-    }
-
-    /// Makes this the store of `node`, and removes all entries that it had before. Until the node ends, the returned future
-    /// removes expired values, and moves entries to other nodes and back.
-    ///
-    /// If the node has another store already, this one drops the values whose keys move away.
-    pub fn follow(self, node: Swimring) -> impl Future<Output = ()> + Send {
-        self.bind(&node.0.calls);
-        // Dropped, because the future would otherwise keep the node alive, and never end.
-        drop(node);
-        self.run_timers()
     }
 }
 

@@ -2,7 +2,6 @@
 //! readiness checks.
 
 pub mod admin;
-pub mod client_tcp;
 mod cordon;
 pub mod dashboard;
 pub mod http;
@@ -11,5 +10,8 @@ pub mod kv;
 pub mod local_host;
 pub mod overview;
 pub mod readiness;
-pub mod redis;
 pub mod web;
+
+pub use crate::redis::clients as redis;
+#[doc(hidden)]
+pub use crate::transport::client_tcp;

@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 use super::admin::state_name;
 use crate::api::node::Swimring;
 use crate::runtime::losses::LostMember;
-use crate::runtime::store::Store;
+use crate::values::store::Store;
 
 /// Coordinates the shutdown of a node with the servers that use it.
 #[derive(Clone, Debug, Default)]
@@ -134,7 +134,7 @@ fn problem(node: &Swimring, departure: &Departure) -> Option<&'static str> {
         _ if departure.begun.is_cancelled() => Some("this node leaves"),
         // Only at first: later, a node stays ready while values move.
         _ if node.is_ready() => {
-            let is_complete = node.0.calls.store.get().is_none_or(Store::was_complete);
+            let is_complete = node.store().is_none_or(Store::was_complete);
             (!is_complete).then_some("the values of this node's keys still arrive")
         }
         Some(Phase::Joining) if view.members().nth(1).is_some() => Some(

@@ -14,8 +14,7 @@ use swimring_forwarder::{AdmissionStats, Outcome, Remembered, Running, Unsent, W
 use swimring_membership::{Roster, State, Stats};
 
 use crate::proto::hello::{Class, Refusal};
-use crate::proto::store::Progress;
-use crate::proto::store::entries::Entries;
+use crate::proto::report::DataCounts;
 
 /// How often the gauges are updated.
 pub(crate) const OBSERVE_EVERY: Duration = Duration::from_secs(1);
@@ -486,16 +485,15 @@ pub(crate) fn observe_admission(
 }
 
 /// Updates the gauges of the key-value store.
-pub(crate) fn observe_store(entries: &Entries, progress: &Progress) {
-    let limits = entries.limits();
-    gauge!(ENTRIES_LIMIT).set(limits.entries_max as f64);
-    gauge!(ENTRY_BYTES_LIMIT).set(limits.bytes_max as f64);
-    let Progress { claiming, repairing, offering, .. } = *progress;
+pub(crate) fn observe_store(counts: &DataCounts) {
+    gauge!(ENTRIES_LIMIT).set(counts.entries_max as f64);
+    gauge!(ENTRY_BYTES_LIMIT).set(counts.bytes_max as f64);
+    let DataCounts { claiming, repairing, offering, .. } = *counts;
     for (what, count) in [("claim", claiming), ("copy", repairing), ("hand_over", offering)] {
         gauge!(ENTRIES_PENDING, "what" => what).set(count as f64);
     }
-    gauge!(ENTRIES).set(entries.len() as f64);
-    gauge!(ENTRY_BYTES).set(entries.bytes() as f64);
+    gauge!(ENTRIES).set(counts.entries as f64);
+    gauge!(ENTRY_BYTES).set(counts.bytes as f64);
 }
 
 #[cfg(all(test, feature = "command"))]

@@ -15,7 +15,7 @@ use super::disk::Disk;
 use super::world::{App, Request, Shared, Slot};
 use crate::api::builder::{Builder, StartError};
 use crate::api::node::Swimring;
-use crate::proto::store::Progress;
+use crate::values::replica::Progress;
 
 /// How long [`Sim::settled`] and [`Sim::eventually`] wait, in virtual time.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -354,7 +354,7 @@ fn unsettled(node: &Swimring, part: &BTreeSet<NodeId>) -> Option<String> {
     if !node.is_ready() && !is_cordoned() {
         return Some("is not ready".into());
     }
-    let progress = node.0.calls.store.get().map(|store| store.progress()).unwrap_or_default();
+    let progress = node.store().map(|store| store.progress()).unwrap_or_default();
     (progress != Progress::default()).then(|| format!("still moves or checks values: {progress:?}"))
 }
 

@@ -2,6 +2,8 @@
 
 pub(crate) mod atomic_file;
 pub mod certs;
+#[cfg(feature = "runtime")]
+pub mod client_tcp;
 pub(crate) mod congestion;
 pub(crate) mod endpoint;
 pub(crate) mod families;

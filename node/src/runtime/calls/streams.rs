@@ -39,7 +39,7 @@ pub(super) const LARGE_TIMEOUT: Duration = CALL_TIMEOUT_MAX;
 
 /// Lets all tasks that are ready run first. Unlike tokio's `yield_now`, it does not wait until the runtime has polled
 /// the sockets.
-fn yield_once() -> impl Future<Output = ()> {
+pub(crate) fn yield_once() -> impl Future<Output = ()> {
     let mut stepped = false;
     std::future::poll_fn(move |context| {
         if stepped {

@@ -1,0 +1,209 @@
+//! The connection of one client: reads its commands, and writes the answers in order.
+
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{block_in_place, yield_now};
+
+use super::session::Session;
+use crate::redis::commands::parser::{CommandLimits, Malformed, Parser};
+use crate::redis::commands::reply::Reply;
+use crate::redis::commands::split::Command;
+use crate::transport::client_tcp::send_with_end;
+
+/// The limits of a command. Its keys and values have to fit into one call.
+pub(super) const LIMITS: CommandLimits = CommandLimits { arguments_max: 1 << 20, bytes_max: 15 << 20 };
+/// The limits before the client has sent the password.
+const LIMITS_OF_STRANGERS: CommandLimits = CommandLimits { arguments_max: 10, bytes_max: 16 << 10 };
+/// Most commands that run together, and about how many bytes they have. Further ones wait until their answers were sent.
+const TOGETHER_MAX: usize = 32;
+const TOGETHER_BYTES_MAX: usize = 512 << 10;
+/// Commands with more arguments are long: 10,000 take some milliseconds.
+const ARGUMENTS_AT_ONCE_MAX: usize = 10_000;
+/// Places for long commands, each of which takes a thread.
+static LONG_COMMANDS: Semaphore = Semaphore::const_new(32);
+/// How long a client may take none of its answers.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a client may take to close its end as well.
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long a client may take for the rest of a command that is too long, and how long it may pause. Most clients read no answer before
+/// they have sent everything.
+const REST_TIMEOUT: Duration = Duration::from_secs(30);
+const REST_PAUSE: Duration = Duration::from_secs(1);
+/// The buffers of an idle client.
+const BUFFER_BYTES: usize = 4 << 10;
+
+/// How far a node is that sends its clients away because it stops.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Debug)]
+pub(super) enum Stage {
+    /// It does not stop.
+    Serves,
+    /// Clients that have asked for it are told to connect to another node.
+    Announces,
+    /// A connection is closed right after an answer: the client has no other command under way then.
+    ClosesAfterAnswers,
+    /// All connections are closed, also idle ones.
+    ClosesAll,
+}
+
+/// Serves a client until it goes, or is sent away.
+pub(super) async fn serve(mut stream: TcpStream, session: &mut Session, mut stages: watch::Receiver<Stage>) {
+    let (mut parser, mut input, mut output) = (Parser::default(), BytesMut::new(), Vec::new());
+    loop {
+        let (commands, malformed) = next_commands(&mut parser, &mut input, session);
+        let has_commands = !commands.is_empty();
+        if has_commands {
+            answer(session, commands, &mut output).await;
+        } else if parser.is_within_command() {
+            // Reading a long command must not keep other clients waiting.
+            yield_now().await;
+        }
+        if let Some(malformed) = malformed {
+            Reply::error(malformed).write(false, &mut output);
+        }
+        let stage = *stages.borrow_and_update();
+        let is_sent_away = match stage {
+            Stage::Serves => false,
+            Stage::ClosesAll => true,
+            // A client that was told goes by itself.
+            _ if session.expects_notice() => {
+                session.take_notice().into_iter().for_each(|notice| notice.write(true, &mut output));
+                false
+            }
+            Stage::Announces => false,
+            Stage::ClosesAfterAnswers => has_commands && !expects_more(&stream, &parser, &mut input, session),
+        };
+        let is_over = is_sent_away || session.is_over() || malformed.is_some();
+        if is_over {
+            send_with_end(&stream);
+        }
+        if !output.is_empty() && !write(&mut stream, &output).await || is_over && output.is_empty() {
+            return;
+        }
+        if is_over {
+            if matches!(malformed, Some(Malformed::Length | Malformed::Count)) && session.is_trusted() {
+                _ = stream.shutdown().await;
+                _ = tokio::time::timeout(REST_TIMEOUT, discard_rest(&mut stream)).await;
+            }
+            return end(stream).await;
+        }
+        output.clear();
+        output.shrink_to(BUFFER_BYTES);
+        if has_commands {
+            // There may be more in the buffer.
+            continue;
+        }
+        input.reserve(BUFFER_BYTES);
+        let login_deadline = session.login_deadline();
+        tokio::select! {
+            read = stream.read_buf(&mut input) => match read {
+                Ok(count) if count > 0 => {}
+                _ => return,
+            },
+            message = session.next_message() => match message {
+                Some(message) => message.write(session.is_third(), &mut output),
+                None => return,
+            },
+            changed = stages.changed() => if changed.is_err() { return },
+            () = wait_until(login_deadline) => return,
+        }
+    }
+}
+
+async fn wait_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Closes a connection. What the client still sends is discarded: otherwise the system would also drop answers that the client has not
+/// read yet.
+async fn end(mut stream: TcpStream) {
+    // An error means that the client has gone.
+    if stream.shutdown().await.is_ok() {
+        _ = tokio::time::timeout(DISCARD_TIMEOUT, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
+    }
+}
+
+/// Runs commands. While long ones run, the other tasks of this thread go on in another thread.
+async fn answer(session: &mut Session, commands: Vec<Command>, output: &mut Vec<u8>) {
+    let is_long = commands.iter().map(Vec::len).sum::<usize>() > ARGUMENTS_AT_ONCE_MAX;
+    let run = async {
+        for reply in session.run(commands).await {
+            reply.write(session.is_third(), output);
+        }
+    };
+    let runtime = Handle::current();
+    if is_long && runtime.runtime_flavor() == RuntimeFlavor::MultiThread {
+        let _place = LONG_COMMANDS.acquire().await;
+        block_in_place(|| runtime.block_on(run));
+    } else {
+        run.await;
+    }
+}
+
+/// Reads until the client has sent everything.
+async fn discard_rest(stream: &mut TcpStream) {
+    let mut rest = vec![0; 64 << 10];
+    while let Ok(Ok(1..)) = tokio::time::timeout(REST_PAUSE, stream.read(&mut rest)).await {}
+}
+
+/// Whether the client has sent more than was answered, or is in the middle of a transaction.
+fn expects_more(stream: &TcpStream, parser: &Parser, input: &mut BytesMut, session: &Session) -> bool {
+    input.reserve(BUFFER_BYTES);
+    // An error also shows when the answer is written.
+    _ = stream.try_read_buf(input);
+    parser.is_within_command() || !input.is_empty() || session.is_in_transaction()
+}
+
+/// Takes the next commands that have arrived completely, as many as run together. If what follows them is no command, also says why.
+fn next_commands(parser: &mut Parser, input: &mut BytesMut, session: &Session) -> (Vec<Command>, Option<Malformed>) {
+    let (mut commands, mut bytes) = (Vec::new(), 0);
+    while commands.len() < TOGETHER_MAX && bytes <= TOGETHER_BYTES_MAX {
+        let limits = if session.is_trusted() { LIMITS } else { LIMITS_OF_STRANGERS };
+        match parser.next(input, limits) {
+            Ok(Some(command)) => {
+                bytes += command.iter().map(|argument| argument.len()).sum::<usize>();
+                commands.push(command);
+                // The next command may have other limits.
+                if !session.is_trusted() {
+                    break;
+                }
+            }
+            Ok(None) => break,
+            Err(malformed) => return (commands, Some(malformed)),
+        }
+    }
+    (commands, None)
+}
+
+/// Sends answers. Returns whether the client still takes them.
+async fn write(stream: &mut TcpStream, mut output: &[u8]) -> bool {
+    while !output.is_empty() {
+        // Without a timer, if the client is ready to read.
+        let written = match stream.try_write(output) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                tokio::time::timeout(WRITE_TIMEOUT, stream.write(output)).await
+            }
+            written => Ok(written),
+        };
+        match written {
+            Ok(Ok(count)) if count > 0 => output = &output[count..],
+            _ => return false,
+        }
+    }
+    true
+}
+
+/// Tells a client that it is not served.
+pub(super) async fn refuse(mut stream: TcpStream, why: &str) {
+    let mut output = Vec::new();
+    Reply::error(why).write(false, &mut output);
+    write(&mut stream, &output).await;
+}

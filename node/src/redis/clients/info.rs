@@ -1,0 +1,141 @@
+//! What a server says of itself: `INFO`, `CONFIG GET`, `HELLO` and `COMMAND`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::CLIENTS_MAX;
+use super::connection::LIMITS;
+use crate::redis::commands::glob::Pattern;
+use crate::redis::commands::reply::Reply;
+use crate::redis::commands::table::{COMMANDS, Keys, Spec};
+use crate::redis::commands::{DATABASES, REDIS_VERSION};
+
+/// What `INFO` tells of this node.
+pub(super) struct About<'a> {
+    /// How many clients are connected, and how many have been.
+    pub(super) clients: (u64, u64),
+    pub(super) uptime: Duration,
+    pub(super) port: &'a str,
+    /// The values, their bytes, and the most bytes.
+    pub(super) data: (usize, usize, usize),
+}
+
+/// The answer to `INFO`, with the sections that were named, or all.
+pub(super) fn info(sections: &[String], about: &About<'_>) -> Reply {
+    let (seconds, (clients, clients_so_far)) = (about.uptime.as_secs(), about.clients);
+    let (keys, bytes, bytes_max) = about.data;
+    let (version, process, days) = (env!("CARGO_PKG_VERSION"), std::process::id(), seconds / 86_400);
+    let (used, most) = (human(bytes), human(bytes_max));
+    let all: [(&str, String); 8] = [
+        (
+            "Server",
+            format!(
+                "redis_version:{}\nserver_name:swimring\nswimring_version:{version}\nredis_mode:standalone\nos:{}\narch_bits:{}\n\
+                 process_id:{process}\ntcp_port:{}\nuptime_in_seconds:{seconds}\nuptime_in_days:{days}\n",
+                REDIS_VERSION.0,
+                std::env::consts::OS,
+                usize::BITS,
+                about.port
+            ),
+        ),
+        ("Clients", format!("connected_clients:{clients}\nmaxclients:{CLIENTS_MAX}\nblocked_clients:0\n")),
+        (
+            "Memory",
+            format!(
+                "used_memory:{bytes}\nused_memory_human:{used}\nused_memory_peak:{bytes}\nused_memory_peak_human:{used}\n\
+                 maxmemory:{bytes_max}\nmaxmemory_human:{most}\nmaxmemory_policy:noeviction\n"
+            ),
+        ),
+        ("Persistence", "loading:0\nrdb_bgsave_in_progress:0\nrdb_last_bgsave_status:ok\naof_enabled:0\n".into()),
+        ("Stats", format!("total_connections_received:{clients_so_far}\n")),
+        ("Replication", "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n".into()),
+        ("Cluster", "cluster_enabled:0\n".into()),
+        ("Swimring", format!("keys_on_this_node:{keys}\n")),
+    ];
+    let names_all = |name: &String| ["ALL", "DEFAULT", "EVERYTHING"].contains(&&**name);
+    let is_wanted = |name: &str| {
+        sections.is_empty() || sections.iter().any(|section| names_all(section) || section.eq_ignore_ascii_case(name))
+    };
+    let wanted = all.iter().filter(|(name, _)| is_wanted(name));
+    let parts: Vec<String> = wanted.map(|(name, lines)| format!("# {name}\n{lines}")).collect();
+    Reply::text(parts.join("\n").replace('\n', "\r\n"))
+}
+
+/// A number of bytes as Redis shows it, such as `1.50M`.
+fn human(bytes: usize) -> String {
+    let units = [(1 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
+    let unit = units.into_iter().find(|(size, _)| bytes >= *size);
+    unit.map_or_else(|| format!("{bytes}B"), |(size, unit)| format!("{:.2}{unit}", bytes as f64 / size as f64))
+}
+
+/// The answer to `CONFIG GET`: the settings that clients ask for, as they are here.
+pub(super) fn config(patterns: &[Bytes], bytes_max: usize) -> Reply {
+    let patterns: Vec<Pattern> = patterns.iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())).collect();
+    let (bytes_max, clients_max) = (bytes_max.to_string(), CLIENTS_MAX.to_string());
+    let (databases, command_max) = (DATABASES.to_string(), LIMITS.bytes_max.to_string());
+    let settings = [
+        ("appendonly", "no"),
+        ("cluster-enabled", "no"),
+        ("databases", &databases),
+        ("maxclients", &clients_max),
+        ("maxmemory", &bytes_max),
+        ("maxmemory-policy", "noeviction"),
+        ("notify-keyspace-events", ""),
+        ("proto-max-bulk-len", &command_max),
+        ("save", ""),
+        ("timeout", "0"),
+    ];
+    let is_wanted = |(name, _): &(&str, &str)| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
+    let pair = |(name, value): (&str, &str)| (Reply::text(name), Reply::text(value));
+    Reply::Map(settings.into_iter().filter(is_wanted).map(pair).collect())
+}
+
+/// The answer to `HELLO`.
+pub(super) fn hello(is_third: bool, client: u64) -> Reply {
+    let text = |key: &str, value: &str| (Reply::text(key), Reply::text(value));
+    let number = |key: &str, value: i64| (Reply::text(key), Reply::Integer(value));
+    Reply::Map(vec![
+        text("server", "redis"),
+        text("version", REDIS_VERSION.0),
+        number("proto", if is_third { 3 } else { 2 }),
+        number("id", client as i64),
+        text("mode", "standalone"),
+        text("role", "master"),
+        (Reply::text("modules"), Reply::Array(Vec::new())),
+    ])
+}
+
+/// The answer to `COMMAND`: which commands there are, and where their keys are.
+pub(super) fn commands(arguments: &[String]) -> Reply {
+    let describe = |spec: &Spec| {
+        let (first, last, step) = match spec.keys {
+            Keys::One => (1, 1, 1),
+            Keys::Two => (1, 2, 1),
+            Keys::Each => (1, -1, 1),
+            Keys::Pairs => (1, -1, 2),
+            Keys::None | Keys::Nodes | Keys::Script => (0, 0, 0),
+        };
+        let flag = Reply::Status(if spec.is_read { "readonly" } else { "write" }.into());
+        Reply::Array(vec![
+            Reply::text(spec.name.to_ascii_lowercase()),
+            Reply::Integer(spec.arity.into()),
+            Reply::Array(vec![flag]),
+            Reply::Integer(first),
+            Reply::Integer(last),
+            Reply::Integer(step),
+        ])
+    };
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [] => Reply::Array(COMMANDS.iter().map(describe).collect()),
+        ["COUNT"] => Reply::Integer(COMMANDS.len() as i64),
+        ["INFO", ref names @ ..] => {
+            let found = names.iter().map(|name| COMMANDS.iter().find(|spec| spec.name == *name));
+            Reply::Array(found.map(|spec| spec.map_or(Reply::NullArray, describe)).collect())
+        }
+        ["LIST", ..] => Reply::Array(COMMANDS.iter().map(|spec| Reply::text(spec.name.to_ascii_lowercase())).collect()),
+        // No descriptions: `redis-cli` then shows no hints.
+        ["DOCS", ..] => Reply::Map(Vec::new()),
+        [other, ..] => super::session::unknown_subcommand("COMMAND", other),
+    }
+}

@@ -1,0 +1,240 @@
+//! Splits commands by key, sends each part to the owner of the key, and joins the answers.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use swimring_forwarder::{Outcome, Unknown, Why};
+use swimring_membership::NodeId;
+use swimring_membership::codec::{self, Slice};
+use swimring_ring::{KEY_BYTES_MAX, KeyHash};
+use tokio::sync::oneshot;
+
+use crate::api::node::{CALL_TIMEOUT, CallRequest, Swimring};
+use crate::redis::commands::reply::Reply;
+use crate::redis::commands::split::{Command, Join, split};
+use crate::redis::commands::table::{Spec, count_keys};
+use crate::redis::commands::tag;
+use crate::redis::service::{Answers, Batch, COMMANDS_MAX, SERVICE, run_now};
+
+/// A command on keys.
+pub(super) struct Keyed {
+    is_read: bool,
+    join: Join,
+    /// A command for each key.
+    parts: Vec<Command>,
+}
+
+impl Keyed {
+    pub(super) fn new(spec: &'static Spec, command: Command) -> Self {
+        let (join, parts) = split(spec, command);
+        Self { is_read: spec.is_read, join, parts }
+    }
+
+    /// The tags that decide where the keys live.
+    pub(super) fn tags(&self) -> impl Iterator<Item = &[u8]> {
+        self.parts.iter().flat_map(|part| part[1..].iter().take(count_keys(&part[0]))).map(|key| tag(key))
+    }
+}
+
+/// How many messages are under way at the same time.
+const MESSAGES_AT_ONCE: usize = 32;
+/// Once a message has so many bytes, or [`COMMANDS_MAX`], only commands at the same place are added.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// Most bytes of answers before the next messages are sent.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// A command for one key, and the number of its answer.
+struct Part<'a> {
+    place: KeyHash,
+    command: &'a Command,
+    is_read: bool,
+    answer: usize,
+}
+
+/// Runs commands. Those on the same keys run in order, and all others at the same time.
+pub(super) async fn run(node: &Swimring, database: u8, commands: &[Keyed]) -> Vec<Reply> {
+    let parts = commands.iter().flat_map(|of| of.parts.iter().map(|part| (part, of.is_read)));
+    let (mut answers, mut left) = (Vec::new(), Vec::new());
+    for (answer, (command, is_read)) in parts.enumerate() {
+        let mut keys = command[1..].iter().take(count_keys(&command[0]));
+        let is_valid = keys.all(|key| (1..=KEY_BYTES_MAX).contains(&key.len()));
+        answers.push(if is_valid { Reply::Null } else { Reply::error("a key has 1 to 1,024 bytes") });
+        if is_valid {
+            left.push(Part { place: node.hash(tag(&command[1])), command, is_read, answer });
+        }
+    }
+    // Commands at one place stay together, in their order.
+    left.sort_by_key(|part| part.place);
+    let (view, calls) = (node.view(), &node.0.calls);
+    let me = view.me().node;
+    let mut store = node.store().filter(|_| calls.is_confirmed_now(&view));
+    let (mut copied, mut bytes) = (Vec::new(), 0);
+    while !left.is_empty() {
+        let (here, elsewhere): (Vec<_>, Vec<_>) = messages(node, std::mem::take(&mut left))
+            .into_iter()
+            .partition(|(owner, _)| store.is_some() && *owner == Some(me));
+        // Without a call, once. What this node does not serve yet waits in a call.
+        for (_, parts) in here {
+            if bytes > ANSWER_BYTES_MAX {
+                parts.iter().for_each(|part| answers[part.answer] = too_long());
+                continue;
+            }
+            let commands: Vec<_> = parts.iter().map(|part| (part.place, part.command)).collect();
+            let Some((replies, waiting)) = store.map(|store| run_now(store, database, &commands)) else { continue };
+            copied.extend(waiting);
+            bytes += take_answers(parts, replies, &mut answers, &mut left);
+            // Many keys must not starve other tasks.
+            tokio::task::coop::consume_budget().await;
+        }
+        store = None;
+        let mut elsewhere = elsewhere.into_iter();
+        while elsewhere.len() > 0 {
+            if bytes > ANSWER_BYTES_MAX {
+                elsewhere.by_ref().flat_map(|(_, parts)| parts).for_each(|part| answers[part.answer] = too_long());
+                break;
+            }
+            let now = elsewhere.by_ref().take(MESSAGES_AT_ONCE).map(|(_, parts)| async {
+                let is_read = parts.iter().all(|part| part.is_read);
+                let commands = parts.iter().map(|part| part.command);
+                (ask(node, (database, tag(&parts[0].command[1])), &[], commands, is_read).await, parts)
+            });
+            for (replies, parts) in join_all(now).await {
+                let replies = match replies {
+                    Ok(replies) => replies.unwrap_or_default(),
+                    Err(error) => vec![Some(error); parts.len()],
+                };
+                bytes += take_answers(parts, replies, &mut answers, &mut left);
+            }
+        }
+    }
+    if !copied.is_empty()
+        && let Err(error) = wait(node, copied).await
+    {
+        return vec![error; commands.len()];
+    }
+    let mut answers = answers.into_iter();
+    commands.iter().map(|command| command.join.join(answers.by_ref().take(command.parts.len()).collect())).collect()
+}
+
+/// Waits until changes have their copies.
+async fn wait(node: &Swimring, copied: Vec<oneshot::Receiver<()>>) -> Result<(), Reply> {
+    let all = async {
+        for copied in copied {
+            _ = copied.await;
+        }
+        Outcome::Ok(Bytes::new())
+    };
+    let ending = node.0.calls.ending();
+    let outcome = tokio::select! {
+        biased;
+        // First, because the store may drop what waits for copies then.
+        () = ending.cancelled() => Outcome::Unknown(Unknown::Lost),
+        outcome = all => outcome,
+        () = tokio::time::sleep(CALL_TIMEOUT) => Outcome::Unknown(Unknown::Deadline),
+    };
+    result(outcome).map(|_| ())
+}
+
+fn too_long() -> Reply {
+    Reply::Error("TRYAGAIN a part has not run: the answers before it have more than 64 MiB".into())
+}
+
+/// Takes the answers to commands, and keeps the commands without one. Returns how many bytes the answers have.
+fn take_answers<'a>(
+    parts: Vec<Part<'a>>,
+    replies: Vec<Option<Reply>>,
+    answers: &mut [Reply],
+    left: &mut Vec<Part<'a>>,
+) -> usize {
+    let (mut bytes, mut replies) = (0, replies.into_iter());
+    for part in parts {
+        match replies.next().flatten() {
+            Some(reply) => {
+                bytes += reply.bytes();
+                answers[part.answer] = reply;
+            }
+            None => left.push(part),
+        }
+    }
+    bytes
+}
+
+/// Joins the commands for each owner. Those at one place stay together.
+fn messages<'a>(node: &Swimring, parts: Vec<Part<'a>>) -> Vec<(Option<NodeId>, Vec<Part<'a>>)> {
+    let (view, mut messages) = (node.view(), Vec::<(_, Vec<Part<'a>>)>::new());
+    // For each owner, its last message and the size of that.
+    let mut last = BTreeMap::new();
+    let mut before = None;
+    for part in parts {
+        let owner = view.ring().owner(part.place).ok();
+        let (message, bytes) = last.entry(owner).or_insert((usize::MAX, 0));
+        let is_full = |(_, message): &(_, Vec<_>)| message.len() >= COMMANDS_MAX || *bytes >= MESSAGE_BYTES_MAX;
+        if before != Some(part.place) && messages.get(*message).is_none_or(is_full) {
+            (*message, *bytes) = (messages.len(), 0);
+            messages.push((owner, Vec::new()));
+        }
+        *bytes += part.command.iter().map(Bytes::len).sum::<usize>();
+        before = Some(part.place);
+        messages[*message].1.push(part);
+    }
+    messages
+}
+
+/// Runs a transaction whose keys are all at one place, unless a watched key has changed.
+pub(super) async fn run_watched(
+    node: &Swimring,
+    (database, tag): (u8, &[u8]),
+    watched: &[(Bytes, u64)],
+    commands: &[Keyed],
+) -> Reply {
+    let parts = commands.iter().flat_map(|command| &command.parts);
+    match ask(node, (database, tag), watched, parts, false).await {
+        Ok(None) => Reply::NullArray,
+        Ok(Some(replies)) => {
+            let mut replies = replies.into_iter().map(Option::unwrap_or_default);
+            let answer = |command: &Keyed| command.join.join(replies.by_ref().take(command.parts.len()).collect());
+            Reply::Array(commands.iter().map(answer).collect())
+        }
+        Err(error) => error,
+    }
+}
+
+/// Sends commands to the owner of their keys.
+pub(super) async fn ask<'a>(
+    node: &Swimring,
+    (database, tag): (u8, &[u8]),
+    watched: &[(Bytes, u64)],
+    commands: impl Iterator<Item = &'a Command>,
+    is_read: bool,
+) -> Result<Answers, Reply> {
+    let watched = watched.iter().map(|(key, version)| (Slice(key), *version)).collect();
+    let commands = commands.map(|command| command.iter().map(|argument| Slice(argument)).collect()).collect();
+    let call = CallRequest::new(SERVICE, tag.to_vec(), Batch { database, watched, commands }.encode());
+    let call = if is_read { call.idempotent() } else { call };
+    let body = result(node.call(call).await.outcome)?;
+    let answers: Answers = codec::decode_long(&body).map_err(|_| other_release())?;
+    // Without the first answer, asking again could go on for ever.
+    let is_valid = answers.as_ref().is_none_or(|answers| answers.first().is_some_and(Option::is_some));
+    if is_valid { Ok(answers) } else { Err(other_release()) }
+}
+
+pub(super) fn other_release() -> Reply {
+    Reply::error("the owner of the key runs another release")
+}
+
+/// The answer of another node, or why there is none, in words that say whether the command may have run.
+pub(super) fn result(outcome: Outcome<Bytes>) -> Result<Bytes, Reply> {
+    match outcome {
+        Outcome::Ok(body) => Ok(body),
+        Outcome::Executed(error) => Err(Reply::error(String::from_utf8_lossy(&error))),
+        Outcome::NotExecuted(why) if why.why() == Why::NoOwner => Err(not_joined(why)),
+        Outcome::NotExecuted(why) => Err(Reply::Error(format!("TRYAGAIN it has not run: {why}"))),
+        Outcome::Unknown(why) => Err(Reply::Error(format!("UNKNOWN it may have run: {why}"))),
+    }
+}
+
+/// The answer of a node that could not join its cluster in time. Client libraries know the code, and some repeat the command.
+pub(super) fn not_joined(why: impl std::fmt::Display) -> Reply {
+    Reply::Error(format!("LOADING it has not run: {why}"))
+}

@@ -1,0 +1,70 @@
+//! The Redis protocol: how commands are read and answered, and what they do at the owner of their keys.
+//!
+//! The server splits commands by key, and sends each part to the owner. There, [`run::Database`] runs it.
+
+pub mod glob;
+mod hashes;
+pub mod header;
+mod lists;
+pub mod number;
+pub mod outbox;
+pub mod parser;
+pub mod pattern;
+pub mod renames;
+pub mod reply;
+pub mod run;
+pub mod split;
+pub mod table;
+
+use self::reply::Reply;
+use crate::values::replica::counter::KEYS_WITH_KINDS;
+
+/// The version of Redis whose commands these are, as a text and as a number. Clients look at it to decide what they may send.
+pub const REDIS_VERSION: (&str, u32) = ("7.2.4", 0x0007_0204);
+
+/// The number of databases.
+pub const DATABASES: u8 = 16;
+
+/// The database that `SELECT` names.
+///
+/// # Errors
+/// The answer, if there is none with this number.
+pub fn database_of(number: &[u8]) -> Result<u8, Reply> {
+    let invalid = || Reply::error("value is not an integer or out of range");
+    let number = parser::number(number).ok_or_else(invalid)?;
+    let database = u8::try_from(number).ok().filter(|database| *database < DATABASES);
+    database.ok_or_else(|| Reply::error("DB index is out of range"))
+}
+
+/// The part of a key that decides where the key lives: between the first `{` and the next `}`, if there is something.
+pub fn tag(key: &[u8]) -> &[u8] {
+    let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
+        let rest = &key[open + 1..];
+        rest.iter().position(|byte| *byte == b'}').map(|close| &rest[..close])
+    });
+    tag.filter(|tag| !tag.is_empty()).unwrap_or(key)
+}
+
+/// The key under which a store keeps a key of a database. No map has a name of this form.
+pub fn stored_key(database: u8, key: &[u8]) -> Vec<u8> {
+    [&[KEYS_WITH_KINDS, database], key].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_with_the_same_tag_live_together() {
+        for (key, expected) in [
+            ("user:1", "user:1"),
+            ("{user:1}:cart", "user:1"),
+            ("a{b}{c}", "b"),
+            ("{}x", "{}x"),
+            ("{x", "{x"),
+            ("a{{b}}", "{b"),
+        ] {
+            assert_eq!(tag(key.as_bytes()), expected.as_bytes(), "{key}");
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Makes Redis commands a part of a node: what its clients share, and the services that other nodes call for theirs.
+
+use std::sync::Arc;
+
+use super::channels::{self, Channels};
+use super::known_scripts::{self, KnownScripts};
+use super::service;
+use crate::api::extension::{Extension, Extensions};
+use crate::api::node::Swimring;
+use crate::runtime::service::Entry;
+use crate::values::extension::Values;
+
+/// What the Redis clients of one node share.
+#[derive(Default)]
+pub(crate) struct Redis {
+    /// What they have subscribed to.
+    pub(super) channels: Arc<Channels>,
+    /// The scripts that they have sent.
+    pub(super) scripts: Arc<KnownScripts>,
+}
+
+impl Extension for Redis {
+    fn services(&self, all: &Extensions) -> Vec<(&'static str, Entry)> {
+        let mut services = vec![
+            (channels::SERVICE, channels::service(Arc::clone(&self.channels))),
+            (known_scripts::SERVICE, known_scripts::service(Arc::clone(&self.scripts))),
+        ];
+        if let Some(store) = &all.get::<Values>().store {
+            services.push((service::SERVICE, service::service(store.clone(), Arc::clone(&self.channels))));
+            services.push((service::KEYS_SERVICE, service::keys_service(store.clone())));
+        }
+        services
+    }
+}
+
+impl Swimring {
+    pub(super) fn redis(&self) -> &Redis {
+        self.0.extensions.get()
+    }
+}

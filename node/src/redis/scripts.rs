@@ -1,0 +1,385 @@
+//! Runs a script on copies of its keys, without the lock of the store. What it has changed is stored at once, if nothing else has
+//! changed the keys meanwhile.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use swimring_membership::{Instant, NodeId};
+use swimring_ring::KeyHash;
+
+use super::background;
+use super::channels::{Channels, Kind, Message};
+use super::lua::{self, Exceeded, Limits};
+use super::service::{Batch, unix_ms};
+use crate::redis::commands::reply::Reply;
+use crate::redis::commands::run::Database;
+use crate::redis::commands::split::{Command, split};
+use crate::redis::commands::table::{self, Keys, count_keys};
+use crate::redis::commands::{database_of, header, parser, stored_key};
+use crate::runtime::service::Request;
+use crate::telemetry::metrics;
+use crate::values::replica::cells::Layout;
+use crate::values::replica::counter::Writer;
+use crate::values::replica::entries::{Change, Entry, KeyValue, StoreLimits};
+use crate::values::replica::{self, StoreConfig, Terms};
+use crate::values::store::{Mode, Replica, Step, Store};
+
+/// What a script may use where it would hold up other calls. One that needs more begins again in a thread of its own.
+const QUICK: Limits = Limits { time: Duration::from_millis(1), memory_bytes: 1 << 20 };
+/// Longer scripts do not even begin there: to compile them takes too long.
+const QUICK_TEXT_BYTES_MAX: usize = 64 << 10;
+/// The most that a script may use.
+const LONG: Limits = Limits { time: Duration::from_millis(100), memory_bytes: 64 << 20 };
+
+/// A script, and what it gets.
+pub(super) struct Script {
+    database: u8,
+    /// The time of day at the node that the client has asked.
+    unix_ms: i64,
+    text: Bytes,
+    keys: Vec<Bytes>,
+    arguments: Vec<Bytes>,
+}
+
+/// What a script finds when it begins.
+struct Start {
+    now: Instant,
+    place: KeyHash,
+    writer: Writer,
+    limits: StoreLimits,
+    /// The databases whose keys it has.
+    databases: Vec<u8>,
+    /// What its keys have, and the names under which they are stored.
+    keys: Vec<(Option<Held>, Vec<u8>)>,
+}
+
+/// What a key has, or had before it was deleted.
+#[derive(Clone, PartialEq)]
+struct Held {
+    /// `None`: it was deleted.
+    value: Option<Vec<u8>>,
+    expires: Option<Instant>,
+    version: u64,
+    writes: u32,
+}
+
+/// What a script has made of a key: its value and expiry, unless it has deleted it.
+type New = Option<(Vec<u8>, Option<Instant>)>;
+
+/// What a script has done.
+struct Done {
+    answer: Reply,
+    /// The keys that it has changed, by the number of their name.
+    changes: Vec<(usize, New)>,
+    messages: Vec<Message>,
+}
+
+impl Done {
+    /// Nothing but to answer.
+    fn only(answer: Reply) -> Self {
+        Self { answer, changes: Vec::new(), messages: Vec::new() }
+    }
+}
+
+/// Why a script has to begin again.
+enum Again {
+    /// It needs more than it was allowed.
+    Exceeded(Exceeded),
+    /// It needs the keys of a further database.
+    Database(u8),
+}
+
+impl Script {
+    /// The script in a batch: `EVAL text number-of-keys key... argument...`. `body` contains the batch.
+    pub(super) fn of(batch: &Batch<'_>, unix_ms: i64, body: &Bytes) -> Option<Self> {
+        let [command] = &*batch.commands else { return None };
+        let [name, text, count, rest @ ..] = &**command else { return None };
+        let count = parser::number(count.0).and_then(|count| usize::try_from(count).ok());
+        let count = count.filter(|count| name.0 == b"EVAL" && *count <= rest.len())?;
+        let mut texts = rest.iter().map(|text| body.slice_ref(text.0));
+        let keys = texts.by_ref().take(count).collect();
+        let (database, text) = (batch.database, body.slice_ref(text.0));
+        Some(Self { database, unix_ms, text, keys, arguments: texts.collect() })
+    }
+
+    /// Runs the script, again if another command comes first. Its messages are sent once its changes are stored.
+    pub(super) async fn run(self, store: &Store, channels: &Arc<Channels>, request: &Request) -> Step<Reply> {
+        let script = Arc::new(self);
+        let (mut is_long, mut databases) = (script.text.len() > QUICK_TEXT_BYTES_MAX, vec![script.database]);
+        loop {
+            let read = |replica: &mut Replica, now| {
+                let names = databases.iter().flat_map(|database| script.names(*database));
+                let keys = names.map(|name| (held(replica, now, request.hash, &name), name)).collect();
+                let (place, writer, limits) = (request.hash, replica.writer(now), store.limits());
+                Start { now, place, writer, limits, databases: databases.clone(), keys }
+            };
+            let Step::Done(start) = store.run(request, &[], Mode::Normal, read).await else {
+                return Step::Elsewhere;
+            };
+            let start = Arc::new(start);
+            let ran = if is_long {
+                let (script, start, channels) = (Arc::clone(&script), Arc::clone(&start), Arc::clone(channels));
+                let run = move || Running::new(&script, &start, &channels).run(LONG);
+                background::run(run).await.unwrap_or_else(|| Ok(Done::only(failed())))
+            } else {
+                Running::new(&script, &start, channels).run(QUICK)
+            };
+            let Done { answer, changes, messages } = match ran {
+                Ok(done) => done,
+                Err(Again::Exceeded(exceeded)) if is_long => return Step::Done(Reply::error(exceeded)),
+                Err(Again::Exceeded(_)) => {
+                    is_long = true;
+                    continue;
+                }
+                Err(Again::Database(database)) => {
+                    databases.push(database);
+                    continue;
+                }
+            };
+            let write = |replica: &mut Replica, now| {
+                let is_same = |(before, name): &(Option<Held>, Vec<u8>)| {
+                    let version = |held: &Option<Held>| held.as_ref().map(|held| (held.version, held.value.is_some()));
+                    version(&held(replica, now, request.hash, name)) == version(before)
+                };
+                let is_same = start.keys.iter().all(is_same);
+                is_same.then(|| write(replica, (now, store.copies()), &start, &changes))
+            };
+            match store.run(request, &[], Mode::Normal, write).await {
+                Step::Done(None) => {}
+                Step::Done(Some(true)) => {
+                    finish(store, channels, start, messages).await;
+                    return Step::Done(answer);
+                }
+                Step::Done(Some(false)) => return Step::Done(full()),
+                Step::Elsewhere => return Step::Elsewhere,
+            }
+        }
+    }
+
+    fn names(&self, database: u8) -> impl Iterator<Item = Vec<u8>> {
+        self.keys.iter().map(move |key| stored_key(database, key))
+    }
+}
+
+/// Looks whether a script is valid.
+///
+/// # Errors
+/// The answer, if it is not.
+pub(crate) async fn check(text: Bytes) -> Result<(), Reply> {
+    let check = move || lua::check(header::parse(&text)?.script, LONG);
+    background::run(check).await.unwrap_or_else(|| Err(failed()))
+}
+
+fn failed() -> Reply {
+    Reply::error("the script has failed: the log of the node says why")
+}
+
+/// Waits until the changes have their copies, and sends the messages then, even if the client does not wait any longer.
+async fn finish(store: &Store, channels: &Arc<Channels>, start: Arc<Start>, messages: Vec<Message>) {
+    let (store, channels, calls) = (store.clone(), Arc::clone(channels), store.calls());
+    let copied = async move {
+        let names: Vec<_> = start.keys.iter().map(|(_, name)| name).collect();
+        store.copied(&names).await;
+    };
+    let Some(calls) = calls.filter(|_| !messages.is_empty()) else { return copied.await };
+    let runtime = calls.runtime().clone();
+    let sent = runtime.spawn(async move {
+        copied.await;
+        messages.into_iter().for_each(|message| _ = channels.send(&calls, message));
+    });
+    _ = sent.await;
+}
+
+/// A script while it runs, on copies of its keys.
+struct Running<'a> {
+    script: &'a Script,
+    start: &'a Start,
+    channels: &'a Channels,
+    copies: replica::Replica<()>,
+    known: BTreeSet<&'a [u8]>,
+    /// The database that it has selected.
+    database: u8,
+    /// Another one that it wants to select.
+    wanted: Option<u8>,
+    /// A script that asks for the time here means that clock. Other times are those of the application.
+    unix_ms: i64,
+    /// Whether it has called a command that does not exist.
+    is_lost: bool,
+    is_read_only: bool,
+    messages: Vec<Message>,
+}
+
+impl<'a> Running<'a> {
+    fn new(script: &'a Script, start: &'a Start, channels: &'a Channels) -> Self {
+        let config = StoreConfig {
+            me: NodeId::from_u128(0),
+            process_id: 0,
+            layout: Layout::new(1, 1),
+            limits: start.limits,
+            message_bytes_max: usize::MAX,
+            seed: 0,
+            allocate: KeyValue::new,
+        };
+        let (copies, known) = (replica::Replica::new(config), script.keys.iter().map(|key| &**key).collect());
+        let (database, unix_ms) = (script.database, script.unix_ms);
+        let (wanted, is_lost, is_read_only, messages) = (None, false, false, Vec::new());
+        Self { script, start, channels, copies, known, database, wanted, unix_ms, is_lost, is_read_only, messages }
+    }
+
+    fn run(mut self, limits: Limits) -> Result<Done, Again> {
+        let Start { now, place, ref keys, .. } = *self.start;
+        for (held, name) in keys {
+            if let Some(Held { value, expires, version, writes }) = held {
+                let (content, is_deleted) =
+                    (KeyValue::new(name, value.as_deref().unwrap_or_default()), value.is_none());
+                let (expires, version, writes) = (*expires, *version, *writes);
+                let entry = Change { place, content, version, expires, writes, copies: 0, is_deleted };
+                if self.copies.restore(now, entry).is_err() {
+                    return Ok(Done::only(full()));
+                }
+            }
+        }
+        let version =
+            |copies: &replica::Replica<()>, name: &[u8]| copies.entries().find(place, name).map_or(0, Entry::version);
+        let versions: Vec<u64> = keys.iter().map(|(_, name)| version(&self.copies, name)).collect();
+        let Script { text, keys: names, arguments, .. } = self.script;
+        let header = match header::parse(text) {
+            Ok(header) => header,
+            Err(error) => return Ok(Done::only(error)),
+        };
+        self.is_read_only = header.is_read_only;
+        let answer = lua::run(header.script, (names, arguments), limits, |command| {
+            self.call(command).unwrap_or_else(|error| error)
+        });
+        if let Some(database) = self.wanted {
+            return Err(Again::Database(database));
+        }
+        let answer = answer.map_err(Again::Exceeded)?;
+        if self.is_lost && matches!(answer, Reply::Error(_)) {
+            // It has not done half of what it should.
+            return Ok(Done::only(answer));
+        }
+        let changed = keys.iter().zip(versions).enumerate();
+        let changed = changed.filter(|(_, ((_, name), before))| version(&self.copies, name) != *before);
+        let value = |entry: &Entry| (entry.content().value().to_vec(), entry.expires());
+        let changes = changed.map(|(number, ((_, name), _))| (number, self.copies.get(now, place, name).map(value)));
+        Ok(Done { answer, changes: changes.collect(), messages: self.messages })
+    }
+
+    /// Runs a command of the script.
+    fn call(&mut self, command: Command) -> Result<Reply, Reply> {
+        let Some(spec) = table::find(&command[0]) else {
+            metrics::redis_refused(&String::from_utf8_lossy(&command[0]).to_ascii_uppercase());
+            self.is_lost = true;
+            return Err(Reply::error("Unknown Redis command called from script"));
+        };
+        if !spec.takes(command.len()) {
+            return Err(Reply::error("Wrong number of args calling Redis command from script"));
+        }
+        match (spec.keys, spec.name) {
+            (Keys::None, name) => self.call_without_keys(name, &command),
+            (Keys::Nodes | Keys::Script, _) => Err(not_allowed()),
+            _ if self.is_read_only && !spec.is_read => {
+                Err(Reply::error("Write commands are not allowed from read-only scripts."))
+            }
+            _ => {
+                let (join, parts) = split(spec, command);
+                Ok(join.join(parts.into_iter().map(|part| self.call_on_keys(&part)).collect()))
+            }
+        }
+    }
+
+    fn call_on_keys(&mut self, command: &Command) -> Reply {
+        let mut keys = command[1..].iter().take(count_keys(&command[0]));
+        if !keys.all(|key| self.known.contains(&**key)) {
+            return Reply::error("Script attempted to access a non local key in a cluster node");
+        }
+        let mut database = Database {
+            store: &mut self.copies,
+            now: self.start.now,
+            unix_ms: self.unix_ms,
+            place: self.start.place,
+            number: self.database,
+            copies: 0,
+            writer: Some(self.start.writer),
+            worked: Cell::default(),
+        };
+        database.run(&command.iter().map(|argument| &**argument).collect::<Vec<_>>())
+    }
+
+    fn call_without_keys(&mut self, name: &str, command: &Command) -> Result<Reply, Reply> {
+        match (name, &command[1..]) {
+            ("TIME", _) => {
+                self.unix_ms = unix_ms();
+                let parts = [(self.unix_ms / 1_000).to_string(), (self.unix_ms % 1_000 * 1_000).to_string()];
+                Ok(Reply::Array(parts.map(Reply::text).into()))
+            }
+            ("PING", []) => Ok(Reply::Status("PONG".into())),
+            ("PING" | "ECHO", [text]) => Ok(Reply::text(&**text)),
+            ("SELECT", [number]) => {
+                let database = database_of(number)?;
+                if self.start.databases.contains(&database) {
+                    self.database = database;
+                } else {
+                    self.wanted = Some(database);
+                }
+                Ok(Reply::ok())
+            }
+            ("PUBLISH" | "SPUBLISH", [channel, text]) => {
+                let kind = if name == "SPUBLISH" { Kind::Shard } else { Kind::Channel };
+                self.messages.push(Message { kind, name: channel.to_vec(), text: text.to_vec() });
+                // Nobody waits for the other nodes.
+                Ok(Reply::Integer(self.channels.receivers(kind, channel) as i64))
+            }
+            _ => Err(not_allowed()),
+        }
+    }
+}
+
+fn not_allowed() -> Reply {
+    Reply::error("This Redis command is not allowed from script")
+}
+
+/// Stores what a script has changed. Returns false if it does not fit, and nothing has changed then.
+fn write(replica: &mut Replica, (now, copies): (Instant, u8), start: &Start, changes: &[(usize, New)]) -> bool {
+    let terms = |expires| Terms { expires, copies, awaits_copies: true };
+    let length = |value: Option<&Vec<u8>>| value.map_or(0, |value| value.len() + 1);
+    let before = |number: usize| start.keys[number].0.as_ref().filter(|held| held.value.is_some());
+    let grows = |(number, new): &&(usize, New)| {
+        length(new.as_ref().map(|(value, _)| value)) > length(before(*number).and_then(|held| held.value.as_ref()))
+    };
+    let mut set = |number: usize, new: Option<(&Vec<u8>, Option<Instant>)>| match new {
+        None => {
+            replica.delete(now, start.place, &start.keys[number].1, terms(None));
+            true
+        }
+        Some((value, expires)) => {
+            let content = replica.allocate(&start.keys[number].1, value);
+            replica.put(now, start.place, content, terms(expires)).is_ok()
+        }
+    };
+    // Only what grows can be refused, so it comes first.
+    let (growing, others): (Vec<_>, Vec<_>) = changes.iter().partition(grows);
+    for (stored, (number, new)) in growing.iter().enumerate() {
+        if !set(*number, new.as_ref().map(|(value, expires)| (value, *expires))) {
+            for (number, _) in &growing[..stored] {
+                set(*number, before(*number).and_then(|held| Some((held.value.as_ref()?, held.expires))));
+            }
+            return false;
+        }
+    }
+    others.into_iter().all(|(number, new)| set(*number, new.as_ref().map(|(value, expires)| (value, *expires))))
+}
+
+fn full() -> Reply {
+    Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".into())
+}
+
+fn held(replica: &Replica, now: Instant, place: KeyHash, name: &[u8]) -> Option<Held> {
+    let entry = replica.entries().find(place, name)?;
+    let value = entry.is_live(now).then(|| entry.content().value().to_vec());
+    Some(Held { value, expires: entry.expires(), version: entry.version(), writes: entry.writes() })
+}

@@ -1,0 +1,338 @@
+//! Runs Redis commands at the owners of their keys, and looks through the keys of a node.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use swimring_forwarder::wire::{Refusal, Scope};
+use swimring_forwarder::{Outcome, Why};
+use swimring_membership::NodeId;
+use swimring_membership::codec::{self, Blob, Slice};
+use swimring_ring::KeyHash;
+use tokio::sync::oneshot;
+
+use super::channels::Channels;
+use super::scripts::Script;
+use crate::redis::commands::glob::Pattern;
+use crate::redis::commands::reply::Reply;
+use crate::redis::commands::run::{Database, kind_of};
+use crate::redis::commands::split::Command;
+use crate::redis::commands::table::count_keys;
+use crate::redis::commands::{stored_key, tag};
+use crate::runtime::calls::{CallOptions, Calls};
+use crate::runtime::service::{Entry, Request, ServiceError, handler};
+use crate::values::encode;
+use crate::values::replica::{Access, GROUPS_LOG2, entries};
+use crate::values::store::{Mode, Replica, Step, Store, await_copies};
+
+/// The service that runs commands.
+pub(crate) const SERVICE: &str = "swimring.redis";
+/// The service that looks through the keys of a node. It runs at every member.
+pub(crate) const KEYS_SERVICE: &str = "swimring.redis.keys";
+
+/// Commands for the keys of one node. Those at one place of the ring stand together, and nothing else runs there between them.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Batch<'a> {
+    /// The number of the database.
+    pub(crate) database: u8,
+    /// Nothing runs unless these keys still have these versions. They are where the first command is.
+    #[serde(borrow)]
+    pub(crate) watched: Vec<(Slice<'a>, u64)>,
+    /// Each command with its arguments. The first argument is a key.
+    #[serde(borrow)]
+    pub(crate) commands: Vec<Vec<Slice<'a>>>,
+}
+
+impl<'a> Batch<'a> {
+    /// Encodes it with the time of day here. Times of day in the commands are judged by that, so a wrong clock of another node does not
+    /// matter. The first release ignores it, and uses its own clock.
+    pub(crate) fn encode(&self) -> Bytes {
+        encode(&(self, Some(unix_ms())))
+    }
+
+    /// Decodes it, with the time of day at the node that the client has asked.
+    fn decode(bytes: &'a [u8]) -> Result<(Self, i64), ServiceError> {
+        let (batch, mut rest) = codec::decode_long_prefix(bytes).map_err(|_| "these are not commands")?;
+        Ok((batch, codec::decode_appended::<Option<i64>>(&mut rest).unwrap_or_else(unix_ms)))
+    }
+}
+
+/// The answers to a [`Batch`]. `None`: nothing has run, because a watched key has changed.
+///
+/// The first command has an answer. Others have none, and have not run, if their keys are at another node by now, or if the
+/// answers before them are long.
+pub(crate) type Answers = Option<Vec<Option<Reply>>>;
+
+/// Once so many commands have run, their answers have so many bytes, or they have read and written so many bytes of values, only commands
+/// at the same place still run.
+pub(crate) const COMMANDS_MAX: usize = 256;
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+const WORK_BYTES_MAX: usize = 16 << 20;
+/// Beyond these limits, those fail as well: nothing else runs at the node meanwhile.
+const TOGETHER_ANSWER_BYTES_MAX: usize = 64 << 20;
+const TOGETHER_WORK_BYTES_MAX: usize = 1 << 30;
+
+/// What a node is asked about its keys.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum Look<'a> {
+    /// Some of its keys, copies included: what moves meanwhile is seen at one node or the other.
+    Keys {
+        /// The number of the database.
+        database: u8,
+        /// The group of keys to begin with.
+        from: u32,
+        /// After so many keys, the answer ends.
+        count: u64,
+        /// The pattern of the names.
+        #[serde(borrow)]
+        pattern: Slice<'a>,
+        /// The kind of the values. Empty: any.
+        kind: &'a str,
+    },
+    /// How many keys of a database it owns.
+    Count(u8),
+}
+
+/// The answer to a [`Look`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum Seen {
+    /// Names of keys, and the group to continue with, or 0 after the last one.
+    Keys(Vec<Blob>, u32),
+    /// How many there were.
+    Count(u64),
+}
+
+/// The service that runs commands.
+pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
+    let answer = move |request: Request| {
+        let (store, channels) = (store.clone(), Arc::clone(&channels));
+        async move {
+            let (batch, unix_ms) = Batch::decode(&request.body)?;
+            let number = batch.database;
+            if let Some(script) = Script::of(&batch, unix_ms, &request.body) {
+                return match script.run(&store, &channels, &request).await {
+                    Step::Done(answer) => Ok(encode(&Some(vec![Some(answer)]))),
+                    Step::Elsewhere => passed_on(store.pass_on(SERVICE, &request, false).await?),
+                };
+            }
+            let first_arguments = || batch.commands.iter().filter_map(|command| Some(command.get(1)?.0));
+            let places: Vec<_> = first_arguments().map(|key| store.place(tag(key)).unwrap_or(request.hash)).collect();
+            let keys = batch.commands.iter().filter(|command| command.len() > 1);
+            let keys = keys.flat_map(|command| command[1..].iter().take(count_keys(command[0].0)));
+            let keys: Vec<Vec<u8>> = keys.map(|key| stored_key(number, key.0)).collect();
+            if places.is_empty() || places.len() < batch.commands.len() {
+                return Err("there is no key".into());
+            }
+            let run = |replica: &mut Replica, now| {
+                let (place, copies) = (request.hash, store.copies());
+                let (writer, worked) = (None, Cell::default());
+                let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer, worked };
+                if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
+                    return encode(&Answers::None);
+                }
+                let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
+                encode(&Some(run_all(&mut database, places.iter().copied().zip(commands))))
+            };
+            let keys: Vec<&[u8]> = keys.iter().map(|key| &**key).collect();
+            match store.run(&request, &keys, Mode::Normal, run).await {
+                Step::Done(answers) => Ok(answers),
+                Step::Elsewhere => passed_on(store.pass_on(SERVICE, &request, false).await?),
+            }
+        }
+    };
+    Entry::new(handler(answer)).quick()
+}
+
+/// Runs commands for keys that this node serves, without a call. The answers have to wait for what stands beside them.
+pub(crate) fn run_now(
+    store: &Store,
+    number: u8,
+    commands: &[(KeyHash, &Command)],
+) -> (Vec<Option<Reply>>, Vec<oneshot::Receiver<()>>) {
+    let (unix_ms, copies, now) = (unix_ms(), store.copies(), store.now().unwrap_or_default());
+    store.change(|replica| {
+        let (place, writer, worked) = (KeyHash(0), None, Cell::default());
+        let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer, worked };
+        let split =
+            commands.iter().map(|(place, command)| (*place, command.iter().map(|argument| &**argument).collect()));
+        let replies = run_all(&mut database, split);
+        let ran = commands.iter().zip(&replies).filter(|(_, reply)| reply.is_some());
+        let keys = ran.flat_map(|((_, command), _)| command[1..].iter().take(count_keys(&command[0])));
+        let keys: Vec<_> = keys.map(|key| stored_key(number, key)).collect();
+        (replies, await_copies(replica, &keys))
+    })
+}
+
+/// Runs commands for keys that this node serves. Those at one place stand together.
+fn run_all<'a, W>(
+    database: &mut Database<'_, W>,
+    commands: impl Iterator<Item = (KeyHash, Vec<&'a [u8]>)>,
+) -> Vec<Option<Reply>> {
+    let (mut last, mut runs, mut count, mut bytes) = (None, false, 0, 0);
+    let run = |(place, arguments): (KeyHash, Vec<&[u8]>)| {
+        if last != Some(place) {
+            (last, database.place) = (Some(place), place);
+            let has_room = count < COMMANDS_MAX && bytes < ANSWER_BYTES_MAX && database.worked.get() < WORK_BYTES_MAX;
+            runs = has_room && database.store.access(place) == Access::Served;
+        }
+        let is_too_much = database.worked.get() > TOGETHER_WORK_BYTES_MAX || bytes > TOGETHER_ANSWER_BYTES_MAX;
+        let run = || if is_too_much { too_much() } else { database.run(&arguments) };
+        let reply = runs.then(run)?;
+        count += 1;
+        bytes += reply.bytes();
+        Some(reply)
+    };
+    commands.map(run).collect()
+}
+
+fn too_much() -> Reply {
+    Reply::Error("TRYAGAIN it has not run: the commands before it have used too much of large values".into())
+}
+
+fn passed_on(answer: Option<Bytes>) -> Result<Bytes, ServiceError> {
+    answer.ok_or_else(|| "the key has moved to a node without the Redis protocol".into())
+}
+
+/// The time of day, in milliseconds since 1970.
+pub(super) fn unix_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as i64)
+}
+
+/// The service that looks through the keys of a node.
+pub(crate) fn keys_service(store: Store) -> Entry {
+    let answer = move |request: Request| {
+        let store = store.clone();
+        async move {
+            let look = codec::decode_long::<Look<'_>>(&request.body).map_err(|_| "this is not a question")?;
+            let seen = match look {
+                Look::Keys { database, from, count, pattern, kind } => {
+                    keys(&store, database, (from, count), pattern.0, kind).await
+                }
+                Look::Count(database) => Seen::Count(count(&store, database).await),
+            };
+            Ok::<_, ServiceError>(encode(&seen))
+        }
+    };
+    Entry::new(handler(answer)).everywhere()
+}
+
+/// The keys of a database from a group on, about `count` of them before those that do not match are left out.
+async fn keys(store: &Store, database: u8, (from, count): (u32, u64), pattern: &[u8], kind: &str) -> Seen {
+    let (mut names, mut seen, mut group) = (Vec::new(), 0, from);
+    let (now, prefix, pattern) = (store.now().unwrap_or_default(), stored_key(database, b""), Pattern::new(pattern));
+    // Each group by itself, and patterns without the lock, so that no call waits long.
+    while group < 1 << GROUPS_LOG2 && seen < count {
+        let mut found: Vec<Vec<u8>> = Vec::new();
+        store.with(|replica| {
+            for entry in replica.entries().group(group as usize).iter().filter(|entry| entry.is_live(now)) {
+                let Some(key) = entry.content().key().strip_prefix(&*prefix) else { continue };
+                seen += 1;
+                if kind.is_empty() || kind == kind_of(entry) {
+                    found.push(key.to_vec());
+                }
+            }
+        });
+        for key in found {
+            tokio::task::coop::consume_budget().await;
+            if pattern.matches(&key) {
+                names.push(Blob(key));
+            }
+        }
+        group += 1;
+    }
+    Seen::Keys(names, if group < 1 << GROUPS_LOG2 { group } else { 0 })
+}
+
+/// Counts the keys of a database that this node owns.
+async fn count(store: &Store, database: u8) -> u64 {
+    let (now, prefix) = (store.now().unwrap_or_default(), stored_key(database, b""));
+    let in_group = |group| {
+        let is_owned = |replica: &Replica, entry: &entries::Entry| {
+            entry.is_live(now)
+                && entry.content().key().starts_with(&prefix)
+                && replica.access(entry.place()) == Access::Served
+        };
+        let count = |replica: &Replica| {
+            replica.entries().group(group).iter().filter(|entry| is_owned(replica, entry)).count() as u64
+        };
+        store.with(count).unwrap_or(0)
+    };
+    let mut sum = 0;
+    for group in 0..1 << GROUPS_LOG2 {
+        store.claimed(group).await;
+        sum += in_group(group);
+    }
+    sum
+}
+
+/// How long a member may take to answer.
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait before a member is asked again that has just refused.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+/// Asks one member. `None`: it has gone meanwhile, or runs an earlier release.
+pub(crate) async fn ask(
+    calls: &Arc<Calls>,
+    member: NodeId,
+    (service, idempotent): (&'static str, bool),
+    body: Bytes,
+) -> Option<Outcome<Bytes>> {
+    let give_up = tokio::time::Instant::now() + ASK_TIMEOUT;
+    loop {
+        let options = CallOptions::new(service, "redis", body.clone(), ASK_TIMEOUT);
+        let outcome = calls.call(options.at(member, Scope::Members).idempotent(idempotent)).await.outcome;
+        let is_present = || calls.view().member(member).is_some_and(|member| member.state.is_present());
+        match &outcome {
+            Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => return None,
+            Outcome::NotExecuted(_) | Outcome::Unknown(_) if !is_present() => return None,
+            // It joins or leaves just now.
+            Outcome::NotExecuted(_) if tokio::time::Instant::now() < give_up => tokio::time::sleep(RETRY_AFTER).await,
+            _ => return Some(outcome),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes of all later releases have to read these.
+    #[test]
+    fn the_bytes_of_each_message_stay_the_same() {
+        let commands = vec![vec![Slice(b"SET"), Slice(b"k"), Slice(b"v")]];
+        let look = Look::Keys { database: 1, from: 2, count: 3, pattern: Slice(b"*"), kind: "" };
+        let replies = vec![
+            Reply::Null,
+            Reply::Integer(5),
+            Reply::text("t"),
+            Reply::ok(),
+            Reply::error("e"),
+            Reply::Array(vec![Reply::Null]),
+            Reply::Map(vec![(Reply::Null, Reply::Null)]),
+            Reply::NullArray,
+        ];
+        let bytes = [
+            encode(&(Batch { database: 1, watched: vec![(Slice(b"k"), 7)], commands }, Some(1_000_i64))),
+            encode(&look),
+            encode(&Look::Count(1)),
+            encode(&Some(replies.into_iter().map(Some).collect::<Vec<_>>())),
+            encode(&Seen::Keys(vec![Blob(b"k".to_vec())], 5)),
+            encode(&Seen::Count(5)),
+        ];
+        let hex = |bytes: &Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        assert_eq!(bytes.each_ref().map(hex), GOLDEN);
+    }
+
+    const GOLDEN: [&str; 6] = [
+        // Up to the time of day, as in the first release.
+        "0101016b07010303534554016b0176\
+         01fbd007",
+        "00010203012a00",
+        "0101",
+        "0108010001010a010201740103024f4b01040545525220650105010001060100000107",
+        "0001016b05",
+        "0105",
+    ];
+}

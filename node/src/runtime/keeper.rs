@@ -1,0 +1,30 @@
+//! What a node needs from the part above it that keeps values.
+
+use std::sync::{Arc, OnceLock};
+
+use swimring_ring::KeyHash;
+
+use crate::proto::report::DataCounts;
+use crate::proto::view::View;
+
+/// Keeps values for the keys of a node.
+pub(crate) trait Keeper: Send + Sync + std::fmt::Debug {
+    /// Follows a view. Called before the view is published, so that no operation runs under it earlier. `retaken`: other nodes
+    /// have owned this node's keys for a time.
+    fn observe(&self, view: &View, retaken: bool);
+
+    /// Whether a node that leaves has to wait until others have taken over its values.
+    fn has_leftovers(&self) -> bool;
+
+    /// What the node reports of its values.
+    fn counts(&self) -> Option<DataCounts>;
+
+    /// How many values there are at a place of the ring, and their bytes.
+    fn at(&self, place: KeyHash) -> (usize, usize);
+
+    /// Notes that all members have said that they lack no copies.
+    fn note_whole(&self);
+}
+
+/// The keeper of a node, once one has registered.
+pub(crate) type KeeperSlot = Arc<OnceLock<Box<dyn Keeper>>>;

@@ -1,0 +1,596 @@
+//! The entries that a node keeps, and how they follow their keys from one owner to the next.
+//!
+//! The node that the ring names *claims* its arcs before it serves them: it asks the other processes what they have. A process
+//! that served an arc until then gives it up, and nobody else has to be asked. If that process is gone, the claimant asks the next
+//! nodes of the ring, which have the copies. If it does not know who served the arc, it asks everybody. Each change has a version
+//! that is higher than all earlier ones of the key, so a node keeps the higher of two versions. Messages may arrive late or twice.
+//!
+//! The owner *copies* changes to the next nodes of the ring. A node that has entries of another owner *offers* them to it, until
+//! the owner and enough other nodes have them.
+//!
+//! All three compare entries with the current ring: after each change of the members, every group of entries is checked.
+//! The driver carries requests to other processes, and the answers back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swimring_membership::{Instance, Instant, NodeId};
+use swimring_ring::KeyHash;
+
+use self::cells::{Cells, Layout};
+use self::claims::Claim;
+use self::copies::Pending;
+use self::counter::Writer;
+use self::deaths::Deaths;
+use self::entries::{Change, Entries, Entry, Full, KeyValue, PeerId, StoreLimits};
+use self::message::{Cursor, Request, Response};
+use self::missing::Missing;
+use self::peer::{Kind, Peer, VersionRef};
+pub use self::progress::Progress;
+pub use self::surroundings::Surroundings;
+use self::time::SharedTime;
+
+pub mod cells;
+mod changes;
+mod claims;
+mod copies;
+pub mod counter;
+pub mod deaths;
+pub mod entries;
+pub mod message;
+mod missing;
+mod offers;
+mod peer;
+mod progress;
+mod surroundings;
+#[cfg(test)]
+mod tests;
+mod time;
+
+/// The number of groups, as a power of two. With a million entries each group has about 250, and a look at all of them takes less
+/// than a microsecond.
+pub const GROUPS_LOG2: u32 = 12;
+/// About how many bytes of entries one message carries.
+const MESSAGE_BYTES: usize = 128 << 10;
+/// What a message has besides the key and the value of its only entry, in bytes.
+const FRAME_BYTES: usize = 64;
+/// The shortest limit for messages with which stores can talk to each other: offers of many entries take up to half of it.
+pub const MESSAGE_BYTES_MAX_MIN: usize = 1 << 20;
+/// How long to wait before a process is asked again that had another ring. Like the next one, it doubles while that is in vain.
+const OTHER_RING_RETRY_AFTER: Duration = Duration::from_millis(3);
+/// How long a node waits for the claims of new owners before it offers them what it has.
+const CLAIMED_WITHIN: Duration = Duration::from_secs(5);
+/// How long to wait after a request has failed.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// Whether an operation may run here now.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub enum Access {
+    /// It may.
+    Served,
+    /// This node owns the key, and is still claiming it. See [`Replica::await_claim`].
+    Claiming,
+    /// Another node owns the key, or none.
+    Elsewhere,
+}
+
+/// How a value is kept.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+pub struct Terms {
+    /// When the value expires.
+    pub expires: Option<Instant>,
+    /// How many other nodes keep a copy, at most [`COPIES_MAX`](entries::COPIES_MAX).
+    pub copies: u8,
+    /// Whether answers that depend on the value wait until the copies exist.
+    pub awaits_copies: bool,
+}
+
+/// A request for another process.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Outgoing {
+    /// Names the request in [`Replica::handle_answer`].
+    pub id: u64,
+    /// The process.
+    pub to: Instance,
+    /// The encoded [`Request`].
+    pub body: Vec<u8>,
+}
+
+/// What became of a request.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub enum Answer<'a> {
+    /// The body of the answer.
+    Body(&'a [u8]),
+    /// There was none.
+    Failed,
+    /// The process cannot keep entries of others: it runs an earlier release.
+    Unable,
+}
+
+/// A request in flight.
+#[derive(Debug)]
+struct Sent {
+    to: NodeId,
+    peer: PeerId,
+    kind: Kind,
+    /// For a claim: the groups, the number of each claim, and where to begin.
+    claims: Vec<(u16, u64, Option<Cursor>)>,
+    /// For copies and offers: the entries.
+    entries: Vec<VersionRef>,
+    /// The groups of these entries. For repairs and offers, they have to be looked at again after a failure.
+    groups: Vec<u16>,
+}
+
+/// How a store begins.
+#[derive(Copy, Clone, Debug)]
+pub struct StoreConfig {
+    /// The node.
+    pub me: NodeId,
+    /// The random id of the process.
+    pub process_id: u64,
+    /// How the ring is divided.
+    pub layout: Layout,
+    /// The most that is kept.
+    pub limits: StoreLimits,
+    /// The longest message to another process, in bytes.
+    pub message_bytes_max: usize,
+    /// A random number that nobody who chooses keys should know.
+    pub seed: u64,
+    /// Makes the memory for a key and a value.
+    pub allocate: fn(&[u8], &[u8]) -> KeyValue,
+}
+
+/// The entries of one node. `W` names a caller that waits.
+#[derive(Debug)]
+pub struct Replica<W> {
+    config: StoreConfig,
+    entries: Entries,
+    /// `None` until the first view.
+    surroundings: Option<Surroundings>,
+    /// The cells that this process serves, or served until now: it knows everything that was written there.
+    serving: Cells,
+    peers: BTreeMap<NodeId, Peer>,
+    missing: Missing,
+    peers_so_far: u32,
+    claims: BTreeMap<u16, Claim<W>>,
+    claims_so_far: u64,
+    /// The cells that were given to a claimant under this ring, in case it has to ask again.
+    given: BTreeMap<u16, (NodeId, Vec<u16>)>,
+    /// Changes for whose copies callers wait, by the number of the key.
+    pending: BTreeMap<u64, Pending<W>>,
+    /// Callers that can go on.
+    released: Vec<W>,
+    requests: BTreeMap<u64, Sent>,
+    requests_so_far: u64,
+    /// Nodes to which a request may be ready.
+    ready: BTreeSet<NodeId>,
+    /// Nodes that are asked again at a time.
+    retries: BTreeSet<(Instant, NodeId)>,
+    /// The next group that has to be checked since the members have changed.
+    next_check: usize,
+    /// Whether the check has begun although the members have not changed.
+    checks_routinely: bool,
+    /// Groups that have to be checked again at a time.
+    checks: BTreeSet<(Instant, u16)>,
+    /// When all groups are checked again, whatever has happened.
+    check_all_at: Instant,
+    /// Until when other nodes are expected to claim what this one has served.
+    expects_claims_until: Instant,
+    time: SharedTime,
+    last_version: u64,
+    writer_id: u64,
+    /// All members know the changes up to this version.
+    settled: u64,
+    /// The last version at the last check of all groups, if nothing was missing or moving then and the members are still the same.
+    calm_at: Option<u64>,
+    deaths: Deaths,
+}
+
+impl<W> Replica<W> {
+    /// An empty store.
+    pub fn new(config: StoreConfig) -> Self {
+        Self {
+            entries: Entries::new(config.layout, config.limits, config.seed),
+            surroundings: None,
+            serving: Cells::none(config.layout),
+            peers: BTreeMap::new(),
+            missing: Missing::default(),
+            peers_so_far: 0,
+            claims: BTreeMap::new(),
+            claims_so_far: 0,
+            given: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            released: Vec::new(),
+            requests: BTreeMap::new(),
+            requests_so_far: 0,
+            ready: BTreeSet::new(),
+            retries: BTreeSet::new(),
+            next_check: config.layout.groups(),
+            checks_routinely: false,
+            checks: BTreeSet::new(),
+            check_all_at: Instant::ORIGIN,
+            expects_claims_until: Instant::ORIGIN,
+            time: SharedTime::default(),
+            last_version: 0,
+            writer_id: config.process_id,
+            settled: 0,
+            calm_at: None,
+            deaths: Deaths::default(),
+            config,
+        }
+    }
+
+    /// Tells the store its machine's time of day, for the case that no other store knows the time.
+    pub fn set_time_of_day(&mut self, now: Instant, time_of_day: Duration) {
+        self.time.propose(now, time_of_day);
+    }
+
+    /// The entries.
+    pub fn entries(&self) -> &Entries {
+        &self.entries
+    }
+
+    /// Follows a new view. To be called before any operation runs under it.
+    pub fn observe(&mut self, now: Instant, surroundings: Surroundings) {
+        self.note_deaths(now, &surroundings);
+        let others: BTreeMap<NodeId, (Instance, bool)> =
+            surroundings.others.iter().map(|other| (other.0.node, *other)).collect();
+        // Two nodes that began alone may both have served all keys.
+        let was_alone = self.peers.is_empty();
+        let meets_owners = || surroundings.others.iter().any(|(_, is_joining)| !is_joining);
+        let is_outdated = surroundings.retaken || was_alone && meets_owners();
+        self.peers.retain(|node, peer| others.get(node).is_some_and(|(process, _)| *process == peer.process));
+        let counts_since = self.time(now);
+        let has_served = |(node, (_, joins)): &(&NodeId, &(Instance, bool))| !joins && !self.peers.contains_key(*node);
+        let have_served: BTreeSet<NodeId> = others.iter().filter(has_served).map(|(node, _)| *node).collect();
+        for (node, (process, joins)) in others {
+            let id = PeerId(self.peers_so_far + 1);
+            let peer = self.peers.entry(node).or_insert_with(|| {
+                self.peers_so_far += 1;
+                Peer::new(id, process, joins, counts_since)
+            });
+            peer.joins = joins;
+        }
+        self.missing.observe(now, &surroundings);
+        self.calm_at = None;
+        let before = self.surroundings.replace(surroundings);
+        self.give_up_to(&have_served);
+        let now_seen = self.surroundings.as_ref().expect("it was just set");
+        if is_outdated {
+            self.serving.clear();
+            self.claims.values_mut().for_each(|claim| claim.restart());
+        }
+        let before = before.map(|before| before.ring).filter(|_| !is_outdated);
+        if before.as_ref().is_none_or(|before| before.digest() != now_seen.ring.digest()) {
+            self.given.clear();
+            self.peers.values_mut().for_each(|peer| peer.counts_since = counts_since);
+            self.writer_id = self.writer_id.wrapping_add(1);
+            self.expects_claims_until = now + CLAIMED_WITHIN;
+            // Those that had another ring may have the same one now.
+            let waits = self.peers.iter_mut().filter(|(_, peer)| peer.retry_after == OTHER_RING_RETRY_AFTER);
+            self.ready.extend(waits.map(|(node, peer)| {
+                peer.not_before = now;
+                *node
+            }));
+        }
+        self.renew_claims(now, before.as_deref());
+        self.send_pending(now);
+        self.check_all(now);
+    }
+
+    /// Drops the entries of other owners: of a store that cannot give them to anybody. With `all`, drops the others as well.
+    pub fn drop_lost(&mut self, all: bool) {
+        let Some(seen) = &self.surroundings else { return };
+        let owned = &seen.owned;
+        (0..self.config.layout.groups() as u16)
+            .for_each(|group| self.entries.retain(group.into(), |entry| !all && owned.has(entry.place())));
+    }
+
+    /// Begins to check all groups, a few at a time.
+    fn check_all(&mut self, now: Instant) {
+        (self.next_check, self.check_all_at, self.checks_routinely) = (0, now + CHECK_ALL_EVERY, false);
+    }
+
+    /// Whether an operation for a key at `place` may run here now.
+    pub fn access(&self, place: KeyHash) -> Access {
+        match self.owner(place) {
+            Some(owner) if owner != self.config.me => Access::Elsewhere,
+            Some(_) if self.serving.has(place) => Access::Served,
+            Some(_) => Access::Claiming,
+            None => Access::Elsewhere,
+        }
+    }
+
+    fn owner(&self, place: KeyHash) -> Option<NodeId> {
+        self.surroundings.as_ref().and_then(|seen| seen.ring.owner(place).ok())
+    }
+
+    /// Who adds to the counters of this store.
+    pub fn writer(&self, now: Instant) -> Writer {
+        Writer { id: self.writer_id, time: self.time(now).max(self.last_version + 1), settled: self.settled }
+    }
+
+    /// Makes the memory for a key and a value.
+    pub fn allocate(&self, key: &[u8], value: &[u8]) -> KeyValue {
+        (self.config.allocate)(key, value)
+    }
+
+    /// The value of a key that this node serves.
+    pub fn get(&self, now: Instant, place: KeyHash, key: &[u8]) -> Option<&Entry> {
+        self.entries.get(now, place, key)
+    }
+
+    /// Stores a value under a key that this node serves. Returns its version.
+    ///
+    /// # Errors
+    /// If it does not fit, or is too long to be copied. Nothing changed then.
+    pub fn put(&mut self, now: Instant, place: KeyHash, content: KeyValue, terms: Terms) -> Result<u64, Full> {
+        if content.bytes() + FRAME_BYTES > self.config.message_bytes_max {
+            return Err(Full);
+        }
+        let version = self.next_version(now);
+        let writes = self.get(now, place, content.key()).map_or(0, Entry::writes).saturating_add(1);
+        let key = self.entries.key_number(content.key());
+        let Terms { expires, copies, awaits_copies } = terms;
+        self.entries.put(now, Change { place, content, version, expires, writes, copies, is_deleted: false })?;
+        self.copy(now, place, VersionRef { group: self.group(place), key, version }, copies, awaits_copies);
+        Ok(version)
+    }
+
+    /// Takes an entry as it was in another store of this process.
+    ///
+    /// # Errors
+    /// If it does not fit.
+    pub fn restore(&mut self, now: Instant, entry: Change) -> Result<(), Full> {
+        self.last_version = self.last_version.max(entry.version);
+        self.entries.take(now, entry)
+    }
+
+    /// Removes a key that this node serves. Returns whether it had a value.
+    pub fn delete(&mut self, now: Instant, place: KeyHash, key: &[u8], terms: Terms) -> bool {
+        let Some(held) = self.get(now, place, key) else { return false };
+        let (copies, writes) = (held.copies().max(terms.copies), 0);
+        let (version, content) = (self.next_version(now), KeyValue::new(key, b""));
+        let expires = Some(entries::deletion_ends(now));
+        let deletion = Change { place, content, version, expires, writes, copies, is_deleted: true };
+        self.entries.take(now, deletion).expect("a deletion always fits");
+        let change = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
+        self.copy(now, place, change, copies, terms.awaits_copies);
+        true
+    }
+
+    fn group(&self, place: KeyHash) -> u16 {
+        self.config.layout.group_of(place) as u16
+    }
+
+    /// The next caller that can go on: its copies exist, its claim has ended, or its key has another owner.
+    pub fn poll_released(&mut self) -> Option<W> {
+        self.released.pop()
+    }
+
+    /// See [`SharedTime`].
+    fn time(&self, now: Instant) -> u64 {
+        self.time.at(now)
+    }
+
+    fn next_version(&mut self, now: Instant) -> u64 {
+        self.time.begin();
+        self.last_version = self.time(now).max(self.last_version + 1);
+        self.last_version
+    }
+
+    /// Whether [`poll_request`](Self::poll_request) may have something.
+    pub fn has_requests(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// The next request for another process.
+    pub fn poll_request(&mut self, now: Instant) -> Option<Outgoing> {
+        while let Some(node) = self.ready.first().copied() {
+            if let Some((sent, request)) = self.next_request(now, node) {
+                let peer = self.peers.get_mut(&node)?;
+                peer.note_sent(sent.kind);
+                self.requests_so_far += 1;
+                self.requests.insert(self.requests_so_far, sent);
+                return Some(Outgoing { id: self.requests_so_far, to: peer.process, body: request });
+            }
+            self.ready.remove(&node);
+        }
+        None
+    }
+
+    fn next_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
+        self.peers.get(&node).filter(|peer| peer.not_before <= now && peer.is_able && peer.has_work())?;
+        for kind in Kind::ALL {
+            if !self.peers[&node].has_room_for(kind) {
+                continue;
+            }
+            let request = match kind {
+                Kind::UrgentClaim | Kind::Claim => self.claim_request(now, node, kind),
+                Kind::Change => self.change_request(now, node),
+                Kind::Repair => self.repair_request(now, node),
+                Kind::Offer => self.offer_request(now, node),
+            };
+            if request.is_some() {
+                return request;
+            }
+        }
+        None
+    }
+
+    fn sent(&self, to: NodeId, kind: Kind) -> Sent {
+        let peer = self.peers[&to].id;
+        Sent { to, peer, kind, claims: Vec::new(), entries: Vec::new(), groups: Vec::new() }
+    }
+
+    /// Handles the answer to a request.
+    pub fn handle_answer(&mut self, now: Instant, id: u64, answer: Answer<'_>) {
+        let Some(sent) = self.requests.remove(&id) else { return };
+        let Some(peer) = self.peers.get_mut(&sent.to).filter(|peer| peer.id == sent.peer) else { return };
+        peer.note_answered(sent.kind);
+        if sent.kind == Kind::Change {
+            sent.groups.iter().for_each(|group| peer.changes.end(*group));
+        }
+        self.ready.insert(sent.to);
+        for entry in &sent.entries {
+            if peer.sent.get(&entry.key) == Some(&entry.version) {
+                peer.sent.remove(&entry.key);
+            }
+        }
+        let (response, missing) = match answer {
+            Answer::Unable => return self.note_unable(now, sent.to),
+            // It keeps nothing, and has nothing to give.
+            Answer::Body([]) if !sent.claims.is_empty() => {
+                let groups = sent.claims.iter().map(|(group, ..)| message::HeldGroup::empty(*group)).collect();
+                (Some(Response::Have { time: 0, groups, items: Vec::new() }), Vec::new())
+            }
+            Answer::Body(body) => message::decode_response(body)
+                .map_or_else(|_| Default::default(), |(response, missing)| (Some(response), missing)),
+            Answer::Failed => Default::default(),
+        };
+        let retry_after = match &response {
+            // One of the two is a few milliseconds behind.
+            Some(Response::OtherRing) => OTHER_RING_RETRY_AFTER,
+            None => RETRY_AFTER,
+            Some(_) => Duration::ZERO,
+        };
+        if !retry_after.is_zero() {
+            return self.send_again(now, retry_after, sent);
+        }
+        peer.failures = 0;
+        let counts = |time: u64| time >= peer.counts_since;
+        match response {
+            Some(Response::Have { time, groups, items }) => {
+                let from = counts(time).then_some(sent.peer);
+                self.time.hear(now, time);
+                self.missing.hear(now, missing, |node| node == self.config.me || self.peers.contains_key(&node));
+                self.take(now, &sent, from, groups, &items);
+            }
+            Some(Response::Copied { time, refused, outdated }) => {
+                let counts = counts(time);
+                self.time.hear(now, time);
+                match counts {
+                    true => self.note_copied(now, &sent, &refused, &outdated),
+                    false => self.send_again(now, Duration::ZERO, sent),
+                }
+            }
+            Some(Response::Offered { time, verdicts }) => {
+                let counts = counts(time);
+                self.time.hear(now, time);
+                match counts {
+                    true => self.note_verdicts(now, &sent, &verdicts),
+                    false => self.send_again(now, Duration::ZERO, sent),
+                }
+            }
+            Some(Response::OtherRing) | None => {}
+        }
+    }
+
+    /// Sends a failed request again, `after` this time or a multiple of it.
+    fn send_again(&mut self, now: Instant, after: Duration, sent: Sent) {
+        let Some(peer) = self.peers.get_mut(&sent.to) else { return };
+        let at = peer.retry_at(now, after);
+        self.retries.insert((at, sent.to));
+        match sent.kind {
+            Kind::UrgentClaim | Kind::Claim => {
+                for (group, number, cursor) in sent.claims {
+                    if self.claims.get(&group).is_some_and(|claim| claim.number == number) {
+                        peer.claims.entry(group).or_insert(cursor);
+                        if sent.kind == Kind::UrgentClaim {
+                            peer.urgent.insert(group);
+                        }
+                    }
+                }
+            }
+            Kind::Change => {
+                let again = sent.entries.into_iter().map(|change| peer.changes.push(change));
+                if !again.fold(true, |all, queued| all & queued) {
+                    self.check_all(at);
+                }
+            }
+            Kind::Repair => peer.repairs.extend(sent.groups),
+            Kind::Offer => peer.offers.extend(sent.groups),
+        }
+    }
+
+    /// Notes that a process runs an earlier release, which keeps no entries of others.
+    fn note_unable(&mut self, now: Instant, node: NodeId) {
+        self.peers.get_mut(&node).into_iter().for_each(Peer::give_up);
+        self.renew_claims(now, None);
+        self.send_pending(now);
+        self.check_all(now);
+    }
+
+    /// Answers a request of another process. An empty answer means that the body is not a request.
+    pub fn handle_request(&mut self, now: Instant, from: Instance, body: &[u8]) -> Vec<u8> {
+        let Ok(request) = message::decode::<Request<'_>>(body) else { return Vec::new() };
+        match request {
+            Request::Claim { ring, time, groups } => self.handle_claim(now, from, (ring, time), &groups),
+            Request::Copy { time, items } => self.handle_copies(now, from, time, &items),
+            Request::Offer { time, entries } => self.handle_offers(now, from, time, &entries),
+        }
+    }
+
+    /// When [`handle_timeout`](Self::handle_timeout) has something to do.
+    pub fn poll_timeout(&self, now: Instant) -> Option<Instant> {
+        if self.next_check < self.config.layout.groups() {
+            return Some(now);
+        }
+        let retries = self.retries.first().map(|(at, _)| *at);
+        let pending = (!self.pending.is_empty()).then(|| now + copies::SPREAD_AFTER);
+        let checks = self.checks.first().map(|(at, _)| *at);
+        [retries, pending, checks, self.entries.next_expiry(), Some(self.check_all_at)].into_iter().flatten().min()
+    }
+
+    /// Whether [`handle_timeout`](Self::handle_timeout) has something to do before `planned`, because of what has just happened.
+    pub fn is_due_before(&self, now: Instant, planned: Instant) -> bool {
+        self.poll_timeout(now).is_some_and(|next| next < planned)
+    }
+
+    /// Does a little of what has to be done by now. Returns whether there is more.
+    pub fn handle_timeout(&mut self, now: Instant) -> bool {
+        let groups = self.config.layout.groups();
+        self.note_restored(now);
+        if self.check_all_at <= now {
+            self.note_settled();
+            self.check_all(now);
+            self.checks_routinely = true;
+        }
+        for _ in 0..CHECKS_AT_ONCE {
+            let due = self.checks.first().copied().filter(|(at, _)| *at <= now);
+            match due {
+                Some(due) => {
+                    self.checks.remove(&due);
+                    self.check(now, due.1);
+                }
+                None if self.next_check < groups => {
+                    self.next_check += 1;
+                    self.check(now, self.next_check as u16 - 1);
+                }
+                None => break,
+            }
+        }
+        self.missing.expire(now);
+        let is_incomplete = !self.missing.is_empty();
+        let settled = self.settled;
+        let keeps = |entry: &Entry| is_incomplete && entry.version() > settled;
+        let has_expired = self.entries.sweep_next(now, keeps);
+        self.spread_pending(now);
+        while let Some((at, node)) = self.retries.first().copied().filter(|(at, _)| *at <= now) {
+            self.retries.remove(&(at, node));
+            self.ready.insert(node);
+        }
+        has_expired || self.next_check < groups || self.checks.first().is_some_and(|(at, _)| *at <= now)
+    }
+
+    /// Whether the node owns any keys.
+    pub fn owns_keys(&self) -> bool {
+        self.surroundings.as_ref().is_some_and(|seen| seen.owned.count() > 0)
+    }
+}
+
+/// How many groups are checked at once.
+const CHECKS_AT_ONCE: usize = 16;
+/// How often all groups are checked although nothing has changed: a node that got a copy because others were slow keeps it until
+/// then.
+const CHECK_ALL_EVERY: Duration = Duration::from_secs(60);

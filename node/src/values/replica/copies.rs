@@ -1,0 +1,326 @@
+//! Copies of entries at other nodes: who should have them, and who waits for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swimring_membership::{Instance, Instant, NodeId};
+use swimring_ring::KeyHash;
+
+use super::claims::item;
+use super::entries::{COPIES_MAX, Merged, PeerId};
+use super::message::{self, Item, Request, Response};
+use super::peer::{Kind, VersionRef};
+use super::{Access, MESSAGE_BYTES, RETRY_AFTER, Replica, Sent};
+
+/// If a copy takes longer, the next node gets one as well. So callers do not notice that a node has died.
+pub(super) const SPREAD_AFTER: Duration = Duration::from_millis(100);
+/// Most further nodes that get a copy.
+const SPREAD_MAX: usize = 3;
+
+/// A change for whose copies a caller waits.
+#[derive(Debug)]
+pub(super) struct Pending<W> {
+    place: KeyHash,
+    /// The latest version of the key.
+    change: VersionRef,
+    copies: u8,
+    /// The highest version that each process has confirmed.
+    confirmed: Vec<(PeerId, u64)>,
+    waiting: Vec<(u64, W)>,
+    sent: Instant,
+    /// How many more nodes than necessary have got a copy.
+    spread: usize,
+}
+
+/// The holders of a few arcs, by place of the arc and number of copies.
+pub(super) type Holders = BTreeMap<(u32, u8), Vec<NodeId>>;
+
+impl<W> Replica<W> {
+    /// The nodes that should have copies of an entry: the next ones of the ring after the owner. If there are too few, also those
+    /// that are joining.
+    pub(super) fn holders(&self, place: KeyHash, copies: usize) -> Vec<NodeId> {
+        let has_none = copies == 0 || self.peers.is_empty();
+        let Some(seen) = self.surroundings.as_ref().filter(|_| !has_none) else { return Vec::new() };
+        let (owner, me) = (seen.ring.owner(place).ok(), self.config.me);
+        let is_able = |node: &NodeId| *node == me || self.peers.get(node).is_some_and(|peer| peer.is_able);
+        let unable = self.peers.values().filter(|peer| !peer.is_able).count();
+        let next = seen.ring.owners(place, copies + 1 + unable);
+        let joining = self.peers.iter().filter(|(_, peer)| peer.joins).map(|(node, _)| *node);
+        let candidates = next.iter().map(|owner| owner.id).chain(joining);
+        candidates.filter(|node| Some(*node) != owner && is_able(node)).take(copies).collect()
+    }
+
+    /// Whether there are enough other nodes for so many copies.
+    pub fn has_holders(&self, place: KeyHash, copies: u8) -> bool {
+        usize::from(copies) <= COPIES_MAX && self.holders(place, copies.into()).len() >= copies.into()
+    }
+
+    /// Like [`holders`](Self::holders), for many entries of a few arcs.
+    pub(super) fn holders_in<'a>(&self, known: &'a mut Holders, place: KeyHash, copies: u8) -> &'a [NodeId] {
+        let arc = self.surroundings.as_ref().map_or(0, |seen| seen.ring.arc(place).0);
+        known.entry((arc, copies)).or_insert_with(|| self.holders(place, usize::from(copies).min(COPIES_MAX)))
+    }
+
+    /// Sends a change of this node to the nodes that should have copies.
+    pub(super) fn copy(&mut self, now: Instant, place: KeyHash, change: VersionRef, copies: u8, is_awaited: bool) {
+        let holders = self.holders(place, usize::from(copies).min(COPIES_MAX));
+        holders.iter().for_each(|node| self.queue_change(*node, change));
+        if is_awaited && !holders.is_empty() {
+            let pending = self.pending.entry(change.key).or_insert_with(|| Pending {
+                place,
+                change,
+                copies,
+                confirmed: Vec::new(),
+                waiting: Vec::new(),
+                sent: now,
+                spread: 0,
+            });
+            (pending.change, pending.copies) = (change, copies);
+        }
+    }
+
+    fn queue_change(&mut self, node: NodeId, change: VersionRef) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            if !peer.changes.push(change) {
+                peer.repairs.insert(change.group);
+            }
+            self.ready.insert(node);
+        }
+    }
+
+    /// Lets a caller wait until the copies exist that its answer depends on. Returns false if they do.
+    pub fn await_copies(&mut self, key: &[u8], caller: impl FnOnce() -> W) -> bool {
+        if self.pending.is_empty() {
+            return false;
+        }
+        let key = self.entries.key_number(key);
+        let Some(pending) = self.pending.get_mut(&key) else { return false };
+        pending.waiting.push((pending.change.version, caller()));
+        true
+    }
+
+    /// Sends the changes for whose copies callers wait to the nodes that should have them by the present ring.
+    pub(super) fn send_pending(&mut self, now: Instant) {
+        for key in self.pending.keys().copied().collect::<Vec<_>>() {
+            self.resend(now, key, None);
+            self.release_copied(key);
+        }
+    }
+
+    /// Sends the changes that take too long to further nodes.
+    pub(super) fn spread_pending(&mut self, now: Instant) {
+        let late = self.pending.iter().filter(|(_, pending)| now.since(pending.sent) >= SPREAD_AFTER);
+        let late: Vec<u64> = late.map(|(key, _)| *key).collect();
+        late.into_iter().for_each(|key| self.spread(now, key, None));
+    }
+
+    /// Sends a change for whose copies a caller waits to one more node. Not to one that has just refused it: that would go on
+    /// without a pause.
+    fn spread(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
+        if let Some(pending) = self.pending.get_mut(&key) {
+            pending.spread = (pending.spread + 1).min(SPREAD_MAX);
+            self.resend(now, key, refused_by);
+        }
+    }
+
+    fn resend(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
+        let Some(pending) = self.pending.get_mut(&key) else { return };
+        pending.sent = now;
+        let Pending { place, change, copies, spread, .. } = *pending;
+        let targets = match self.owner(place) {
+            Some(owner) if owner != self.config.me => vec![owner],
+            _ => self.holders(place, usize::from(copies) + spread),
+        };
+        let targets = targets.into_iter().filter(|node| Some(*node) != refused_by);
+        targets.for_each(|node| self.queue_change(node, change));
+    }
+
+    /// Lets those callers go on whose copies exist.
+    fn release_copied(&mut self, key: u64) {
+        let Some(pending) = self.pending.get(&key) else { return };
+        let needed = match self.owner(pending.place) {
+            // Another owner has to have what this node has written as its predecessor.
+            Some(owner) if owner != self.config.me => 1,
+            _ => self.holders(pending.place, usize::from(pending.copies).min(COPIES_MAX)).len(),
+        };
+        // A copy at a process that is gone does not count.
+        let is_present = |id: PeerId| self.peers.values().any(|peer| peer.id == id);
+        let confirmed = pending.confirmed.iter().filter(|(by, _)| is_present(*by));
+        let mut confirmed: Vec<u64> = confirmed.map(|(_, version)| *version).collect();
+        confirmed.sort_unstable_by(|one, other| other.cmp(one));
+        let safe = match needed.checked_sub(1) {
+            Some(last) => confirmed.get(last).copied().unwrap_or(0),
+            None => u64::MAX,
+        };
+        let pending = self.pending.get_mut(&key).expect("it was just found");
+        let is_over = pending.change.version <= safe;
+        let (done, waiting) =
+            std::mem::take(&mut pending.waiting).into_iter().partition(|(version, _)| *version <= safe);
+        pending.waiting = waiting;
+        let done: Vec<(u64, W)> = done;
+        self.released.extend(done.into_iter().map(|(_, caller)| caller));
+        if is_over {
+            self.pending.remove(&key);
+        }
+    }
+
+    /// Notes that a process has this version of an entry, or a later one.
+    pub(super) fn note_confirmed(&mut self, version: VersionRef, peer: PeerId) {
+        let entry = self.entries.by_number(version.group.into(), version.key);
+        entry.filter(|entry| entry.version() == version.version).into_iter().for_each(|entry| entry.note_at(peer));
+        if let Some(pending) = self.pending.get_mut(&version.key) {
+            match pending.confirmed.iter_mut().find(|(by, _)| *by == peer) {
+                Some((_, held)) => *held = version.version.max(*held),
+                None => pending.confirmed.push((peer, version.version)),
+            }
+            self.release_copied(version.key);
+        }
+    }
+
+    pub(super) fn change_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
+        let (mut sent, mut items, mut bytes) = (self.sent(node, Kind::Change), Vec::new(), 0);
+        let (time, entries) = (self.time(now), &self.entries);
+        let peer = self.peers.get_mut(&node)?;
+        while bytes < MESSAGE_BYTES
+            && let Some((group, mut changes)) = peer.changes.begin()
+        {
+            // The latest version counts: earlier ones need not be sent.
+            let latest = |change: &VersionRef| entries.get_by_number(group.into(), change.key);
+            let length = changes.iter().filter_map(latest).map(message::bytes_of).sum::<usize>();
+            let is_too_long = !items.is_empty() && bytes + length > MESSAGE_BYTES;
+            let mut next = 0;
+            while let Some(change) = changes.get(next).filter(|_| !is_too_long) {
+                let is_sent = |version| peer.sent.get(&change.key) == Some(&version);
+                if let Some(entry) = latest(change).filter(|entry| !entry.is_at(peer.id) && !is_sent(entry.version())) {
+                    if !items.is_empty() && bytes + message::bytes_of(entry) > self.config.message_bytes_max {
+                        break;
+                    }
+                    peer.sent.insert(change.key, entry.version());
+                    sent.entries.push(VersionRef { version: entry.version(), ..*change });
+                    bytes += message::bytes_of(entry);
+                    items.push(item(now, entry));
+                }
+                next += 1;
+            }
+            if next < changes.len() {
+                peer.changes.put_back(group, changes.split_off(next));
+            }
+            match sent.entries.last().is_some_and(|last| last.group == group) {
+                true => sent.groups.push(group),
+                false => peer.changes.end(group),
+            }
+            if is_too_long {
+                break;
+            }
+        }
+        let request = (!items.is_empty()).then(|| message::encode_long(&Request::Copy { time, items }, bytes))?;
+        let keys: BTreeSet<u64> = sent.entries.iter().map(|entry| entry.key).collect();
+        self.void_offers(|offered| keys.contains(&offered.key));
+        Some((sent, request))
+    }
+
+    pub(super) fn repair_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
+        let (mut sent, mut items, mut bytes) = (self.sent(node, Kind::Repair), Vec::new(), 0);
+        let time = self.time(now);
+        let mut groups = std::mem::take(&mut self.peers.get_mut(&node)?.repairs);
+        let peer = &self.peers[&node];
+        'message: while bytes < MESSAGE_BYTES
+            && let Some(group) = groups.pop_first()
+        {
+            let mut known = Holders::new();
+            for entry in self.entries.group(group.into()) {
+                let (place, version) = (entry.place(), entry.version());
+                let lacks = entry.copies() > 0 && !entry.is_at(peer.id) && self.access(place) == Access::Served;
+                if !lacks || !self.holders_in(&mut known, place, entry.copies()).contains(&node) {
+                    continue;
+                }
+                let key = self.entries.key_number(entry.content().key());
+                if peer.sent.get(&key) == Some(&version) {
+                    continue;
+                }
+                if !items.is_empty() && bytes + message::bytes_of(entry) > self.config.message_bytes_max {
+                    groups.insert(group);
+                    break 'message;
+                }
+                sent.entries.push(VersionRef { group, key, version });
+                bytes += message::bytes_of(entry);
+                items.push(item(now, entry));
+            }
+            sent.groups.push(group);
+        }
+        let peer = self.peers.get_mut(&node)?;
+        peer.repairs = groups;
+        peer.sent.extend(sent.entries.iter().map(|entry| (entry.key, entry.version)));
+        (!items.is_empty()).then(|| (sent, message::encode_long(&Request::Copy { time, items }, bytes)))
+    }
+
+    /// The process that has sent a message at this time, and whether what it says of its entries still counts: a message that was
+    /// held up by a partition arrives later than others that contradict it.
+    pub(super) fn sender(&self, from: Instance, time: u64) -> Option<(PeerId, bool)> {
+        let peer = self.peers.get(&from.node).filter(|peer| peer.process == from)?;
+        Some((peer.id, time >= peer.counts_since))
+    }
+
+    /// Keeps copies that another process sends, and takes over entries that it gives up.
+    pub(super) fn handle_copies(&mut self, now: Instant, from: Instance, time: u64, items: &[Item<'_>]) -> Vec<u8> {
+        let peer = self.sender(from, time);
+        self.time.hear(now, time);
+        let (mut refused, mut outdated) = (Vec::new(), Vec::new());
+        // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
+        let me = self.config.me;
+        let is_leaving =
+            self.surroundings.as_ref().is_some_and(|seen| seen.ring.members().iter().all(|member| member.id != me));
+        for (item, number) in items.iter().zip(0..) {
+            let place = KeyHash(item.place);
+            let owner = self.owner(place);
+            let is_mine = owner == Some(self.config.me);
+            // Copies come from the owner, and lost entries go to it. Anybody else has an outdated ring, or this node has.
+            let Some((peer, counts)) = peer.filter(|_| is_mine || owner == Some(from.node)) else {
+                refused.push(number);
+                continue;
+            };
+            if is_mine && !counts {
+                self.checks.insert((now, self.group(place)));
+            }
+            match self.merge(now, item, counts.then_some(peer)) {
+                Ok(Merged::Newer) if is_mine || is_leaving => _ = self.checks.insert((now, self.group(place))),
+                Ok(Merged::Newer) => {}
+                Ok(Merged::Same) => {
+                    let key = self.entries.key_number(item.key.0);
+                    self.void_offers(|offered| offered.key == key);
+                }
+                // Until the later version has its copies, the earlier one is not dropped.
+                Ok(Merged::Older) if !is_mine || self.is_copied(place, item.key.0) => outdated.push(number),
+                Ok(Merged::Older) | Err(_) => refused.push(number),
+            }
+        }
+        message::encode(&Response::Copied { time: self.time(now), refused, outdated })
+    }
+
+    /// Whether all nodes that should have a copy of an entry have it.
+    fn is_copied(&self, place: KeyHash, key: &[u8]) -> bool {
+        let Some(entry) = self.entries.find(place, key) else { return true };
+        let holders = self.holders(place, usize::from(entry.copies()).min(COPIES_MAX));
+        holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)))
+    }
+
+    pub(super) fn note_copied(&mut self, now: Instant, sent: &Sent, refused: &[u32], outdated: &[u32]) {
+        for (entry, number) in sent.entries.iter().zip(0..) {
+            if refused.binary_search(&number).is_ok() {
+                self.checks.insert((now + RETRY_AFTER, entry.group));
+                // It has another ring, or is full. The next node may take the copy.
+                self.spread(now, entry.key, Some(sent.to));
+                continue;
+            }
+            self.note_confirmed(*entry, sent.peer);
+            let held = self.entries.get_by_number(entry.group.into(), entry.key).map(|held| held.place());
+            if held.is_some_and(|place| self.owner(place) == Some(sent.to)) {
+                if outdated.binary_search(&number).is_ok() {
+                    self.forget(entry);
+                }
+                // Perhaps this node need not keep it any longer.
+                self.checks.insert((now, entry.group));
+            }
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Checks which entries are where they should be, and offers those of other owners to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swimring_membership::{Instance, Instant, NodeId};
+use swimring_ring::KeyHash;
+
+use super::copies::Holders;
+use super::message::{self, Request, Response, Verdict};
+use super::peer::{Kind, VersionRef};
+use super::{Access, Replica, Sent};
+
+/// About how many entries one offer names.
+const OFFERED_MAX: usize = 8_192;
+/// How long to wait after an owner has said "later".
+const LATER: Duration = Duration::from_millis(50);
+
+impl<W> Replica<W> {
+    /// Finds out which entries of a group other nodes should have, and to whom this node has to offer what it has.
+    pub(super) fn check(&mut self, now: Instant, group: u16) {
+        let (mut known, mut is_unclear, mut is_expected) = (Holders::new(), false, false);
+        let (mut repairs, mut offers, mut unable) = (BTreeSet::new(), BTreeSet::new(), false);
+        for entry in self.entries.group(group.into()) {
+            let (place, copies) = (entry.place(), entry.copies());
+            let access = self.access(place);
+            if access == Access::Served {
+                let holders = self.holders_in(&mut known, place, copies);
+                repairs.extend(holders.iter().filter(|node| !entry.is_at(self.peers[*node].id)));
+            } else if access == Access::Elsewhere {
+                let owner = self.owner(place).and_then(|owner| Some((owner, self.peers.get(&owner)?)));
+                match owner {
+                    Some((_, peer)) if !peer.is_able => unable = true,
+                    // The owner is about to claim it.
+                    Some(_) if self.serving.has(place) && now < self.expects_claims_until => is_expected = true,
+                    Some((owner, peer)) => {
+                        let is_holder = self.holders_in(&mut known, place, copies).contains(&self.config.me);
+                        offers.extend((!entry.is_at(peer.id) || !is_holder).then_some(owner));
+                    }
+                    None => is_unclear = true,
+                }
+            }
+        }
+        for node in repairs {
+            self.peers.get_mut(&node).into_iter().for_each(|peer| _ = peer.repairs.insert(group));
+            self.ready.insert(node);
+        }
+        for node in offers {
+            self.peers.get_mut(&node).into_iter().for_each(|peer| _ = peer.offers.insert(group));
+            self.ready.insert(node);
+        }
+        if is_unclear {
+            self.checks.insert((now + LATER, group));
+        }
+        if is_expected {
+            self.checks.insert((self.expects_claims_until, group));
+        }
+        if unable {
+            self.drop_unable(group);
+        }
+    }
+
+    /// Drops entries whose owner runs an earlier release, which does not take them over. It begins without them, and would get
+    /// outdated ones back later.
+    fn drop_unable(&mut self, group: u16) {
+        let Some(seen) = &self.surroundings else { return };
+        let peers = &self.peers;
+        let is_unable = |owner: NodeId| peers.get(&owner).is_some_and(|peer| !peer.is_able);
+        self.entries.retain(group.into(), |entry| !seen.ring.owner(entry.place()).is_ok_and(is_unable));
+    }
+
+    pub(super) fn offer_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
+        let (mut sent, mut entries) = (self.sent(node, Kind::Offer), Vec::new());
+        let mut groups = std::mem::take(&mut self.peers.get_mut(&node)?.offers);
+        let owner = self.peers[&node].id;
+        while entries.len() < OFFERED_MAX
+            && let Some(group) = groups.pop_first()
+        {
+            let mut known = Holders::new();
+            for entry in self.entries.group(group.into()).iter().filter(|entry| self.owner(entry.place()) == Some(node))
+            {
+                let (place, version) = (entry.place(), entry.version());
+                let holders = self.holders_in(&mut known, place, entry.copies());
+                let key = self.entries.key_number(entry.content().key());
+                // After the answer to a copy on its way, the group is checked again.
+                let is_sent = self.peers[&node].sent.contains_key(&key);
+                if !is_sent && (!entry.is_at(owner) || !holders.contains(&self.config.me)) {
+                    entries.push((place.0, version));
+                    sent.entries.push(VersionRef { group, key, version });
+                }
+            }
+            sent.groups.push(group);
+        }
+        self.peers.get_mut(&node)?.offers = groups;
+        let time = self.time(now);
+        (!entries.is_empty()).then(|| (sent, message::encode(&Request::Offer { time, entries })))
+    }
+
+    /// Ignores what an owner will say of entries that it was offered: meanwhile, it may hear in another way that this node has them.
+    /// If this node dropped them then, the owner would count on a copy that does not exist.
+    pub(super) fn void_offers(&mut self, is_void: impl Fn(&VersionRef) -> bool) {
+        let offers = self.requests.values_mut().filter(|sent| sent.kind == Kind::Offer);
+        let entries = offers.flat_map(|sent| &mut sent.entries).filter(|offered| is_void(offered));
+        entries.for_each(|offered| offered.version = 0);
+    }
+
+    /// Tells another process what to do with entries that this node owns.
+    pub(super) fn handle_offers(&mut self, now: Instant, from: Instance, time: u64, entries: &[(u64, u64)]) -> Vec<u8> {
+        let peer = self.sender(from, time).filter(|(_, counts)| *counts).map(|(peer, _)| peer);
+        self.time.hear(now, time);
+        let (mut known, mut verdicts) = (Holders::new(), Vec::with_capacity(entries.len()));
+        let (mut last, mut held) = (None, BTreeMap::new());
+        // The answer to a claim may say that the process has an entry, after it was told to drop it.
+        let claims = self.requests.values().filter(|sent| sent.to == from.node).flat_map(|sent| &sent.claims);
+        let claimed: BTreeSet<u16> = claims.map(|(group, ..)| *group).collect();
+        for (place, version) in entries {
+            let (place, group) = (KeyHash(*place), self.group(KeyHash(*place)));
+            let is_clear = self.access(place) == Access::Served && !claimed.contains(&group);
+            let Some(peer) = peer.filter(|_| is_clear) else {
+                verdicts.push(Verdict::Later);
+                continue;
+            };
+            if last.replace(group) != Some(group) {
+                let entries = self.entries.group(group.into()).iter();
+                let number = |key: &[u8]| self.entries.key_number(key);
+                held = entries.map(|entry| ((entry.place(), entry.version()), number(entry.content().key()))).collect();
+            }
+            let Some(key) = held.get(&(place, *version)).copied() else {
+                verdicts.push(Verdict::Want);
+                continue;
+            };
+            let Some(entry) = self.entries.get_by_number(group.into(), key) else { continue };
+            let holders = self.holders_in(&mut known, place, entry.copies());
+            let is_copied = holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)));
+            // The answer to a copy that is on its way would say that the process has the entry, after it was told to drop it.
+            let is_sent = self.peers.get(&from.node).is_some_and(|peer| peer.sent.contains_key(&key));
+            if holders.contains(&from.node) {
+                verdicts.push(Verdict::Keep);
+                self.note_confirmed(VersionRef { group, key, version: *version }, peer);
+            } else if is_copied && !is_sent {
+                verdicts.push(Verdict::Drop);
+                self.entries.by_number(group.into(), key).into_iter().for_each(|entry| entry.forget_at(peer));
+            } else {
+                verdicts.push(Verdict::Later);
+                self.checks.insert((now, group));
+            }
+        }
+        message::encode(&Response::Offered { time: self.time(now), verdicts })
+    }
+
+    pub(super) fn note_verdicts(&mut self, now: Instant, sent: &Sent, verdicts: &[Verdict]) {
+        for (offered, verdict) in sent.entries.iter().zip(verdicts) {
+            match verdict {
+                // See `void_offers`.
+                _ if offered.version == 0 => _ = self.checks.insert((now + LATER, offered.group)),
+                Verdict::Later => _ = self.checks.insert((now + LATER, offered.group)),
+                Verdict::Want => {
+                    let entry = self.entries.by_number(offered.group.into(), offered.key);
+                    entry.into_iter().for_each(|entry| entry.forget_at(sent.peer));
+                    let peer = self.peers.get_mut(&sent.to);
+                    if !peer.is_some_and(|peer| peer.changes.push(*offered)) {
+                        self.checks.insert((now + LATER, offered.group));
+                    }
+                }
+                Verdict::Keep | Verdict::Drop => {
+                    let entry = self.entries.by_number(offered.group.into(), offered.key);
+                    let entry = entry.filter(|entry| entry.version() == offered.version);
+                    let place = entry.map(|entry| {
+                        entry.forget_all();
+                        (entry.place(), entry.copies())
+                    });
+                    self.note_confirmed(*offered, sent.peer);
+                    if *verdict == Verdict::Drop {
+                        self.forget(offered);
+                    } else if place.is_some_and(|(place, copies)| !self.is_holder(place, copies)) {
+                        // The owner does not know the latest ring yet.
+                        self.checks.insert((now + LATER, offered.group));
+                    }
+                }
+            }
+        }
+    }
+
+    fn is_holder(&self, place: KeyHash, copies: u8) -> bool {
+        self.holders_in(&mut Holders::new(), place, copies).contains(&self.config.me)
+    }
+
+    /// Drops a version of an entry that this node does not own.
+    pub(super) fn forget(&mut self, dropped: &VersionRef) {
+        let held = self.entries.get_by_number(dropped.group.into(), dropped.key);
+        let place = held.filter(|entry| entry.version() == dropped.version).map(|entry| entry.place());
+        if place.is_some_and(|place| self.access(place) == Access::Elsewhere) {
+            self.entries.remove_by_number(dropped.group.into(), dropped.key);
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Single cases that random schedules hardly meet.
+
+use super::counter::{COUNTER, Counter, KEYS_WITH_KINDS};
+use super::*;
+
+#[test]
+fn entries_that_do_not_fit_into_one_message_are_all_copied() {
+    let mut cluster = Cluster::new(1, 1, Trouble::Orderly);
+    let (now, terms) = (cluster.now, Terms { copies: 1, ..Terms::default() });
+    for length in (0..1_000).map(|key| key * 7 % 3_000) {
+        let content = KeyValue::new(format!("key {length}").as_bytes(), &vec![0; length]);
+        cluster.nodes[0].store.as_mut().unwrap().put(now, place(0), content, terms).unwrap();
+    }
+    cluster.start(1);
+    cluster.meet(0, 1);
+    cluster.settle(true);
+    let held = cluster.nodes[..2].iter().map(|node| node.store.as_ref().unwrap().entries().len());
+    assert_eq!(held.collect::<Vec<_>>(), [1_000, 1_000]);
+}
+
+#[test]
+fn a_deleted_value_does_not_return_with_a_node_that_was_away_for_half_an_hour() {
+    let mut cluster = Cluster::new(3, 2, Trouble::Crashes);
+    let away = (0..3).find(|node| cluster.nodes[*node].store.as_ref().unwrap().access(place(0)) != Access::Served);
+    let away = away.expect("one node serves the key");
+    let others: Vec<usize> = (0..3).filter(|node| *node != away).collect();
+    others.iter().for_each(|node| cluster.write(*node, 0, false));
+    cluster.settle(false);
+    assert!(cluster.nodes[away].store.as_ref().unwrap().entries().find(place(0), KEYS[0]).is_some());
+    cluster.nodes[away].is_paused = true;
+    others.iter().for_each(|node| cluster.give_up(*node, away));
+    cluster.settle(false);
+    others.iter().for_each(|node| cluster.write(*node, 0, true));
+    cluster.forgets_the_dead = true;
+    others.iter().for_each(|node| cluster.observe(*node, false));
+    for _ in 0..30 {
+        cluster.now = cluster.now + Duration::from_secs(60);
+        cluster.settle(false);
+    }
+    cluster.resume(away, others[0]);
+    cluster.settle(true);
+    cluster.check();
+    assert_eq!(cluster.faults, [""; 0]);
+    for node in &cluster.nodes[..3] {
+        let held = node.store.as_ref().unwrap().entries().find(place(0), KEYS[0]);
+        assert!(held.is_none_or(Entry::is_deleted), "the value is back");
+    }
+}
+
+#[test]
+fn both_sides_of_a_partition_add_to_one_counter() {
+    let mut cluster = Cluster::new(2, 1, Trouble::Partitions);
+    let key = [KEYS_WITH_KINDS, b'n'];
+    let counter = |cluster: &Cluster, node: usize| {
+        let held = cluster.nodes[node].store.as_ref().unwrap().entries().find(place(0), &key);
+        held.map(|entry| Counter::decode(&entry.content().value()[1..]).unwrap())
+    };
+    let add = |cluster: &mut Cluster, node: usize, by: i64| {
+        let mut sum = counter(cluster, node).unwrap_or(Counter::new(0, 0));
+        let (now, terms) = (cluster.now, Terms { copies: 1, ..Terms::default() });
+        let store = cluster.nodes[node].store.as_mut().unwrap();
+        if store.access(place(0)) == Access::Served {
+            sum.add(store.writer(now), by).unwrap();
+            let value = [&[COUNTER], &*sum.encode()].concat();
+            store.put(now, place(0), KeyValue::new(&key, &value), terms).unwrap();
+        }
+        store.access(place(0)) == Access::Served
+    };
+    assert_eq!((0..2).filter(|node| add(&mut cluster, *node, 5)).count(), 1, "one node owns the key");
+    cluster.settle(false);
+    cluster.side[1] = true;
+    [(0, 1), (1, 0)].into_iter().for_each(|(node, other)| cluster.give_up(node, other));
+    cluster.exchange();
+    assert!(add(&mut cluster, 0, 3) && add(&mut cluster, 1, 4), "both sides serve");
+    cluster.settle(true);
+    assert_eq!([0, 1].map(|node| counter(&cluster, node).unwrap().value()), [12, 12]);
+}
+
+#[test]
+fn after_a_crash_in_a_large_cluster_a_store_asks_a_few_others() {
+    let (all, now) = (200_u64, Instant::from_millis(1_000));
+    let member = |node: u64| RingMember { id: NodeId::from_u128(node.into()), weight: 1, zone: None };
+    let instance = |node: u64| Instance { node: NodeId::from_u128(node.into()), life: node };
+    let layout = Layout::new(4, 14);
+    let (me, limits) = (instance(0), StoreLimits { entries_max: 100, bytes_max: 10_000 });
+    let mut store: Replica<u64> = Replica::new(StoreConfig {
+        me: me.node,
+        process_id: 0,
+        layout,
+        limits,
+        message_bytes_max: MESSAGE_BYTES_MAX_MIN,
+        seed: 0,
+        allocate: KeyValue::new,
+    });
+    let mut asked_by = |members: Vec<u64>| {
+        let ring = Arc::new(Ring::build(Placement { arcs_log2: 14 }, members.iter().map(|node| member(*node))));
+        let owned = Arc::new(Cells::owned(layout, &ring, me.node));
+        let others = members[1..].iter().map(|node| (instance(*node), false)).collect();
+        store.observe(now, Surroundings { ring, owned, others, down: Vec::new(), retaken: false });
+        let mut asked = BTreeSet::new();
+        while let Some(request) = store.poll_request(now) {
+            asked.insert(request.to);
+            // They have nothing.
+            store.handle_answer(now, request.id, Answer::Body(&[]));
+        }
+        assert_eq!(store.progress().claiming, 0, "the claims have ended");
+        asked.len()
+    };
+    assert_eq!(asked_by((0..all).collect()), 199, "a node that joins does not know who owned its keys");
+    // One in a few of the others gets a key of a node that has died.
+    let most = (1..20).map(|dead| asked_by((0..all).filter(|node| *node > dead || *node == 0).collect())).max();
+    assert!(most.is_some_and(|most| (16..60).contains(&most)), "asked {most:?}");
+}
+
+#[test]
+fn a_deleted_value_does_not_return_although_all_others_were_restarted_meanwhile() {
+    let mut cluster = Cluster::new(3, 2, Trouble::Crashes);
+    (0..3).for_each(|node| cluster.write(node, 0, false));
+    cluster.settle(false);
+    cluster.nodes[2].is_paused = true;
+    [0, 1].into_iter().for_each(|node| cluster.give_up(node, 2));
+    cluster.settle(false);
+    [0, 1].into_iter().for_each(|node| cluster.write(node, 0, true));
+    cluster.settle(false);
+    // Views have long ceased to list the missing node when others start.
+    cluster.forgets_the_dead = true;
+    for (node, other) in [(0, 1), (1, 0)] {
+        cluster.become_(node, Draining);
+        cluster.settle(false);
+        cluster.nodes[other].members[2] = NOBODY[2];
+        cluster.start(node);
+        cluster.meet(other, node);
+        cluster.settle(false);
+        cluster.now = cluster.now + Duration::from_secs(60);
+    }
+    for _ in 0..10 {
+        cluster.now = cluster.now + Duration::from_secs(60);
+        cluster.settle(false);
+    }
+    cluster.resume(2, 0);
+    cluster.settle(true);
+    for node in &cluster.nodes[..3] {
+        let held = node.store.as_ref().unwrap().entries().find(place(0), KEYS[0]);
+        assert!(held.is_none_or(Entry::is_deleted), "the value is back");
+    }
+}
+
+#[test]
+fn what_was_changed_in_one_step_is_copied_as_a_whole() {
+    let mut cluster = Cluster::new(2, 1, Trouble::Orderly);
+    let serves = |node: &usize| cluster.nodes[*node].store.as_ref().unwrap().access(place(0)) == Access::Served;
+    let owner = (0..2).find(serves).expect("one node owns the keys");
+    let terms = Terms { copies: 1, awaits_copies: true, ..Terms::default() };
+    let number_at = |cluster: &Cluster, key: &[u8]| {
+        let held = cluster.nodes[1 - owner].store.as_ref().unwrap().entries().find(place(0), key);
+        held.map_or(0, |entry| entry.content().value()[0])
+    };
+    for number in 1..60 {
+        cluster.now = cluster.now + Duration::from_millis(1);
+        // Together, they are longer than an ordinary message.
+        for key in [b"one", b"two"] {
+            let content = KeyValue::new(key, &[number; 100_000]);
+            cluster.nodes[owner].store.as_mut().unwrap().put(cluster.now, place(0), content, terms).unwrap();
+        }
+        cluster.pump(owner);
+        // Answers take longer than changes, and overtake each other.
+        if number % 3 == 0 {
+            cluster.deliver(cluster.mail.len() - 1);
+        }
+        assert_eq!(number_at(&cluster, b"one"), number_at(&cluster, b"two"));
+    }
+    cluster.settle(true);
+    assert_eq!((number_at(&cluster, b"one"), number_at(&cluster, b"two")), (59, 59));
+}

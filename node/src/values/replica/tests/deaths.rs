@@ -1,0 +1,83 @@
+//! What stores know of values that died with members.
+
+use super::*;
+
+/// Whether values are lost, as the store of a node sees it.
+fn are_lost(cluster: &Cluster, node: usize) -> Option<bool> {
+    let toll = cluster.nodes[node].store.as_ref().unwrap().toll(cluster.now, cluster.copies);
+    toll.map(|toll| toll.loses_values)
+}
+
+/// Ends a process, and tells the others.
+fn kill(cluster: &mut Cluster, node: usize) {
+    cluster.nodes[node].store = None;
+    let others: Vec<usize> = (0..NODES).filter(|other| cluster.nodes[*other].store.is_some()).collect();
+    others.into_iter().for_each(|other| cluster.give_up(other, node));
+}
+
+#[test]
+fn values_are_lost_only_if_their_owner_and_its_copies_die_at_once() {
+    let mut cluster = Cluster::new(5, 1, Trouble::Crashes);
+    (0..5).for_each(|node| (0..KEYS.len()).for_each(|key| cluster.write(node, key, false)));
+    cluster.settle(false);
+    assert_eq!(are_lost(&cluster, 0), None);
+    kill(&mut cluster, 4);
+    let missing = |cluster: &Cluster| -> usize {
+        let stores = cluster.nodes.iter().filter_map(|node| node.store.as_ref());
+        stores.map(Replica::missing_copies).sum()
+    };
+    let before = missing(&cluster);
+    cluster.settle(false);
+    assert_eq!(are_lost(&cluster, 0), Some(false));
+    assert!(before > 0 && missing(&cluster) == 0, "{before} copies were missing");
+    // The copies exist again, so the next death costs nothing either.
+    cluster.now = cluster.now + Duration::from_secs(10);
+    kill(&mut cluster, 3);
+    assert_eq!(are_lost(&cluster, 0), Some(false));
+    // This one dies at the same time, and nobody knows that all copies existed again in between.
+    kill(&mut cluster, 2);
+    assert_eq!(are_lost(&cluster, 0), Some(true));
+    cluster.settle(false);
+    cluster.nodes[0].store.as_mut().unwrap().note_whole();
+    kill(&mut cluster, 1);
+    assert_eq!(are_lost(&cluster, 0), Some(false), "all members had said that they lack no copies");
+}
+
+#[test]
+fn a_process_that_was_only_cut_off_has_taken_nothing_along() {
+    let mut cluster = Cluster::new(3, 1, Trouble::Crashes);
+    [1, 2].iter().for_each(|other| cluster.give_up(0, *other));
+    assert_eq!(are_lost(&cluster, 0), Some(true));
+    // They hear that they were given up, and object.
+    [1, 2, 1, 2].iter().for_each(|other| cluster.meet(0, *other));
+    assert_eq!(are_lost(&cluster, 0), None);
+}
+
+#[test]
+fn no_value_dies_with_a_zone() {
+    let member = |node: usize| {
+        let zone = Some(["x", "y"][node % 2].parse().expect("the zone is valid"));
+        RingMember { id: id(node), weight: 1, zone }
+    };
+    let ring = Arc::new(Ring::build(PLACEMENT, (0..4).map(member)));
+    let layout = Layout::new(2, PLACEMENT.arcs_log2);
+    let process = |node: usize| Instance { node: id(node), life: 1 };
+    let seen = |others: &[usize], down: &[usize]| Surroundings {
+        ring: Arc::clone(&ring),
+        owned: Arc::new(Cells::owned(layout, &ring, id(0))),
+        others: others.iter().map(|node| (process(*node), false)).collect(),
+        down: down.iter().map(|node| process(*node)).collect(),
+        retaken: false,
+    };
+    let loses = |down: &[usize], others: &[usize]| {
+        let limits = StoreLimits::default();
+        let (message_bytes_max, allocate) = (16 << 20, KeyValue::new);
+        let config = StoreConfig { me: id(0), process_id: 1, layout, limits, message_bytes_max, seed: 1, allocate };
+        let mut store = Replica::<u64>::new(config);
+        store.observe(Instant::ORIGIN, seen(&[1, 2, 3], &[]));
+        store.observe(Instant::ORIGIN, seen(others, down));
+        store.toll(Instant::ORIGIN, 1).is_some_and(|toll| toll.loses_values)
+    };
+    assert!(!loses(&[1, 3], &[2]), "the copies are in the other zone");
+    assert!(loses(&[1, 2], &[3]));
+}

@@ -1,0 +1,300 @@
+//! The store of a node: runs operations on its replica once it serves their keys, and lets their answers wait for copies.
+
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use memmap2::MmapMut;
+use swimring_forwarder::wire::Refusal;
+use swimring_forwarder::{Outcome, Why};
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+use tokio::sync::{Notify, oneshot};
+
+pub use self::contents::StoredData;
+use super::replica::cells::Cells;
+use super::replica::entries::{KeyValue, StoreLimits};
+use super::replica::{Access, GROUPS_LOG2};
+use crate::runtime::calls::{CallOptions, Calls};
+use crate::runtime::service::{Request, ServiceError};
+use crate::transport::system::Clock;
+
+mod contents;
+pub(super) mod driver;
+mod following;
+
+/// How long to wait before a call for a key that has just moved is tried again.
+const RETRY_AFTER: Duration = Duration::from_millis(5);
+/// Values of at least this many bytes get their own memory pages, which return to the system when the value is removed.
+/// The allocator would keep them: after a thousand values of 1 MiB had expired, the process still held 1,066 of 1,126
+/// MiB.
+const OWN_PAGES_FROM: usize = 128 * 1_024;
+
+type Caller = oneshot::Sender<()>;
+/// The entries of a node, and what they are waiting for.
+pub(crate) type Replica = crate::values::replica::Replica<Caller>;
+
+/// The entries of one node. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Store(Arc<Shared>);
+
+// A panic elsewhere leaves the entries whole, because nothing panics while it holds their lock.
+impl UnwindSafe for Store {}
+impl RefUnwindSafe for Store {}
+
+#[derive(Debug)]
+struct Shared {
+    limits: StoreLimits,
+    copies: u8,
+    held: Mutex<Held>,
+    /// The node's calls and its clock, once the store belongs to a node.
+    node: OnceLock<(Weak<Calls>, Clock)>,
+    /// Whether everything was here once.
+    was_complete: AtomicBool,
+    /// Another store of the same node.
+    next: OnceLock<Store>,
+    /// Notified when something may have to be done earlier than planned.
+    timers: Notify,
+    /// Notified when there may be requests for other stores.
+    requests: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    /// Whether the node has another store, which talks to other nodes. This one drops what it loses.
+    is_alone: bool,
+    replica: Option<Replica>,
+    /// The latest view that it follows.
+    version: u64,
+    /// The cells that the node owns by its latest ring, and the digest of that.
+    owned: Option<(u128, Arc<Cells>)>,
+    /// When the timers are looked at next.
+    planned: Instant,
+    /// Whether the task that sends requests is about to look for some.
+    is_sending: bool,
+}
+
+/// How an operation runs.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Mode {
+    /// At the owner.
+    Normal,
+    /// Here, whoever the owner is.
+    Anywhere,
+}
+
+/// What an operation on a key comes to.
+pub(crate) enum Step<T> {
+    /// It has run. The answer may depend on copies that do not exist yet.
+    Done(T),
+    /// The key belongs to another node.
+    Elsewhere,
+}
+
+enum Attempt<T> {
+    Elsewhere,
+    /// The caller has to wait until the node serves the key.
+    Claiming(oneshot::Receiver<()>),
+    /// The answer has to wait for all of these.
+    Done(T, Vec<oneshot::Receiver<()>>),
+}
+
+impl Default for Store {
+    fn default() -> Self {
+        Self::with_limits(StoreLimits::default())
+    }
+}
+
+/// Most entries on one node.
+pub const ENTRIES_MAX: usize = 1_000_000;
+/// Most bytes of keys and values on one node.
+pub const BYTES_MAX: usize = 1 << 30;
+
+impl Store {
+    /// A store with limits of its own.
+    pub fn with_limits(limits: StoreLimits) -> Self {
+        Self::new(limits, 1)
+    }
+
+    /// A store with limits of its own, whose key-value service keeps `copies` of each value at other nodes: at most 2.
+    pub fn new(limits: StoreLimits, copies: u8) -> Self {
+        let (held, node, was_complete) = (Mutex::default(), OnceLock::new(), AtomicBool::new(false));
+        let (next, timers, requests) = (OnceLock::new(), Notify::new(), Notify::new());
+        Self(Arc::new(Shared { limits, copies, held, node, was_complete, next, timers, requests }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Held> {
+        self.0.held.lock().expect("nothing panics while it holds the lock")
+    }
+
+    /// Looks at the entries, if there are any.
+    pub(crate) fn with<R>(&self, look: impl FnOnce(&Replica) -> R) -> Option<R> {
+        self.lock().replica.as_ref().map(look)
+    }
+
+    /// Changes the entries, no matter which node owns them.
+    pub(crate) fn change<R: Default>(&self, change: impl FnOnce(&mut Replica) -> R) -> R {
+        let mut held = self.lock();
+        let changed = held.replica.as_mut().map(change).unwrap_or_default();
+        if let Some(now) = self.now() {
+            self.release(now, held);
+        }
+        changed
+    }
+
+    /// Waits until this node serves those keys of a group that it owns.
+    pub(crate) async fn claimed(&self, group: usize) {
+        let (caller, served) = oneshot::channel();
+        self.change(|replica| replica.await_claim(KeyHash((group as u64) << (64 - GROUPS_LOG2)), caller));
+        _ = served.await;
+    }
+
+    /// Waits until the last changes of the keys have their copies.
+    pub(crate) async fn copied(&self, keys: &[impl AsRef<[u8]>]) {
+        for copied in self.change(|replica| await_copies(replica, keys)) {
+            _ = copied.await;
+        }
+    }
+
+    /// The calls of the node that the store belongs to.
+    pub(crate) fn calls(&self) -> Option<Arc<Calls>> {
+        self.0.node.get()?.0.upgrade()
+    }
+
+    /// The place of a key on the ring.
+    pub(crate) fn place(&self, key: &[u8]) -> Option<KeyHash> {
+        self.calls().map(|calls| calls.hash(key))
+    }
+
+    /// The time of the node's clock.
+    pub(crate) fn now(&self) -> Option<Instant> {
+        self.0.node.get().map(|(_, clock)| clock.now())
+    }
+
+    /// Wakes the callers that can go on, and the tasks that have something to do. Called after every change.
+    fn release(&self, now: Instant, mut held: MutexGuard<'_, Held>) {
+        let Held { replica: Some(replica), planned, is_sending, .. } = &mut *held else { return };
+        let released: Vec<Caller> = std::iter::from_fn(|| replica.poll_released()).collect();
+        let sends = replica.has_requests() && !std::mem::replace(is_sending, true);
+        if replica.is_due_before(now, *planned) {
+            *planned = now;
+            self.0.timers.notify_one();
+        }
+        drop(held);
+        released.into_iter().rev().for_each(|caller| _ = caller.send(()));
+        if sends {
+            self.0.requests.notify_one();
+        }
+    }
+
+    /// Runs an operation as soon as this node serves the key of the request, and returns its answer once the last changes of
+    /// `keys` have their copies. An answer that does not leave this node depends on none.
+    pub(crate) async fn run<T>(
+        &self,
+        request: &Request,
+        keys: &[&[u8]],
+        mode: Mode,
+        mut operation: impl FnMut(&mut Replica, Instant) -> T,
+    ) -> Step<T> {
+        if self.0.node.get().is_none() {
+            self.observe_if_newer(request);
+        }
+        loop {
+            match self.attempt(request, keys, mode, &mut operation) {
+                Attempt::Elsewhere => return Step::Elsewhere,
+                Attempt::Claiming(served) => _ = served.await,
+                Attempt::Done(answer, copied) => {
+                    for copied in copied {
+                        _ = copied.await;
+                    }
+                    return Step::Done(answer);
+                }
+            }
+        }
+    }
+
+    fn attempt<T>(
+        &self,
+        request: &Request,
+        keys: &[&[u8]],
+        mode: Mode,
+        operation: &mut impl FnMut(&mut Replica, Instant) -> T,
+    ) -> Attempt<T> {
+        let now = self.now().unwrap_or(request.received);
+        let mut held = self.lock();
+        let Some(replica) = &mut held.replica else { return Attempt::Elsewhere };
+        let attempt = match replica.access(request.hash) {
+            Access::Elsewhere if mode != Mode::Anywhere => return Attempt::Elsewhere,
+            Access::Claiming if mode != Mode::Anywhere => {
+                let (caller, served) = oneshot::channel();
+                replica.await_claim(request.hash, caller);
+                Attempt::Claiming(served)
+            }
+            _ => {
+                let answer = operation(replica, now);
+                Attempt::Done(answer, await_copies(replica, keys))
+            }
+        };
+        self.release(now, held);
+        attempt
+    }
+
+    /// Passes a request to the owner of its key, which has moved since this node accepted the request. Returns `None` if the
+    /// owner has nothing to do with this store.
+    pub(crate) async fn pass_on(
+        &self,
+        service: &'static str,
+        request: &Request,
+        idempotent: bool,
+    ) -> Result<Option<Bytes>, ServiceError> {
+        if self.lock().is_alone {
+            return Ok(None);
+        }
+        loop {
+            let Some(calls) = self.calls() else { return Ok(None) };
+            let timeout = request.deadline.since(calls.clock.now());
+            let mut options = CallOptions::new(service, request.key.clone(), request.body.clone(), timeout);
+            (options.payload.context, options.idempotent) = (request.context.clone(), idempotent);
+            match calls.call(options).await.outcome {
+                Outcome::Ok(body) => return Ok(Some(body)),
+                Outcome::Executed(error) => return Err(ServiceError(error)),
+                Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => return Ok(None),
+                Outcome::NotExecuted(_) => tokio::time::sleep(RETRY_AFTER).await,
+                // The caller must not hear that it has not run. At its deadline, it hears that it may have.
+                Outcome::Unknown(_) => std::future::pending().await,
+            }
+        }
+    }
+}
+
+/// What to wait for until the last changes of the keys have their copies.
+pub(crate) fn await_copies(replica: &mut Replica, keys: &[impl AsRef<[u8]>]) -> Vec<oneshot::Receiver<()>> {
+    let mut waiting = Vec::new();
+    for key in keys {
+        replica.await_copies(key.as_ref(), || {
+            let (caller, copied) = oneshot::channel();
+            waiting.push(copied);
+            caller
+        });
+    }
+    waiting
+}
+
+/// Joins the key and the value. A large value gets its own memory pages.
+pub(crate) fn content(key: &[u8], value: &[u8]) -> KeyValue {
+    if value.len() < OWN_PAGES_FROM {
+        return KeyValue::new(key, value);
+    }
+    // Linux allows a process 65,530 mappings. Without a free one, the value gets ordinary memory.
+    let Ok(mut pages) = MmapMut::map_anon(key.len() + value.len()) else { return KeyValue::new(key, value) };
+    pages[..key.len()].copy_from_slice(key);
+    pages[key.len()..].copy_from_slice(value);
+    KeyValue::provided(Bytes::from_owner(pages), key.len())
+}
+
+/// The key under which a value of a map is stored: the name of the map, with its length, and the key.
+pub(crate) fn stored_key(map: &str, key: &[u8]) -> Vec<u8> {
+    [&[map.len() as u8], map.as_bytes(), key].concat()
+}

@@ -1,0 +1,118 @@
+//! How a store comes to belong to a node, and follows its views.
+
+use std::sync::Arc;
+
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+
+use super::{Held, Replica, Store, content};
+use crate::api::node::Swimring;
+use crate::proto::report::DataCounts;
+use crate::proto::view::View;
+use crate::runtime::keeper::Keeper;
+use crate::runtime::service::Request;
+use crate::transport::system::{OperatingSystem, System};
+use crate::values::replica::cells::Layout;
+use crate::values::replica::{GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, StoreConfig, Surroundings};
+
+impl Store {
+    /// Makes this the store of `node`, and removes all entries that it had before. Until the node ends, the returned future
+    /// removes expired values, and moves entries to other nodes and back.
+    ///
+    /// If the node has another store already, or its calls carry less than 1 MiB, this one drops the values whose keys move away.
+    pub fn follow(self, node: Swimring) -> impl Future<Output = ()> + Send {
+        let calls = &node.0.calls;
+        if self.0.node.set((Arc::downgrade(calls), calls.clock())).is_ok() {
+            calls.spawn(self.clone().send_requests(Arc::clone(calls)));
+        }
+        let mut store = node.values().first.get_or_init(|| self.clone());
+        node.0.gossip.published.keeper.get_or_init(|| Box::new(store.clone()));
+        let is_alone = !Arc::ptr_eq(&store.0, &self.0) || calls.body_bytes_max < MESSAGE_BYTES_MAX_MIN;
+        while !Arc::ptr_eq(&store.0, &self.0) {
+            store = store.0.next.get_or_init(|| self.clone());
+        }
+        *self.lock() = Held { is_alone, ..Held::default() };
+        self.observe_at(calls.clock.now(), &calls.view(), false);
+        self.run_timers()
+    }
+
+    /// A store without a node follows the views under which its requests run.
+    pub(super) fn observe_if_newer(&self, request: &Request) {
+        let held = self.lock();
+        let is_newer = held.replica.is_none() || held.version < request.view.version();
+        drop(held);
+        if is_newer {
+            self.observe_at(request.received, &request.view, false);
+        }
+    }
+
+    fn observe_at(&self, now: Instant, view: &View, retaken: bool) {
+        let layout = Layout::new(GROUPS_LOG2, view.placement().arcs_log2);
+        let digest = view.ring().digest();
+        let known = self.lock().owned.clone().filter(|(of, _)| *of == digest).map(|(_, owned)| owned);
+        // Without the lock, because it looks at all arcs.
+        let mut seen = Surroundings::of(view, layout, known.as_ref(), retaken);
+        let calls = self.calls();
+        let message_bytes_max = calls.as_ref().map_or(usize::MAX, |calls| calls.body_bytes_max);
+        let mut held = self.lock();
+        if held.replica.is_some() && held.version > view.version() && !retaken {
+            return;
+        }
+        let is_alone = held.is_alone || self.0.node.get().is_none();
+        if is_alone {
+            seen.others.clear();
+        }
+        held.version = view.version().max(held.version);
+        held.owned = Some((digest, Arc::clone(&seen.owned)));
+        let replica = held.replica.get_or_insert_with(|| {
+            let clock = calls.as_ref().map(|calls| calls.clock());
+            let mut replica = Replica::new(StoreConfig {
+                me: view.me().node,
+                process_id: view.me().life,
+                layout,
+                limits: self.0.limits,
+                message_bytes_max,
+                seed: clock.as_ref().map_or_else(|| OperatingSystem.seed(), |clock| clock.system().seed()),
+                allocate: content,
+            });
+            clock.iter().for_each(|clock| replica.set_time_of_day(now, clock.time_of_day()));
+            replica
+        });
+        replica.observe(now, seen);
+        if is_alone {
+            replica.drop_lost(retaken);
+        }
+        self.release(now, held);
+    }
+}
+
+impl Keeper for Store {
+    fn observe(&self, view: &View, retaken: bool) {
+        self.now().into_iter().for_each(|now| self.observe_at(now, view, retaken));
+        self.0.next.get().into_iter().for_each(|next| next.observe(view, retaken));
+    }
+
+    fn has_leftovers(&self) -> bool {
+        self.leftovers() > 0
+    }
+
+    fn counts(&self) -> Option<DataCounts> {
+        let now = self.now()?;
+        self.with(|replica| replica.counts(now, self.copies()))
+    }
+
+    fn at(&self, place: KeyHash) -> (usize, usize) {
+        let now = self.now().unwrap_or_default();
+        let found = self.with(|replica| {
+            let group = replica.entries().group_of(place);
+            let here =
+                replica.entries().group(group).iter().filter(|entry| entry.place() == place && entry.is_live(now));
+            here.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.content().value().len()))
+        });
+        found.unwrap_or_default()
+    }
+
+    fn note_whole(&self) {
+        self.change(Replica::note_whole);
+    }
+}
