@@ -17,19 +17,23 @@ use std::time::Duration;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
+use self::by_number::ByNumber;
 use self::cells::{Cells, Layout};
 use self::claims::Claim;
 use self::copies::Pending;
 use self::counter::Writer;
 use self::deaths::Deaths;
 use self::entries::{Change, Entries, Entry, Full, KeyValue, PeerId, StoreLimits};
-use self::message::{Cursor, Request, Response};
+use self::holders::KnownHolders;
 use self::missing::Missing;
-use self::peer::{Kind, Peer, VersionRef};
+use self::peer::{Peer, VersionRef};
 pub use self::progress::Progress;
+use self::requests::Sent;
+pub use self::requests::{Answer, Outgoing};
 pub use self::surroundings::Surroundings;
 use self::time::SharedTime;
 
+mod by_number;
 pub mod cells;
 mod changes;
 mod claims;
@@ -37,11 +41,13 @@ mod copies;
 pub mod counter;
 pub mod deaths;
 pub mod entries;
+mod holders;
 pub mod message;
 mod missing;
 mod offers;
 mod peer;
 mod progress;
+mod requests;
 mod surroundings;
 #[cfg(test)]
 mod tests;
@@ -85,42 +91,6 @@ pub struct Terms {
     pub awaits_copies: bool,
 }
 
-/// A request for another process.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Outgoing {
-    /// Names the request in [`Replica::handle_answer`].
-    pub id: u64,
-    /// The process.
-    pub to: Instance,
-    /// The encoded [`Request`].
-    pub body: Vec<u8>,
-}
-
-/// What became of a request.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum Answer<'a> {
-    /// The body of the answer.
-    Body(&'a [u8]),
-    /// There was none.
-    Failed,
-    /// The process cannot keep entries of others: it runs an earlier release.
-    Unable,
-}
-
-/// A request in flight.
-#[derive(Debug)]
-struct Sent {
-    to: NodeId,
-    peer: PeerId,
-    kind: Kind,
-    /// For a claim: the groups, the number of each claim, and where to begin.
-    claims: Vec<(u16, u64, Option<Cursor>)>,
-    /// For copies and offers: the entries.
-    entries: Vec<VersionRef>,
-    /// The groups of these entries. For repairs and offers, they have to be looked at again after a failure.
-    groups: Vec<u16>,
-}
-
 /// How a store begins.
 #[derive(Copy, Clone, Debug)]
 pub struct StoreConfig {
@@ -157,7 +127,8 @@ pub struct Replica<W> {
     /// The cells that were given to a claimant under this ring, in case it has to ask again.
     given: BTreeMap<u16, (NodeId, Vec<u16>)>,
     /// Changes for whose copies callers wait, by the number of the key.
-    pending: BTreeMap<u64, Pending<W>>,
+    pending: ByNumber<Pending<W>>,
+    known_holders: KnownHolders,
     /// Callers that can go on.
     released: Vec<W>,
     requests: BTreeMap<u64, Sent>,
@@ -199,7 +170,8 @@ impl<W> Replica<W> {
             claims: BTreeMap::new(),
             claims_so_far: 0,
             given: BTreeMap::new(),
-            pending: BTreeMap::new(),
+            pending: ByNumber::default(),
+            known_holders: KnownHolders::default(),
             released: Vec::new(),
             requests: BTreeMap::new(),
             requests_so_far: 0,
@@ -254,6 +226,7 @@ impl<W> Replica<W> {
         self.missing.observe(now, &surroundings);
         self.calm_at = None;
         let before = self.surroundings.replace(surroundings);
+        self.forget_holders();
         self.give_up_to(&have_served);
         let now_seen = self.surroundings.as_ref().expect("it was just set");
         if is_outdated {
@@ -293,11 +266,10 @@ impl<W> Replica<W> {
 
     /// Whether an operation for a key at `place` may run here now.
     pub fn access(&self, place: KeyHash) -> Access {
-        match self.owner(place) {
-            Some(owner) if owner != self.config.me => Access::Elsewhere,
-            Some(_) if self.serving.has(place) => Access::Served,
-            Some(_) => Access::Claiming,
-            None => Access::Elsewhere,
+        match self.surroundings.as_ref().is_some_and(|seen| seen.owned.has(place)) {
+            true if self.serving.has(place) => Access::Served,
+            true => Access::Claiming,
+            false => Access::Elsewhere,
         }
     }
 
@@ -377,158 +349,6 @@ impl<W> Replica<W> {
         self.time.begin();
         self.last_version = self.time(now).max(self.last_version + 1);
         self.last_version
-    }
-
-    /// Whether [`poll_request`](Self::poll_request) may have something.
-    pub fn has_requests(&self) -> bool {
-        !self.ready.is_empty()
-    }
-
-    /// The next request for another process.
-    pub fn poll_request(&mut self, now: Instant) -> Option<Outgoing> {
-        while let Some(node) = self.ready.first().copied() {
-            if let Some((sent, request)) = self.next_request(now, node) {
-                let peer = self.peers.get_mut(&node)?;
-                peer.note_sent(sent.kind);
-                self.requests_so_far += 1;
-                self.requests.insert(self.requests_so_far, sent);
-                return Some(Outgoing { id: self.requests_so_far, to: peer.process, body: request });
-            }
-            self.ready.remove(&node);
-        }
-        None
-    }
-
-    fn next_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
-        self.peers.get(&node).filter(|peer| peer.not_before <= now && peer.is_able && peer.has_work())?;
-        for kind in Kind::ALL {
-            if !self.peers[&node].has_room_for(kind) {
-                continue;
-            }
-            let request = match kind {
-                Kind::UrgentClaim | Kind::Claim => self.claim_request(now, node, kind),
-                Kind::Change => self.change_request(now, node),
-                Kind::Repair => self.repair_request(now, node),
-                Kind::Offer => self.offer_request(now, node),
-            };
-            if request.is_some() {
-                return request;
-            }
-        }
-        None
-    }
-
-    fn sent(&self, to: NodeId, kind: Kind) -> Sent {
-        let peer = self.peers[&to].id;
-        Sent { to, peer, kind, claims: Vec::new(), entries: Vec::new(), groups: Vec::new() }
-    }
-
-    /// Handles the answer to a request.
-    pub fn handle_answer(&mut self, now: Instant, id: u64, answer: Answer<'_>) {
-        let Some(sent) = self.requests.remove(&id) else { return };
-        let Some(peer) = self.peers.get_mut(&sent.to).filter(|peer| peer.id == sent.peer) else { return };
-        peer.note_answered(sent.kind);
-        if sent.kind == Kind::Change {
-            sent.groups.iter().for_each(|group| peer.changes.end(*group));
-        }
-        self.ready.insert(sent.to);
-        for entry in &sent.entries {
-            if peer.sent.get(&entry.key) == Some(&entry.version) {
-                peer.sent.remove(&entry.key);
-            }
-        }
-        let (response, missing) = match answer {
-            Answer::Unable => return self.note_unable(now, sent.to),
-            // It keeps nothing, and has nothing to give.
-            Answer::Body([]) if !sent.claims.is_empty() => {
-                let groups = sent.claims.iter().map(|(group, ..)| message::HeldGroup::empty(*group)).collect();
-                (Some(Response::Have { time: 0, groups, items: Vec::new() }), Vec::new())
-            }
-            Answer::Body(body) => message::decode_response(body)
-                .map_or_else(|_| Default::default(), |(response, missing)| (Some(response), missing)),
-            Answer::Failed => Default::default(),
-        };
-        let retry_after = match &response {
-            // One of the two is a few milliseconds behind.
-            Some(Response::OtherRing) => OTHER_RING_RETRY_AFTER,
-            None => RETRY_AFTER,
-            Some(_) => Duration::ZERO,
-        };
-        if !retry_after.is_zero() {
-            return self.send_again(now, retry_after, sent);
-        }
-        peer.failures = 0;
-        let counts = |time: u64| time >= peer.counts_since;
-        match response {
-            Some(Response::Have { time, groups, items }) => {
-                let from = counts(time).then_some(sent.peer);
-                self.time.hear(now, time);
-                self.missing.hear(now, missing, |node| node == self.config.me || self.peers.contains_key(&node));
-                self.take(now, &sent, from, groups, &items);
-            }
-            Some(Response::Copied { time, refused, outdated }) => {
-                let counts = counts(time);
-                self.time.hear(now, time);
-                match counts {
-                    true => self.note_copied(now, &sent, &refused, &outdated),
-                    false => self.send_again(now, Duration::ZERO, sent),
-                }
-            }
-            Some(Response::Offered { time, verdicts }) => {
-                let counts = counts(time);
-                self.time.hear(now, time);
-                match counts {
-                    true => self.note_verdicts(now, &sent, &verdicts),
-                    false => self.send_again(now, Duration::ZERO, sent),
-                }
-            }
-            Some(Response::OtherRing) | None => {}
-        }
-    }
-
-    /// Sends a failed request again, `after` this time or a multiple of it.
-    fn send_again(&mut self, now: Instant, after: Duration, sent: Sent) {
-        let Some(peer) = self.peers.get_mut(&sent.to) else { return };
-        let at = peer.retry_at(now, after);
-        self.retries.insert((at, sent.to));
-        match sent.kind {
-            Kind::UrgentClaim | Kind::Claim => {
-                for (group, number, cursor) in sent.claims {
-                    if self.claims.get(&group).is_some_and(|claim| claim.number == number) {
-                        peer.claims.entry(group).or_insert(cursor);
-                        if sent.kind == Kind::UrgentClaim {
-                            peer.urgent.insert(group);
-                        }
-                    }
-                }
-            }
-            Kind::Change => {
-                let again = sent.entries.into_iter().map(|change| peer.changes.push(change));
-                if !again.fold(true, |all, queued| all & queued) {
-                    self.check_all(at);
-                }
-            }
-            Kind::Repair => peer.repairs.extend(sent.groups),
-            Kind::Offer => peer.offers.extend(sent.groups),
-        }
-    }
-
-    /// Notes that a process runs an earlier release, which keeps no entries of others.
-    fn note_unable(&mut self, now: Instant, node: NodeId) {
-        self.peers.get_mut(&node).into_iter().for_each(Peer::give_up);
-        self.renew_claims(now, None);
-        self.send_pending(now);
-        self.check_all(now);
-    }
-
-    /// Answers a request of another process. An empty answer means that the body is not a request.
-    pub fn handle_request(&mut self, now: Instant, from: Instance, body: &[u8]) -> Vec<u8> {
-        let Ok(request) = message::decode::<Request<'_>>(body) else { return Vec::new() };
-        match request {
-            Request::Claim { ring, time, groups } => self.handle_claim(now, from, (ring, time), &groups),
-            Request::Copy { time, items } => self.handle_copies(now, from, time, &items),
-            Request::Offer { time, entries } => self.handle_offers(now, from, time, &entries),
-        }
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) has something to do.

@@ -33,7 +33,12 @@ impl Layout {
         (place.0 >> (64 - self.groups_log2)) as usize
     }
 
-    fn cell_of(self, place: KeyHash) -> usize {
+    /// The number of cells in each group, a power of two.
+    pub(super) fn cells_of_group(self) -> usize {
+        1 << (self.cells_log2 - self.groups_log2)
+    }
+
+    pub(super) fn cell_of(self, place: KeyHash) -> usize {
         (place.0 >> (64 - self.cells_log2)) as usize
     }
 

@@ -3,20 +3,26 @@
 //! All waiting changes of a group leave in one message, and the next ones after its answer. So the process has or lacks what was
 //! changed in one step as a whole, and never has a later change without an earlier one.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
-use super::peer::VersionRef;
+use smallvec::SmallVec;
+
+use super::by_number::ByNumber;
+use super::peer::{Kind, VersionRef};
 
 /// Most changes that wait for a process. If there are more, it gets them by a repair of all groups.
 const CHANGES_MAX: usize = 65_536;
 
+type Waiting = SmallVec<[VersionRef; 1]>;
+
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    waiting: BTreeMap<u16, Vec<VersionRef>>,
+    /// The changes that wait. Each of these groups is in one of the two queues, or has changes in flight.
+    groups: ByNumber<Waiting>,
     /// The groups whose changes can be sent now, the oldest first.
     ready: VecDeque<u16>,
-    /// The groups with changes in flight.
-    in_flight: BTreeSet<u16>,
+    /// The same for groups whose changes are large, so that small ones do not wait behind them.
+    large: VecDeque<u16>,
     count: usize,
 }
 
@@ -24,39 +30,51 @@ impl Changes {
     /// Adds a change. Returns false if too many wait.
     #[must_use]
     pub(super) fn push(&mut self, change: VersionRef) -> bool {
-        let has_room = self.count < CHANGES_MAX;
-        if has_room {
-            let group = self.waiting.entry(change.group).or_default();
-            if group.is_empty() && !self.in_flight.contains(&change.group) {
-                self.ready.push_back(change.group);
-            }
-            group.push(change);
+        if self.count >= CHANGES_MAX {
+            return false;
+        }
+        let waiting = self.groups.get_or_insert(change.group.into(), || {
+            self.ready.push_back(change.group);
+            Waiting::new()
+        });
+        // A message carries the latest version of a key, so a busy key needs one place.
+        if waiting.last().is_none_or(|last| last.key != change.key) {
+            waiting.push(change);
             self.count += 1;
         }
-        has_room
+        true
     }
 
-    /// Takes the changes of the next group. They are in flight until [`end`](Self::end).
-    pub(super) fn begin(&mut self) -> Option<(u16, Vec<VersionRef>)> {
-        let group = self.ready.pop_front()?;
-        let changes = self.waiting.remove(&group).unwrap_or_default();
+    /// Takes the changes of the next group. They are in flight until [`end`](Self::end) or [`set_aside`](Self::set_aside).
+    pub(super) fn begin(&mut self, kind: Kind) -> Option<(u16, Waiting)> {
+        let group = if kind == Kind::LargeChange { self.large.pop_front() } else { self.ready.pop_front() }?;
+        let changes = std::mem::take(self.groups.get_mut(group.into())?);
         self.count -= changes.len();
-        self.in_flight.insert(group);
         Some((group, changes))
     }
 
-    /// Puts changes back that did not fit into a message, before those that have come since.
-    pub(super) fn put_back(&mut self, group: u16, mut changes: Vec<VersionRef>) {
+    /// Puts changes back that did not fit into a message.
+    pub(super) fn put_back(&mut self, group: u16, changes: &[VersionRef]) {
         self.count += changes.len();
-        changes.extend(self.waiting.remove(&group).into_iter().flatten());
-        self.waiting.insert(group, changes);
+        self.groups.get_or_insert(group.into(), Waiting::new).insert_from_slice(0, changes);
+    }
+
+    /// Leaves a group that was begun to the requests for large changes.
+    pub(super) fn set_aside(&mut self, group: u16) {
+        self.large.push_back(group);
     }
 
     /// The changes of this group in flight have arrived, or have to be sent again.
     pub(super) fn end(&mut self, group: u16) {
-        if self.in_flight.remove(&group) && self.waiting.contains_key(&group) {
-            self.ready.push_back(group);
+        match self.groups.get(group.into()) {
+            Some(waiting) if !waiting.is_empty() => self.ready.push_back(group),
+            _ => _ = self.groups.remove(group.into()),
         }
+    }
+
+    /// Whether changes of this group wait, or are in flight.
+    pub(super) fn has(&self, group: u16) -> bool {
+        self.groups.get(group.into()).is_some()
     }
 
     /// How many wait.
@@ -66,6 +84,6 @@ impl Changes {
 
     /// Whether any can be sent now.
     pub(super) fn are_ready(&self) -> bool {
-        !self.ready.is_empty()
+        !self.ready.is_empty() || !self.large.is_empty()
     }
 }

@@ -1,8 +1,11 @@
 //! Copies of entries at other nodes: who should have them, and who waits for them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
@@ -10,12 +13,14 @@ use super::claims::item;
 use super::entries::{COPIES_MAX, Merged, PeerId};
 use super::message::{self, Item, Request, Response};
 use super::peer::{Kind, VersionRef};
-use super::{Access, MESSAGE_BYTES, RETRY_AFTER, Replica, Sent};
+use super::{Access, FRAME_BYTES, MESSAGE_BYTES, RETRY_AFTER, Replica, Sent};
 
 /// If a copy takes longer, the next node gets one as well. So callers do not notice that a node has died.
 pub(super) const SPREAD_AFTER: Duration = Duration::from_millis(100);
 /// Most further nodes that get a copy.
 const SPREAD_MAX: usize = 3;
+/// Most bytes of small changes in one message. It then travels on a lane, ahead of large bodies.
+const SMALL_BYTES_MAX: usize = LANE_BODY_BYTES_MAX - FRAME_BYTES;
 
 /// A change for whose copies a caller waits.
 #[derive(Debug)]
@@ -25,57 +30,33 @@ pub(super) struct Pending<W> {
     change: VersionRef,
     copies: u8,
     /// The highest version that each process has confirmed.
-    confirmed: Vec<(PeerId, u64)>,
+    confirmed: SmallVec<[(PeerId, u64); COPIES_MAX]>,
+    /// How many of them have to.
+    needed: usize,
+    /// The callers, and the version that each waits for, the lowest first.
     waiting: Vec<(u64, W)>,
     sent: Instant,
     /// How many more nodes than necessary have got a copy.
     spread: usize,
 }
 
-/// The holders of a few arcs, by place of the arc and number of copies.
-pub(super) type Holders = BTreeMap<(u32, u8), Vec<NodeId>>;
-
 impl<W> Replica<W> {
-    /// The nodes that should have copies of an entry: the next ones of the ring after the owner. If there are too few, also those
-    /// that are joining.
-    pub(super) fn holders(&self, place: KeyHash, copies: usize) -> Vec<NodeId> {
-        let has_none = copies == 0 || self.peers.is_empty();
-        let Some(seen) = self.surroundings.as_ref().filter(|_| !has_none) else { return Vec::new() };
-        let (owner, me) = (seen.ring.owner(place).ok(), self.config.me);
-        let is_able = |node: &NodeId| *node == me || self.peers.get(node).is_some_and(|peer| peer.is_able);
-        let unable = self.peers.values().filter(|peer| !peer.is_able).count();
-        let next = seen.ring.owners(place, copies + 1 + unable);
-        let joining = self.peers.iter().filter(|(_, peer)| peer.joins).map(|(node, _)| *node);
-        let candidates = next.iter().map(|owner| owner.id).chain(joining);
-        candidates.filter(|node| Some(*node) != owner && is_able(node)).take(copies).collect()
-    }
-
-    /// Whether there are enough other nodes for so many copies.
-    pub fn has_holders(&self, place: KeyHash, copies: u8) -> bool {
-        usize::from(copies) <= COPIES_MAX && self.holders(place, copies.into()).len() >= copies.into()
-    }
-
-    /// Like [`holders`](Self::holders), for many entries of a few arcs.
-    pub(super) fn holders_in<'a>(&self, known: &'a mut Holders, place: KeyHash, copies: u8) -> &'a [NodeId] {
-        let arc = self.surroundings.as_ref().map_or(0, |seen| seen.ring.arc(place).0);
-        known.entry((arc, copies)).or_insert_with(|| self.holders(place, usize::from(copies).min(COPIES_MAX)))
-    }
-
     /// Sends a change of this node to the nodes that should have copies.
     pub(super) fn copy(&mut self, now: Instant, place: KeyHash, change: VersionRef, copies: u8, is_awaited: bool) {
-        let holders = self.holders(place, usize::from(copies).min(COPIES_MAX));
+        let holders = self.holders(place, copies);
         holders.iter().for_each(|node| self.queue_change(*node, change));
         if is_awaited && !holders.is_empty() {
-            let pending = self.pending.entry(change.key).or_insert_with(|| Pending {
+            let pending = self.pending.get_or_insert(change.key, || Pending {
                 place,
                 change,
                 copies,
-                confirmed: Vec::new(),
+                confirmed: SmallVec::new(),
+                needed: 0,
                 waiting: Vec::new(),
                 sent: now,
                 spread: 0,
             });
-            (pending.change, pending.copies) = (change, copies);
+            (pending.change, pending.copies, pending.needed) = (change, copies, holders.len());
         }
     }
 
@@ -94,42 +75,65 @@ impl<W> Replica<W> {
             return false;
         }
         let key = self.entries.key_number(key);
-        let Some(pending) = self.pending.get_mut(&key) else { return false };
+        let Some(pending) = self.pending.get_mut(key) else { return false };
         pending.waiting.push((pending.change.version, caller()));
         true
     }
 
     /// Sends the changes for whose copies callers wait to the nodes that should have them by the present ring.
     pub(super) fn send_pending(&mut self, now: Instant) {
-        for key in self.pending.keys().copied().collect::<Vec<_>>() {
+        for key in self.pending.numbers(|_| true) {
             self.resend(now, key, None);
+            self.count_anew(key);
             self.release_copied(key);
         }
     }
 
+    /// Counts how many copies of a change are needed, and how many exist, with the present members.
+    fn count_anew(&mut self, key: u64) {
+        let Some(&Pending { place, copies, .. }) = self.pending.get(key) else { return };
+        let needed = match self.owner(place) {
+            // Another owner has to have what this node has written as its predecessor.
+            Some(owner) if owner != self.config.me => 1,
+            _ => self.holders(place, copies).len(),
+        };
+        let pending = self.pending.get_mut(key).expect("it was just found");
+        pending.needed = needed;
+        // A copy at a process that is gone does not count.
+        pending.confirmed.retain(|(by, _)| self.peers.values().any(|peer| peer.id == *by));
+    }
+
     /// Sends the changes that take too long to further nodes.
     pub(super) fn spread_pending(&mut self, now: Instant) {
-        let late = self.pending.iter().filter(|(_, pending)| now.since(pending.sent) >= SPREAD_AFTER);
-        let late: Vec<u64> = late.map(|(key, _)| *key).collect();
-        late.into_iter().for_each(|key| self.spread(now, key, None));
+        let is_late = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER && !self.is_queued(now, pending);
+        self.pending.numbers(is_late).into_iter().for_each(|key| self.spread(now, key, None));
+    }
+
+    /// Whether a change only waits for its turn at nodes that answer. Further copies would make the queues longer.
+    fn is_queued(&self, now: Instant, pending: &Pending<W>) -> bool {
+        let holders = self.holders(pending.place, pending.copies);
+        let mut peers = holders.iter().filter_map(|node| self.peers.get(node));
+        pending.spread == 0
+            && peers.clone().all(|peer| now.since(peer.answered) < SPREAD_AFTER)
+            && peers.any(|peer| peer.changes.has(pending.change.group))
     }
 
     /// Sends a change for whose copies a caller waits to one more node. Not to one that has just refused it: that would go on
     /// without a pause.
     fn spread(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
-        if let Some(pending) = self.pending.get_mut(&key) {
+        if let Some(pending) = self.pending.get_mut(key) {
             pending.spread = (pending.spread + 1).min(SPREAD_MAX);
             self.resend(now, key, refused_by);
         }
     }
 
     fn resend(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
-        let Some(pending) = self.pending.get_mut(&key) else { return };
+        let Some(pending) = self.pending.get_mut(key) else { return };
         pending.sent = now;
         let Pending { place, change, copies, spread, .. } = *pending;
         let targets = match self.owner(place) {
             Some(owner) if owner != self.config.me => vec![owner],
-            _ => self.holders(place, usize::from(copies) + spread),
+            _ => self.next_nodes(place, usize::from(copies) + spread),
         };
         let targets = targets.into_iter().filter(|node| Some(*node) != refused_by);
         targets.for_each(|node| self.queue_change(node, change));
@@ -137,30 +141,16 @@ impl<W> Replica<W> {
 
     /// Lets those callers go on whose copies exist.
     fn release_copied(&mut self, key: u64) {
-        let Some(pending) = self.pending.get(&key) else { return };
-        let needed = match self.owner(pending.place) {
-            // Another owner has to have what this node has written as its predecessor.
-            Some(owner) if owner != self.config.me => 1,
-            _ => self.holders(pending.place, usize::from(pending.copies).min(COPIES_MAX)).len(),
-        };
-        // A copy at a process that is gone does not count.
-        let is_present = |id: PeerId| self.peers.values().any(|peer| peer.id == id);
-        let confirmed = pending.confirmed.iter().filter(|(by, _)| is_present(*by));
-        let mut confirmed: Vec<u64> = confirmed.map(|(_, version)| *version).collect();
-        confirmed.sort_unstable_by(|one, other| other.cmp(one));
-        let safe = match needed.checked_sub(1) {
-            Some(last) => confirmed.get(last).copied().unwrap_or(0),
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        pending.confirmed.sort_unstable_by_key(|(_, version)| std::cmp::Reverse(*version));
+        let safe = match pending.needed.checked_sub(1) {
+            Some(last) => pending.confirmed.get(last).map_or(0, |(_, version)| *version),
             None => u64::MAX,
         };
-        let pending = self.pending.get_mut(&key).expect("it was just found");
-        let is_over = pending.change.version <= safe;
-        let (done, waiting) =
-            std::mem::take(&mut pending.waiting).into_iter().partition(|(version, _)| *version <= safe);
-        pending.waiting = waiting;
-        let done: Vec<(u64, W)> = done;
-        self.released.extend(done.into_iter().map(|(_, caller)| caller));
-        if is_over {
-            self.pending.remove(&key);
+        let done = pending.waiting.partition_point(|(version, _)| *version <= safe);
+        self.released.extend(pending.waiting.drain(..done).map(|(_, caller)| caller));
+        if pending.change.version <= safe {
+            self.pending.remove(key);
         }
     }
 
@@ -168,7 +158,7 @@ impl<W> Replica<W> {
     pub(super) fn note_confirmed(&mut self, version: VersionRef, peer: PeerId) {
         let entry = self.entries.by_number(version.group.into(), version.key);
         entry.filter(|entry| entry.version() == version.version).into_iter().for_each(|entry| entry.note_at(peer));
-        if let Some(pending) = self.pending.get_mut(&version.key) {
+        if let Some(pending) = self.pending.get_mut(version.key) {
             match pending.confirmed.iter_mut().find(|(by, _)| *by == peer) {
                 Some((_, held)) => *held = version.version.max(*held),
                 None => pending.confirmed.push((peer, version.version)),
@@ -177,20 +167,26 @@ impl<W> Replica<W> {
         }
     }
 
-    pub(super) fn change_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
-        let (mut sent, mut items, mut bytes) = (self.sent(node, Kind::Change), Vec::new(), 0);
+    pub(super) fn change_request(&mut self, now: Instant, node: NodeId, kind: Kind) -> Option<(Sent, Vec<u8>)> {
+        let (mut sent, mut items, mut bytes) = (self.sent(node, kind), Vec::new(), 0);
+        let bytes_max = if kind == Kind::Change { SMALL_BYTES_MAX } else { MESSAGE_BYTES };
         let (time, entries) = (self.time(now), &self.entries);
         let peer = self.peers.get_mut(&node)?;
-        while bytes < MESSAGE_BYTES
-            && let Some((group, mut changes)) = peer.changes.begin()
+        while bytes < bytes_max
+            && let Some((group, changes)) = peer.changes.begin(kind)
         {
             // The latest version counts: earlier ones need not be sent.
             let latest = |change: &VersionRef| entries.get_by_number(group.into(), change.key);
             let length = changes.iter().filter_map(latest).map(message::bytes_of).sum::<usize>();
-            let is_too_long = !items.is_empty() && bytes + length > MESSAGE_BYTES;
+            if kind == Kind::Change && length > SMALL_BYTES_MAX {
+                peer.changes.put_back(group, &changes);
+                peer.changes.set_aside(group);
+                continue;
+            }
+            let is_too_long = !items.is_empty() && bytes + length > bytes_max;
             let mut next = 0;
             while let Some(change) = changes.get(next).filter(|_| !is_too_long) {
-                let is_sent = |version| peer.sent.get(&change.key) == Some(&version);
+                let is_sent = |version| peer.sent.get(change.key) == Some(&version);
                 if let Some(entry) = latest(change).filter(|entry| !entry.is_at(peer.id) && !is_sent(entry.version())) {
                     if !items.is_empty() && bytes + message::bytes_of(entry) > self.config.message_bytes_max {
                         break;
@@ -203,7 +199,7 @@ impl<W> Replica<W> {
                 next += 1;
             }
             if next < changes.len() {
-                peer.changes.put_back(group, changes.split_off(next));
+                peer.changes.put_back(group, &changes[next..]);
             }
             match sent.entries.last().is_some_and(|last| last.group == group) {
                 true => sent.groups.push(group),
@@ -214,8 +210,8 @@ impl<W> Replica<W> {
             }
         }
         let request = (!items.is_empty()).then(|| message::encode_long(&Request::Copy { time, items }, bytes))?;
-        let keys: BTreeSet<u64> = sent.entries.iter().map(|entry| entry.key).collect();
-        self.void_offers(|offered| keys.contains(&offered.key));
+        let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<BTreeSet<u64>>());
+        self.void_offers(move |offered| keys.contains(&offered.key));
         Some((sent, request))
     }
 
@@ -227,15 +223,14 @@ impl<W> Replica<W> {
         'message: while bytes < MESSAGE_BYTES
             && let Some(group) = groups.pop_first()
         {
-            let mut known = Holders::new();
             for entry in self.entries.group(group.into()) {
                 let (place, version) = (entry.place(), entry.version());
                 let lacks = entry.copies() > 0 && !entry.is_at(peer.id) && self.access(place) == Access::Served;
-                if !lacks || !self.holders_in(&mut known, place, entry.copies()).contains(&node) {
+                if !lacks || !self.holders(place, entry.copies()).contains(&node) {
                     continue;
                 }
                 let key = self.entries.key_number(entry.content().key());
-                if peer.sent.get(&key) == Some(&version) {
+                if peer.sent.get(key) == Some(&version) {
                     continue;
                 }
                 if !items.is_empty() && bytes + message::bytes_of(entry) > self.config.message_bytes_max {
@@ -250,7 +245,7 @@ impl<W> Replica<W> {
         }
         let peer = self.peers.get_mut(&node)?;
         peer.repairs = groups;
-        peer.sent.extend(sent.entries.iter().map(|entry| (entry.key, entry.version)));
+        sent.entries.iter().for_each(|entry| peer.sent.insert(entry.key, entry.version));
         (!items.is_empty()).then(|| (sent, message::encode_long(&Request::Copy { time, items }, bytes)))
     }
 
@@ -300,7 +295,7 @@ impl<W> Replica<W> {
     /// Whether all nodes that should have a copy of an entry have it.
     fn is_copied(&self, place: KeyHash, key: &[u8]) -> bool {
         let Some(entry) = self.entries.find(place, key) else { return true };
-        let holders = self.holders(place, usize::from(entry.copies()).min(COPIES_MAX));
+        let holders = self.holders(place, entry.copies());
         holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)))
     }
 
@@ -314,7 +309,7 @@ impl<W> Replica<W> {
             }
             self.note_confirmed(*entry, sent.peer);
             let held = self.entries.get_by_number(entry.group.into(), entry.key).map(|held| held.place());
-            if held.is_some_and(|place| self.owner(place) == Some(sent.to)) {
+            if held.is_some_and(|place| self.access(place) == Access::Elsewhere && self.owner(place) == Some(sent.to)) {
                 if outdated.binary_search(&number).is_ok() {
                     self.forget(entry);
                 }

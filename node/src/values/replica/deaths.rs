@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId};
 
-use super::copies::Holders;
 use super::peer::Kind;
 use super::{Replica, Surroundings};
 use crate::proto::report::Toll;
@@ -91,11 +90,11 @@ impl<W> Replica<W> {
             if looked_at >= ENTRIES_LOOKED_AT {
                 return missing * groups.len() / done;
             }
-            let (entries, mut known) = (self.entries.group(*group), Holders::new());
+            let entries = self.entries.group(*group);
             looked_at += entries.len();
             for entry in entries.iter().filter(|entry| !entry.is_deleted()) {
                 if self.owner(entry.place()) == Some(self.config.me) {
-                    let holders = self.holders_in(&mut known, entry.place(), entry.copies());
+                    let holders = self.holders(entry.place(), entry.copies());
                     missing += holders.iter().filter(|node| !entry.is_at(self.peers[*node].id)).count();
                 }
             }

@@ -422,23 +422,28 @@ impl Entries {
     }
 
     fn has_room_for(&self, now: Instant, change: &Change, factor: usize) -> bool {
-        let held = self.get(now, change.place, change.content.key());
-        if held.is_some_and(|held| change.content.bytes() <= held.bytes()) {
-            // A node that has taken over from others may hold more than its limits. What does not grow still fits.
-            return true;
-        }
-        let (count, bytes) = held.map_or((0, 0), |held| (1, held.bytes()));
-        let limits = self.limits;
-        self.live + 1 - count <= limits.entries_max.saturating_mul(factor)
-            && self.bytes + change.content.bytes() - bytes <= limits.bytes_max.saturating_mul(factor)
+        let fits = |count: usize, bytes: usize| {
+            self.live + count <= self.limits.entries_max.saturating_mul(factor)
+                && self.bytes + bytes <= self.limits.bytes_max.saturating_mul(factor)
+        };
+        let bytes = change.content.bytes();
+        // A node that has taken over from others may hold more than its limits. What does not grow still fits.
+        let replaces = |held: &Entry| bytes <= held.bytes() || fits(0, bytes - held.bytes());
+        fits(1, bytes) || self.get(now, change.place, change.content.key()).is_some_and(replaces)
     }
 
     fn replace(&mut self, change: Change) {
         let Change { place, content, version, expires, writes, copies, is_deleted } = change;
-        self.remove(place, content.key());
-        let expires = expires.unwrap_or(NEVER);
-        let known_at = Default::default();
-        self.add(Entry { place, expires, version, writes, copies, is_deleted, known_at, content });
+        let (expires, known_at) = (expires.unwrap_or(NEVER), Default::default());
+        let entry = Entry { place, expires, version, writes, copies, is_deleted, known_at, content };
+        let (number, key) = (self.layout.group_of(place), entry.content.key());
+        let Some(at) = self.groups[number].position(self.hasher.hash_one(key), key) else { return self.add(entry) };
+        self.count(&entry, 1);
+        let group = &mut self.groups[number];
+        let (replaced, due) = (std::mem::replace(&mut group.entries[at], entry), group.next_expiry);
+        group.next_expiry = due.min(expires);
+        self.count(&replaced, -1);
+        self.schedule(number, due);
     }
 
     fn add(&mut self, entry: Entry) {
@@ -457,13 +462,6 @@ impl Entries {
             self.live = self.live.wrapping_add_signed(by);
             self.bytes = self.bytes.wrapping_add_signed(by * entry.bytes() as isize);
         }
-    }
-
-    fn remove(&mut self, place: KeyHash, key: &[u8]) -> Option<Entry> {
-        let group = &mut self.groups[self.layout.group_of(place)];
-        let entry = group.position(self.hasher.hash_one(key), key).map(|at| group.remove(at, &self.hasher))?;
-        self.count(&entry, -1);
-        Some(entry)
     }
 
     /// Keeps only those entries of a group for which `keep` holds.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
-use super::copies::Holders;
 use super::message::{self, Request, Response, Verdict};
 use super::peer::{Kind, VersionRef};
 use super::{Access, Replica, Sent};
@@ -19,14 +18,14 @@ const LATER: Duration = Duration::from_millis(50);
 impl<W> Replica<W> {
     /// Finds out which entries of a group other nodes should have, and to whom this node has to offer what it has.
     pub(super) fn check(&mut self, now: Instant, group: u16) {
-        let (mut known, mut is_unclear, mut is_expected) = (Holders::new(), false, false);
+        let (mut is_unclear, mut is_expected) = (false, false);
         let (mut repairs, mut offers, mut unable) = (BTreeSet::new(), BTreeSet::new(), false);
         for entry in self.entries.group(group.into()) {
             let (place, copies) = (entry.place(), entry.copies());
             let access = self.access(place);
             if access == Access::Served {
-                let holders = self.holders_in(&mut known, place, copies);
-                repairs.extend(holders.iter().filter(|node| !entry.is_at(self.peers[*node].id)));
+                let holders = self.holders(place, copies);
+                repairs.extend(holders.into_iter().filter(|node| !entry.is_at(self.peers[node].id)));
             } else if access == Access::Elsewhere {
                 let owner = self.owner(place).and_then(|owner| Some((owner, self.peers.get(&owner)?)));
                 match owner {
@@ -34,7 +33,7 @@ impl<W> Replica<W> {
                     // The owner is about to claim it.
                     Some(_) if self.serving.has(place) && now < self.expects_claims_until => is_expected = true,
                     Some((owner, peer)) => {
-                        let is_holder = self.holders_in(&mut known, place, copies).contains(&self.config.me);
+                        let is_holder = self.holders(place, copies).contains(&self.config.me);
                         offers.extend((!entry.is_at(peer.id) || !is_holder).then_some(owner));
                     }
                     None => is_unclear = true,
@@ -76,14 +75,13 @@ impl<W> Replica<W> {
         while entries.len() < OFFERED_MAX
             && let Some(group) = groups.pop_first()
         {
-            let mut known = Holders::new();
             for entry in self.entries.group(group.into()).iter().filter(|entry| self.owner(entry.place()) == Some(node))
             {
                 let (place, version) = (entry.place(), entry.version());
-                let holders = self.holders_in(&mut known, place, entry.copies());
+                let holders = self.holders(place, entry.copies());
                 let key = self.entries.key_number(entry.content().key());
                 // After the answer to a copy on its way, the group is checked again.
-                let is_sent = self.peers[&node].sent.contains_key(&key);
+                let is_sent = self.peers[&node].sent.get(key).is_some();
                 if !is_sent && (!entry.is_at(owner) || !holders.contains(&self.config.me)) {
                     entries.push((place.0, version));
                     sent.entries.push(VersionRef { group, key, version });
@@ -108,7 +106,7 @@ impl<W> Replica<W> {
     pub(super) fn handle_offers(&mut self, now: Instant, from: Instance, time: u64, entries: &[(u64, u64)]) -> Vec<u8> {
         let peer = self.sender(from, time).filter(|(_, counts)| *counts).map(|(peer, _)| peer);
         self.time.hear(now, time);
-        let (mut known, mut verdicts) = (Holders::new(), Vec::with_capacity(entries.len()));
+        let mut verdicts = Vec::with_capacity(entries.len());
         let (mut last, mut held) = (None, BTreeMap::new());
         // The answer to a claim may say that the process has an entry, after it was told to drop it.
         let claims = self.requests.values().filter(|sent| sent.to == from.node).flat_map(|sent| &sent.claims);
@@ -130,10 +128,10 @@ impl<W> Replica<W> {
                 continue;
             };
             let Some(entry) = self.entries.get_by_number(group.into(), key) else { continue };
-            let holders = self.holders_in(&mut known, place, entry.copies());
+            let holders = self.holders(place, entry.copies());
             let is_copied = holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)));
             // The answer to a copy that is on its way would say that the process has the entry, after it was told to drop it.
-            let is_sent = self.peers.get(&from.node).is_some_and(|peer| peer.sent.contains_key(&key));
+            let is_sent = self.peers.get(&from.node).is_some_and(|peer| peer.sent.get(key).is_some());
             if holders.contains(&from.node) {
                 verdicts.push(Verdict::Keep);
                 self.note_confirmed(VersionRef { group, key, version: *version }, peer);
@@ -182,7 +180,7 @@ impl<W> Replica<W> {
     }
 
     fn is_holder(&self, place: KeyHash, copies: u8) -> bool {
-        self.holders_in(&mut Holders::new(), place, copies).contains(&self.config.me)
+        self.holders(place, copies).contains(&self.config.me)
     }
 
     /// Drops a version of an entry that this node does not own.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swimring_membership::{Instance, Instant};
 
+use super::by_number::ByNumber;
 use super::changes::Changes;
 use super::entries::PeerId;
 use super::message::Cursor;
@@ -27,19 +28,23 @@ pub(super) enum Kind {
     Claim,
     /// Copies of recent changes.
     Change,
+    /// Copies of recent changes that are too large for a lane.
+    LargeChange,
     /// Copies that a node should have and has not.
     Repair,
     Offer,
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 5] = [Self::UrgentClaim, Self::Claim, Self::Change, Self::Repair, Self::Offer];
+    pub(super) const ALL: [Self; 6] =
+        [Self::UrgentClaim, Self::Claim, Self::Change, Self::LargeChange, Self::Repair, Self::Offer];
 
     fn in_flight_max(self) -> u8 {
         match self {
             Self::UrgentClaim => 16,
             Self::Claim | Self::Repair => 8,
             Self::Change => 2,
+            Self::LargeChange => 4,
             Self::Offer => 1,
         }
     }
@@ -70,7 +75,9 @@ pub(super) struct Peer {
     /// The groups with entries that it owns, and that this node has to offer.
     pub(super) offers: BTreeSet<u16>,
     /// The versions that are in flight, by key.
-    pub(super) sent: BTreeMap<u64, u64>,
+    pub(super) sent: ByNumber<u64>,
+    /// When it last answered a request.
+    pub(super) answered: Instant,
     in_flight: [u8; Kind::ALL.len()],
     /// When the next request may be sent, after one has failed.
     pub(super) not_before: Instant,
@@ -92,7 +99,8 @@ impl Peer {
             changes: Changes::default(),
             repairs: BTreeSet::new(),
             offers: BTreeSet::new(),
-            sent: BTreeMap::new(),
+            sent: ByNumber::default(),
+            answered: Instant::ORIGIN,
             in_flight: Default::default(),
             not_before: Instant::ORIGIN,
             failures: 0,
