@@ -1,9 +1,13 @@
 //! The stream of events that tells an application which arcs its node gains and loses.
 
 use std::collections::VecDeque;
+use std::fmt;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
 
 use arc_swap::ArcSwap;
+use futures_util::stream::{BoxStream, Stream, StreamExt, unfold};
 use tokio::runtime::Handle;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
@@ -19,22 +23,54 @@ use crate::transport::system::spawn_blocking;
 /// come first, as won.
 ///
 /// Rings are compared on tokio's blocking threads, because that takes milliseconds for a million arcs.
-#[derive(Debug)]
-pub struct ArcEvents {
+pub struct ArcEvents(Mutex<BoxStream<'static, ArcEvent>>);
+
+impl ArcEvents {
+    pub(crate) fn new(published: &Published, has_threads: bool) -> Self {
+        let next = |mut follower: Follower| async move { Some((follower.next().await?, follower)) };
+        // The mutex is never locked. It keeps the type `Sync`.
+        Self(Mutex::new(unfold(Follower::new(published, has_threads), next).fuse().boxed()))
+    }
+
+    /// Waits for the next event. Returns `None` once the node has ended. Cancel-safe.
+    ///
+    /// A receiver that falls too far behind first gets a `Lost` event for everything it had, then a `Won` event for
+    /// everything it owns now.
+    pub async fn next(&mut self) -> Option<ArcEvent> {
+        StreamExt::next(self).await
+    }
+}
+
+impl Stream for ArcEvents {
+    type Item = ArcEvent;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<ArcEvent>> {
+        self.0.get_mut().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(context)
+    }
+}
+
+impl fmt::Debug for ArcEvents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ArcEvents").finish_non_exhaustive()
+    }
+}
+
+/// Follows rings and views, and compares them.
+struct Follower {
     arcs: Arc<Mutex<Arcs>>,
     rings: broadcast::Receiver<RingChange>,
     /// The fence of the last ring that was received.
     fence: u64,
     changed: watch::Receiver<u64>,
     view: Arc<ArcSwap<View>>,
-    /// The comparison in progress. It is kept here so that `next` is cancel-safe.
+    /// The comparison in progress.
     comparing: Option<JoinHandle<Vec<ArcEvent>>>,
     ready: VecDeque<ArcEvent>,
     has_threads: bool,
 }
 
-impl ArcEvents {
-    pub(crate) fn new(published: &Published, has_threads: bool) -> Self {
+impl Follower {
+    fn new(published: &Published, has_threads: bool) -> Self {
         let (rings, mut changed) = (listen(&published.rings), published.changed.clone());
         let view = Arc::clone(&published.view);
         changed.mark_changed();
@@ -51,11 +87,7 @@ impl ArcEvents {
         }
     }
 
-    /// Waits for the next event. Returns `None` once the node has ended. Cancel-safe.
-    ///
-    /// A receiver that falls too far behind first gets a `Lost` event for everything it had, then a `Won` event for
-    /// everything it owns now.
-    pub async fn next(&mut self) -> Option<ArcEvent> {
+    async fn next(&mut self) -> Option<ArcEvent> {
         loop {
             if let Some(comparing) = &mut self.comparing {
                 let events = comparing.await;

@@ -234,7 +234,7 @@ impl Builder {
     }
 
     /// Registers a service whose handlers take microseconds, or only wait. A call from another node starts in the
-    /// task that reads it from the network, and gets a task of its own only when it has to wait. This saves much of
+    /// task that reads it from the network, and gets a task of its own only if it waits for long. This saves much of
     /// the cost of a short call.
     ///
     /// The handler must never block its thread, not even with `block_in_place`: other calls on the same connection

@@ -61,9 +61,11 @@ mod in_flight;
 mod local;
 mod options;
 mod peer_link;
+mod reader;
 mod serving;
 pub(crate) mod streams;
 mod tally;
+mod waiting;
 
 /// The order in which mutexes are locked while another one is held. A link is looked up in the table before it is
 /// locked.

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_forwarder::wire::Scope;
-use swimring_membership::{Instance, Instant};
-use swimring_ring::KeyHash;
+use swimring_membership::{Config, Instance, Instant, Membership, Name, Phase, Preset, Profile, Settings, Start};
+use swimring_ring::{Hashing, KeyHash, KeyHasher, Placement};
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt};
 
@@ -53,9 +53,57 @@ pub struct Request {
 }
 
 impl Request {
+    /// A request for a test of a handler, as the only node of a cluster would make it, with a timeout of 5 s.
+    ///
+    /// ```
+    /// let request = swimring::Request::new("user:42", "hello");
+    /// assert_eq!(request.view.ring().owner(request.hash), Ok(request.caller.node));
+    /// ```
+    pub fn new(key: impl Into<Bytes>, body: impl Into<Bytes>) -> Self {
+        let (key, view, now) = (key.into(), view_of_single_node(), Instant::ORIGIN);
+        let hash = KeyHasher::new(Hashing::default(), &[0; 32]).hash(&key);
+        let parts = CallParts { key, hash, scope: Scope::Owner, context: Bytes::new() };
+        parts.request(body.into(), view.me(), (now, now + Duration::from_secs(5)), Arc::new(view))
+    }
+
     /// Returns how long the caller would still wait when the call began here. After that, the handler is dropped.
     pub fn timeout(&self) -> Duration {
         self.deadline.since(self.received)
+    }
+}
+
+fn view_of_single_node() -> View {
+    let name = Name::new("test").expect("the name is valid");
+    let profile = Profile::new(name.clone(), ([127, 0, 0, 1], 7_946).into(), ([127, 0, 0, 1], 7_947).into());
+    let config = Config::new(Settings::preset(Preset::Local)).expect("presets are valid");
+    let start = Start { cluster: name, profile, boot: 1, process_id: 1, seed: 1 };
+    let mut membership = Membership::new(Instant::ORIGIN, config, start).expect("the profile is valid");
+    membership.set_phase(Instant::ORIGIN, Phase::Ready);
+    View::of(&membership, Placement { arcs_log2: 8 }, &Arc::default())
+}
+
+/// The parts of a request that come from the call's header.
+pub(crate) struct CallParts {
+    pub(crate) key: Bytes,
+    pub(crate) hash: KeyHash,
+    pub(crate) scope: Scope,
+    pub(crate) context: Bytes,
+}
+
+impl CallParts {
+    /// Completes the request for a service that is about to run.
+    #[inline]
+    pub(crate) fn request(
+        self,
+        body: Bytes,
+        caller: Instance,
+        (received, deadline): (Instant, Instant),
+        view: Arc<View>,
+    ) -> Request {
+        let Self { key, hash, scope, context } = self;
+        let fence = view.fence();
+        let duplex = Duplex::default();
+        Request { key, hash, scope, body, context, caller, received, deadline, view, fence, duplex }
     }
 }
 
@@ -275,8 +323,8 @@ impl Drop for Handles {
     }
 }
 
-/// Drops a handle. The application's layers may panic then, which must not end the current task.
-fn drop_catching(handle: Box<dyn InPlaceStarter>) {
+/// Drops a handle or a future. The application's layers may panic then, which must not end the current task.
+pub(crate) fn drop_catching<T>(handle: T) {
     _ = catch_unwind(AssertUnwindSafe(|| drop(handle)));
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::{CallOptions, CallResponse, Calls, Report};
 use crate::proto::outbound_call::{Caller, Next, OutboundCall};
-use crate::runtime::service::Request;
+use crate::runtime::service::CallParts;
 use crate::runtime::streaming::DuplexCall;
 use crate::runtime::{sabotage, service};
 
@@ -160,21 +160,10 @@ impl<'a> Driver<'a> {
             (None, Some(Err(error))) => return self.call.ran(Err(error)),
             (refusal, _) => return self.call.not_run(&mut LocalState::new(calls), refusal.unwrap_or(Refusal::Expired)),
         };
-        let fence = view.fence();
-        self.call.runs_here(fence);
-        let request = Request {
-            key: payload.key.clone(),
-            hash,
-            scope,
-            body: payload.body.clone(),
-            context: payload.context.clone(),
-            caller: calls.me,
-            received: now,
-            deadline,
-            view,
-            fence,
-            duplex: self.duplex.as_ref().map(|duplex| duplex.ends.clone()).unwrap_or_default(),
-        };
+        self.call.runs_here(view.fence());
+        let parts = CallParts { key: payload.key.clone(), hash, scope, context: payload.context.clone() };
+        let mut request = parts.request(payload.body.clone(), calls.me, (now, deadline), view);
+        request.duplex = self.duplex.as_ref().map(|duplex| duplex.ends.clone()).unwrap_or_default();
         self.has_begun = true;
         tokio::select! {
             biased;

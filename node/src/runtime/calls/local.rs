@@ -14,8 +14,7 @@ use super::{CallOptions, CallResponse, Calls, outcome_of, within_limit};
 use crate::proto::link::Payload;
 use crate::proto::view::View;
 use crate::runtime::calls::in_flight::InFlight;
-use crate::runtime::service::{Begun, Handles, Remaining, Request};
-use crate::runtime::streaming::Duplex;
+use crate::runtime::service::{Begun, CallParts, Handles, Remaining};
 use crate::runtime::{sabotage, service};
 
 /// Number of caches. More threads than this share them.
@@ -160,19 +159,8 @@ impl Calls {
         };
         let (fence, deadline) = (view.fence(), now + options.timeout);
         let Payload { key, body, context, scope, .. } = &mut options.payload;
-        let mut request = Some(Request {
-            key: take(key),
-            hash,
-            scope: *scope,
-            body: take(body),
-            context: take(context),
-            caller: self.me,
-            received: now,
-            deadline,
-            view: Arc::clone(view),
-            fence,
-            duplex: Duplex::default(),
-        });
+        let parts = CallParts { key: take(key), hash, scope: *scope, context: take(context) };
+        let mut request = Some(parts.request(take(body), self.me, (now, deadline), Arc::clone(view)));
         match cache.handles.begin(entry, &mut request) {
             Begun::Done(result) => {
                 LocalStart::Finished(fence, within_limit(result.map_err(|error| error.0), self.body_bytes_max))

@@ -2,7 +2,6 @@
 //! same link.
 
 use std::collections::{HashMap, VecDeque};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,10 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quinn::{RecvStream, VarInt};
-use swimring_forwarder::wire::{CallHeader, Frame, LANE_BODY_BYTES_MAX, Refusal, Scope};
+use swimring_forwarder::wire::{CallHeader, Refusal, Scope};
 use swimring_forwarder::{Incoming, Ownership, Permit, Verdict};
 use swimring_membership::codec::{Blob, Slice};
-use swimring_membership::{Instance, Instant, NodeId};
+use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -21,18 +20,18 @@ use tokio_util::sync::CancellationToken;
 use super::connections::Lane;
 use super::duplex::Exchange;
 use super::peer_link::PeerLink;
+use super::reader::Reader;
 use super::streams::read_body;
+use super::waiting::Ticket;
 use super::{CALL_TIMEOUT_MAX, Calls, within_limit};
 use crate::proto::inbound_call;
 use crate::proto::peers::ConnId;
 use crate::proto::view::View;
 use crate::runtime::gossip::{ControlRequest, Input};
-use crate::runtime::service::{Begun, BoxedService, Entry, Handles, Request, ServiceError};
-use crate::runtime::streaming::Duplex;
+use crate::runtime::service::{BoxedService, CallParts, Entry, Request};
 use crate::runtime::{sabotage, service};
 use crate::telemetry::metrics;
 use crate::telemetry::trace::{self, CallSpan};
-use crate::transport::system::Clock;
 
 /// How long a call may wait until the view contains the member record that the caller sent.
 const MERGE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -79,88 +78,6 @@ impl Body {
     }
 }
 
-/// How long a reading task may begin calls in place before other tasks get a turn.
-const IN_PLACE_MAX: Duration = Duration::from_micros(200);
-
-/// Initial size of the response buffer: enough for a few short responses.
-const RESPONSES_CAPACITY: usize = 4 * 1_024;
-
-/// What the reading task of a lane keeps from one frame to the next.
-#[derive(Default)]
-pub(super) struct Reader {
-    handles: Handles,
-    /// How much longer it may begin calls in place in this turn.
-    time_left: Duration,
-    /// The current time, if it was read a moment ago.
-    now: Option<Instant>,
-    /// When it began to handle the bytes of the last read.
-    read: Option<Instant>,
-    /// Encoded responses to calls that finished in place.
-    responses: Vec<u8>,
-}
-
-impl Reader {
-    /// Begins a turn of the reading task.
-    pub(super) fn start_turn(&mut self) {
-        (self.time_left, self.now) = (IN_PLACE_MAX, None);
-    }
-
-    /// Notes that new bytes were read.
-    pub(super) fn note_read(&mut self) {
-        self.read = None;
-    }
-
-    /// Notes that it handles bytes of the last read.
-    pub(super) fn note_handling(&mut self, now: Instant) {
-        self.read.get_or_insert(now);
-    }
-
-    pub(super) fn has_time_left(&self) -> bool {
-        !self.time_left.is_zero()
-    }
-
-    /// Begins a call in place. It was admitted at `from`.
-    fn begin(&mut self, clock: &Clock, from: Instant, entry: &Arc<Entry>, request: &mut Option<Request>) -> Begun {
-        let begun = self.handles.begin(entry, request);
-        let to = clock.now();
-        self.time_left = self.time_left.saturating_sub(entry.began_in_place(from, to));
-        self.now = Some(to);
-        begun
-    }
-
-    /// Encodes a short response. Returns everything else.
-    fn encode_response(&mut self, begun: Begun, seq: u64, fence: u64) -> Option<Begun> {
-        if self.responses.capacity() == 0 {
-            self.responses.reserve(RESPONSES_CAPACITY);
-        }
-        match begun {
-            Begun::Done(Ok(body)) if body.len() <= LANE_BODY_BYTES_MAX => {
-                Frame::Ok { seq, fence }.encode(&body, &mut self.responses);
-                None
-            }
-            Begun::Done(Err(ServiceError(error))) if error.len() <= LANE_BODY_BYTES_MAX => {
-                Frame::Executed { seq, fence }.encode(&error, &mut self.responses);
-                None
-            }
-            other => Some(other),
-        }
-    }
-
-    /// Whether at least `bytes` of responses are buffered.
-    pub(super) fn has_responses(&self, bytes: usize) -> bool {
-        self.responses.len() >= bytes
-    }
-
-    /// Queues the buffered responses. Returns whether the peer leaves too many unread.
-    pub(super) fn answer(&mut self, lane: &Lane) -> bool {
-        !self.responses.is_empty()
-            && lane.link.queue(|link| {
-                link.reply_encoded(lane.conn, &mut self.responses);
-                link.is_over_soft_limit()
-            })
-    }
-}
-
 /// Handles an inbound call. Runs it in place if `reader` has time for that.
 pub(super) fn on_call(lane: &Lane, header: CallHeader<'_>, body: Body, reader: Option<&mut Reader>) {
     let calls = &lane.calls;
@@ -203,35 +120,6 @@ fn admit_later(
         let lookup = Lookup::now(&lane.calls, hash, scope);
         admit(&lane, read, header, lookup, body, None);
     });
-}
-
-/// The parts of a request that come from the call's header.
-struct CallParts {
-    key: Bytes,
-    hash: KeyHash,
-    scope: Scope,
-    context: Bytes,
-}
-
-impl CallParts {
-    fn of(header: &CallHeader<'_>, hash: KeyHash) -> Self {
-        let (key, context) = (Bytes::copy_from_slice(header.key.0), Bytes::copy_from_slice(header.context.0));
-        Self { key, hash, scope: header.scope, context }
-    }
-
-    /// Completes the request for a service that is about to run.
-    fn request(
-        self,
-        body: Bytes,
-        caller: Instance,
-        (received, deadline): (Instant, Instant),
-        view: Arc<View>,
-    ) -> Request {
-        let Self { key, hash, scope, context } = self;
-        let fence = view.fence();
-        let duplex = Duplex::default();
-        Request { key, hash, scope, body, context, caller, received, deadline, view, fence, duplex }
-    }
 }
 
 /// An admitted call that runs in its own task.
@@ -281,45 +169,35 @@ fn admit(lane: &Lane, read: Instant, header: CallHeader<'_>, lookup: Lookup, bod
         return body.refuse();
     };
     let span = trace::of_owner(header.service, header.context.0);
-    let (seq, parts, latest) = (header.seq, CallParts::of(&header, hash), header.latest());
+    let (key, context) = (Bytes::copy_from_slice(header.key.0), Bytes::copy_from_slice(header.context.0));
+    let (seq, parts, latest) = (header.seq, CallParts { key, hash, scope, context }, header.latest());
     // A caller may send a deadline that is too far away.
     let deadline = latest.min(now + CALL_TIMEOUT_MAX + CLOCK_TOLERANCE);
     let reader = reader.filter(|reader| reader.has_time_left() && !calls.leaving.load(Ordering::Relaxed));
     let in_place = entry.begins_in_place(now) && !sabotage::calls_run_twice();
-    match (body, reader) {
+    let ticket = Ticket { permit, span, entry: Arc::clone(entry), fence: view.fence(), deadline };
+    let (Ticket { permit, span, entry, .. }, parts, body) = match (body, reader) {
         (Body::Received(body), Some(reader)) if in_place => {
-            let fence = view.fence();
             let mut request = Some(parts.request(body, lane.from, (now, latest), view));
-            let begun = reader.begin(&calls.clock, now, entry, &mut request);
-            if let Some(begun) = reader.encode_response(begun, seq, fence) {
-                let slot = CallSlot::new(lane, permit, span);
-                let ending = end(slot, Arc::clone(entry), latest, fence, begun, request);
-                spawn_call(lane, seq, deadline, Box::pin(ending));
-            } else {
-                // Completed with the time of its admission: it ran without waiting.
-                calls.lock_admission().complete(now, permit);
-            }
+            let Some(ticket) = reader.begin(now, ticket, &mut request) else { return };
+            let Request { key, context, body, .. } = request.expect("a call that has not begun leaves its request");
+            (ticket, CallParts { key, hash, scope, context }, Body::Received(body))
         }
-        (body, ..) => {
-            let slot = CallSlot::new(lane, permit, span);
-            let call = Admitted { slot, entry: Arc::clone(entry), parts, read, latest };
-            spawn_call(lane, seq, deadline, Box::pin(run(call, body)));
-        }
-    }
+        (body, ..) => (ticket, parts, body),
+    };
+    let call = Admitted { slot: CallSlot::new(lane, permit, span), entry, parts, read, latest };
+    spawn_call(lane, seq, deadline, Box::pin(run(call, body)));
 }
 
-/// Runs a call that began in place to its end.
-async fn end(slot: CallSlot, entry: Arc<Entry>, latest: Instant, fence: u64, begun: Begun, request: Option<Request>) {
-    match begun {
-        Begun::Done(result) => finish(slot, fence, result.map_err(|error| error.0)).await,
-        Begun::Waiting(begun) => finish(slot, fence, service::end(begun).await).await,
-        Begun::NotReady => {
-            let request = request.expect("a call that has not begun leaves its request");
-            let Request { key, hash, scope, context, body, received: read, .. } = request;
-            let parts = CallParts { key, hash, scope, context };
-            run(Admitted { slot, entry, parts, read, latest }, Body::Received(body)).await;
-        }
-    }
+/// Gives a call that began in place a task for its `rest`.
+pub(super) fn end_in_task(
+    lane: &Lane,
+    ticket: Ticket,
+    rest: impl Future<Output = Result<Bytes, Bytes>> + Send + 'static,
+) {
+    let Ticket { permit, span, fence, deadline, .. } = ticket;
+    let (seq, slot) = (permit.seq(), CallSlot::new(lane, permit, span));
+    spawn_call(lane, seq, deadline, Box::pin(async move { finish(slot, fence, rest.await).await }));
 }
 
 /// Spawns the rest of a call. The task ends with the call, its cancellation or its deadline.
@@ -327,8 +205,7 @@ fn spawn_call(lane: &Lane, seq: u64, deadline: Instant, call: Pin<Box<dyn Future
     let Some(entry) = TaskEntry::add(&lane.link, seq) else {
         // The cancellation has arrived already, on another lane. The application's layers may panic when they are
         // dropped, which must not end the reading task.
-        _ = catch_unwind(AssertUnwindSafe(|| drop(call)));
-        return;
+        return service::drop_catching(call);
     };
     let (clock, cancelled) = (lane.calls.clock.clone(), entry.cancelled.clone());
     lane.calls.spawn(async move {

@@ -16,7 +16,8 @@ use tokio::sync::Semaphore;
 use super::connections::Lane;
 use super::duplex::{receive_duplex, send_duplex};
 use super::peer_link::PeerLink;
-use super::serving::{Body, Reader, on_call, on_cancel, turn_away};
+use super::reader::Reader;
+use super::serving::{Body, on_call, on_cancel, turn_away};
 use super::{ANSWER_TOO_LONG, CALL_TIMEOUT_MAX, Calls, Report, Token};
 use crate::proto::hello::Class;
 use crate::proto::link::{Arrival, Link};
@@ -26,7 +27,7 @@ use crate::transport::endpoint::close_code;
 use crate::transport::stream_limits::{LANES, LARGE_BODIES_MAX};
 
 /// Most bytes in one write.
-const BATCH: usize = 64 * 1_024;
+pub(super) const BATCH: usize = 64 * 1_024;
 /// Size of a lane's read buffer: the longest frame, and as much again for the frames behind it.
 const BUFFER: usize = 2 * (PREFIX_BYTES + HEADER_BYTES_MAX + LANE_BODY_BYTES_MAX);
 /// Number of groups in which awaited responses are handled. With several groups, both ends work at the same time.
@@ -138,17 +139,22 @@ impl Drop for Unacknowledged {
 
 /// Reads frames until the lane ends or carries invalid data.
 async fn read(lane: &Lane, mut recv: RecvStream) {
-    let mut reader = Reader::default();
+    let mut reader = Reader::new(lane.clone());
     let mut buffer = vec![0; BUFFER];
     // `buffer[from..to]` was read and not handled yet.
     let (mut from, mut to) = (0, 0);
-    while let Ok(read) = recv.read(&mut buffer[to..]).await {
-        reader.note_read();
-        match read {
-            Some(bytes) => to += bytes,
+    loop {
+        let read = std::future::poll_fn(|context| {
+            reader.poll_waiting(context);
+            recv.poll_read(context, &mut buffer[to..])
+        });
+        match read.await {
             // A lane must not end before its connection.
-            None => return close_malformed(lane, Malformed::Truncated),
+            Ok(0) => return close_malformed(lane, Malformed::Truncated),
+            Ok(bytes) => to += bytes,
+            Err(_) => return,
         }
+        reader.note_read();
         loop {
             reader.start_turn();
             match take_frames(lane, &buffer[from..to], &mut reader) {
@@ -181,10 +187,10 @@ fn take_frames(lane: &Lane, buffer: &[u8], reader: &mut Reader) -> Result<usize,
     for arrival in arrivals.drain(..) {
         on_arrival(lane, arrival, over_soft_limit, Some(reader));
         if reader.has_responses(BATCH) {
-            over_soft_limit = reader.answer(lane);
+            over_soft_limit = reader.answer();
         }
     }
-    reader.answer(lane);
+    reader.answer();
     if over {
         lane.calls.close_over(&lane.link);
     }
