@@ -4,7 +4,7 @@
 //!
 //! Two nodes run in this process, each with one worker thread, and all keys belong to the other node than the caller's. Each round
 //! measures everything in turn; the ratios are medians over all rounds. Redis is `redis-benchmark` without pipelining or TLS.
-//! Afterwards, one node gives all values of 1 KiB to the other.
+//! Afterwards, one node gives all values of 1 KiB to the other, and one stream of quinn moves as many bytes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -19,6 +19,8 @@ use tokio::runtime::Runtime;
 
 use figures::{Begun, Figures, median_ratio};
 
+#[path = "forward/connection.rs"]
+mod connection;
 #[path = "forward/figures.rs"]
 mod figures;
 #[path = "forward/redis_get.rs"]
@@ -54,7 +56,7 @@ struct Arguments {
 /// Two nodes with their stores.
 struct Pair {
     caller: Runtime,
-    _other: Runtime,
+    other: Runtime,
     nodes: [Swimring; 2],
     stores: [Store; 2],
     directory: PathBuf,
@@ -86,7 +88,7 @@ impl Pair {
         }
         let nodes = nodes.try_into().expect("there are two");
         let [caller, other] = runtimes;
-        Self { caller, _other: other, nodes, stores, directory }
+        Self { caller, other, nodes, stores, directory }
     }
 
     fn measure(&self, what: &str, in_flight: usize, span: Duration) -> Figures {
@@ -136,12 +138,30 @@ impl Pair {
         })
     }
 
+    /// How many MiB a second one stream of quinn moves between the runtimes of the nodes.
+    fn stream_rate(&self, mib: usize) -> f64 {
+        let (dialled, accepted) = connection::connect(&self.caller, &self.other);
+        let begun = Instant::now();
+        self.caller.spawn(async move {
+            let (mut stream, chunk) = (dialled.open_uni().await.ok()?, bytes::Bytes::from(vec![7; 1 << 20]));
+            stream.write_all_chunks(&mut vec![chunk; mib]).await.ok()?;
+            stream.finish().ok()?;
+            Some(dialled.closed().await)
+        });
+        let read = self.other.spawn(async move {
+            let mut stream = accepted.accept_uni().await.expect("the stream opens");
+            while stream.read_chunk(usize::MAX, true).await.expect("the stream can be read").is_some() {}
+        });
+        self.caller.block_on(read).expect("everything arrives");
+        mib as f64 / begun.elapsed().as_secs_f64()
+    }
+
     /// Lets one node own everything, fills it, and gives all of it to the other node.
     fn move_all(&self, mib: usize) -> serde_json::Value {
         let [node, other] = &self.nodes;
         let map: Map<str, Vec<u64>> = node.map("moved");
         let map = map.copies(Copies::None);
-        let count = mib * 1_024;
+        let (count, stream_rate) = (mib * 1_024, self.stream_rate(mib));
         self.caller.block_on(async {
             other.cordon(true).await;
             while node.view().ring().members().len() != 1 {
@@ -164,11 +184,12 @@ impl Pair {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             let took = begun.elapsed();
-            println!("{mib} MiB moved to the other node in {took:.1?}: {:.0} MiB/s", mib as f64 / took.as_secs_f64());
+            let rate = mib as f64 / took.as_secs_f64();
+println!("{mib} MiB moved to the other node in {took:.1?}: {rate:.0} MiB/s, {:.2} of one stream", rate / stream_rate);
             for key in (0..count).step_by(1_000) {
                 assert!(map.get(&key.to_string()).await.expect("it answers").is_some());
             }
-            serde_json::json!({ "mib": mib, "seconds": took.as_secs_f64(), "bytes_each": bytes })
+            serde_json::json!({ "mib": mib, "seconds": took.as_secs_f64(), "bytes_each": bytes, "stream_mib_per_s": stream_rate })
         })
     }
 }

@@ -22,6 +22,7 @@ use tokio::runtime::Runtime;
 
 use figures::{Begun, Figures, median_ratio};
 
+mod connection;
 mod figures;
 mod ours;
 mod raw;

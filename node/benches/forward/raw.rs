@@ -2,16 +2,15 @@
 //! alone costs.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{ClientConfig, Endpoint, RecvStream, SendStream, ServerConfig};
+use quinn::{RecvStream, SendStream};
 use swimring::LANES;
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
 
+use super::connection::connect;
 use super::figures::{Begun, Figures};
 use super::{BODY, drive, runtime};
 
@@ -25,50 +24,14 @@ struct Ends {
 impl Ends {
     fn start() -> Self {
         let (client, server) = (runtime(), runtime());
-        let made = rcgen::generate_simple_self_signed(vec!["bench".into()]).expect("the certificate can be created");
-        let certificate = made.cert.der().clone();
-        let key =
-            rustls::pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("the key is valid");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .expect("TLS 1.3")
-            .with_no_client_auth()
-            .with_single_cert(vec![certificate.clone()], key)
-            .expect("the configuration is valid");
-        let config = ServerConfig::with_crypto(Arc::new(
-            QuicServerConfig::try_from(tls).expect("the provider has the QUIC cipher suite"),
-        ));
-        let listen: SocketAddr = "127.0.0.1:0".parse().expect("the address is valid");
-        let endpoint =
-            server.block_on(async { Endpoint::server(config, listen) }).expect("the endpoint can be created");
-        let address = endpoint.local_addr().expect("the socket is bound");
+        let (connection, accepted) = connect(&client, &server);
         server.spawn(async move {
-            while let Some(incoming) = endpoint.accept().await {
-                let connection = incoming.await.expect("the connection succeeds");
-                for _ in 0..LANES {
-                    let (send, recv) = connection.accept_bi().await.expect("the stream opens");
-                    tokio::spawn(echo(send, recv));
-                }
+            for _ in 0..LANES {
+                let (send, recv) = accepted.accept_bi().await.expect("the stream opens");
+                tokio::spawn(echo(send, recv));
             }
         });
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add(certificate).expect("the certificate is a valid root");
-        let tls = rustls::ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .expect("TLS 1.3")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let config = ClientConfig::new(Arc::new(
-            QuicClientConfig::try_from(tls).expect("the provider has the QUIC cipher suite"),
-        ));
         let streams = client.block_on(async {
-            let endpoint = Endpoint::client(listen).expect("the endpoint can be created");
-            let connection = endpoint
-                .connect_with(config, address, "bench")
-                .expect("the configuration is valid")
-                .await
-                .expect("the connection succeeds");
             let mut streams = Vec::new();
             for _ in 0..LANES {
                 let (mut send, mut recv) = connection.open_bi().await.expect("the stream opens");
