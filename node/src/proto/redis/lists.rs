@@ -3,14 +3,14 @@
 //! A list is stored as one value, so a change costs as much as the whole list. Rate limiters keep a few entries.
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::codec::{self, Blob};
+use swimring_membership::codec::{self, Slice};
 
 use super::reply::Reply;
 use super::run::{Answer, Database, LIST, integer, syntax_error, text};
 
 /// The elements, the first one in front.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Elements(Vec<Blob>);
+struct Elements<'a>(#[serde(borrow)] Vec<Slice<'a>>);
 
 pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
     let mut elements = match database.value(key, LIST)? {
@@ -33,10 +33,10 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
             return Ok(Reply::Array(elements.0[range(first, last)?].iter().map(text).collect()));
         }
         ("LPUSH", new) if !new.is_empty() => {
-            let new = new.iter().rev().map(|element| Blob(element.to_vec()));
+            let new = new.iter().rev().map(|element| Slice(element));
             elements.0.splice(0..0, new);
         }
-        ("RPUSH", new) if !new.is_empty() => elements.0.extend(new.iter().map(|element| Blob(element.to_vec()))),
+        ("RPUSH", new) if !new.is_empty() => elements.0.extend(new.iter().map(|element| Slice(element))),
         ("LTRIM", [first, last]) => elements.0 = elements.0.drain(range(first, last)?).collect(),
         _ => return Err(syntax_error()),
     }

@@ -6,6 +6,8 @@ use bytes::{Buf, Bytes, BytesMut};
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// How much memory an argument gets before any of it has arrived.
 const AHEAD_BYTES_MAX: usize = 256 << 10;
+/// Once so many arguments have arrived, there is room for all that were announced. Moving a long list would delay other clients.
+const RESERVE_AFTER: usize = 16_384;
 
 /// The limits of one command.
 #[derive(Copy, Clone, Debug)]
@@ -92,6 +94,9 @@ impl Parser {
             if input.len() < length + 2 {
                 input.reserve((length + 2 - input.len()).min(AHEAD_BYTES_MAX));
                 return Ok(None);
+            }
+            if self.arguments.len() == RESERVE_AFTER {
+                self.arguments.reserve_exact(self.left);
             }
             self.arguments.push(input.split_to(length).freeze());
             input.advance(2);

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::codec::Blob;
+use swimring_membership::codec::Slice;
 use swimring_ring::KeyHash;
 
 use super::number::add;
@@ -381,8 +381,8 @@ pub fn kind_of(entry: &Entry) -> &'static str {
 }
 
 /// A text in an answer.
-pub(super) fn text(Blob(text): &Blob) -> Reply {
-    Reply::Text(Blob(text.clone()))
+pub(super) fn text(text: &Slice<'_>) -> Reply {
+    Reply::text(text.0)
 }
 
 #[cfg(test)]
