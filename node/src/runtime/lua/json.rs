@@ -6,7 +6,7 @@ use super::Timer;
 use crate::proto::redis::number::general;
 
 /// How deep values may be nested: in Redis 1,000 levels, for which the stack is too small here.
-const DEPTH_MAX: usize = 128;
+pub(super) const DEPTH_MAX: usize = 128;
 /// A list may have so many places, or twice as many as values.
 const SPARSE_MAX: usize = 10;
 
@@ -28,35 +28,45 @@ fn invalid<T>(reason: impl Into<String>) -> Result<T, Problem> {
     Err(Problem::Invalid(reason.into()))
 }
 
+/// How a script wants values to be encoded.
+pub(super) struct Encoding<'a> {
+    pub(super) timer: &'a Timer,
+    pub(super) depth_max: usize,
+    /// What infinity and NaN become: an error (`false`), their names (`true`), or else `null`.
+    pub(super) invalid_numbers: Value,
+}
+
 /// Appends a value.
-pub(super) fn encode(timer: &Timer, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<(), Problem> {
-    timer.check_now()?;
+pub(super) fn encode(how: &Encoding<'_>, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<(), Problem> {
+    how.timer.check_now()?;
     match value {
         Value::Nil | Value::LightUserData(_) => out.extend_from_slice(b"null"),
         Value::Boolean(value) => out.extend_from_slice(if *value { b"true" } else { b"false" }),
         Value::Integer(number) => out.extend_from_slice(general(*number as f64, 14).as_bytes()),
-        Value::Number(number) if !number.is_finite() => {
-            return invalid("Cannot serialise number: must not be NaN or Inf");
-        }
+        Value::Number(number) if !number.is_finite() => match how.invalid_numbers {
+            Value::Boolean(false) => return invalid("Cannot serialise number: must not be NaN or Inf"),
+            Value::Boolean(true) => out.extend_from_slice(number.to_string().to_ascii_lowercase().as_bytes()),
+            _ => out.extend_from_slice(b"null"),
+        },
         Value::Number(number) => out.extend_from_slice(general(*number, 14).as_bytes()),
         Value::String(text) => encode_text(&text.as_bytes(), out),
-        Value::Table(_) if depth >= DEPTH_MAX => {
+        Value::Table(_) if depth >= how.depth_max.min(DEPTH_MAX) => {
             return invalid(format!("Cannot serialise, excessive nesting ({})", depth + 1));
         }
-        Value::Table(table) => encode_table(timer, table, depth + 1, out)?,
+        Value::Table(table) => encode_table(how, table, depth + 1, out)?,
         other => return invalid(format!("Cannot serialise {}: type not supported", other.type_name())),
     }
     Ok(())
 }
 
-fn encode_table(timer: &Timer, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<(), Problem> {
-    if let Some(length) = list_length(timer, table)? {
+fn encode_table(how: &Encoding<'_>, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<(), Problem> {
+    if let Some(length) = list_length(how.timer, table)? {
         out.push(b'[');
         for at in 1..=length {
             if at > 1 {
                 out.push(b',');
             }
-            encode(timer, &table.raw_get(at)?, depth, out)?;
+            encode(how, &table.raw_get(at)?, depth, out)?;
         }
         out.push(b']');
         return Ok(());
@@ -75,7 +85,7 @@ fn encode_table(timer: &Timer, table: &Table, depth: usize, out: &mut Vec<u8>) -
             _ => return invalid("Cannot serialise table: table key must be a number or string"),
         }
         out.push(b':');
-        encode(timer, &value, depth, out)?;
+        encode(how, &value, depth, out)?;
     }
     out.push(b'}');
     Ok(())
@@ -116,8 +126,8 @@ fn encode_text(text: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Reads a text.
-pub(super) fn decode(lua: &Lua, timer: &Timer, text: &[u8]) -> Result<Value, Problem> {
-    let mut reader = Reader { lua, timer, text, at: 0 };
+pub(super) fn decode(lua: &Lua, timer: &Timer, text: &[u8], depth_max: usize) -> Result<Value, Problem> {
+    let mut reader = Reader { lua, timer, text, at: 0, depth_max: depth_max.min(DEPTH_MAX) };
     let value = reader.value(0)?;
     match reader.peek() {
         None => Ok(value),
@@ -130,6 +140,7 @@ struct Reader<'a> {
     timer: &'a Timer,
     text: &'a [u8],
     at: usize,
+    depth_max: usize,
 }
 
 impl Reader<'_> {
@@ -160,7 +171,7 @@ impl Reader<'_> {
     fn value(&mut self, depth: usize) -> Result<Value, Problem> {
         self.timer.check_now()?;
         match self.peek() {
-            Some(b'{' | b'[') if depth >= DEPTH_MAX => {
+            Some(b'{' | b'[') if depth >= self.depth_max => {
                 let at = self.at + 1;
                 invalid(format!("Found too many nested data structures ({}) at character {at}", depth + 1))
             }

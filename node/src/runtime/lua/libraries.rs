@@ -19,7 +19,8 @@ const TEXT_BYTES_MAX: usize = 32 << 20;
 pub(super) fn add(lua: &Lua, host: &Table, timer: &Rc<Timer>) -> mlua::Result<()> {
     let timer_of = |timer: &Rc<Timer>| Rc::clone(timer);
     let (encoding, decoding) = (timer_of(timer), timer_of(timer));
-    let encode = move |lua: &Lua, value: Value| {
+    let encode = move |lua: &Lua, (value, depth_max, invalid_numbers): (Value, usize, Value)| {
+        let encoding = json::Encoding { timer: &encoding, depth_max, invalid_numbers };
         let mut text = Vec::new();
         returned(lua, json::encode(&encoding, &value, 0, &mut text).map(|()| text), |text| {
             if text.len() > TEXT_BYTES_MAX {
@@ -28,9 +29,12 @@ pub(super) fn add(lua: &Lua, host: &Table, timer: &Rc<Timer>) -> mlua::Result<()
             lua.create_string(text).map(Value::String)
         })
     };
-    let decode = move |lua: &Lua, text: LuaString| returned(lua, json::decode(lua, &decoding, &text.as_bytes()), Ok);
+    let decode = move |lua: &Lua, (text, depth_max): (LuaString, usize)| {
+        returned(lua, json::decode(lua, &decoding, &text.as_bytes(), depth_max), Ok)
+    };
     host.raw_set("encode", lua.create_function(encode)?)?;
     host.raw_set("decode", lua.create_function(decode)?)?;
+    host.raw_set("depth_max", json::DEPTH_MAX)?;
     host.raw_set("null", Value::NULL)?;
     host.raw_set("sha1hex", lua.create_function(|_, text: LuaString| Ok(name_of(&text.as_bytes())))?)?;
     host.raw_set("load", lua.create_function(load)?)?;

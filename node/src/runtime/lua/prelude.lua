@@ -202,17 +202,43 @@ function redis.debug() end
 
 local cjson = { null = host.null, _NAME = "cjson", _VERSION = "2.1.0" }
 
+-- Each script begins with the default settings.
+local encode_depth, decode_depth, invalid_numbers
+
 function cjson.encode(...)
     if select("#", ...) ~= 1 then error("bad argument #1 to 'encode' (expected 1 argument)", 2) end
-    return checked(host.encode(...))
+    return checked(host.encode(..., encode_depth, invalid_numbers))
 end
 
 function cjson.decode(...)
     if select("#", ...) ~= 1 then error("bad argument #1 to 'decode' (expected 1 argument)", 2) end
-    return checked(host.decode(...))
+    return checked(host.decode(..., decode_depth))
 end
 
 function cjson.encode_keep_buffer() return true end
+
+local function valid_depth(depth)
+    if type(depth) ~= "number" or not (depth >= 1) then error("bad argument #1 (expected a positive integer)", 3) end
+    return math.min(math.floor(depth), host.depth_max)
+end
+
+function cjson.encode_max_depth(depth)
+    encode_depth = valid_depth(depth or encode_depth)
+    return encode_depth
+end
+
+function cjson.decode_max_depth(depth)
+    decode_depth = valid_depth(depth or decode_depth)
+    return decode_depth
+end
+
+function cjson.encode_invalid_numbers(setting)
+    if setting == nil then return invalid_numbers end
+    local chosen = ({ [true] = true, on = true, [false] = false, off = false, null = "null" })[setting]
+    if chosen == nil then error("bad argument #1 to 'encode_invalid_numbers' (invalid option)", 2) end
+    invalid_numbers = chosen
+    return chosen
+end
 
 -- What scripts see
 
@@ -264,6 +290,7 @@ raw_setmetatable(globals, {
 -- Runs a script. Returns true and its answer, or false and the error.
 local function execute(script, command)
     run = command
+    encode_depth, decode_depth, invalid_numbers = host.depth_max, host.depth_max, false
     host.begin()
     local is_ok, answer = raw_pcall(script)
     if is_ok then return true, answer end

@@ -55,6 +55,21 @@ fn errors_are_those_of_redis() {
 }
 
 #[test]
+fn settings_of_json_last_until_the_script_ends() {
+    for (setting, call, works_by_default) in [
+        ("encode_max_depth(2)", "cjson.encode, {{{1}}}", true),
+        ("decode_max_depth(2)", "cjson.decode, '[[[1]]]'", true),
+        ("encode_invalid_numbers(true)", "cjson.encode, 1 / 0", false),
+    ] {
+        let works = |before: &str| eval(&format!("{before} return pcall({call}) and 1 or 0"));
+        assert_eq!(works(&format!("cjson.{setting}")), Reply::Integer((!works_by_default).into()), "{setting}");
+        assert_eq!(works(""), Reply::Integer(works_by_default.into()), "after {setting}");
+    }
+    assert_eq!(eval("return cjson.decode_max_depth(1000000)"), Reply::Integer(128), "the stack has its limit");
+    assert_eq!(eval("cjson.encode_invalid_numbers('null') return cjson.encode(0 / 0)"), Reply::text("null"));
+}
+
+#[test]
 fn scripts_have_the_libraries_of_redis() {
     for (script, expected) in [
         ("cjson.encode({ 1, 'a/b', false, cjson.null, { x = 1.5 }, {} })", r#"[1,"a\/b",false,null,{"x":1.5},{}]"#),
@@ -140,7 +155,7 @@ fn scripts_are_confined() {
         ("return unpack({}, -2147483648, 2147483647)", "too many results to unpack"),
         ("return ('a'):rep(1e6):find(('a?'):rep(1e5))", "pattern too complex"),
         ("return table.insert({}, -2147483648, 1)", "out of bounds"),
-        ("local t = {} t[1] = t return t", "nested too deep"),
+        ("local t = {} t[1] = t return t", "reached lua stack limit"),
         ("local function f() return 1 + f() end return f()", "stack overflow"),
         ("local t = setmetatable({}, {}) getmetatable(t).__tostring = tostring return tostring(t)", "stack overflow"),
         ("local function f() table.sort({ 1, 2, 3 }, f) end f()", "stack overflow"),

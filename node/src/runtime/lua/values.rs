@@ -70,7 +70,7 @@ pub(super) fn from_lua(timer: &Timer, value: &Value, depth: usize) -> mlua::Resu
         Value::Number(number) if number.abs() < INTEGERS_MAX => Reply::Integer(*number as i64),
         Value::Number(_) => Reply::Integer(i64::MIN),
         Value::String(text) => Reply::text(&*text.as_bytes()),
-        Value::Table(_) if depth > DEPTH_MAX => Reply::error("the answer of the script is nested too deep"),
+        Value::Table(_) if depth > DEPTH_MAX => Reply::error("reached lua stack limit"),
         Value::Table(table) => from_table(timer, table, depth)?,
         _ => Reply::Null,
     })
