@@ -72,6 +72,10 @@ impl KnownScripts {
         self.lock().by_name.get(&name).cloned()
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.lock().by_name.len()
+    }
+
     pub(crate) fn forget(&self) {
         *self.lock() = Known::default();
     }

@@ -24,6 +24,7 @@ mod info;
 mod keyed;
 mod messages;
 mod nodes;
+mod pacing;
 mod renames;
 mod scripts;
 mod session;

@@ -82,6 +82,7 @@ fn libraries_learn_what_they_ask_of_the_server_and_its_clients() {
     let info = talk(&a, "INFO server memory");
     assert!(["redis_mode:standalone", "uptime_in_seconds:", "maxmemory:"].iter().all(|field| info.contains(field)));
     assert!(!info.contains("role:master") && talk(&a, "INFO replication").contains("role:master"), "{info}");
+    assert!(talk(&a, "SCRIPT LOAD return\nINFO memory").contains("number_of_cached_scripts:1 "));
     let own = talk(&a, "CLIENT SETNAME me\nCLIENT SETINFO lib-name redis-py\nSELECT 3\nCLIENT INFO");
     assert!(own.contains(" name=me ") && own.contains(" db=3 ") && own.contains(" lib-name=redis-py "), "{own}");
     assert_eq!(talk(&a, "CLIENT REPLY SKIP\nPING\nECHO 1\nCLIENT REPLY OFF\nPING\nCLIENT REPLY ON"), "$1 1 +OK");
@@ -124,6 +125,27 @@ fn a_command_with_much_data_costs_no_more_than_its_length() {
 }
 
 #[test]
+fn long_commands_of_several_clients_take_turns_and_keep_their_order() {
+    let testbed = Testbed::new();
+    let a = start(&testbed, "a", &[]);
+    let b = start(&testbed, "b", &[&a]);
+    wait_for_agreement(&[&a, &b], 2);
+    let client = |name: char| {
+        let each =
+            |text: fn(String) -> String| -> String { (1_000..4_000).map(|key| text(format!("{name}{key}"))).collect() };
+        let (keys, pairs) = (each(|key| format!(" {key}")), each(|key| format!(" {key} {key}")));
+        let values = each(|key| format!(" $5 {key}"));
+        assert_eq!(talk(&a, &format!("MSET{pairs}\nMGET{keys}\nDEL{pairs}")), format!("+OK *3000{values} :3000"));
+        let hash =
+            talk(&a, &format!("HSET {name}{pairs} {name}1000 {name}1000\nHMGET {name}{keys} none\nHDEL {name}{pairs}"));
+        assert_eq!(hash, format!(":3000 *3001{values} $-1 :3000"));
+        let counted = talk(&a, &format!("MULTI\n{}EXEC", each(|key| format!("INCR {key}\nINCR {key}\n"))));
+        assert!(counted.ends_with(&format!("*6000{}", " :1 :2".repeat(3_000))));
+    };
+    std::thread::scope(|scope| "xyz".chars().for_each(|name| _ = scope.spawn(move || client(name))));
+}
+
+#[test]
 fn a_transaction_does_not_run_after_a_watched_key_has_changed() {
     let testbed = Testbed::new();
     let a = start(&testbed, "a", &[]);
@@ -136,6 +158,10 @@ fn a_transaction_does_not_run_after_a_watched_key_has_changed() {
         "+OK +OK +QUEUED +QUEUED +QUEUED +QUEUED +QUEUED *5 :0 +OK +PONG $1 3 +OK"
     );
     assert_eq!(talk(&a, "WATCH n\nMULTI\nUNWATCH\nINCR n\nDISCARD\nGET n"), "+OK +OK +QUEUED +QUEUED +OK $1 3");
+    assert!(
+        talk(&a, "WATCH n\nDISCARD\nSET n 3\nMULTI\nINCR n\nEXEC").ends_with("*-1"),
+        "a refused DISCARD changes nothing"
+    );
     assert!(talk(&a, "WATCH n\nMULTI\nINCR m\nEXEC").contains("-CROSSSLOT"));
     assert!(talk(&a, "MULTI\nBLPOP q 0\nINCR n\nEXEC").contains("-EXECABORT"));
     assert_eq!(talk(&a, "GET n"), "$1 3");

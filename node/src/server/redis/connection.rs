@@ -1,15 +1,17 @@
 //! The connection of one client: reads its commands, and writes the answers in order.
 
 use std::io::ErrorKind;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{Semaphore, watch};
-use tokio::task::{block_in_place, yield_now};
+use tokio::sync::watch;
+use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 
+use super::pacing::{self, SHORT_WEIGHT_MAX};
 use super::session::Session;
 use crate::proto::redis::parser::{CommandLimits, Malformed, Parser};
 use crate::proto::redis::reply::Reply;
@@ -23,10 +25,6 @@ const LIMITS_OF_STRANGERS: CommandLimits = CommandLimits { arguments_max: 10, by
 /// Most commands that run together, and about how many bytes they have. Further ones wait until their answers were sent.
 const TOGETHER_MAX: usize = 32;
 const TOGETHER_BYTES_MAX: usize = 512 << 10;
-/// Commands with more arguments are long: 10,000 take some milliseconds.
-const ARGUMENTS_AT_ONCE_MAX: usize = 10_000;
-/// Places for long commands, each of which takes a thread.
-static LONG_COMMANDS: Semaphore = Semaphore::const_new(32);
 /// How long a client may take none of its answers.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a client may take to close its end as well.
@@ -131,21 +129,19 @@ async fn end(mut stream: TcpStream) {
     }
 }
 
-/// Runs commands. While long ones run, the other tasks of this thread go on in another thread.
+/// Runs commands, and appends their answers.
 async fn answer(session: &mut Session, commands: Vec<Command>, output: &mut Vec<u8>) {
-    let is_long = commands.iter().map(Vec::len).sum::<usize>() > ARGUMENTS_AT_ONCE_MAX;
-    let run = async {
+    // A deep pipeline yields to other clients, although its input never runs out.
+    for _ in 1..commands.len() {
+        consume_budget().await;
+    }
+    let is_long = session.weight(&commands) > SHORT_WEIGHT_MAX;
+    let run = pin!(async {
         for reply in session.run(commands).await {
             reply.write(session.is_third(), output);
         }
-    };
-    let runtime = Handle::current();
-    if is_long && runtime.runtime_flavor() == RuntimeFlavor::MultiThread {
-        let _place = LONG_COMMANDS.acquire().await;
-        block_in_place(|| runtime.block_on(run));
-    } else {
-        run.await;
-    }
+    });
+    if is_long { pacing::run_in_thread(run).await } else { run.await }
 }
 
 /// Reads until the client has sent everything.

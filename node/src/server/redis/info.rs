@@ -19,6 +19,8 @@ pub(super) struct About<'a> {
     pub(super) port: &'a str,
     /// The values, their bytes, and the most bytes.
     pub(super) data: (usize, usize, usize),
+    /// How many scripts this node knows.
+    pub(super) scripts: usize,
 }
 
 /// The answer to `INFO`, with the sections that were named, or all.
@@ -44,7 +46,8 @@ pub(super) fn info(sections: &[String], about: &About<'_>) -> Reply {
             "Memory",
             format!(
                 "used_memory:{bytes}\nused_memory_human:{used}\nused_memory_peak:{bytes}\nused_memory_peak_human:{used}\n\
-                 maxmemory:{bytes_max}\nmaxmemory_human:{most}\nmaxmemory_policy:noeviction\n"
+                 maxmemory:{bytes_max}\nmaxmemory_human:{most}\nmaxmemory_policy:noeviction\nnumber_of_cached_scripts:{}\n",
+                about.scripts
             ),
         ),
         ("Persistence", "loading:0\nrdb_bgsave_in_progress:0\nrdb_last_bgsave_status:ok\naof_enabled:0\n".into()),

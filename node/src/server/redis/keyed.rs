@@ -1,6 +1,7 @@
 //! Splits commands by key, sends each part to the owner of the key, and joins the answers.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -10,6 +11,7 @@ use swimring_membership::codec::{self, Slice};
 use swimring_ring::{KEY_BYTES_MAX, KeyHash};
 use tokio::sync::oneshot;
 
+use super::pacing::{self, SHORT_WEIGHT_MAX};
 use crate::api::node::{CALL_TIMEOUT, CallRequest, Swimring};
 use crate::proto::redis::reply::Reply;
 use crate::proto::redis::split::{Command, Join, split};
@@ -39,6 +41,8 @@ impl Keyed {
 
 /// How many messages are under way at the same time.
 const MESSAGES_AT_ONCE: usize = 32;
+/// The same for long commands. Commands of other clients may have to wait for these.
+const MESSAGES_PER_STEP: usize = 4;
 /// Once a message has so many bytes, or [`COMMANDS_MAX`], only commands at the same place are added.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Most bytes of answers before the next messages are sent.
@@ -50,6 +54,23 @@ struct Part<'a> {
     command: &'a Command,
     is_read: bool,
     answer: usize,
+}
+
+/// An owner, and commands that it runs together.
+type Message<'a> = (Option<NodeId>, Vec<Part<'a>>);
+
+/// Commands while they run.
+struct Progress<'a> {
+    node: &'a Swimring,
+    database: u8,
+    answers: Vec<Reply>,
+    answer_bytes: usize,
+    /// The parts that have to be sent, or sent again.
+    left: Vec<Part<'a>>,
+    /// Whether all parts were tried once. Keys that this node does not serve yet then wait in a call.
+    is_retry: bool,
+    /// The changes at this node that still lack copies.
+    copied: Vec<oneshot::Receiver<()>>,
 }
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
@@ -66,59 +87,95 @@ pub(super) async fn run(node: &Swimring, database: u8, commands: &[Keyed]) -> Ve
     }
     // Commands at one place stay together, in their order.
     left.sort_by_key(|part| part.place);
-    let (view, calls) = (node.view(), &node.0.calls);
-    let me = view.me().node;
-    let mut store = calls.store.get().filter(|_| calls.is_confirmed_now(&view));
-    let (mut copied, mut bytes) = (Vec::new(), 0);
-    while !left.is_empty() {
-        let (here, elsewhere): (Vec<_>, Vec<_>) = messages(node, std::mem::take(&mut left))
-            .into_iter()
-            .partition(|(owner, _)| store.is_some() && *owner == Some(me));
-        // Without a call, once. What this node does not serve yet waits in a call.
-        for (_, parts) in here {
-            if bytes > ANSWER_BYTES_MAX {
-                parts.iter().for_each(|part| answers[part.answer] = too_long());
-                continue;
-            }
-            let commands: Vec<_> = parts.iter().map(|part| (part.place, part.command)).collect();
-            let Some((replies, waiting)) = store.map(|store| run_now(store, database, &commands)) else { continue };
-            copied.extend(waiting);
-            bytes += take_answers(parts, replies, &mut answers, &mut left);
-            // Many keys must not starve other tasks.
-            tokio::task::coop::consume_budget().await;
-        }
-        store = None;
-        let mut elsewhere = elsewhere.into_iter();
-        while elsewhere.len() > 0 {
-            if bytes > ANSWER_BYTES_MAX {
-                elsewhere.by_ref().flat_map(|(_, parts)| parts).for_each(|part| answers[part.answer] = too_long());
-                break;
-            }
-            let now = elsewhere.by_ref().take(MESSAGES_AT_ONCE).map(|(_, parts)| async {
-                let is_read = parts.iter().all(|part| part.is_read);
-                let commands = parts.iter().map(|part| part.command);
-                (ask(node, (database, tag(&parts[0].command[1])), &[], commands, is_read).await, parts)
-            });
-            for (replies, parts) in join_all(now).await {
-                let replies = match replies {
-                    Ok(replies) => replies.unwrap_or_default(),
-                    Err(error) => vec![Some(error); parts.len()],
-                };
-                bytes += take_answers(parts, replies, &mut answers, &mut left);
-            }
-        }
-    }
-    if !copied.is_empty()
-        && let Err(error) = wait(node, copied).await
-    {
+    let mut progress = Progress { node, database, answers, answer_bytes: 0, left, is_retry: false, copied: Vec::new() };
+    if let Err(error) = progress.run().await {
         return vec![error; commands.len()];
     }
-    let mut answers = answers.into_iter();
+    let mut answers = progress.answers.into_iter();
     commands.iter().map(|command| command.join.join(answers.by_ref().take(command.parts.len()).collect())).collect()
+}
+
+impl<'a> Progress<'a> {
+    async fn run(&mut self) -> Result<(), Reply> {
+        let is_long = pacing::weight(self.left.iter().map(|part| part.command)) > SHORT_WEIGHT_MAX;
+        while !self.left.is_empty() {
+            let mut messages = messages(self.node, std::mem::take(&mut self.left)).into_iter();
+            while messages.len() > 0 {
+                if is_long {
+                    Box::pin(self.run_step(messages.by_ref().take(MESSAGES_PER_STEP).collect())).await?;
+                } else {
+                    self.send(messages.by_ref().take(MESSAGES_AT_ONCE)).await;
+                }
+            }
+            self.is_retry = true;
+        }
+        wait(self.node, std::mem::take(&mut self.copied)).await
+    }
+
+    /// Also waits for the copies. Otherwise they would pile up ahead of those of other clients.
+    async fn run_step(&mut self, messages: Vec<Message<'a>>) -> Result<(), Reply> {
+        let weight = pacing::weight(messages.iter().flat_map(|(_, parts)| parts).map(|part| part.command));
+        let step = async {
+            self.send(messages.into_iter()).await;
+            wait(self.node, std::mem::take(&mut self.copied)).await
+        };
+        pacing::run_step(weight, step).await
+    }
+
+    /// Runs the messages for this node without a call, and sends the others at the same time.
+    async fn send(&mut self, messages: impl Iterator<Item = Message<'a>>) {
+        let (node, database) = (self.node, self.database);
+        let (view, calls) = (node.view(), &node.0.calls);
+        let store = calls.store.get().filter(|_| !self.is_retry && calls.is_confirmed_now(&view));
+        let mut elsewhere = Vec::new();
+        for (owner, parts) in messages {
+            if self.answer_bytes > ANSWER_BYTES_MAX {
+                parts.iter().for_each(|part| self.answers[part.answer] = too_long());
+            } else if let Some(store) = store.filter(|_| owner == Some(view.me().node)) {
+                let commands: Vec<_> = parts.iter().map(|part| (part.place, part.command)).collect();
+                let (replies, copied) = run_now(store, database, &commands);
+                self.copied.extend(copied);
+                self.take_answers(parts, replies);
+                // Many keys must not starve other tasks.
+                tokio::task::coop::consume_budget().await;
+            } else {
+                elsewhere.push(parts);
+            }
+        }
+        let asked = elsewhere.into_iter().map(|parts| async {
+            let is_read = parts.iter().all(|part| part.is_read);
+            let commands = parts.iter().map(|part| part.command);
+            (ask(node, (database, tag(&parts[0].command[1])), &[], commands, is_read).await, parts)
+        });
+        for (replies, parts) in join_all(asked).await {
+            let replies = match replies {
+                Ok(replies) => replies.unwrap_or_default(),
+                Err(error) => vec![Some(error); parts.len()],
+            };
+            self.take_answers(parts, replies);
+        }
+    }
+
+    /// Takes the answers to commands, and keeps the commands without one.
+    fn take_answers(&mut self, parts: Vec<Part<'a>>, replies: Vec<Option<Reply>>) {
+        let mut replies = replies.into_iter();
+        for part in parts {
+            match replies.next().flatten() {
+                Some(reply) => {
+                    self.answer_bytes += reply.bytes();
+                    self.answers[part.answer] = reply;
+                }
+                None => self.left.push(part),
+            }
+        }
+    }
 }
 
 /// Waits until changes have their copies.
 async fn wait(node: &Swimring, copied: Vec<oneshot::Receiver<()>>) -> Result<(), Reply> {
+    if copied.is_empty() {
+        return Ok(());
+    }
     let all = async {
         for copied in copied {
             _ = copied.await;
@@ -140,28 +197,8 @@ fn too_long() -> Reply {
     Reply::Error("TRYAGAIN a part has not run: the answers before it have more than 64 MiB".into())
 }
 
-/// Takes the answers to commands, and keeps the commands without one. Returns how many bytes the answers have.
-fn take_answers<'a>(
-    parts: Vec<Part<'a>>,
-    replies: Vec<Option<Reply>>,
-    answers: &mut [Reply],
-    left: &mut Vec<Part<'a>>,
-) -> usize {
-    let (mut bytes, mut replies) = (0, replies.into_iter());
-    for part in parts {
-        match replies.next().flatten() {
-            Some(reply) => {
-                bytes += reply.bytes();
-                answers[part.answer] = reply;
-            }
-            None => left.push(part),
-        }
-    }
-    bytes
-}
-
 /// Joins the commands for each owner. Those at one place stay together.
-fn messages<'a>(node: &Swimring, parts: Vec<Part<'a>>) -> Vec<(Option<NodeId>, Vec<Part<'a>>)> {
+fn messages<'a>(node: &Swimring, parts: Vec<Part<'a>>) -> Vec<Message<'a>> {
     let (view, mut messages) = (node.view(), Vec::<(_, Vec<Part<'a>>)>::new());
     // For each owner, its last message and the size of that.
     let mut last = BTreeMap::new();
@@ -189,7 +226,8 @@ pub(super) async fn run_watched(
     commands: &[Keyed],
 ) -> Reply {
     let parts = commands.iter().flat_map(|command| &command.parts);
-    match ask(node, (database, tag), watched, parts, false).await {
+    let weight = pacing::weight(parts.clone()) + watched.len();
+    match pacing::run_whole(weight, pin!(ask(node, (database, tag), watched, parts, false))).await {
         Ok(None) => Reply::NullArray,
         Ok(Some(replies)) => {
             let mut replies = replies.into_iter().map(Option::unwrap_or_default);

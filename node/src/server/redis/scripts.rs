@@ -1,10 +1,13 @@
 //! The commands for scripts: `EVAL`, `EVALSHA` and `SCRIPT`. A script that was sent to one node is known at all.
 
+use std::pin::pin;
+
 use bytes::Bytes;
 use swimring_membership::codec::{self, Slice};
 
 use super::keyed::ask;
 use super::nodes::{NAMES_AT_ONCE_MAX, ask_in_time, is_flush_option};
+use super::pacing;
 use crate::api::node::Swimring;
 use crate::proto::redis::parser::number;
 use crate::proto::redis::reply::Reply;
@@ -80,6 +83,7 @@ pub(super) async fn run(node: &Swimring, name: &str, database: u8, mut command: 
         node.0.scripts.add(&command[1]);
     }
     command[0] = Bytes::from_static(b"EVAL");
-    let answers = ask(node, (database, &place), &[], std::iter::once(&command), false).await?;
+    let asked = pin!(ask(node, (database, &place), &[], std::iter::once(&command), false));
+    let answers = pacing::run_whole(pacing::weight([&command]), asked).await?;
     Ok(answers.and_then(|answers| answers.into_iter().next()).flatten().unwrap_or_default())
 }

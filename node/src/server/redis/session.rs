@@ -10,7 +10,9 @@ use tokio::time::timeout;
 use super::clients::{Client, Seen};
 use super::keyed::{self, Keyed};
 use super::messages::{self, Subscriptions};
-use super::{CLIENTS_MAX, FAILED_LOGIN_PAUSE, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, renames, scripts};
+use super::{
+    CLIENTS_MAX, FAILED_LOGIN_PAUSE, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts,
+};
 use crate::proto::redis::database_of;
 use crate::proto::redis::reply::Reply;
 use crate::proto::redis::run::VERSION;
@@ -72,6 +74,8 @@ enum Notice {
 struct Transaction {
     commands: Vec<Command>,
     bytes: usize,
+    /// See [`pacing::weight`].
+    weight: usize,
     /// Whether one of them was refused.
     is_invalid: bool,
 }
@@ -144,6 +148,19 @@ impl Session {
     /// Whether the connection has to be closed.
     pub(super) fn is_over(&self) -> bool {
         self.is_over
+    }
+
+    /// The [weight](pacing::weight) of commands, including what they take up from earlier ones.
+    pub(super) fn weight(&self, commands: &[Command]) -> usize {
+        let queued = self.transaction.as_ref().map_or(0, |transaction| transaction.weight) + self.watched.len();
+        let subscribed: usize = self.subscriptions.counts().iter().sum();
+        let bare = commands.iter().filter(|command| command.len() == 1).filter_map(|command| table::find(&command[0]));
+        let earlier = bare.map(|spec| match spec.name {
+            "EXEC" | "DISCARD" | "UNWATCH" | "RESET" => queued,
+            "UNSUBSCRIBE" | "PUNSUBSCRIBE" | "SUNSUBSCRIBE" => subscribed,
+            _ => 0,
+        });
+        pacing::weight(commands) + earlier.max().unwrap_or(0)
     }
 
     /// Runs commands that have arrived together, and returns their answers.
@@ -310,6 +327,7 @@ impl Session {
                     uptime: node.calls.clock.now().since(node.started),
                     port: self.client.port(),
                     data: (data.entries, data.bytes, data.bytes_max),
+                    scripts: node.scripts.count(),
                 };
                 Ok(info::info(&words, &about))
             }
@@ -327,10 +345,7 @@ impl Session {
                 self.transaction = Some(Transaction::default());
                 Ok(Reply::ok())
             }
-            "DISCARD" => {
-                self.watched.clear();
-                self.transaction.take().map(|_| Reply::ok()).ok_or_else(|| Reply::error("DISCARD without MULTI"))
-            }
+            "DISCARD" => self.discard(),
             "EXEC" => Box::pin(self.execute()).await,
             "UNWATCH" => {
                 self.watched.clear();

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::super::keyed::{self, Keyed};
-use super::{Session, TRANSACTION_BYTES_MAX, VERSION_SPEC, is_keyed};
+use super::{Session, TRANSACTION_BYTES_MAX, VERSION_SPEC, is_keyed, pacing};
 use crate::proto::redis::reply::Reply;
 use crate::proto::redis::run::VERSION;
 use crate::proto::redis::split::Command;
@@ -25,8 +25,15 @@ impl Session {
             transaction.commands.clear();
             return Reply::error("a transaction has at most 15 MiB");
         }
+        transaction.weight += pacing::weight([&command]);
         transaction.commands.push(command);
         Reply::Status("QUEUED".into())
+    }
+
+    pub(super) fn discard(&mut self) -> Result<Reply, Reply> {
+        self.transaction.take().ok_or_else(|| Reply::error("DISCARD without MULTI"))?;
+        self.watched.clear();
+        Ok(Reply::ok())
     }
 
     pub(super) async fn watch(&mut self, keys: &[Bytes]) -> Result<Reply, Reply> {
