@@ -24,6 +24,7 @@ mod keyed;
 mod list;
 mod messages;
 mod nodes;
+mod pacing;
 mod renames;
 mod scripts;
 mod session;
