@@ -28,6 +28,7 @@ mod refutation_is_synchronous;
 pub(crate) mod rings;
 mod the_dead_stay_dead;
 mod troubled_observers_accuse_few;
+pub(crate) mod values;
 
 pub use property::{Counts, Property};
 

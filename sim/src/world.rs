@@ -26,7 +26,6 @@ use crate::world::trace::{Flip, Trace};
 
 pub(crate) mod calls;
 mod connection_checks;
-pub(crate) mod data;
 mod detours;
 pub(crate) mod draws;
 mod event;
@@ -46,6 +45,7 @@ pub(crate) mod table;
 pub mod trace;
 mod transport;
 mod verdict;
+pub(crate) mod whole;
 
 pub(crate) use event::WorldEvent;
 pub use measured::Measured;
@@ -106,7 +106,7 @@ pub struct World {
     /// Every call and its outcome.
     pub ledger: calls::Ledger,
     pub(crate) load_rng: Rng,
-    pub(crate) data: data::Data,
+    pub(crate) values: checks::values::Values,
     /// Factor by which overload faults currently multiply the call rate.
     pub(crate) overload: u32,
     /// Number of handler runs so far. Each run is identified by its number.
@@ -170,7 +170,7 @@ impl World {
             agreed: 0,
             ledger: calls::Ledger::default(),
             load_rng: rng.fork(3),
-            data: data::Data::default(),
+            values: checks::values::Values::default(),
             overload: 1,
             runs: 0,
             ran_at: Table::default(),
@@ -290,7 +290,9 @@ impl World {
             WorldEvent::Begin(step) => self.begin(step),
             WorldEvent::Delayed(ending) => self.end(ending),
             WorldEvent::Call(call) => self.dispatch_call(call),
-            WorldEvent::Data(event) => self.on_data(*event),
+            WorldEvent::Datagram(host, datagram) => self.on_datagram(host, datagram),
+            WorldEvent::Operate => self.begin_operation(),
+            WorldEvent::ForgiveLosses => self.forgive_losses(),
             WorldEvent::Leaving(process, stage) => self.on_leaving(process, stage),
             WorldEvent::CallsDialled(dialled) => self.on_calls_dialled(*dialled),
             WorldEvent::RoguePeer(rogue) => self.on_rogue_peer(rogue),
@@ -352,9 +354,10 @@ impl World {
         let host = &mut self.hosts[index];
         let now = host.local(self.now);
         let Some(control) = &mut host.control else {
-            return;
+            return self.run_whole(index, input);
         };
         match input {
+            Input::Datagram(_) => unreachable!("only whole nodes get datagrams"),
             Input::Wake => {
                 self.trace.note(self.now, index, 0, &[]);
                 control.handle_timeout(now);

@@ -22,8 +22,8 @@ fn dependencies(package: &str, more: &[&str]) -> BTreeSet<String> {
 }
 
 #[test]
-fn protocol_crates_and_the_simulator_do_not_depend_on_tokio_or_quinn() {
-    for package in ["swimring-membership", "swimring-ring", "swimring-forwarder", "swimring-sim"] {
+fn protocol_crates_do_not_depend_on_tokio_or_quinn() {
+    for package in ["swimring-membership", "swimring-ring", "swimring-forwarder"] {
         let dependencies = dependencies(package, &[]);
         for banned in ["tokio", "quinn", "quinn-proto", "rustls", "getrandom"] {
             assert!(!dependencies.contains(banned), "{package} depends on {banned}");

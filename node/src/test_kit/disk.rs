@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use crate::transport::system::StateDirectory;
 
 /// The files of one node. Clones are the same disk.
-#[derive(Clone, Default)]
-pub(super) struct Disk(Arc<Mutex<Content>>);
+#[derive(Clone, Debug, Default)]
+pub struct Disk(Arc<Mutex<Content>>);
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Content {
     files: BTreeMap<PathBuf, Vec<u8>>,
     /// The directories that a process has open.
@@ -21,6 +21,11 @@ struct Content {
 impl Disk {
     fn lock(&self) -> MutexGuard<'_, Content> {
         self.0.lock().expect("nothing panics while it holds the lock")
+    }
+
+    /// Another disk with the same files.
+    pub fn copy(&self) -> Self {
+        Self(Arc::new(Mutex::new(Content { files: self.lock().files.clone(), open: Vec::new() })))
     }
 
     pub(super) fn open(&self, directory: &Path) -> io::Result<OpenDirectory> {

@@ -28,6 +28,11 @@ pub(super) struct Clock {
 }
 
 impl Clock {
+    /// The clock of a paused runtime that begins at `now`.
+    pub(super) fn new(runtime: &Runtime, now: Duration) -> Self {
+        Self { runtime: runtime.handle().clone(), begun: runtime.block_on(async { Instant::now() }), offset: now }
+    }
+
     /// The time since the simulation began.
     pub(super) fn now(&self) -> Duration {
         // The node may be asked by the test, which has another runtime.
@@ -47,8 +52,7 @@ impl Host {
     pub(super) fn new(now: Duration) -> Self {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime without sockets needs nothing of the system");
-        let begun = runtime.block_on(async { Instant::now() });
-        let clock = Clock { runtime: runtime.handle().clone(), begun, offset: now };
+        let clock = Clock::new(&runtime, now);
         Self { runtime, clock }
     }
 

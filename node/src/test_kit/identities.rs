@@ -11,33 +11,37 @@ use crate::transport::identity::Identity;
 
 /// What comes before the 32 bytes of an Ed25519 key in PKCS #8.
 const KEY_HEADER: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
-const CLUSTER: &str = "test";
+
+/// The name of the cluster of a test.
+pub(super) fn cluster() -> Name {
+    Name::new("test").expect("the name follows the rule")
+}
 
 /// The name of the node with this number.
 pub(super) fn name_of(number: usize) -> Name {
     Name::new(&format!("n{number}")).expect("the name follows the rule")
 }
 
-/// The identity of the node with this number.
-pub(super) fn identity_of(number: usize) -> Identity {
-    sign(number).expect("the names and dates are valid")
+/// The identity of a node.
+pub(super) fn identity_of(cluster: &Name, name: &Name) -> Identity {
+    sign(cluster, name).expect("the names and dates are valid")
 }
 
-fn sign(number: usize) -> Result<Identity, rcgen::Error> {
-    let (authority_key, key) = (key(u64::MAX), key(number as u64));
-    let mut authority = params("authority", u64::MAX, format!("swimring://{CLUSTER}/"))?;
+fn sign(cluster: &Name, name: &Name) -> Result<Identity, rcgen::Error> {
+    let number = name.as_str().bytes().fold(0, |number: u64, byte| number.rotate_left(8) ^ u64::from(byte));
+    let (authority_key, key) = (key(u64::MAX), key(number));
+    let mut authority = params("authority", u64::MAX, format!("swimring://{cluster}/"))?;
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    let name = name_of(number);
-    let mut own = params(name.as_str(), number as u64, format!("swimring://{CLUSTER}/{name}"))?;
+    let mut own = params(name.as_str(), number, format!("swimring://{cluster}/{name}"))?;
     own.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let authority_pair = pair(&authority_key)?;
     let authority_certificate: CertificateDer<'static> = authority.self_signed(&authority_pair)?.der().clone();
     let own = own.signed_by(&pair(&key)?, &Issuer::new(authority, authority_pair))?.der().clone();
     Ok(Identity {
-        cluster: Name::new(CLUSTER).expect("the name follows the rule"),
-        name,
+        cluster: cluster.clone(),
+        name: name.clone(),
         chain: vec![own],
         key: PrivateKeyDer::Pkcs8(key),
         authorities: vec![authority_certificate],

@@ -26,6 +26,8 @@
 //! ```
 
 mod disk;
+#[doc(hidden)]
+pub mod driven;
 mod host;
 mod identities;
 mod network;

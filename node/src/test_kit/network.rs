@@ -54,6 +54,8 @@ struct State {
     random: Rng,
     next_port: u16,
     trace: Trace,
+    /// Takes all that is sent, if another simulator carries the datagrams.
+    outbox: Option<Vec<Datagram>>,
 }
 
 struct InFlight {
@@ -61,9 +63,15 @@ struct InFlight {
     datagram: Datagram,
 }
 
-struct Datagram {
-    from: SocketAddr,
-    bytes: Vec<u8>,
+/// A UDP datagram.
+#[derive(Clone, Debug)]
+pub struct Datagram {
+    /// The socket that has sent it.
+    pub from: SocketAddr,
+    /// The socket that it is for.
+    pub to: SocketAddr,
+    /// Its payload.
+    pub bytes: Vec<u8>,
 }
 
 /// What has arrived at a socket and was not read yet.
@@ -92,7 +100,27 @@ impl Network {
             random,
             next_port: FREE_PORTS_FROM,
             trace,
+            outbox: None,
         })))
+    }
+
+    /// A network that carries nothing itself, and only has the sockets of one process.
+    pub(super) fn with_outbox() -> Self {
+        let network = Self::new(Rng::new(0), Trace::default());
+        network.lock().outbox = Some(Vec::new());
+        network
+    }
+
+    pub(super) fn take_outbox(&self) -> Vec<Datagram> {
+        self.lock().outbox.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Puts a datagram into its socket at once.
+    pub(super) fn receive(&self, datagram: Datagram) {
+        let Some(inbox) = self.lock().sockets.get(&datagram.to).cloned() else { return };
+        let mut arrived = inbox.0.lock().expect("nothing panics while it holds the lock");
+        arrived.datagrams.push_back(datagram);
+        arrived.reader.take().into_iter().for_each(Waker::wake);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -194,6 +222,9 @@ impl Network {
         let (now, from) = (socket.clock.now(), socket.address);
         let mut state = self.lock();
         let state = &mut *state;
+        if let Some(outbox) = &mut state.outbox {
+            return outbox.push(Datagram { from, to, bytes: bytes.to_vec() });
+        }
         state.trace.note(Packet { at: now, from, to, length: bytes.len() });
         let route = state.routes.get(&(from.ip(), to.ip()));
         let latency = route.and_then(|route| route.latency.clone()).unwrap_or_else(|| state.latency.clone());
@@ -206,7 +237,7 @@ impl Network {
         }
         let Some(target) = state.sockets.get(&to) else { return };
         state.sent += 1;
-        let datagram = Datagram { from, bytes: bytes.to_vec() };
+        let datagram = Datagram { from, to, bytes: bytes.to_vec() };
         state.in_flight.insert((now + delay, state.sent), InFlight { to: Arc::clone(target), datagram });
     }
 }
@@ -269,7 +300,7 @@ impl AsyncUdpSocket for SimulatedSocket {
         let mut arrived = self.inbox.0.lock().expect("nothing panics while it holds the lock");
         let mut count = 0;
         for (buffer, meta) in buffers.iter_mut().zip(metas) {
-            let Some(Datagram { from, bytes }) = arrived.datagrams.pop_front() else { break };
+            let Some(Datagram { from, bytes, .. }) = arrived.datagrams.pop_front() else { break };
             let length = bytes.len().min(buffer.len());
             buffer[..length].copy_from_slice(&bytes[..length]);
             *meta = RecvMeta::default();

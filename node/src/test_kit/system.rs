@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use swimring_membership::{Instant, Rng};
+use swimring_membership::{Instant, Name, Rng};
 
 use super::disk::Disk;
 use super::host::Clock;
@@ -22,7 +22,9 @@ const CLOCK_BEGINS_AT: Duration = Duration::from_secs(1_000);
 const DAY_BEGINS_AT: Duration = Duration::from_secs(2_208_988_800);
 
 pub(super) struct SimulatedSystem {
-    pub(super) number: usize,
+    pub(super) cluster: Name,
+    pub(super) name: Name,
+    pub(super) address: IpAddr,
     pub(super) network: Network,
     pub(super) clock: Clock,
     pub(super) random: Mutex<Rng>,
@@ -39,7 +41,7 @@ impl SimulatedSystem {
 
 impl System for SimulatedSystem {
     fn bind(&self, address: SocketAddr) -> io::Result<Socket> {
-        let socket = self.network.bind(address_of(self.number), address, self.clock.clone())?;
+        let socket = self.network.bind(self.address, address, self.clock.clone())?;
         Ok(Socket::new(socket.address(), move |_| Ok(Arc::new(socket))))
     }
 
@@ -74,7 +76,7 @@ impl System for SimulatedSystem {
     }
 
     fn identity(&self, _: &Path) -> Result<Identity, IdentityError> {
-        Ok(identity_of(self.number))
+        Ok(identity_of(&self.cluster, &self.name))
     }
 
     fn state(&self, directory: &Path) -> io::Result<Box<dyn StateDirectory>> {
@@ -90,10 +92,10 @@ impl System for SimulatedSystem {
     }
 
     fn has_address(&self, address: IpAddr) -> bool {
-        address == address_of(self.number)
+        address == self.address
     }
 
     fn address_towards(&self, _: SocketAddr) -> Option<IpAddr> {
-        Some(address_of(self.number))
+        Some(self.address)
     }
 }

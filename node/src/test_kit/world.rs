@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use super::disk::Disk;
 use super::host::{Host, QUIET_STEP, STEP, Test, Tested};
+use super::identities::{cluster, name_of};
 use super::network::{Network, address_of};
 use super::system::SimulatedSystem;
 use super::trace::Trace;
@@ -133,7 +134,9 @@ impl World {
         let slot = &mut state.slots[number];
         slot.is_paused = false;
         let system = SimulatedSystem {
-            number,
+            cluster: cluster(),
+            name: name_of(number),
+            address: address_of(number),
             network: self.shared.network.clone(),
             clock: host.clock().clone(),
             random: Mutex::new(random),

@@ -68,7 +68,7 @@ impl World {
         self.note(|| Event::Quiet { core: hosts.clone() });
         self.network.lift_all(self.now);
         self.freeze(&rest, &hosts);
-        self.limit_data(&hosts);
+        self.limit_values(|host| hosts.contains(&host));
         self.core = Some(hosts.clone());
         self.quiet_at = self.now;
         for host in hosts {
@@ -189,10 +189,13 @@ impl World {
         });
         let lower = apart.as_ref().map_or(core[0], |(host, _)| *host);
         self.check(lower, Property::R9, apart.is_none(), || apart.map(|(_, held)| held).unwrap_or_default());
+        self.check_rings(&core);
+        if self.has_whole_nodes() {
+            // The other checks look into the control plane.
+            return self.check_values();
+        }
         self.check_remembered(&core);
         self.check_reaped(&core);
-        self.check_rings(&core);
-        self.check_data(&core);
         self.check_probe_coverage(&core);
         core.iter().for_each(|host| self.check_shared_address(*host));
         // One, and for a moment the one that it replaces; behind a shared address each end may be replacing one.
@@ -243,6 +246,9 @@ impl World {
 
     /// Why the core does not agree, or `None` if it does.
     pub fn disagreement(&self, core: &[usize]) -> Option<String> {
+        if self.has_whole_nodes() {
+            return self.whole_disagreement(core);
+        }
         let mut agreed = None;
         for host in core {
             let machine = &self.hosts[*host];

@@ -41,6 +41,7 @@ mod ledger;
 mod links;
 mod load;
 mod serving;
+pub(super) mod whole;
 mod zipf;
 
 /// How much later than its deadline a call may end.
@@ -537,7 +538,7 @@ impl World {
         let host = &mut self.hosts[index];
         let now = host.local(self.now);
         let (Some(control), Some(app)) = (&mut host.control, &mut host.app) else {
-            unreachable!("only running processes have views")
+            return Arc::clone(&host.whole.as_ref().expect("only running processes have views").view);
         };
         let Some(edition) = app.publishing.next(now, control) else {
             return Arc::clone(app.view.as_ref().expect("the first call of this function publishes a view"));
@@ -545,7 +546,6 @@ impl World {
         host.disk.fence = host.disk.fence.max(edition.view.fence());
         let view = Arc::new(edition.view);
         app.view = Some(Arc::clone(&view));
-        self.observe_data(index, &view, edition.retaken);
         self.check_owners(index, &view);
         view
     }

@@ -24,6 +24,10 @@ pub(crate) enum For {
     Lane,
     /// Which nodes call each other although they cannot reach each other.
     Apart,
+    /// All random numbers of a whole node.
+    Process,
+    /// Which node does what to which value.
+    Operation,
 }
 
 impl World {

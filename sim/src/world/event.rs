@@ -36,8 +36,12 @@ pub(crate) enum WorldEvent {
     Delayed(crate::world::faults::DelayedPart),
     /// An event of a data plane.
     Call(crate::world::calls::CallEvent),
-    /// An event of the stores.
-    Data(Box<crate::world::data::DataEvent>),
+    /// A datagram of a whole node arrives at a host.
+    Datagram(usize, Box<swimring::test_kit::driven::Datagram>),
+    /// A node begins an operation on a value.
+    Operate,
+    /// The last messages of processes that died together have arrived.
+    ForgiveLosses,
     /// A leaving process takes its next step.
     Leaving(Process, crate::world::leaving::Stage),
     /// The control plane learns how a dial for calls has ended: the process, the peer, and whether it was reached.

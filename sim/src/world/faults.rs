@@ -60,6 +60,8 @@ impl World {
         self.selected.clear();
         self.say(|| format!("fault: {}", step.action));
         let hit = match &step.action {
+            // Both act on the simulated connections, which whole nodes do not use.
+            Action::Renumber(_) | Action::Strangers(..) if self.has_whole_nodes() => 0,
             Action::Cut(cut) => self.cut(cut, until),
             Action::Crash(who, restart) => self.crash(who, *restart),
             Action::Pause(who) => self.impair(who, Impairment::Pause, until, Self::stall),

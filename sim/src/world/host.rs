@@ -19,6 +19,7 @@ use crate::plan::{Limits, Memory, WorldSpec};
 use crate::world::detours::Ways;
 use crate::world::faults::Impairment;
 use crate::world::shared;
+use crate::world::whole::{Files, WholeNode};
 
 /// Inputs that can be queued for a stalled process. The operating system drops further packets.
 const INBOX_MAX: usize = 4_096;
@@ -28,6 +29,9 @@ const SHARING_ABOVE: usize = 64;
 /// Time that a process needs for one input when it is not slowed down.
 pub(crate) const SERVICE: Duration = Duration::from_micros(10);
 
+/// The port on which every node listens for gossip.
+pub(super) const GOSSIP_PORT: u16 = 7_946;
+
 /// An input to a process.
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
@@ -35,6 +39,8 @@ pub(crate) enum Input {
     Wake,
     /// A packet arrived on a connection.
     Packet { conn: u64, end: u8, packet: Packet },
+    /// A datagram arrived for a whole node.
+    Datagram(Box<swimring::test_kit::driven::Datagram>),
     /// A message from a rogue peer, which has no simulated connection.
     Message(ConnId, Vec<u8>),
     /// A dial succeeded. The peer answered with this hello.
@@ -96,6 +102,10 @@ pub struct Host {
     pub control: Option<Control>,
     /// The data plane of the running process.
     pub(crate) app: Option<crate::world::calls::App>,
+    /// The running process in a plan with values. It takes the place of both planes.
+    pub(crate) whole: Option<Box<WholeNode>>,
+    /// The state directory of a whole node.
+    pub(crate) files: Box<Files>,
     /// The ways that its packets for calls take.
     pub(crate) ways: Ways,
     /// Number of processes started so far. It identifies the current one.
@@ -208,7 +218,7 @@ pub(crate) fn peers_config(class: Class, limits: Limits) -> PeersConfig {
 }
 
 /// The value of every tag.
-const TAG: &str = "what the application wants the others to know of this node";
+pub(super) const TAG: &str = "what the application wants the others to know of this node";
 
 /// Name of the simulated cluster.
 pub fn cluster() -> Name {
@@ -225,7 +235,7 @@ pub enum Home {
 }
 
 impl Home {
-    fn cluster(self) -> Name {
+    pub(super) fn cluster(self) -> Name {
         match self {
             Self::Here => cluster(),
             Self::Foreign => crate::world::identities::elsewhere(),
@@ -260,10 +270,12 @@ impl Host {
             name,
             address: SocketAddr::from((
                 [10, (index >> 14) as u8, (index >> 7 & 127) as u8, (index & 127) as u8 + 1],
-                7_946,
+                GOSSIP_PORT,
             )),
             control: None,
             app: None,
+            whole: None,
+            files: Box::default(),
             ways: Ways::default(),
             life: 0,
             started: Instant::ORIGIN,
@@ -341,12 +353,12 @@ impl Host {
     /// Whether the node can rejoin without a seed: it is in the cluster, or has stored contacts.
     pub(crate) fn can_rejoin(&self) -> bool {
         let joined = self.control.as_ref().is_some_and(|control| control.membership().is_joined());
-        joined || !self.disk.contacts.is_empty()
+        joined || self.whole.as_ref().is_some_and(|whole| whole.view.has_joined()) || !self.disk.contacts.is_empty()
     }
 
     /// Whether a process is running, stalled or not.
     pub fn is_up(&self) -> bool {
-        self.control.is_some()
+        self.control.is_some() || self.whole.is_some()
     }
 
     /// The connections of a class.
@@ -384,8 +396,7 @@ impl Host {
     ) {
         assert!(self.control.is_none(), "a machine runs at most one process");
         self.disk = self.copied_disk(memory);
-        self.life += 1;
-        self.started = now;
+        self.begin_process(now);
         if self.life == 1 {
             self.disk.boot = self.disk.boot.max(spec.boots);
         }
@@ -424,6 +435,12 @@ impl Host {
         let (me, peer) = (record.instance(), record.peer());
         self.app = Some(crate::world::calls::App::new(me, peer, self.home, publishing, spec.limits, rng));
         (self.control, self.ways) = (Some(control), Ways::default());
+    }
+
+    /// Resets what the host knows of its last process.
+    pub(super) fn begin_process(&mut self, now: Instant) {
+        self.life += 1;
+        self.started = now;
         (self.paused, self.blocked, self.slow, self.armed) = (false, false, 1, None);
         self.impaired_until = [Instant::ORIGIN; Impairment::ALL.len()];
         (self.leaving, self.restarts, self.closed) = (false, false, false);
@@ -440,7 +457,7 @@ impl Host {
             // The stale copy is what the directory held one process earlier.
             self.stale_disk = Disk { boot: self.disk.boot.saturating_sub(1), fence: 0, contacts: older };
         }
-        self.app = None;
+        (self.app, self.whole) = (None, None);
         (self.paused, self.blocked, self.armed) = (false, false, None);
         self.inbox.clear();
     }
@@ -452,7 +469,7 @@ impl Host {
 
     /// Whether an input can be queued. Only packets and messages are dropped when the queue is full.
     pub(crate) fn has_room_for(&self, input: &Input) -> bool {
-        self.inbox.len() < INBOX_MAX || !matches!(input, Input::Packet { .. } | Input::Message(..))
+        self.inbox.len() < INBOX_MAX || !matches!(input, Input::Packet { .. } | Input::Datagram(_) | Input::Message(..))
     }
 
     /// Queues an input, or drops it if the queue is full.

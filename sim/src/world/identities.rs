@@ -83,6 +83,7 @@ impl World {
             let (name, home) = (self.hosts[*host].name.clone(), self.hosts[*host].home);
             self.call(next, name, home);
             self.hosts[next].disk = self.hosts[*host].copied_disk(memory);
+            *self.hosts[next].files = self.hosts[*host].files.copy(memory);
             self.start(next, Memory::Kept);
         }
         hosts.len()

@@ -32,6 +32,9 @@ impl World {
         let machine = &mut self.hosts[host];
         let process = machine.process();
         if !std::mem::replace(&mut machine.leaving, true) {
+            if let Some(whole) = &machine.whole {
+                return whole.leave(GRACE);
+            }
             let now = self.hosts[host].local(self.now);
             self.on_leaving(process, Stage::Look(Box::new(Shutdown::new(now, GRACE))));
         }
@@ -52,6 +55,9 @@ impl World {
             control.command(now, |membership| membership.leave(now));
             self.pump(host);
             self.kill(host);
+        } else if let Some(whole) = machine.whole.as_ref().filter(|_| !still && !machine.leaving) {
+            machine.leaving = true;
+            whole.leave(Duration::ZERO);
         }
     }
 
@@ -62,6 +68,8 @@ impl World {
         if let Some(control) = machine.control.as_mut().filter(|_| !still) {
             control.take_keys(now, false);
             self.pump(host);
+        } else if let Some(whole) = machine.whole.as_ref().filter(|_| !still) {
+            whole.spawn(|node| async move { node.cordon(true).await });
         }
     }
 
@@ -73,6 +81,8 @@ impl World {
         if let Some(control) = machine.control.as_mut().filter(|_| !machine.leaving).filter(drained) {
             control.take_keys(now, true);
             self.pump(host);
+        } else if let Some(whole) = machine.whole.as_ref().filter(|_| !machine.leaving) {
+            whole.spawn(|node| async move { node.cordon(false).await });
         }
     }
 
@@ -87,14 +97,11 @@ impl World {
             return self.schedule(self.now + LOOK_EVERY, WorldEvent::Leaving(process, stage));
         }
         let local = machine.local(self.now);
-        let has_data = self.data_left(index) > 0;
-        let machine = &mut self.hosts[index];
         let (Some(control), Some(app)) = (&mut machine.control, &mut machine.app) else { return };
         let mut shutdown = match stage {
             Stage::Look(shutdown) => shutdown,
             Stage::Exit => return self.exit(process),
         };
-        shutdown.note_entries(has_data);
         let step = shutdown.next(local, app.unfinished(), app.peers.len());
         match step {
             ShutdownStep::GiveUpKeys => control.take_keys(local, false),
@@ -125,7 +132,7 @@ impl World {
     }
 
     /// Ends a process that has left, and restarts it if the plan says so.
-    fn exit(&mut self, process: Process) {
+    pub(super) fn exit(&mut self, process: Process) {
         let index = process.host;
         let machine = &self.hosts[index];
         let held = machine.closed_connections.iter().filter_map(|conn| self.network.conns.get(conn.0));

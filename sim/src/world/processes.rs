@@ -7,7 +7,7 @@ use swimring_membership::{Instant, Phase, Profile, Roster};
 
 use super::{World, handshakes};
 use crate::plan::Memory;
-use crate::world::host::Home;
+use crate::world::host::{Home, Input};
 use crate::world::recording;
 
 impl World {
@@ -22,6 +22,10 @@ impl World {
 
     /// Starts all hosts as one cluster that was formed long ago.
     pub(crate) fn form(&mut self) {
+        if self.has_whole_nodes() {
+            // A whole node knows no members before it has joined.
+            return (0..self.hosts.len()).for_each(|index| self.start(index, Memory::Kept));
+        }
         let mut all = Roster::default();
         for index in 0..self.hosts.len() {
             self.bring_up(index, Memory::Kept);
@@ -42,10 +46,13 @@ impl World {
 
     fn bring_up(&mut self, index: usize, memory: Memory) {
         let seeds = self.seeds_for(index);
+        self.up_count += 1;
+        if self.has_whole_nodes() {
+            return self.start_whole(index, memory, &seeds);
+        }
         let zone = self.network.zone(index);
         let rings = Arc::clone(&self.rings);
         self.hosts[index].start(self.now, &self.plan.world, zone, memory, &seeds, &rings);
-        self.up_count += 1;
         if let Some(app) = &self.hosts[index].app {
             self.host_by_process_id.insert(app.life(), index);
         }
@@ -53,9 +60,12 @@ impl World {
 
     /// Handles the first outputs of a started process.
     fn process_first_outputs(&mut self, index: usize) {
-        self.start_upkeep(self.hosts[index].process());
         self.say(|| format!("start n{}", index + 1));
         self.note(|| recording::Event::Up { node: index });
+        if self.has_whole_nodes() {
+            return self.run_whole(index, Input::Wake);
+        }
+        self.start_upkeep(self.hosts[index].process());
         self.with_oracles(|oracle, facts, out| oracle.on_start(facts, index, out));
         self.pump(index);
     }
@@ -72,7 +82,7 @@ impl World {
         }
         let first = index == 0 && (self.hosts[0].life == 0 || self.hosts.len() == 1);
         let seeds = self.hosts.iter().take(self.plan.world.seeds);
-        match (first, self.plan.world.balanced) {
+        match (first, self.plan.world.balanced && !self.has_whole_nodes()) {
             (true, _) => Vec::new(),
             (false, true) => vec![handshakes::balancer()],
             (false, false) => seeds.map(|seed| seed.address).collect(),
@@ -89,6 +99,13 @@ impl World {
             let told = control.command(now, |membership| membership.update_profile(now, change));
             told.expect("the plan parser limits weights");
             self.pump(index);
+        } else if let Some(whole) = host.whole.as_ref().filter(|_| !still) {
+            host.weight = weight;
+            whole.spawn(|node| async move {
+                node.update_profile(move |profile| profile.weight = weight)
+                    .await
+                    .expect("the plan parser limits weights");
+            });
         }
     }
 
@@ -100,8 +117,8 @@ impl World {
             self.hosts[index].ended = Some(self.now);
         }
         self.settle_flows(process);
+        self.lose_values(index);
         self.hosts[index].kill();
-        self.lose_data(index);
         self.network.conns.close_process(process);
         self.dials.end_process(process);
         self.say(|| format!("end n{}", index + 1));

@@ -296,6 +296,8 @@ impl World {
         }
         let control = self.hosts[host].control.as_ref().filter(|control| control.membership().is_joined());
         let digest = control.map(|control| control.membership().roster().digest());
+        let whole = self.hosts[host].whole.as_ref().filter(|whole| whole.view.has_joined());
+        let digest = digest.or(whole.map(|whole| whole.view.digest()));
         let Some(recorder) = &mut self.recorder else { return };
         let before = match digest {
             Some(digest) => recorder.held.insert(host, digest),
@@ -325,7 +327,8 @@ impl World {
         let arcs = 1_u64 << self.plan.world.arcs;
         let mut claims = vec![Vec::new(); ARCS as usize];
         for (index, host) in self.hosts.iter().enumerate().filter(|(_, host)| host.home == Home::Here) {
-            let Some(view) = host.app.as_ref().and_then(crate::world::calls::App::view) else { continue };
+            let whole = host.whole.as_ref().map(|whole| &*whole.view);
+            let Some(view) = host.app.as_ref().and_then(crate::world::calls::App::view).or(whole) else { continue };
             for (place, owners) in claims.iter_mut().enumerate() {
                 let arc = swimring::ring::Arc((place as u64 * arcs / u64::from(ARCS)) as u32);
                 if view.ring().owner_of_arc(arc) == Some(host.id) {

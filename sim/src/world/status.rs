@@ -13,6 +13,7 @@ use swimring::proto::diagnosis::{Death, Problem, Situation};
 use swimring::proto::losses::{Losses, Lost};
 use swimring::proto::report::{CallCounts, DataCounts, Question, Report};
 use swimring::proto::survey::{self, Answers, Round};
+use swimring::test_kit::driven;
 use swimring_membership::{Instant, NodeId, Settings};
 
 use super::calls::{CallInput, call_of};
@@ -113,6 +114,12 @@ impl World {
 
     /// Lets a node ask all members.
     pub(crate) fn ask_status(&mut self, index: usize) {
+        if let Some(whole) = &self.hosts[index].whole {
+            let (began, before, expected) = (self.now, self.network.traffic[index], self.plan.world.nodes);
+            return whole.ask(|node| async move {
+                super::whole::Report::Surveyed(began, before, Box::new(driven::survey(&node, expected).await))
+            });
+        }
         let round = survey::ask_all(&self.view(index), &survey::question(), self.probe_period());
         self.start_round(index, round, Purpose::Status(self.now, self.network.traffic[index], None));
     }
@@ -181,7 +188,7 @@ impl World {
         }
     }
 
-    fn note_status(&mut self, index: usize, began: Instant, before: Traffic, situation: &Situation) {
+    pub(super) fn note_status(&mut self, index: usize, began: Instant, before: Traffic, situation: &Situation) {
         let bytes = |traffic: Traffic| traffic.sent.bytes + traffic.received.bytes;
         let problems = situation.problems();
         let status = Status {
@@ -268,7 +275,7 @@ impl World {
             release: env!("CARGO_PKG_VERSION").into(),
             clock_ms: CLOCK_MS,
             calls: CallCounts { ok: CLOCK_MS, ..CallCounts::default() },
-            data: self.data_counts(index).or(Some(empty)),
+            data: Some(empty),
             certificate_expires: "2027-01-01T00:00:00Z".into(),
             certificate_expires_s: CLOCK_MS / 1_000 + YEAR_S,
             certificate_lasts_s: YEAR_S,
@@ -340,7 +347,7 @@ mod tests {
     #[test]
     fn the_first_line_says_whether_a_crash_has_lost_values() {
         let first = |steps: &str| {
-            let data = "data rate=50 keys=200 copies=1";
+            let data = "data rate=2 keys=200 copies=1";
             found(5, &format!("{data}\n{steps}")).pop().expect("the node has asked").summary
         };
         let one = first("at 40s crash n4\nat 60s status n1");

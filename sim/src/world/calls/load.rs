@@ -30,9 +30,11 @@ const RATE_MAX: u32 = 1_000_000;
 impl World {
     /// Schedules the first call and the first operation on a value, if the plan has any.
     pub(crate) fn start_load(&mut self) {
-        self.start_data();
+        self.start_operations();
         if self.plan.load.is_some() {
             self.schedule(Instant::ORIGIN + Duration::from_secs(5), WorldEvent::Call(CallEvent::Arrive));
+        }
+        if self.plan.load.is_some() && !self.has_whole_nodes() {
             self.schedule(Instant::ORIGIN + Duration::from_secs(5), WorldEvent::Call(CallEvent::Across));
         }
     }
@@ -83,7 +85,7 @@ impl World {
         at: Option<NodeId>,
     ) -> Option<u64> {
         let host = &self.hosts[pick];
-        let calls = host.app.as_ref().is_some_and(|app| !app.stopped_calling);
+        let calls = host.whole.is_some() || host.app.as_ref().is_some_and(|app| !app.stopped_calling);
         if !host.is_up() || host.is_stalled() || !calls || host.home == Home::Foreign {
             return None;
         }
@@ -98,7 +100,11 @@ impl World {
         let call = self.ledger.add(entry);
         let spec = CallSpec { deadline: host.local(self.now + within), idempotent };
         self.note(|| Event::Call { call, key: String::from_utf8_lossy(&key).into(), node: pick });
-        self.deliver_call(process, CallInput::Call(call, key, spec, at));
+        if self.has_whole_nodes() {
+            self.begin_whole_call(pick, call, key);
+        } else {
+            self.deliver_call(process, CallInput::Call(call, key, spec, at));
+        }
         Some(call)
     }
 

@@ -48,7 +48,7 @@ fn may_run_here(view: &View, key: KeyHash, scope: Scope) -> bool {
 }
 
 /// The name of an outcome in the counters.
-fn kind_of(outcome: &Outcome<Arc<[u8]>>) -> &'static str {
+pub(super) fn kind_of<B>(outcome: &Outcome<B>) -> &'static str {
     match outcome {
         Outcome::Ok(_) => "ok",
         Outcome::Executed(_) => "executed_error",

@@ -1,0 +1,92 @@
+//! What checks need of a store beyond [`Map`](crate::Map): which node holds which version, and counters.
+
+use std::time::Duration;
+
+use swimring_membership::codec::{self, Slice};
+
+use crate::api::node::{CallRequest, Swimring};
+use crate::api::typed::CallError;
+use crate::proto::redis::reply::Reply;
+use crate::proto::store::counter::{COUNTER, Counter, join};
+use crate::proto::store::entries::Entry;
+use crate::proto::store::{Access, Progress};
+use crate::runtime::redis::{Answers, Batch, SERVICE};
+
+/// A key of a map, or of a counter.
+#[derive(Clone, Debug)]
+pub struct Key {
+    name: String,
+    stored: Vec<u8>,
+}
+
+/// A value or a deletion in a store.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Held {
+    /// Its version.
+    pub version: u64,
+    /// Whether it is a deletion.
+    pub is_deleted: bool,
+}
+
+impl Key {
+    /// A key of a map.
+    pub fn of_map(map: &str, name: String) -> Self {
+        Self { stored: crate::runtime::store::stored_key(map, name.as_bytes()), name }
+    }
+
+    /// The key of a counter of Redis clients.
+    pub fn of_counter(name: String) -> Self {
+        Self { stored: crate::proto::redis::stored_key(0, name.as_bytes()), name }
+    }
+
+    /// The key as callers write it.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn find<R>(&self, node: &Swimring, look: impl FnOnce(&Entry) -> R) -> Option<R> {
+        let place = node.hash(self.name.as_bytes());
+        node.0.calls.store.get()?.with(|store| store.entries().find(place, &self.stored).map(look))?
+    }
+
+    /// What a node holds under this key, as its owner or as a copy.
+    pub fn held_by(&self, node: &Swimring) -> Option<Held> {
+        self.find(node, |entry| Held { version: entry.version(), is_deleted: entry.is_deleted() })
+    }
+
+    /// Whether a node would run an operation on this key now.
+    pub fn is_served_by(&self, node: &Swimring) -> bool {
+        let place = node.hash(self.name.as_bytes());
+        node.0.calls.store.get().and_then(|store| store.with(|store| store.access(place))) == Some(Access::Served)
+    }
+
+    /// What the counter comes to once these nodes have merged their values.
+    pub fn count_at<'a>(&self, nodes: impl IntoIterator<Item = &'a Swimring>) -> i64 {
+        let read = |node| self.find(node, |entry| (entry.version(), entry.content().value().to_vec()));
+        let mut held: Vec<_> = nodes.into_iter().filter_map(read).collect();
+        held.sort_unstable();
+        let values = held.into_iter().map(|(_, value)| value);
+        let all = values.reduce(|one, later| join(&self.stored, &one, &later).unwrap_or(later));
+        all.and_then(|value| Counter::decode(value.strip_prefix(&[COUNTER])?)).map_or(0, |counter| counter.value())
+    }
+
+    /// Runs `INCR` at the owner. Returns the new count.
+    ///
+    /// # Errors
+    /// If the call fails, or its answer is no number.
+    pub async fn increment(&self, node: &Swimring, timeout: Duration) -> Result<i64, CallError> {
+        let commands = vec![vec![Slice(b"INCR"), Slice(self.name.as_bytes())]];
+        let batch = Batch { database: 0, watched: Vec::new(), commands }.encode();
+        let body =
+            node.call(CallRequest::new(SERVICE, self.name.clone(), batch).timeout(timeout)).await.into_result()?;
+        match codec::decode_long::<Answers>(&body).ok().flatten().as_deref() {
+            Some([Some(Reply::Integer(count))]) => Ok(*count),
+            _ => Err(CallError::Undecodable),
+        }
+    }
+}
+
+/// Whether the store of a node says that no value moves or waits for a check.
+pub fn is_at_rest(node: &Swimring) -> bool {
+    node.0.calls.store.get().is_none_or(|store| store.progress() == Progress::default())
+}
