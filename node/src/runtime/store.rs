@@ -480,7 +480,7 @@ impl Store {
         let Held { entries, is_alone, planned, .. } = &mut *held;
         let entries = entries.as_mut()?;
         let has_more = entries.handle_timeout(now);
-        let next = entries.poll_timeout(now).unwrap_or(now + Duration::from_secs(1)).max(now + TURN);
+        let next = entries.poll_timeout(now).unwrap_or(now + Duration::from_secs(1));
         // Counting what is left takes as long as a turn, so do it after the last one.
         if !*is_alone && !has_more {
             metrics::observe_store(entries.entries(), &entries.progress());
@@ -490,7 +490,8 @@ impl Store {
             self.0.was_complete.store(true, Relaxed);
         }
         self.release(now, held);
-        (!has_more).then_some(next)
+        // Not in `planned`: `release` would find a timer that is due earlier, and wake this task again at once.
+        (!has_more).then_some(next.max(now + TURN))
     }
 }
 
