@@ -14,6 +14,8 @@ use crate::world::{World, WorldEvent};
 
 /// The headers of IPv4 and UDP.
 const HEADER_BYTES: usize = 28;
+/// Longer packets are lost, as on Ethernet. QUIC probes for that.
+const MTU: usize = 1_500;
 /// Handshake packets between two sockets belong to the same handshake unless they are further apart.
 const HANDSHAKE_GAP: Duration = Duration::from_secs(2);
 
@@ -51,6 +53,9 @@ fn carried_by(datagram: &Datagram) -> Carried {
 
 impl World {
     pub(super) fn send_datagram(&mut self, from: usize, datagram: Datagram) {
+        if datagram.bytes.len() + HEADER_BYTES > MTU {
+            return;
+        }
         let Some(&to) = self.by_address.get(&SocketAddr::new(datagram.to.ip(), GOSSIP_PORT)) else { return };
         let Some(whole) = &mut self.hosts[from].whole else { return };
         let (peer, carried) = (whole.peers.entry(datagram.to).or_default(), carried_by(&datagram));
