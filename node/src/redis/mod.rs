@@ -17,4 +17,4 @@ mod lua;
 #[cfg(feature = "runtime")]
 mod scripts;
 #[cfg(feature = "runtime")]
-mod service;
+pub(crate) mod service;

@@ -95,13 +95,14 @@ impl Store {
         let Held { replica, planned, .. } = &mut *held;
         let replica = replica.as_mut()?;
         let has_more = replica.handle_timeout(now);
-        let next = replica.poll_timeout(now).unwrap_or(now + Duration::from_secs(1)).max(now + TURN);
+        let next = replica.poll_timeout(now).unwrap_or(now + Duration::from_secs(1));
         *planned = next;
         if !self.0.was_complete.load(Relaxed) && replica.is_complete() && replica.owns_keys() {
             self.0.was_complete.store(true, Relaxed);
         }
         self.release(now, held);
-        (!has_more).then_some(next)
+        // Not in `planned`: `release` would find a timer that is due earlier, and wake this task again at once.
+        (!has_more).then_some(next.max(now + TURN))
     }
 }
 
