@@ -212,13 +212,7 @@ impl<'a> Frame<'a> {
             Self::Begun { seq } => put(9, seq, out),
             Self::Piece => put(10, &(), out),
         };
-        let header = out.len() - start - PREFIX_BYTES;
-        assert!(header <= HEADER_BYTES_MAX, "every field of a header is limited");
-        let length = u32::try_from(out.len() - start - 4 + body_bytes).expect("bodies are limited far below 4 GiB");
-        out[start..start + 4].copy_from_slice(&length.to_le_bytes());
-        out[start + 4] = kind;
-        out[start + 5] = VERSION;
-        out[start + 6..start + 8].copy_from_slice(&(header as u16).to_le_bytes());
+        write_prefix(kind, start, body_bytes, out);
     }
 
     /// The length of the frame that begins with `bytes`. `None` if its prefix is not complete yet.
@@ -240,6 +234,43 @@ impl<'a> Frame<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Option<(Self, &'a [u8])>, Malformed> {
         let (prefix, header, body) = Prefix::split(bytes)?;
         Ok(prefix.frame(header)?.map(|frame| (frame, body)))
+    }
+}
+
+/// The first frame of a long stream. Only for members with [`LONG_STREAMS`](swimring_membership::Formats::LONG_STREAMS): earlier
+/// releases close the connection.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StreamHeader<'a> {
+    /// The name of the service.
+    pub service: &'a str,
+    /// The key.
+    #[serde(borrow)]
+    pub key: Slice<'a>,
+    /// The members at which the stream may end.
+    pub scope: Scope,
+    /// After how long without data the stream is cut off, in milliseconds.
+    pub idle_ms: u32,
+    /// How long the stream may go on once it has been asked to end, in milliseconds.
+    pub drain_ms: u32,
+}
+
+impl<'a> StreamHeader<'a> {
+    const KIND: u8 = 11;
+
+    /// The whole frame.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = alloc::vec![0; PREFIX_BYTES];
+        codec::encode(self, &mut out);
+        write_prefix(Self::KIND, 0, 0, &mut out);
+        out
+    }
+
+    /// Decodes the header of a frame. `None` if the frame has another kind.
+    ///
+    /// # Errors
+    /// If the header is malformed. The peer is at fault.
+    pub fn decode(prefix: &Prefix, header: &'a [u8]) -> Result<Option<Self>, Malformed> {
+        (prefix.kind == Self::KIND).then(|| codec::decode_known_borrowed(header)).transpose()
     }
 }
 
@@ -304,6 +335,18 @@ impl Prefix {
             _ => return Ok(None),
         }))
     }
+}
+
+/// Fills in the prefix at `start`, which the header follows.
+#[inline]
+fn write_prefix(kind: u8, start: usize, body_bytes: usize, out: &mut [u8]) {
+    let header = out.len() - start - PREFIX_BYTES;
+    assert!(header <= HEADER_BYTES_MAX, "every field of a header is limited");
+    let length = u32::try_from(out.len() - start - 4 + body_bytes).expect("bodies are limited far below 4 GiB");
+    out[start..start + 4].copy_from_slice(&length.to_le_bytes());
+    out[start + 4] = kind;
+    out[start + 5] = VERSION;
+    out[start + 6..start + 8].copy_from_slice(&(header as u16).to_le_bytes());
 }
 
 fn put<T: Serialize>(kind: u8, header: &T, out: &mut Vec<u8>) -> u8 {

@@ -14,8 +14,10 @@ pub struct Formats(u64);
 impl Formats {
     /// Relayed packets for calls: the node passes them on for other members, and accepts those that others pass on to it.
     pub const RELAYED_PACKETS: Self = Self(1);
+    /// Long streams: the node accepts them on its connections for calls.
+    pub const LONG_STREAMS: Self = Self(2);
     /// All formats that this release understands.
-    pub const OWN: Self = Self::RELAYED_PACKETS;
+    pub const OWN: Self = Self(Self::RELAYED_PACKETS.0 | Self::LONG_STREAMS.0);
 
     /// Whether all formats in `others` are among these.
     pub const fn contains(self, others: Self) -> bool {

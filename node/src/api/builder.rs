@@ -25,6 +25,7 @@ use crate::proto::control::Control;
 use crate::proto::hello::Class;
 use crate::proto::link::LinkLimits;
 use crate::proto::peers::{Peers, PeersConfig};
+use crate::runtime::calls::long_streams::{LongStreams, StreamService};
 use crate::runtime::calls::{Calls, CallsStart};
 use crate::runtime::gossip::{self, GossipStart};
 use crate::runtime::service::{Entry, Request, ServiceError, Services};
@@ -77,6 +78,7 @@ pub struct Builder {
     hashing: Hashing,
     limits: Limits,
     services: BTreeMap<Arc<str>, Entry>,
+    pub(super) stream_services: BTreeMap<String, StreamService>,
     pub(crate) extensions: Extensions,
     /// A service name that is invalid or was used twice. `start` reports it.
     invalid_service: Option<String>,
@@ -106,6 +108,7 @@ impl Builder {
             hashing: Hashing::default(),
             limits: Limits::default(),
             services: BTreeMap::new(),
+            stream_services: BTreeMap::new(),
             extensions: crate::extensions(),
             invalid_service: None,
             system: Arc::new(OperatingSystem),
@@ -261,7 +264,11 @@ impl Builder {
 
     fn add(mut self, name: &str, entry: Entry) -> Self {
         let replaced = self.services.insert(name.into(), entry);
-        if replaced.is_some() || name.starts_with(OWN_SERVICES) || name.is_empty() || name.len() > SERVICE_BYTES_MAX {
+        self.check_service_name(name, replaced.is_some())
+    }
+
+    pub(super) fn check_service_name(mut self, name: &str, is_taken: bool) -> Self {
+        if is_taken || name.starts_with(OWN_SERVICES) || name.is_empty() || name.len() > SERVICE_BYTES_MAX {
             self.invalid_service = Some(name.into());
         }
         self
@@ -355,13 +362,14 @@ impl Builder {
 
     /// Composes the control plane, the data plane, and the tasks that follow both.
     fn assemble(
-        self,
+        mut self,
         identity: Identity,
         tls: Tls,
         (config, profile): (Config, Profile),
         state: State,
         (gossip_socket, calls_socket): (Socket, Socket),
     ) -> Result<Swimring, StartError> {
+        let answering = self.add_own_services();
         let (local, system) = (gossip_socket.local_addr(), self.system);
         let fingerprint = identity.fingerprint(self.placement, self.hashing);
         let secret = state.secret();
@@ -394,10 +402,6 @@ impl Builder {
         })?;
         let rng = Rng::new(system.seed());
         let port = Port::open(Class::Calls, calls_socket, &system, tls.clone(), keys(Class::Calls), Some(relay))?;
-        let (answering, extensions, mut services) = (report::Answering::default(), self.extensions, self.services);
-        services.insert(report::SERVICE.into(), report::service(answering.clone()));
-        let of_extensions = extensions.iter().flat_map(|extension| extension.services(&extensions));
-        services.extend(of_extensions.map(|(name, entry)| (name.into(), entry)));
         let calls = Calls::start(CallsStart {
             me,
             fingerprint,
@@ -408,7 +412,8 @@ impl Builder {
             lease: Arc::clone(&gossip.lease),
             control: gossip.inbox.clone(),
             to_dial,
-            services: Services::new(services),
+            services: Services::new(self.services),
+            long_streams: LongStreams::new(self.stream_services, gossip.published.changed.clone()),
             port,
             peers: Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1)),
             admission: Admission::new(me, self.limits),
@@ -417,6 +422,7 @@ impl Builder {
         let (cluster, name) = (identity.cluster.clone(), identity.name.clone());
         let renewal = Renewal::new(self.identity, identity, tls, calls.clock.clone());
         let (journal, started, probe_period) = (self.journal, calls.clock.now(), self.settings.probe_period);
+        let extensions = self.extensions;
         let parts = Parts { cluster, name, gossip, calls, renewal, extensions, journal, started, probe_period };
         let node = Swimring(Arc::new(parts));
         answering.set(Arc::downgrade(&node.0)).expect("it is set once");
@@ -428,6 +434,17 @@ impl Builder {
         }
         tokio::spawn(discover(node.clone(), local, self.seeds, remembered));
         Ok(node)
+    }
+
+    /// Adds the services of the node itself. Returns where the one for reports expects the node.
+    fn add_own_services(&mut self) -> report::Answering {
+        let answering = report::Answering::default();
+        self.services.insert(report::SERVICE.into(), report::service(answering.clone()));
+        for extension in self.extensions.iter() {
+            self.services.extend(extension.services(&self.extensions).into_iter().map(|(name, of)| (name.into(), of)));
+            self.stream_services.extend(extension.stream_services().into_iter().map(|(name, of)| (name.into(), of)));
+        }
+        answering
     }
 
     fn bind(&self) -> Result<(Socket, Socket), StartError> {

@@ -6,6 +6,7 @@ use swimring_forwarder::Limits;
 
 use super::builder::StartError;
 use super::node::Swimring;
+use crate::runtime::calls::long_streams::StreamService;
 use crate::runtime::service::Entry;
 
 /// A part of a node above calls. The builder holds it first, and then the node.
@@ -17,6 +18,11 @@ pub(crate) trait Extension: Any + Send + Sync {
 
     /// Its services, by name. `all` has the extensions that it builds on.
     fn services(&self, all: &Extensions) -> Vec<(&'static str, Entry)>;
+
+    /// Its services for long streams, by name.
+    fn stream_services(&self) -> Vec<(&'static str, StreamService)> {
+        Vec::new()
+    }
 
     /// Called once the node runs, before it joins its cluster.
     fn start(&self, _node: &Swimring) {}

@@ -6,6 +6,7 @@ mod bounded_decode;
 pub mod builder;
 pub(crate) mod extension;
 pub mod fan_out;
+pub(crate) mod long_streams;
 pub mod node;
 pub(crate) mod renewal;
 pub(crate) mod report;

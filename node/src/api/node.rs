@@ -394,6 +394,7 @@ impl Swimring {
         let (calls, clock) = (&self.0.calls, self.0.calls.clock());
         let mut shutdown = Shutdown::new(clock.now(), grace);
         shutdown.note_cordoned(*self.cordoned_since());
+        calls.long_streams.leaving.cancel();
         let mut cut_off = Unfinished::default();
         loop {
             let unfinished = calls.unfinished();

@@ -49,6 +49,7 @@ use self::connections::{accept, dial_on_request, run_deadlines, run_timers};
 use self::drive::Driver;
 use self::in_flight::{Counts, InFlight};
 use self::local::{CallerThreads, LocalStart};
+use self::long_streams::LongStreams;
 pub(crate) use self::options::CallOptions;
 use self::peer_link::PeerLink;
 use self::serving::{MERGES_MAX, UNREAD_BYTES_MAX};
@@ -59,6 +60,7 @@ mod drive;
 pub(crate) mod duplex;
 mod in_flight;
 mod local;
+pub(crate) mod long_streams;
 mod options;
 mod peer_link;
 mod reader;
@@ -153,6 +155,7 @@ pub(crate) struct Calls {
     lease: Arc<LivenessLease>,
     control: mpsc::Sender<Input>,
     services: Services,
+    pub(crate) long_streams: LongStreams,
     port: Port,
     peers: OrderedMutex<Peers, { rank::PEERS }>,
     links: DashMap<Instance, Arc<PeerLink>, foldhash::fast::RandomState>,
@@ -196,6 +199,7 @@ pub(crate) struct CallsStart {
     pub(crate) control: mpsc::Sender<Input>,
     pub(crate) to_dial: ToDial,
     pub(crate) services: Services,
+    pub(crate) long_streams: LongStreams,
     pub(crate) port: Port,
     pub(crate) peers: Peers,
     pub(crate) admission: Admission,
@@ -217,6 +221,7 @@ impl Calls {
             lease: start.lease,
             control: start.control,
             services: start.services,
+            long_streams: start.long_streams,
             port: start.port,
             peers: OrderedMutex::new(start.peers),
             links: DashMap::default(),
@@ -304,7 +309,8 @@ impl Calls {
         let of_others = self.running();
         let unwritten = self.links.iter().filter(|link| link.lock().has_unsent()).count();
         let unsaid = unwritten + self.unacknowledged.load(Ordering::Relaxed) as usize;
-        Unfinished { own, of_others, unsaid }
+        let [opened, accepted] = self.long_streams.places.in_use();
+        Unfinished { own: own + opened, of_others: of_others + accepted, unsaid }
     }
 
     fn lock_admission(&self) -> Held<'_, Admission, { rank::ADMISSION }> {
@@ -521,6 +527,7 @@ impl Calls {
     /// Refuses all calls from now on, outbound and inbound.
     pub(crate) fn leave(&self) {
         self.leaving.store(true, Ordering::Release);
+        self.long_streams.leaving.cancel();
         self.stop_accepting();
     }
 

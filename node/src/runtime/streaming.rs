@@ -65,6 +65,11 @@ impl BodyWriter {
         Ok(())
     }
 
+    /// Waits until the reader is gone.
+    pub(crate) fn closed(&self) -> impl Future<Output = ()> + Send + '_ {
+        self.0.closed()
+    }
+
     /// Ends the body, which is then complete.
     ///
     /// # Errors
@@ -161,6 +166,23 @@ impl fmt::Debug for Duplex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() { "Duplex" } else { "none" })
     }
+}
+
+/// One end of a long stream between two nodes. See [`Swimring::open_stream`](crate::Swimring::open_stream).
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LongStream {
+    /// The key for which it was opened.
+    pub key: Bytes,
+    /// The node at the other end. It can be this one.
+    pub peer: swimring_membership::NodeId,
+    /// What the other end writes.
+    pub reader: BodyReader,
+    /// Writes to the other end.
+    pub writer: BodyWriter,
+    /// Cancelled at both ends when the key has moved or one of the nodes leaves: finish the writer then, and read the rest. Also
+    /// cancelled once the stream is over.
+    pub ending: CancellationToken,
 }
 
 /// A duplex call of this node.

@@ -8,3 +8,28 @@ pub(crate) const LARGE_BODIES_MAX: usize = 8;
 pub const DUPLEX_MAX: usize = 16;
 /// The most bytes of a duplex call that the receiving node buffers, besides the call's own body.
 pub(crate) const DUPLEX_BYTES: usize = 1 << 20;
+/// The most long streams that one node has open to another.
+pub const LONG_STREAMS_MAX: usize = 512;
+
+/// What QUIC has to allow a connection for calls.
+pub(crate) struct ConnectionLimits {
+    pub(crate) bidirectional_streams: u32,
+    pub(crate) receive_window: u32,
+    pub(crate) send_window: u64,
+}
+
+impl ConnectionLimits {
+    /// The limits with so many long streams in each direction.
+    pub(crate) fn with_long_streams(count: usize) -> Self {
+        let of_both_ends = 2 * (DUPLEX_MAX + count);
+        Self {
+            // More than needed, because quinn grants new streams only after an eighth of them have ended.
+            bidirectional_streams: (LANES + (DUPLEX_MAX + count) * 5 / 4) as u32,
+            // Unread data of duplex calls and long streams, started by either end, must not block other streams.
+            receive_window: ((16 << 20) + of_both_ends * DUPLEX_BYTES) as u32,
+            // Each stream may fill its window, and buffers as much again until that is acknowledged. With a smaller
+            // window, large bodies would keep calls out of the lanes, whatever their priority.
+            send_window: (LANES + LARGE_BODIES_MAX + of_both_ends) as u64 * 2 * DUPLEX_BYTES as u64,
+        }
+    }
+}

@@ -25,7 +25,7 @@ use super::congestion::{ClampedCubicFactory, ConstantWindow, PACKETS_UNACKNOWLED
 use super::endpoint::DISTRUSTED;
 use super::identity::{Identity, names};
 use super::keep_alive::{GOSSIP_WINDOW, calls_interval};
-use super::stream_limits::{DUPLEX_BYTES, DUPLEX_MAX, LANES, LARGE_BODIES_MAX};
+use super::stream_limits::{ConnectionLimits, DUPLEX_BYTES};
 use super::system::Clock;
 use crate::proto::hello::Class;
 
@@ -302,16 +302,11 @@ fn transport(class: Class, idle: IdleTimeouts) -> TransportConfig {
         }
         Class::Calls => {
             config.max_idle_timeout(Some(timeout(idle.calls)));
-            // A few more than needed, because quinn grants new streams only after several have ended.
-            let bidi = (LANES + DUPLEX_MAX + 4) as u32;
-            config.max_concurrent_bidi_streams(int(bidi)).max_concurrent_uni_streams(int(16));
-            // Unread data of duplex calls, started by either end, must not block other streams.
-            let all = (16 << 20) + 2 * DUPLEX_MAX as u32 * STREAM_WINDOW;
-            config.stream_receive_window(int(STREAM_WINDOW)).receive_window(int(all));
-            // Each stream may fill its window, and buffers as much again until that is acknowledged. With a smaller
-            // window, large bodies would keep calls out of the lanes, whatever their priority.
-            let streams = (LANES + LARGE_BODIES_MAX + 2 * DUPLEX_MAX) as u64;
-            config.send_window(streams * 2 * u64::from(STREAM_WINDOW));
+            // The first long stream of a connection raises them.
+            let limits = ConnectionLimits::with_long_streams(0);
+            config.max_concurrent_bidi_streams(int(limits.bidirectional_streams)).max_concurrent_uni_streams(int(16));
+            config.stream_receive_window(int(STREAM_WINDOW)).receive_window(int(limits.receive_window));
+            config.send_window(limits.send_window);
             // A handler may run for longer than a connection may be silent.
             config.keep_alive_interval(Some(calls_interval(idle.calls)));
             config.congestion_controller_factory(Arc::new(ClampedCubicFactory));

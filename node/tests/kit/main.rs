@@ -4,6 +4,7 @@
 
 mod cuts;
 mod faults;
+mod long_streams;
 mod maps;
 mod repetition;
 mod speed;

@@ -296,7 +296,7 @@ impl Calls {
         let (now, view) = (self.clock.now(), self.view());
         let mut in_use = Vec::new();
         for (instance, link) in self.links_in_order() {
-            let runs = link.running.lock().has_tasks();
+            let runs = link.running.lock().has_tasks() || link.long_streams.in_use() != [0, 0];
             let (used, next) = link.queue(|link| (link.upkeep(now, runs), link.next_check(now)));
             in_use.extend(used);
             next.into_iter().for_each(|next| self.check_links_by(next.as_nanos()));

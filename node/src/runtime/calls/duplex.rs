@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream, VarInt};
-use swimring_forwarder::wire::{Frame, LANE_BODY_BYTES_MAX, PREFIX_BYTES, Prefix};
+use swimring_forwarder::wire::{Frame, LANE_BODY_BYTES_MAX, PREFIX_BYTES, Prefix, StreamHeader};
 use swimring_membership::codec::Malformed;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::connections::Lane;
+use super::long_streams::on_long_stream;
 use super::serving::{Body, CallSlot, on_call, turn_away};
 use super::streams::{LARGE_TIMEOUT, Unacknowledged, close_malformed, on_arrival, read_answer, read_body};
 use crate::proto::link::{Arrival, Opening};
@@ -210,21 +211,26 @@ async fn pump_out_until(mut reader: BodyReader, send: &mut Sending, ended: &Canc
     }
 }
 
-/// Accepts the duplex calls of the peer.
+/// Accepts the duplex calls and long streams of the peer.
 pub(super) async fn receive_duplex(lane: Lane) {
     while let Ok((send, recv)) = lane.connection.accept_bi().await {
         let (calls, lane) = (Arc::clone(&lane.calls), lane.clone());
         calls.spawn(async move {
-            let opening = on_stream(&lane, Sending(send), recv);
-            if let Ok(Err(problem)) = tokio::time::timeout(LARGE_TIMEOUT, opening).await {
+            if let Err(problem) = on_stream(&lane, send, recv).await {
                 close_malformed(&lane, problem);
             }
         });
     }
 }
 
-async fn on_stream(lane: &Lane, send: Sending, mut recv: RecvStream) -> Result<(), Malformed> {
+async fn on_stream(lane: &Lane, send: SendStream, mut recv: RecvStream) -> Result<(), Malformed> {
+    // Without a timeout: the peer keeps a stream for its next duplex call, and this end sees that one once a later stream is used.
     let Some((prefix, header)) = read_head(&mut recv, LANE_BODY_BYTES_MAX).await? else { return Ok(()) };
+    if let Some(header) = StreamHeader::decode(&prefix, &header)? {
+        on_long_stream(lane, header, send, recv).await;
+        return Ok(());
+    }
+    let send = Sending(send);
     let Some(Frame::Call(call)) = prefix.frame(&header)? else {
         return Err(Malformed::OutOfRange("the first frame of a duplex call"));
     };
@@ -232,7 +238,8 @@ async fn on_stream(lane: &Lane, send: Sending, mut recv: RecvStream) -> Result<(
         turn_away(lane, &call);
         return Ok(());
     }
-    let Some(opening) = read_body(&mut recv, prefix.body_bytes, || true).await else { return Ok(()) };
+    let opening = tokio::time::timeout(LARGE_TIMEOUT, read_body(&mut recv, prefix.body_bytes, || true));
+    let Ok(Some(opening)) = opening.await else { return Ok(()) };
     let exchange = Exchange { lane: lane.clone(), send, recv };
     // Covers the buffers of the stream as well, but never more than the longest body.
     let bytes = (opening.len() + DUPLEX_BYTES).min(lane.calls.body_bytes_max).max(opening.len());

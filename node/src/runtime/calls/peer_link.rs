@@ -2,17 +2,20 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use swimring_membership::Instant;
 use tokio::sync::Notify;
 
+use super::long_streams::Places;
 use super::serving::Running;
 use super::{Report, Token, rank};
 use crate::proto::link::{CutOff, Link};
 use crate::proto::peers::ConnId;
 use crate::runtime::ordered_mutex::{Held, OrderedMutex};
 use crate::runtime::streaming::DuplexCall;
+use crate::transport::stream_limits::LONG_STREAMS_MAX;
 
 type LinkPart<T> = OrderedMutex<T, { rank::LINK_PARTS }>;
 
@@ -31,6 +34,7 @@ pub(super) struct PeerLink {
     pub(super) arriving: LinkPart<HashSet<u64>>,
     /// Duplex attempts that wait for their stream, with the bodies that follow.
     pub(super) duplex: LinkPart<HashMap<u64, Arc<DuplexCall>>>,
+    pub(super) long_streams: Places,
 }
 
 /// Wakes the writing tasks of one connection.
@@ -39,6 +43,8 @@ pub(super) struct Writers {
     pub(super) lanes: Notify,
     pub(super) large: Notify,
     pub(super) duplex: Notify,
+    /// Whether all lanes are open, so that other streams may follow.
+    pub(super) has_lanes: AtomicBool,
 }
 
 /// Most distinct read times kept while refusals wait. Only a peer that sends calls and does not read reaches this;
@@ -119,6 +125,7 @@ impl PeerLink {
             room: Notify::new(),
             arriving: OrderedMutex::default(),
             duplex: OrderedMutex::default(),
+            long_streams: Places::new(LONG_STREAMS_MAX),
         }
     }
 

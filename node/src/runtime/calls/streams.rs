@@ -69,6 +69,7 @@ pub(super) async fn open_lanes(lane: Lane, dialled: bool) {
         calls.spawn(async move { keep_lane(&lane, send, recv).await });
     }
     // Started last, because the peer expects the first streams to be lanes.
+    lane.writers.has_lanes.store(true, Ordering::Release);
     let calls = Arc::clone(&lane.calls);
     calls.spawn(send_duplex(lane.clone()));
     receive_duplex(lane).await;

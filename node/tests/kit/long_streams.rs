@@ -1,0 +1,104 @@
+//! Long streams: they outlast the deadlines of calls, have limits of their own, and end in good order.
+
+use std::time::Duration;
+
+use swimring::forwarder::wire::Refusal;
+use swimring::streaming::Cut;
+use swimring::test_kit::{self, Sim};
+use swimring::{Builder, CallRequest, LONG_STREAMS_MAX, LongStream, Request, StreamRequest, Why, handler};
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn app(builder: Builder) -> Builder {
+    let echo = |LongStream { mut reader, mut writer, .. }| async move {
+        while let Some(Ok(bytes)) = reader.read().await {
+            _ = writer.write(bytes).await;
+        }
+        _ = writer.finish().await;
+    };
+    builder.stream_service("echo", echo).service("echo", handler(|request: Request| async { Ok(request.body) }))
+}
+
+fn to(sim: &Sim, owner: usize) -> (String, StreamRequest) {
+    let key = (0..1_000).map(|n| format!("k{n}")).find(|key| sim.owner(key) == owner).expect("it owns keys");
+    (key.clone(), StreamRequest::new("echo", key))
+}
+
+async fn echoes(stream: &mut LongStream) -> bool {
+    stream.writer.write("ping").await.is_ok() && stream.reader.read().await == Some(Ok("ping".into()))
+}
+
+#[test]
+fn a_stream_lasts_while_it_is_used_and_is_cut_off_when_idle() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(2, app).await;
+        let (key, request) = to(&sim, 1);
+        let mut stream = nodes[0].open_stream(request.idle_timeout(40 * SECOND)).await.unwrap();
+        for _ in 0..11 {
+            sleep(30 * SECOND).await;
+            assert!(echoes(&mut stream).await);
+        }
+        let (duplex, ..) = CallRequest::new("echo", key, "still there").duplex();
+        assert_eq!(nodes[0].call(duplex).await.into_result().unwrap(), "still there");
+        let begun = sim.elapsed();
+        assert_eq!(stream.reader.read().await, Some(Err(Cut)));
+        assert!((39..41).contains(&(sim.elapsed() - begun).as_secs()));
+    });
+}
+
+#[test]
+fn a_stream_ends_in_good_order_when_its_key_moves_or_a_node_leaves() {
+    test_kit::seeds(0..4).run(async |sim| {
+        let nodes = sim.start(2, app).await;
+        let owner = usize::from(sim.seed() % 4 != 0);
+        let LongStream { mut reader, mut writer, ending, .. } = nodes[0].open_stream(to(&sim, owner).1).await.unwrap();
+        let change = async {
+            match sim.seed() % 4 {
+                0 | 1 => nodes[owner].cordon(true).await,
+                leaves => assert!(nodes[leaves as usize - 2].leave(30 * SECOND).await.is_over()),
+            }
+        };
+        let write = async {
+            ending.cancelled().await;
+            sleep(2 * SECOND).await;
+            writer.write(vec![7; 300_000]).await.and(writer.finish().await)
+        };
+        let ((), written, read) = tokio::join!(change, write, reader.read_to_end(1 << 20));
+        assert_eq!((written, read.map(|read| read.len())), (Ok(()), Ok(300_000)));
+    });
+}
+
+#[test]
+fn a_stream_is_cut_off_if_it_does_not_end_in_time_or_its_node_dies() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(3, app).await;
+        let mut moved = nodes[0].open_stream(to(&sim, 1).1.drain(SECOND)).await.unwrap();
+        let (request, begun) = (to(&sim, 2).1, sim.elapsed());
+        let mut lost = nodes[0].open_stream(request.clone()).await.unwrap();
+        nodes[1].cordon(true).await;
+        assert_eq!(moved.reader.read().await, Some(Err(Cut)));
+        assert!(sim.elapsed() - begun < 2 * SECOND);
+        sim.kill(2).await;
+        let mut next = nodes[0].open_stream(request.timeout(30 * SECOND)).await.unwrap();
+        assert!(echoes(&mut next).await && !echoes(&mut lost).await);
+    });
+}
+
+#[test]
+fn streams_have_a_limit_that_leaves_calls_alone() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(2, app).await;
+        let ((key, request), mut streams) = (to(&sim, 1), Vec::new());
+        for _ in 0..LONG_STREAMS_MAX {
+            streams.push(nodes[0].open_stream(request.clone()).await.unwrap());
+        }
+        assert_eq!(nodes[0].open_stream(request.clone()).await.err(), Some(Why::Overloaded));
+        assert!(nodes[0].call(CallRequest::new("echo", key, "").duplex().0).await.into_result().is_ok());
+        streams.pop();
+        sleep(SECOND).await;
+        let to_member = nodes[0].open_stream(request.clone().at(streams[0].peer)).await;
+        assert_eq!(to_member.err(), Some(Refusal::NoService.into()), "the service is for owners only");
+        assert!(echoes(&mut nodes[0].open_stream(request).await.unwrap()).await);
+    });
+}
