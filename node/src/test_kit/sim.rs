@@ -21,6 +21,8 @@ use crate::values::replica::Progress;
 const PATIENCE: Duration = Duration::from_secs(600);
 /// How often they look.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How long to wait for the copies of the latest writes. While the application writes all the time, some are always in flight.
+const COPIED_WITHIN: Duration = Duration::from_secs(2);
 /// How long a node that leaves may take.
 const GRACE: Duration = Duration::from_secs(30);
 
@@ -270,9 +272,15 @@ impl Sim {
     /// # Panics
     /// If that takes more than ten minutes of virtual time.
     pub async fn settled(&self) {
-        let end = self.elapsed() + PATIENCE;
-        while let Some(problem) = self.unsettled() {
-            assert!(self.elapsed() < end, "the nodes have not settled within {} s: {problem}", PATIENCE.as_secs());
+        let (end, mut calm_since) = (self.elapsed() + PATIENCE, self.elapsed());
+        let is_copying = |number: &usize| self.node(*number).store().is_some_and(|store| store.progress().copying > 0);
+        loop {
+            if let Some(problem) = self.unsettled() {
+                assert!(self.elapsed() < end, "the nodes have not settled within {} s: {problem}", PATIENCE.as_secs());
+                calm_since = self.elapsed();
+            } else if self.elapsed() >= calm_since + COPIED_WITHIN || !self.parts().iter().flatten().any(is_copying) {
+                return;
+            }
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
@@ -355,7 +363,8 @@ fn unsettled(node: &Swimring, part: &BTreeSet<NodeId>) -> Option<String> {
         return Some("is not ready".into());
     }
     let progress = node.store().map(|store| store.progress()).unwrap_or_default();
-    (progress != Progress::default()).then(|| format!("still moves or checks values: {progress:?}"))
+    (Progress { copying: 0, ..progress } != Progress::default())
+        .then(|| format!("still moves or checks values: {progress:?}"))
 }
 
 async fn finish((number, started): (usize, oneshot::Receiver<Result<Swimring, String>>)) -> Swimring {

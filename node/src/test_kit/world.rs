@@ -145,7 +145,9 @@ impl World {
         };
         let builder = Builder::new("identity").listen((address_of(number), PORT).into()).system(Arc::new(system));
         let builder = builder.arcs_log2(ARCS_LOG2);
-        let builder = (0..SEEDS).fold(builder, |builder, seed| builder.seed(format!("n{seed}:{PORT}")));
+        // A node with seeds waits for another one.
+        let seeds = if state.slots.len() == 1 { 0 } else { SEEDS };
+        let builder = (0..seeds).fold(builder, |builder, seed| builder.seed(format!("n{seed}:{PORT}")));
         let (app, shared, handle) = (Arc::clone(&slot.app), Arc::clone(&self.shared), host.handle().clone());
         drop(state);
         host.handle().spawn(async move {
