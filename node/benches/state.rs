@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use swimring::{
-    CallRequest, Copies, Map, Name, Outcome, Preset, Request, Store, StoreLimits, Swimring, certs, handler,
+    CallRequest, Copies, Map, Method, Name, Outcome, Preset, Request, Store, StoreLimits, Swimring, certs, handler,
 };
 use tokio::runtime::Runtime;
 
@@ -29,7 +29,21 @@ mod redis_get;
 const BODY: usize = 128;
 /// How many keys the operations use.
 const KEYS: usize = 1_000;
-const NAMES: [&str; 5] = ["call", "get", "put", "put, copy after", "put, copy before"];
+const NAMES: [&str; 9] = [
+    "call",
+    "get",
+    "put",
+    "put, copy after",
+    "put, copy before",
+    "reading method",
+    "method, reads",
+    "method, changes",
+    "one entity",
+];
+
+type Value = [u64; BODY / 8];
+const READ: Method<Value, (), u64> = Method::new("read");
+const SUBTRACT: Method<Value, u64, ()> = Method::new("subtract");
 
 #[derive(Parser)]
 struct Arguments {
@@ -79,6 +93,8 @@ impl Pair {
             let echo = handler(|request: Request| async move { Ok(request.body) });
             let builder = Swimring::builder(directory.join(node)).listen(listen).preset(Preset::Local);
             let builder = builder.quick_service("echo", echo).store(store.clone());
+            let builder =
+                builder.reading_method(READ, |value, ()| value[0]).method(SUBTRACT, |value, by, _| value[0] -= by);
             let seeds = nodes.iter().map(|node| node.gossip_address().to_string());
             let builder = seeds.fold(builder, |builder, seed| builder.seed(seed));
             nodes.push(runtime.block_on(builder.start()).expect("the node starts"));
@@ -95,7 +111,7 @@ impl Pair {
         let [node, other] = &self.nodes;
         let is_there = |key: &String| node.owner(key.as_bytes()) == Ok(other.view().me().node);
         let keys: Arc<Vec<String>> = Arc::new((0..).map(|key| format!("k{key}")).filter(is_there).take(KEYS).collect());
-        let map: Map<str, [u64; BODY / 8]> = node.map("bench");
+        let map: Map<str, Value> = node.map("bench");
         let map = map.copies(match what {
             "put" => Copies::None,
             "put, copy after" => Copies::Behind(1),
@@ -121,6 +137,10 @@ impl Pair {
                                 assert!(matches!(answer.outcome, Outcome::Ok(_)), "{answer:?}");
                             }
                             "get" => assert!(map.get(key).await.expect("it answers").is_some()),
+                            "reading method" => _ = map.call(READ, key, &()).await.expect("it answers"),
+                            "method, reads" => map.call(SUBTRACT, key, &0).await.expect("it answers"),
+                            "method, changes" => map.call(SUBTRACT, key, &1).await.expect("it answers"),
+                            "one entity" => map.call(SUBTRACT, &keys[0], &1).await.expect("it answers"),
                             _ => _ = map.put(key, &value).await.expect("it is stored"),
                         }
                         let answered = Instant::now();

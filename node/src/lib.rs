@@ -18,7 +18,8 @@
 //! # }
 //! ```
 //!
-//! A [`Map`] keeps values in the memory of the cluster, through deploys and crashes. [`typed`] exchanges serde values instead of
+//! A [`Map`] keeps values in the memory of the cluster, through deploys and crashes, and runs [`Method`]s on them.
+//! [`typed`] exchanges serde values instead of
 //! bytes, and [`server::kv`] is a key-value store. [`membership`], [`ring`],
 //! [`forwarder`] and [`proto`] make the protocol decisions, without sockets, clocks or threads.
 
@@ -67,7 +68,9 @@ pub use self::{
     telemetry::metrics,
     transport::stream_limits::{DUPLEX_MAX, LANES, LONG_STREAMS_MAX},
     transport::{certs, system},
-    values::map::{Copies, MAP_NAME_BYTES_MAX, Map, MapError},
+    values::map::{
+        Copies, Encoding, KeyCursor, KeyPage, ListedKey, MAP_NAME_BYTES_MAX, Map, MapError, Method, Turn, Watch,
+    },
     values::replica::entries::StoreLimits,
     values::store::Store,
 };

@@ -2,7 +2,7 @@
 
 mod address;
 pub mod arcs;
-mod bounded_decode;
+pub(crate) mod bounded_decode;
 pub mod builder;
 pub(crate) mod extension;
 pub mod fan_out;

@@ -102,9 +102,14 @@ pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Unencodable> {
     bincode::serde::encode_to_vec(value, CONFIG).map_err(Unencodable)
 }
 
+/// How much memory the elements of a value may take that is decoded from `body`.
+pub(crate) fn memory_for(body: &[u8]) -> Cell<usize> {
+    Cell::new(ELEMENT_BYTES_FREE + body.len() * ELEMENT_BYTES_EACH)
+}
+
 /// Decodes the body of a call. `None` if it is no such value, or would take too much memory.
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
-    let left = Cell::new(ELEMENT_BYTES_FREE + body.len() * ELEMENT_BYTES_EACH);
+    let left = memory_for(body);
     let seed = Bounded::new(PhantomData::<T>, &left);
     let (value, used) = bincode::serde::seed_decode_from_slice(seed, body, CONFIG).ok()?;
     (used == body.len()).then_some(value)

@@ -16,6 +16,8 @@ pub mod run;
 pub mod split;
 pub mod table;
 
+use smallvec::SmallVec;
+
 use self::reply::Reply;
 use crate::values::replica::counter::KEYS_WITH_KINDS;
 
@@ -47,7 +49,14 @@ pub fn tag(key: &[u8]) -> &[u8] {
 
 /// The key under which a store keeps a key of a database. No map has a name of this form.
 pub fn stored_key(database: u8, key: &[u8]) -> Vec<u8> {
-    [&[KEYS_WITH_KINDS, database], key].concat()
+    inline_key(database, key).into_vec()
+}
+
+/// Like [`stored_key`], without an allocation for usual keys.
+pub(super) fn inline_key(database: u8, key: &[u8]) -> SmallVec<[u8; 64]> {
+    let mut stored = SmallVec::from_slice(&[KEYS_WITH_KINDS, database]);
+    stored.extend_from_slice(key);
+    stored
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use crate::values::replica::cells::Layout;
 use crate::values::replica::counter::Writer;
 use crate::values::replica::entries::{Change, Entry, KeyValue, StoreLimits};
 use crate::values::replica::{self, StoreConfig, Terms};
-use crate::values::store::{Mode, Replica, Step, Store};
+use crate::values::store::{Copied, Replica, Retry, Step, Store};
 
 /// What a script may use where it would hold up other calls. One that needs more begins again in a thread of its own.
 const QUICK: Limits = Limits { time: Duration::from_millis(1), memory_bytes: 1 << 20 };
@@ -110,53 +110,44 @@ impl Script {
         let script = Arc::new(self);
         let (mut is_long, mut databases) = (script.text.len() > QUICK_TEXT_BYTES_MAX, vec![script.database]);
         loop {
-            let read = |replica: &mut Replica, now| {
-                let names = databases.iter().flat_map(|database| script.names(*database));
-                let keys = names.map(|name| (held(replica, now, request.hash, &name), name)).collect();
-                let (place, writer, limits) = (request.hash, replica.writer(now), store.limits());
-                Start { now, place, writer, limits, databases: databases.clone(), keys }
-            };
-            let Step::Done(start) = store.run(request, &[], Mode::Normal, read).await else {
-                return Step::Elsewhere;
-            };
-            let start = Arc::new(start);
-            let ran = if is_long {
-                let (script, start, channels) = (Arc::clone(&script), Arc::clone(&start), Arc::clone(channels));
-                let run = move || Running::new(&script, &start, &channels).run(LONG);
-                background::run(run).await.unwrap_or_else(|| Ok(Done::only(failed())))
-            } else {
-                Running::new(&script, &start, channels).run(QUICK)
-            };
-            let Done { answer, changes, messages } = match ran {
-                Ok(done) => done,
-                Err(Again::Exceeded(exceeded)) if is_long => return Step::Done(Reply::error(exceeded)),
-                Err(Again::Exceeded(_)) => {
-                    is_long = true;
-                    continue;
-                }
-                Err(Again::Database(database)) => {
-                    databases.push(database);
-                    continue;
-                }
-            };
-            let write = |replica: &mut Replica, now| {
-                let is_same = |(before, name): &(Option<Held>, Vec<u8>)| {
-                    let version = |held: &Option<Held>| held.as_ref().map(|held| (held.version, held.value.is_some()));
-                    version(&held(replica, now, request.hash, name)) == version(before)
-                };
-                let is_same = start.keys.iter().all(is_same);
-                is_same.then(|| write(replica, (now, store.copies()), &start, &changes))
-            };
-            match store.run(request, &[], Mode::Normal, write).await {
-                Step::Done(None) => {}
-                Step::Done(Some(true)) => {
-                    finish(store, channels, start, messages).await;
-                    return Step::Done(answer);
-                }
-                Step::Done(Some(false)) => return Step::Done(full()),
+            match Store::retry(|| script.attempt((store, channels), request, is_long, &databases)).await {
+                Step::Done(Ok(answer)) => return Step::Done(answer),
+                Step::Done(Err(Again::Exceeded(exceeded))) if is_long => return Step::Done(Reply::error(exceeded)),
+                Step::Done(Err(Again::Exceeded(_))) => is_long = true,
+                Step::Done(Err(Again::Database(database))) => databases.push(database),
                 Step::Elsewhere => return Step::Elsewhere,
             }
         }
+    }
+
+    async fn attempt(
+        self: &Arc<Self>,
+        (store, channels): (&Store, &Arc<Channels>),
+        request: &Request,
+        is_long: bool,
+        databases: &[u8],
+    ) -> Result<Result<Reply, Again>, Retry> {
+        let names: Vec<_> = databases.iter().flat_map(|database| self.names(*database)).collect();
+        let ((start, versions), _) = store.read(request, &names, |replica, now| {
+            let keys = names.iter().map(|name| (held(replica, now, request.hash, name), name.clone())).collect();
+            let (place, writer, limits) = (request.hash, replica.writer(now), store.limits());
+            Arc::new(Start { now, place, writer, limits, databases: databases.to_vec(), keys })
+        })?;
+        let ran = if is_long {
+            let (script, start, channels) = (Arc::clone(self), Arc::clone(&start), Arc::clone(channels));
+            let run = move || Running::new(&script, &start, &channels).run(LONG);
+            background::run(run).await.unwrap_or_else(|| Ok(Done::only(failed())))
+        } else {
+            Running::new(self, &start, channels).run(QUICK)
+        };
+        let Done { answer, changes, messages } = match ran {
+            Ok(done) => done,
+            Err(again) => return Ok(Err(again)),
+        };
+        let write = |replica: &mut Replica, now| write(replica, (now, store.copies()), &start, &changes);
+        let (true, copied) = store.write(request, &names, &versions, write)? else { return Ok(Ok(full())) };
+        finish(store, channels, copied, messages).await;
+        Ok(Ok(answer))
     }
 
     fn names(&self, database: u8) -> impl Iterator<Item = Vec<u8>> {
@@ -178,12 +169,8 @@ fn failed() -> Reply {
 }
 
 /// Waits until the changes have their copies, and sends the messages then, even if the client does not wait any longer.
-async fn finish(store: &Store, channels: &Arc<Channels>, start: Arc<Start>, messages: Vec<Message>) {
-    let (store, channels, calls) = (store.clone(), Arc::clone(channels), store.calls());
-    let copied = async move {
-        let names: Vec<_> = start.keys.iter().map(|(_, name)| name).collect();
-        store.copied(&names).await;
-    };
+async fn finish(store: &Store, channels: &Arc<Channels>, copied: Copied, messages: Vec<Message>) {
+    let (channels, calls, copied) = (Arc::clone(channels), store.calls(), copied.wait());
     let Some(calls) = calls.filter(|_| !messages.is_empty()) else { return copied.await };
     let runtime = calls.runtime().clone();
     let sent = runtime.spawn(async move {

@@ -6,12 +6,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Blob, Slice};
 use swimring_ring::KeyHash;
-use tokio::sync::oneshot;
 
 use super::channels::Channels;
 use super::scripts::Script;
@@ -20,12 +20,12 @@ use crate::redis::commands::reply::Reply;
 use crate::redis::commands::run::{Database, kind_of};
 use crate::redis::commands::split::Command;
 use crate::redis::commands::table::count_keys;
-use crate::redis::commands::{stored_key, tag};
+use crate::redis::commands::{inline_key, stored_key, tag};
 use crate::runtime::calls::{CallOptions, Calls};
 use crate::runtime::service::{Entry, Request, ServiceError, handler};
 use crate::values::encode;
 use crate::values::replica::{Access, GROUPS_LOG2, entries};
-use crate::values::store::{Mode, Replica, Step, Store, await_copies};
+use crate::values::store::{Copied, Mode, Replica, Step, Store};
 
 /// The service that runs commands.
 pub(crate) const SERVICE: &str = "swimring.redis";
@@ -74,6 +74,9 @@ const WORK_BYTES_MAX: usize = 16 << 20;
 const TOGETHER_ANSWER_BYTES_MAX: usize = 64 << 20;
 const TOGETHER_WORK_BYTES_MAX: usize = 1 << 30;
 
+/// A list that usually needs no allocation.
+type Few<T> = SmallVec<[T; 6]>;
+
 /// What a node is asked about its keys.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) enum Look<'a> {
@@ -112,19 +115,20 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
             let (batch, unix_ms) = Batch::decode(&request.body)?;
             let number = batch.database;
             if let Some(script) = Script::of(&batch, unix_ms, &request.body) {
-                return match script.run(&store, &channels, &request).await {
+                return match Box::pin(script.run(&store, &channels, &request)).await {
                     Step::Done(answer) => Ok(encode(&Some(vec![Some(answer)]))),
-                    Step::Elsewhere => passed_on(store.pass_on(SERVICE, &request, false).await?),
+                    Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
                 };
             }
-            let first_arguments = || batch.commands.iter().filter_map(|command| Some(command.get(1)?.0));
-            let places: Vec<_> = first_arguments().map(|key| store.place(tag(key)).unwrap_or(request.hash)).collect();
-            let keys = batch.commands.iter().filter(|command| command.len() > 1);
-            let keys = keys.flat_map(|command| command[1..].iter().take(count_keys(command[0].0)));
-            let keys: Vec<Vec<u8>> = keys.map(|key| stored_key(number, key.0)).collect();
-            if places.is_empty() || places.len() < batch.commands.len() {
+            if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
                 return Err("there is no key".into());
             }
+            let place =
+                |tag| if tag == &*request.key { request.hash } else { store.place(tag).unwrap_or(request.hash) };
+            let places: Few<_> = batch.commands.iter().map(|command| place(tag(command[1].0))).collect();
+            let keys = batch.commands.iter().flat_map(|command| command[1..].iter().take(count_keys(command[0].0)));
+            let mut stored_keys = SmallVec::<[_; 1]>::with_capacity(places.len());
+            stored_keys.extend(keys.map(|key| inline_key(number, key.0)));
             let run = |replica: &mut Replica, now| {
                 let (place, copies) = (request.hash, store.copies());
                 let (writer, worked) = (None, Cell::default());
@@ -135,10 +139,9 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
                 let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
                 encode(&Some(run_all(&mut database, places.iter().copied().zip(commands))))
             };
-            let keys: Vec<&[u8]> = keys.iter().map(|key| &**key).collect();
-            match store.run(&request, &keys, Mode::Normal, run).await {
+            match store.run(&request, &stored_keys, Mode::Normal, run).await {
                 Step::Done(answers) => Ok(answers),
-                Step::Elsewhere => passed_on(store.pass_on(SERVICE, &request, false).await?),
+                Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
             }
         }
     };
@@ -146,11 +149,7 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
 }
 
 /// Runs commands for keys that this node serves, without a call. The answers have to wait for what stands beside them.
-pub(crate) fn run_now(
-    store: &Store,
-    number: u8,
-    commands: &[(KeyHash, &Command)],
-) -> (Vec<Option<Reply>>, Vec<oneshot::Receiver<()>>) {
+pub(crate) fn run_now(store: &Store, number: u8, commands: &[(KeyHash, &Command)]) -> (Vec<Option<Reply>>, Copied) {
     let (unix_ms, copies, now) = (unix_ms(), store.copies(), store.now().unwrap_or_default());
     store.change(|replica| {
         let (place, writer, worked) = (KeyHash(0), None, Cell::default());
@@ -160,18 +159,18 @@ pub(crate) fn run_now(
         let replies = run_all(&mut database, split);
         let ran = commands.iter().zip(&replies).filter(|(_, reply)| reply.is_some());
         let keys = ran.flat_map(|((_, command), _)| command[1..].iter().take(count_keys(&command[0])));
-        let keys: Vec<_> = keys.map(|key| stored_key(number, key)).collect();
-        (replies, await_copies(replica, &keys))
+        let copied = Copied::of(replica, keys.map(|key| inline_key(number, key)));
+        (replies, copied)
     })
 }
 
 /// Runs commands for keys that this node serves. Those at one place stand together.
 fn run_all<'a, W>(
     database: &mut Database<'_, W>,
-    commands: impl Iterator<Item = (KeyHash, Vec<&'a [u8]>)>,
+    commands: impl Iterator<Item = (KeyHash, Few<&'a [u8]>)>,
 ) -> Vec<Option<Reply>> {
     let (mut last, mut runs, mut count, mut bytes) = (None, false, 0, 0);
-    let run = |(place, arguments): (KeyHash, Vec<&[u8]>)| {
+    let run = |(place, arguments): (KeyHash, Few<&[u8]>)| {
         if last != Some(place) {
             (last, database.place) = (Some(place), place);
             let has_room = count < COMMANDS_MAX && bytes < ANSWER_BYTES_MAX && database.worked.get() < WORK_BYTES_MAX;

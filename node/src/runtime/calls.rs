@@ -146,7 +146,7 @@ pub(crate) struct Gone {
 
 /// The data plane of one node.
 pub(crate) struct Calls {
-    me: Instance,
+    pub(crate) me: Instance,
     fingerprint: [u8; 16],
     pub(crate) clock: Clock,
     hasher: KeyHasher,
@@ -266,7 +266,7 @@ impl Calls {
     }
 
     /// Polls `task` with the timers of this node's runtime, whatever runtime the caller uses.
-    fn within<F: Future>(&self, task: F) -> Pin<Box<TokioContext<F>>> {
+    pub(crate) fn within<F: Future>(&self, task: F) -> Pin<Box<TokioContext<F>>> {
         Box::pin(TokioContext::new(task, self.runtime.clone()))
     }
 
@@ -291,6 +291,10 @@ impl Calls {
 
     pub(crate) fn view(&self) -> Arc<View> {
         self.view.load_full()
+    }
+
+    pub(crate) fn view_version(&self) -> u64 {
+        self.view.load().version()
     }
 
     pub(crate) fn admission_stats(&self) -> swimring_forwarder::AdmissionStats {

@@ -1,16 +1,19 @@
 //! Makes values a part of a node: their settings and their services.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use swimring_forwarder::Limits;
 
-use super::map::service as maps;
+use super::map::functions::Functions;
+use super::map::sending::Sending;
+use super::map::waits::Waits;
+use super::map::{keys, later, service, watching, wire};
 use super::replica::MESSAGE_BYTES_MAX_MIN;
 use super::store::{Store, driver};
 use crate::api::builder::{Builder, StartError};
 use crate::api::extension::{Extension, Extensions};
 use crate::api::node::Swimring;
+use crate::runtime::calls::long_streams::StreamService;
 use crate::runtime::service::Entry;
 
 /// The values of one node.
@@ -20,11 +23,16 @@ pub(crate) struct Values {
     pub(crate) store: Option<Store>,
     /// The store that talks to those of other nodes: that one, or the first one that follows the node.
     pub(super) first: Arc<OnceLock<Store>>,
-    pub(super) functions: BTreeMap<String, maps::Function>,
+    pub(super) functions: Functions,
+    pub(super) sending: Arc<Sending>,
+    pub(super) waits: Waits,
 }
 
 impl Extension for Values {
     fn check(&self, limits: &Limits) -> Result<(), StartError> {
+        if let Some(name) = &self.functions.registered_twice {
+            return Err(StartError::Method(name.clone()));
+        }
         let is_too_short = self.store.is_some() && limits.body_bytes_max < MESSAGE_BYTES_MAX_MIN;
         if is_too_short { Err(StartError::BodiesForStore(limits.body_bytes_max)) } else { Ok(()) }
     }
@@ -33,14 +41,21 @@ impl Extension for Values {
         // A node without a store has to say so to other stores.
         let mut services = vec![(driver::SERVICE, driver::service(Arc::clone(&self.first)))];
         if let Some(store) = &self.store {
-            services.push((maps::SERVICE, maps::service(store.clone(), self.functions.clone())));
+            services.push((wire::SERVICE, service::service(store.clone(), self.functions.clone())));
+            services.push((keys::SERVICE, keys::service(store.clone())));
         }
         services
+    }
+
+    fn stream_services(&self) -> Vec<(&'static str, StreamService)> {
+        self.store.iter().map(|store| (watching::SERVICE, watching::service(store.clone()))).collect()
     }
 
     fn start(&self, node: &Swimring) {
         if let Some(store) = &self.store {
             tokio::spawn(store.clone().follow(node.clone()));
+            store.change(|replica| replica.set_merger(Arc::new(self.functions.clone())));
+            node.0.calls.spawn(later::run_timers(store.clone(), Arc::clone(&node.0.calls)));
         }
     }
 }

@@ -3,25 +3,42 @@
 use std::borrow::Cow;
 use std::fmt::{self, Debug, Formatter};
 use std::marker::PhantomData;
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring_membership::codec::{self, Slice};
 
-use super::encode;
-use super::extension::Values;
-use crate::api::builder::Builder;
-use crate::api::node::{CALL_TIMEOUT, CallRequest, Swimring};
-use crate::api::typed::{self, CallError};
-use crate::runtime::service::ServiceError;
-use crate::values::map::service::{Action, Operation, Reply, SERVICE};
+pub use self::encoding::Encoding;
+pub use self::error::MapError;
+use self::error::refusal;
+pub use self::keys::{KeyCursor, KeyPage, ListedKey};
+pub use self::method::{Method, Turn};
+use self::sending::RawMap;
+pub use self::waits::Watch;
+pub use self::wire::MAP_NAME_BYTES_MAX;
+use self::wire::{Action, Reply};
+use crate::api::node::{CALL_TIMEOUT_MAX, Swimring};
+use crate::api::typed::CallError;
 
-pub use crate::values::map::service::MAP_NAME_BYTES_MAX;
-
+mod change;
+mod encoding;
+mod error;
+pub(super) mod functions;
+pub(super) mod keys;
+pub(super) mod later;
+mod method;
+pub(super) mod sending;
 pub(super) mod service;
+mod stored;
+pub(super) mod waits;
+pub(super) mod watching;
+pub(super) mod wire;
+
+/// Most operations in flight for one call of [`Map::get_many`] or [`Map::put_many`].
+const AT_ONCE_MAX: usize = 256;
 
 /// How many other nodes keep a copy of a value, at most 2, and what waits for them.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -36,91 +53,56 @@ pub enum Copies {
     Exactly(u8),
 }
 
-/// Why an operation on a map has no result.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum MapError {
-    /// The owner of the key has no memory left for values. Nothing has changed.
-    #[error("the store of the key's owner is full, or the value is too long to be copied")]
-    Full,
-    /// There are too few nodes for [`Copies::Exactly`]. Nothing has changed.
-    #[error("there are too few other nodes to keep copies")]
-    TooFewCopies,
-    /// The value has another version than [`Map::put_if`] expected. Nothing has changed.
-    #[error("another caller has changed the value")]
-    OtherVersion,
-    /// The owner of the key has no function with this name. Nothing has changed.
-    #[error("the key's owner has no function {0:?}")]
-    UnknownFunction(String),
-    /// The value cannot be encoded.
-    #[error("{0}")]
-    Unencodable(String),
-    /// The call has failed.
-    #[error(transparent)]
-    Call(#[from] CallError),
-}
-
-impl MapError {
-    /// Whether the operation has definitely changed nothing.
-    pub fn is_not_executed(&self) -> bool {
-        !matches!(self, Self::Call(error) if !error.is_not_executed())
-    }
-}
-
 /// Values by key, kept in the memory of the cluster. Each key has one owner, which runs its operations one after the other. When
 /// nodes join, leave or crash, the values follow their keys. Make it with [`Swimring::map`].
 ///
-/// Keys are bytes or text, and lie at the same node as the calls with that key. Values are serde types, encoded with bincode: all
-/// nodes must use the same type for a map.
+/// Keys are bytes or text, and lie at the same node as the calls with that key. Values are serde types, stored with their field
+/// names, so that a type can gain and lose fields ([`Encoding`]).
 ///
 /// All nodes that own keys need a [store](crate::Builder::store).
 ///
 /// ```no_run
 /// use std::time::Duration;
 /// use serde::{Deserialize, Serialize};
-/// use swimring::{Copies, Map, Store, Swimring};
+/// use swimring::{Copies, Map, Method, Store, Swimring};
 ///
-/// #[derive(Serialize, Deserialize)]
+/// #[derive(Default, Serialize, Deserialize)]
 /// struct Cart {
 ///     items: Vec<String>,
 /// }
 ///
+/// const ADD: Method<Cart, String, usize> = Method::new("cart.add");
+///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let node = Swimring::builder("a")
 ///     .store(Store::default())
-///     .update_function("add_item", |cart: &mut Option<Cart>, item: String| {
-///         let items = &mut cart.get_or_insert(Cart { items: Vec::new() }).items;
-///         items.push(item);
-///         items.len()
+///     .method(ADD, |cart, item, _| {
+///         cart.items.push(item);
+///         cart.items.len()
 ///     })
 ///     .start()
 ///     .await?;
 /// node.ready().await?;
 /// let carts: Map<str, Cart> = node.map("carts").copies(Copies::Before(1)).expires_after(Duration::from_secs(3_600));
-/// let count: usize = carts.update("add_item", "user:42", &"a book".to_owned()).await?;
+/// let count = carts.call(ADD, "user:42", "a book").await?;
 /// let cart = carts.get("user:42").await?;
 /// # Ok(())
 /// # }
 /// ```
 pub struct Map<K: ?Sized, V> {
-    node: Swimring,
-    name: Cow<'static, str>,
-    copies: Copies,
-    ttl: Option<Duration>,
-    timeout: Duration,
+    raw: RawMap,
     types: PhantomData<fn(&K) -> V>,
 }
 
 impl<K: ?Sized, V> Clone for Map<K, V> {
     fn clone(&self) -> Self {
-        let Self { node, name, copies, ttl, timeout, types } = self;
-        Self { node: node.clone(), name: name.clone(), copies: *copies, ttl: *ttl, timeout: *timeout, types: *types }
+        Self { raw: self.raw.clone(), types: PhantomData }
     }
 }
 
 impl<K: ?Sized, V> Debug for Map<K, V> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "Map({})", self.name)
+        write!(f, "Map({})", self.raw.name)
     }
 }
 
@@ -140,14 +122,7 @@ impl Swimring {
             is_valid,
             "{name:?} is not the name of a map: it needs 1 to {MAP_NAME_BYTES_MAX} bytes, and `kv` is taken"
         );
-        Map {
-            node: self.clone(),
-            name,
-            copies: Copies::Before(1),
-            ttl: None,
-            timeout: CALL_TIMEOUT,
-            types: PhantomData,
-        }
+        Map { raw: RawMap::new(self.clone(), name), types: PhantomData }
     }
 }
 
@@ -155,37 +130,30 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// How many copies the values get that are written through this handle. Default: [`Copies::Before(1)`](Copies::Before).
     #[must_use]
     pub fn copies(mut self, copies: Copies) -> Self {
-        self.copies = copies;
+        self.raw.copies = copies;
         self
     }
 
     /// When values expire that are written through this handle. Each write of a key starts anew. Default: never.
     #[must_use]
     pub fn expires_after(mut self, ttl: Duration) -> Self {
-        self.ttl = Some(ttl);
+        self.raw.ttl = Some(ttl);
         self
     }
 
-    /// How long to wait for a result, like [`CallRequest::timeout`]. Default: 5 s.
+    /// How long to wait for a result, like [`CallRequest::timeout`](crate::CallRequest::timeout). Default: 5 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.raw.timeout = timeout.min(CALL_TIMEOUT_MAX);
         self
     }
 
-    async fn run(&self, key: &K, action: Action<'_>) -> Result<Bytes, MapError> {
-        let is_read = action == Action::Get;
-        let copies = match self.copies {
-            Copies::None => (0, false, false),
-            Copies::Behind(count) => (count, false, false),
-            Copies::Before(count) => (count, true, false),
-            Copies::Exactly(count) => (count, true, true),
-        };
-        let ttl_ms = self.ttl.map(|ttl| ttl.as_millis().min(u64::MAX.into()) as u64);
-        let operation = encode(&Operation { map: &self.name, copies, ttl_ms, action });
-        let call = CallRequest::new(SERVICE, key.as_ref().to_vec(), operation).timeout(self.timeout);
-        let call = if is_read { call.idempotent() } else { call };
-        Ok(self.node.call(call).await.into_result()?)
+    /// How this handle writes values. Default: [`Encoding::Named`], once all members understand it. [Methods](Self::call) always write
+    /// names.
+    #[must_use]
+    pub fn encoding(mut self, encoding: Encoding) -> Self {
+        self.raw.encoding = encoding;
+        self
     }
 
     /// The value of a key, if it has one.
@@ -201,11 +169,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// # Errors
     /// See [`get`](Self::get).
     pub async fn get_with_version(&self, key: &K) -> Result<Option<(V, u64)>, MapError> {
-        match reply(&self.run(key, Action::Get).await?)? {
-            Reply::Found(version, value) => Ok(Some((decode(value)?, version))),
-            Reply::Absent => Ok(None),
-            other => Err(refusal(&other)),
-        }
+        found(&self.raw.send(key.as_ref(), Action::Get).await?)
     }
 
     /// Stores a value. Returns its version, which is higher than all earlier ones of the key.
@@ -225,10 +189,12 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     }
 
     async fn store(&self, key: &K, value: &V, expected: Option<u64>) -> Result<u64, MapError> {
-        let value = encoded(value)?;
-        match reply(&self.run(key, Action::Put(Slice(&value), expected)).await?)? {
+        let encoding = self.raw.encoding().await?;
+        let value = encoding.encode_value(value)?;
+        let put = if encoding == Encoding::Named { Action::PutNamed } else { Action::Put };
+        match reply(&self.raw.send(key.as_ref(), put(Slice(&value), expected)).await?)? {
             Reply::Stored(version) => Ok(version),
-            other => Err(refusal(&other)),
+            other => Err(refusal(other)),
         }
     }
 
@@ -237,80 +203,90 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// # Errors
     /// See [`put`](Self::put).
     pub async fn delete(&self, key: &K) -> Result<bool, MapError> {
-        match reply(&self.run(key, Action::Delete).await?)? {
+        match reply(&self.raw.send(key.as_ref(), Action::Delete).await?)? {
             Reply::Deleted => Ok(true),
             Reply::Absent => Ok(false),
-            other => Err(refusal(&other)),
+            other => Err(refusal(other)),
         }
     }
 
-    /// Runs a function on the value at the key's owner, and returns what the function returns. Nothing else changes the value
-    /// meanwhile. See [`Builder::update_function`](crate::Builder::update_function).
+    /// Deletes a value, and returns it. Of several callers, only one gets it.
     ///
     /// # Errors
-    /// [`MapError::UnknownFunction`] if the owner has no function with this name. Otherwise see [`put`](Self::put).
-    pub async fn update<A: Serialize + ?Sized, R: DeserializeOwned>(
-        &self,
-        function: &str,
-        key: &K,
-        argument: &A,
-    ) -> Result<R, MapError> {
-        let argument = encoded(argument)?;
-        match reply(&self.run(key, Action::Update(function, Slice(&argument))).await?)? {
-            Reply::Updated(answer) => decode(answer),
-            Reply::UnknownFunction => Err(MapError::UnknownFunction(function.into())),
-            other => Err(refusal(&other)),
+    /// See [`put`](Self::put).
+    pub async fn remove(&self, key: &K) -> Result<Option<V>, MapError> {
+        self.raw.require_entities().await?;
+        Ok(found(&self.raw.send(key.as_ref(), Action::Remove).await?)?.map(|(value, _)| value))
+    }
+
+    /// Lets a value expire as if this handle had just written it, see [`expires_after`](Self::expires_after). It gets a new version.
+    /// Returns whether there is a value.
+    ///
+    /// # Errors
+    /// See [`put`](Self::put).
+    pub async fn touch(&self, key: &K) -> Result<bool, MapError> {
+        self.raw.require_entities().await?;
+        match reply(&self.raw.send(key.as_ref(), Action::Touch).await?)? {
+            Reply::Stored(_) => Ok(true),
+            Reply::Absent => Ok(false),
+            other => Err(refusal(other)),
         }
     }
-}
 
-impl Builder {
-    /// Registers a function that [`Map::update`] runs at the owner of a key. It gets the value, if there is one, and the caller's
-    /// argument. It may change or remove the value, and its result goes to the caller.
-    ///
-    /// The function must not block. It may run again on a newer value if another operation comes first, and only the last run
-    /// counts. A name that is used twice means the last function.
-    pub fn update_function<V, A, R>(
-        mut self,
-        name: &str,
-        function: impl Fn(&mut Option<V>, A) -> R + Send + Sync + 'static,
-    ) -> Self
-    where
-        V: Serialize + DeserializeOwned,
-        A: DeserializeOwned,
-        R: Serialize,
-    {
-        let run = move |value: Option<&[u8]>, argument: &[u8]| {
-            let other_type = || ServiceError::from("the value or the argument has another type than the function");
-            let mut value = value.map(|value| typed::decode::<V>(value).ok_or_else(other_type)).transpose()?;
-            let answer = function(&mut value, typed::decode(argument).ok_or_else(other_type)?);
-            let value = value.map(|value| typed::encode(&value)).transpose().map_err(ServiceError::new)?;
-            Ok((value, typed::encode(&answer).map_err(ServiceError::new)?))
-        };
-        self.extensions.get_mut::<Values>().functions.insert(name.into(), Arc::new(run));
-        self
+    /// Reads many keys at once. Each has its own result, in the order of the keys.
+    pub fn get_many<'a>(
+        &'a self,
+        keys: impl IntoIterator<Item = &'a K>,
+    ) -> impl Future<Output = Vec<Result<Option<V>, MapError>>> {
+        each(keys.into_iter().collect(), |key| self.get(key))
+    }
+
+    /// Stores many values at once, in no particular order and not as a transaction. Each has its own result, in the order of the values.
+    pub fn put_many<'a>(
+        &'a self,
+        values: impl IntoIterator<Item = (&'a K, &'a V)>,
+    ) -> impl Future<Output = Vec<Result<u64, MapError>>> {
+        each(values.into_iter().collect(), |(key, value)| self.put(key, value))
     }
 }
 
-fn encoded(value: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, MapError> {
-    typed::encode(&value).map_err(|problem| MapError::Unencodable(problem.to_string()))
-}
-
-fn decode<T: DeserializeOwned>(value: Slice<'_>) -> Result<T, MapError> {
-    typed::decode(value.0).ok_or(MapError::Call(CallError::Undecodable))
+/// Runs an operation for each item, a limited number at a time.
+async fn each<T, F: Future>(items: Vec<T>, operation: impl Fn(T) -> F) -> Vec<F::Output> {
+    let (mut in_flight, mut results) = (FuturesOrdered::new(), Vec::with_capacity(items.len()));
+    for item in items {
+        if in_flight.len() >= AT_ONCE_MAX {
+            results.extend(in_flight.next().await);
+        }
+        in_flight.push_back(operation(item));
+    }
+    while let Some(result) = in_flight.next().await {
+        results.push(result);
+    }
+    results
 }
 
 fn reply(body: &[u8]) -> Result<Reply<'_>, MapError> {
     codec::decode_long(body).map_err(|_| MapError::Call(CallError::Undecodable))
 }
 
-/// Why there is no result.
-fn refusal(reply: &Reply<'_>) -> MapError {
-    match reply {
-        Reply::Full => MapError::Full,
-        Reply::TooFewCopies => MapError::TooFewCopies,
-        Reply::OtherVersion => MapError::OtherVersion,
-        // The owner runs another release, and has understood something else.
-        _ => MapError::Call(CallError::Undecodable),
+fn decode<T: DeserializeOwned>(encoding: Encoding, bytes: Slice<'_>) -> Result<T, MapError> {
+    encoding.decode(bytes.0).map_err(|_| MapError::Call(CallError::Undecodable))
+}
+
+/// The value in a reply, and its version.
+fn found<V: DeserializeOwned>(body: &[u8]) -> Result<Option<(V, u64)>, MapError> {
+    match reply(body)? {
+        Reply::Found(version, value) => Ok(Some((decode(Encoding::Positional, value)?, version))),
+        Reply::FoundNamed(version, value) => Ok(Some((decode(Encoding::Named, value)?, version))),
+        Reply::Absent => Ok(None),
+        other => Err(refusal(other)),
+    }
+}
+
+/// The answer of a method in a reply.
+fn answer<R: DeserializeOwned>(body: &[u8]) -> Result<R, MapError> {
+    match reply(body)? {
+        Reply::Updated(answer) => decode(Encoding::Named, answer),
+        other => Err(refusal(other)),
     }
 }

@@ -11,6 +11,17 @@ pub mod store;
 /// Encodes the body of a call, or of its answer.
 #[cfg(feature = "library")]
 pub(crate) fn encode(message: &impl serde::Serialize) -> bytes::Bytes {
-    // Enough for most messages: a buffer that grows is copied.
-    replica::message::encode_long(message, 192).into()
+    /// Longer messages keep the buffer instead of being copied from it.
+    const COPIED_BYTES_MAX: usize = 4 << 10;
+    // A message then takes one allocation. A buffer that grows takes several, and one more to become `Bytes`.
+    thread_local!(static BUFFER: std::cell::RefCell<Vec<u8>> = const { std::cell::RefCell::new(Vec::new()) });
+    BUFFER.with_borrow_mut(|buffer| {
+        buffer.clear();
+        swimring_membership::codec::encode(message, buffer);
+        if buffer.len() > COPIED_BYTES_MAX {
+            std::mem::take(buffer).into()
+        } else {
+            bytes::Bytes::copy_from_slice(buffer)
+        }
+    })
 }

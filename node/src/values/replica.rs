@@ -12,6 +12,7 @@
 //! The driver carries requests to other processes, and the answers back.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId};
@@ -25,6 +26,7 @@ use self::counter::Writer;
 use self::deaths::Deaths;
 use self::entries::{Change, Entries, Entry, Full, KeyValue, PeerId, StoreLimits};
 use self::holders::KnownHolders;
+pub use self::merging::Merger;
 use self::missing::Missing;
 use self::peer::{Peer, VersionRef};
 pub use self::progress::Progress;
@@ -32,6 +34,8 @@ use self::requests::Sent;
 pub use self::requests::{Answer, Outgoing};
 pub use self::surroundings::Surroundings;
 use self::time::SharedTime;
+use self::wakeups::Wakeups;
+pub use self::wakeups::WatcherId;
 
 mod by_number;
 pub mod cells;
@@ -40,8 +44,11 @@ mod claims;
 mod copies;
 pub mod counter;
 pub mod deaths;
+pub mod entity;
 pub mod entries;
+pub mod history;
 mod holders;
+mod merging;
 pub mod message;
 mod missing;
 mod offers;
@@ -52,6 +59,7 @@ mod surroundings;
 #[cfg(test)]
 mod tests;
 mod time;
+mod wakeups;
 
 /// The number of groups, as a power of two. With a million entries each group has about 250, and a look at all of them takes less
 /// than a microsecond.
@@ -155,6 +163,8 @@ pub struct Replica<W> {
     /// The last version at the last check of all groups, if nothing was missing or moving then and the members are still the same.
     calm_at: Option<u64>,
     deaths: Deaths,
+    wakeups: Wakeups<W>,
+    merger: Option<Arc<dyn Merger>>,
 }
 
 impl<W> Replica<W> {
@@ -188,6 +198,8 @@ impl<W> Replica<W> {
             settled: 0,
             calm_at: None,
             deaths: Deaths::default(),
+            wakeups: Wakeups::default(),
+            merger: None,
             config,
         }
     }
@@ -247,6 +259,7 @@ impl<W> Replica<W> {
             }));
         }
         self.renew_claims(now, before.as_deref());
+        self.release_watchers_of_moved_keys();
         self.send_pending(now);
         self.check_all(now);
     }
@@ -302,10 +315,12 @@ impl<W> Replica<W> {
         }
         let version = self.next_version(now);
         let writes = self.get(now, place, content.key()).map_or(0, Entry::writes).saturating_add(1);
-        let key = self.entries.key_number(content.key());
+        let (key, due) = (self.entries.key_number(content.key()), wakeups::due(&content));
         let Terms { expires, copies, awaits_copies } = terms;
         self.entries.put(now, Change { place, content, version, expires, writes, copies, is_deleted: false })?;
         self.copy(now, place, VersionRef { group: self.group(place), key, version }, copies, awaits_copies);
+        self.schedule(self.group(place), key, due);
+        self.release_watchers(place);
         Ok(version)
     }
 
@@ -328,6 +343,8 @@ impl<W> Replica<W> {
         self.entries.take(now, deletion).expect("a deletion always fits");
         let change = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
         self.copy(now, place, change, copies, terms.awaits_copies);
+        self.schedule(change.group, change.key, None);
+        self.release_watchers(place);
         true
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use memmap2::MmapMut;
+use memmap2::MmapOptions;
 use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::Instant;
@@ -14,9 +14,10 @@ use swimring_ring::KeyHash;
 use tokio::sync::{Notify, oneshot};
 
 pub use self::contents::StoredData;
+pub(crate) use self::operations::{Copied, Mode, Retry, Step};
+use super::replica::GROUPS_LOG2;
 use super::replica::cells::Cells;
 use super::replica::entries::{KeyValue, StoreLimits};
-use super::replica::{Access, GROUPS_LOG2};
 use crate::runtime::calls::{CallOptions, Calls};
 use crate::runtime::service::{Request, ServiceError};
 use crate::transport::system::Clock;
@@ -24,6 +25,7 @@ use crate::transport::system::Clock;
 mod contents;
 pub(super) mod driver;
 mod following;
+mod operations;
 
 /// How long to wait before a call for a key that has just moved is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(5);
@@ -76,31 +78,6 @@ struct Held {
     is_sending: bool,
 }
 
-/// How an operation runs.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Mode {
-    /// At the owner.
-    Normal,
-    /// Here, whoever the owner is.
-    Anywhere,
-}
-
-/// What an operation on a key comes to.
-pub(crate) enum Step<T> {
-    /// It has run. The answer may depend on copies that do not exist yet.
-    Done(T),
-    /// The key belongs to another node.
-    Elsewhere,
-}
-
-enum Attempt<T> {
-    Elsewhere,
-    /// The caller has to wait until the node serves the key.
-    Claiming(oneshot::Receiver<()>),
-    /// The answer has to wait for all of these.
-    Done(T, Vec<oneshot::Receiver<()>>),
-}
-
 impl Default for Store {
     fn default() -> Self {
         Self::with_limits(StoreLimits::default())
@@ -151,13 +128,6 @@ impl Store {
         _ = served.await;
     }
 
-    /// Waits until the last changes of the keys have their copies.
-    pub(crate) async fn copied(&self, keys: &[impl AsRef<[u8]>]) {
-        for copied in self.change(|replica| await_copies(replica, keys)) {
-            _ = copied.await;
-        }
-    }
-
     /// The calls of the node that the store belongs to.
     pub(crate) fn calls(&self) -> Option<Arc<Calls>> {
         self.0.node.get()?.0.upgrade()
@@ -189,58 +159,6 @@ impl Store {
         }
     }
 
-    /// Runs an operation as soon as this node serves the key of the request, and returns its answer once the last changes of
-    /// `keys` have their copies. An answer that does not leave this node depends on none.
-    pub(crate) async fn run<T>(
-        &self,
-        request: &Request,
-        keys: &[&[u8]],
-        mode: Mode,
-        mut operation: impl FnMut(&mut Replica, Instant) -> T,
-    ) -> Step<T> {
-        if self.0.node.get().is_none() {
-            self.observe_if_newer(request);
-        }
-        loop {
-            match self.attempt(request, keys, mode, &mut operation) {
-                Attempt::Elsewhere => return Step::Elsewhere,
-                Attempt::Claiming(served) => _ = served.await,
-                Attempt::Done(answer, copied) => {
-                    for copied in copied {
-                        _ = copied.await;
-                    }
-                    return Step::Done(answer);
-                }
-            }
-        }
-    }
-
-    fn attempt<T>(
-        &self,
-        request: &Request,
-        keys: &[&[u8]],
-        mode: Mode,
-        operation: &mut impl FnMut(&mut Replica, Instant) -> T,
-    ) -> Attempt<T> {
-        let now = self.now().unwrap_or(request.received);
-        let mut held = self.lock();
-        let Some(replica) = &mut held.replica else { return Attempt::Elsewhere };
-        let attempt = match replica.access(request.hash) {
-            Access::Elsewhere if mode != Mode::Anywhere => return Attempt::Elsewhere,
-            Access::Claiming if mode != Mode::Anywhere => {
-                let (caller, served) = oneshot::channel();
-                replica.await_claim(request.hash, caller);
-                Attempt::Claiming(served)
-            }
-            _ => {
-                let answer = operation(replica, now);
-                Attempt::Done(answer, await_copies(replica, keys))
-            }
-        };
-        self.release(now, held);
-        attempt
-    }
-
     /// Passes a request to the owner of its key, which has moved since this node accepted the request. Returns `None` if the
     /// owner has nothing to do with this store.
     pub(crate) async fn pass_on(
@@ -269,28 +187,22 @@ impl Store {
     }
 }
 
-/// What to wait for until the last changes of the keys have their copies.
-pub(crate) fn await_copies(replica: &mut Replica, keys: &[impl AsRef<[u8]>]) -> Vec<oneshot::Receiver<()>> {
-    let mut waiting = Vec::new();
-    for key in keys {
-        replica.await_copies(key.as_ref(), || {
-            let (caller, copied) = oneshot::channel();
-            waiting.push(copied);
-            caller
-        });
-    }
-    waiting
-}
-
 /// Joins the key and the value. A large value gets its own memory pages.
 pub(crate) fn content(key: &[u8], value: &[u8]) -> KeyValue {
-    if value.len() < OWN_PAGES_FROM {
-        return KeyValue::new(key, value);
-    }
+    content_with_head(key, &[], value)
+}
+
+/// Like [`content`], for a value in two parts.
+pub(super) fn content_with_head(key: &[u8], head: &[u8], rest: &[u8]) -> KeyValue {
+    let (rest_at, is_large) = (key.len() + head.len(), rest.len() >= OWN_PAGES_FROM);
     // Linux allows a process 65,530 mappings. Without a free one, the value gets ordinary memory.
-    let Ok(mut pages) = MmapMut::map_anon(key.len() + value.len()) else { return KeyValue::new(key, value) };
+    let Some(Ok(mut pages)) = is_large.then(|| MmapOptions::new().len(rest_at + rest.len()).populate().map_anon())
+    else {
+        return KeyValue::Owned(u16::try_from(key.len()).expect("keys are short"), [key, head, rest].concat().into());
+    };
     pages[..key.len()].copy_from_slice(key);
-    pages[key.len()..].copy_from_slice(value);
+    pages[key.len()..rest_at].copy_from_slice(head);
+    pages[rest_at..].copy_from_slice(rest);
     KeyValue::provided(Bytes::from_owner(pages), key.len())
 }
 

@@ -3,6 +3,7 @@
 //! Each runs few seeds, so that all take seconds. `SWIMRING_TEST_SEED=0..100` runs more.
 
 mod cuts;
+mod entities;
 mod faults;
 mod long_streams;
 mod maps;

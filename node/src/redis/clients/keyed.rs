@@ -9,7 +9,6 @@ use swimring_forwarder::{Outcome, Unknown, Why};
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
 use swimring_ring::{KEY_BYTES_MAX, KeyHash};
-use tokio::sync::oneshot;
 
 use super::pacing::{self, SHORT_WEIGHT_MAX};
 use crate::api::node::{CALL_TIMEOUT, CallRequest, Swimring};
@@ -18,6 +17,7 @@ use crate::redis::commands::split::{Command, Join, split};
 use crate::redis::commands::table::{Spec, count_keys};
 use crate::redis::commands::tag;
 use crate::redis::service::{Answers, Batch, COMMANDS_MAX, SERVICE, run_now};
+use crate::values::store::Copied;
 
 /// A command on keys.
 pub(super) struct Keyed {
@@ -31,6 +31,14 @@ impl Keyed {
     pub(super) fn new(spec: &'static Spec, command: Command) -> Self {
         let (join, parts) = split(spec, command);
         Self { is_read: spec.is_read, join, parts }
+    }
+
+    /// Takes the answers to its parts, and joins them.
+    fn answer(&self, answers: &mut impl Iterator<Item = Reply>) -> Reply {
+        match self.join {
+            Join::Only => answers.next().unwrap_or_default(),
+            join => join.join(answers.take(self.parts.len()).collect()),
+        }
     }
 
     /// The tags that decide where the keys live.
@@ -70,16 +78,20 @@ struct Progress<'a> {
     /// Whether all parts were tried once. Keys that this node does not serve yet then wait in a call.
     is_retry: bool,
     /// The changes at this node that still lack copies.
-    copied: Vec<oneshot::Receiver<()>>,
+    copied: Vec<Copied>,
 }
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
 pub(super) async fn run(node: &Swimring, database: u8, commands: &[Keyed]) -> Vec<Reply> {
+    if let [Keyed { is_read, join: Join::Only, parts }] = commands
+        && let Some(reply) = run_single(node, database, &parts[0], *is_read).await
+    {
+        return vec![reply];
+    }
     let parts = commands.iter().flat_map(|of| of.parts.iter().map(|part| (part, of.is_read)));
-    let (mut answers, mut left) = (Vec::new(), Vec::new());
+    let (mut answers, mut left) = (Vec::with_capacity(commands.len()), Vec::with_capacity(commands.len()));
     for (answer, (command, is_read)) in parts.enumerate() {
-        let mut keys = command[1..].iter().take(count_keys(&command[0]));
-        let is_valid = keys.all(|key| (1..=KEY_BYTES_MAX).contains(&key.len()));
+        let is_valid = has_valid_keys(command);
         answers.push(if is_valid { Reply::Null } else { Reply::error("a key has 1 to 1,024 bytes") });
         if is_valid {
             left.push(Part { place: node.hash(tag(&command[1])), command, is_read, answer });
@@ -92,7 +104,28 @@ pub(super) async fn run(node: &Swimring, database: u8, commands: &[Keyed]) -> Ve
         return vec![error; commands.len()];
     }
     let mut answers = progress.answers.into_iter();
-    commands.iter().map(|command| command.join.join(answers.by_ref().take(command.parts.len()).collect())).collect()
+    commands.iter().map(|command| command.answer(&mut answers)).collect()
+}
+
+fn has_valid_keys(command: &Command) -> bool {
+    command[1..].iter().take(count_keys(&command[0])).all(|key| (1..=KEY_BYTES_MAX).contains(&key.len()))
+}
+
+/// Runs one short command, as most clients send them, without splitting and joining. `None`: it has not run.
+async fn run_single(node: &Swimring, database: u8, command: &Command, is_read: bool) -> Option<Reply> {
+    if !has_valid_keys(command) || pacing::weight([command]) > SHORT_WEIGHT_MAX {
+        return None;
+    }
+    let (view, tag) = (node.view(), tag(&command[1]));
+    let place = node.hash(tag);
+    if view.ring().owner(place) != Ok(view.me().node) {
+        return ask(node, (database, tag), &[], [command].into_iter(), is_read)
+            .await
+            .map_or_else(Some, |replies| replies?.pop()?);
+    }
+    let store = node.store().filter(|_| node.0.calls.is_confirmed_now(&view))?;
+    let (mut replies, copied) = run_now(store, database, &[(place, command)]);
+    wait(node, [copied]).await.err().or(replies.pop()?)
 }
 
 impl<'a> Progress<'a> {
@@ -134,7 +167,7 @@ impl<'a> Progress<'a> {
             } else if let Some(store) = store.filter(|_| owner == Some(view.me().node)) {
                 let commands: Vec<_> = parts.iter().map(|part| (part.place, part.command)).collect();
                 let (replies, copied) = run_now(store, database, &commands);
-                self.copied.extend(copied);
+                self.copied.push(copied);
                 self.take_answers(parts, replies);
                 // Many keys must not starve other tasks.
                 tokio::task::coop::consume_budget().await;
@@ -172,13 +205,13 @@ impl<'a> Progress<'a> {
 }
 
 /// Waits until changes have their copies.
-async fn wait(node: &Swimring, copied: Vec<oneshot::Receiver<()>>) -> Result<(), Reply> {
-    if copied.is_empty() {
+async fn wait(node: &Swimring, copied: impl AsRef<[Copied]> + IntoIterator<Item = Copied>) -> Result<(), Reply> {
+    if copied.as_ref().iter().all(Copied::exist) {
         return Ok(());
     }
     let all = async {
         for copied in copied {
-            _ = copied.await;
+            copied.wait().await;
         }
         Outcome::Ok(Bytes::new())
     };
@@ -231,7 +264,7 @@ pub(super) async fn run_watched(
         Ok(None) => Reply::NullArray,
         Ok(Some(replies)) => {
             let mut replies = replies.into_iter().map(Option::unwrap_or_default);
-            let answer = |command: &Keyed| command.join.join(replies.by_ref().take(command.parts.len()).collect());
+            let answer = |command: &Keyed| command.answer(&mut replies);
             Reply::Array(commands.iter().map(answer).collect())
         }
         Err(error) => error,

@@ -168,7 +168,8 @@ impl Session {
         if commands.is_empty() {
             return Vec::new();
         }
-        let (mut replies, mut keyed, mut last) = (Vec::with_capacity(commands.len()), Vec::new(), "");
+        let (mut replies, mut keyed, mut last) =
+            (Vec::with_capacity(commands.len()), Vec::with_capacity(commands.len()), "");
         self.shared.commands.increment(commands.len() as u64);
         for command in commands {
             let spec = self.check(&command);
@@ -186,7 +187,7 @@ impl Session {
             if wanted == Answers::AllButNext {
                 self.answers = Answers::All;
             }
-            let reply = self.run_one(spec, command).await;
+            let reply = Box::pin(self.run_one(spec, command)).await;
             if wanted == Answers::All || wanted == Answers::None && self.answers == Answers::All {
                 replies.push(reply);
             }
@@ -327,7 +328,7 @@ impl Session {
                     uptime: node.calls.clock.now().since(node.started),
                     port: self.client.port(),
                     data: (data.entries, data.bytes, data.bytes_max),
-                    scripts: node.scripts.count(),
+                    scripts: self.shared.node.redis().scripts.count(),
                 };
                 Ok(info::info(&words, &about))
             }

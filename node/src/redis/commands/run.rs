@@ -10,7 +10,7 @@ use swimring_ring::KeyHash;
 use super::number::add;
 use super::parser::number;
 use super::reply::Reply;
-use super::{hashes, lists, renames, stored_key};
+use super::{hashes, inline_key, lists, renames};
 use crate::values::replica::counter::{COUNTER, Counter, Writer};
 use crate::values::replica::entries::Entry;
 use crate::values::replica::{Replica, Terms};
@@ -125,7 +125,7 @@ impl<W> Database<'_, W> {
     }
 
     pub(super) fn entry(&self, key: &[u8]) -> Option<&Entry> {
-        self.store.get(self.now, self.place, &stored_key(self.number, key))
+        self.store.get(self.now, self.place, &inline_key(self.number, key))
     }
 
     /// The version of a key, which changes with each write. 0: it has no value.
@@ -166,7 +166,7 @@ impl<W> Database<'_, W> {
     /// The version of the value that a counter continues from. A deleted one counts as well: outdated copies of it must not be added.
     /// An expired one does not, because its copies have expired too, and not every node remembers it.
     fn origin(&self, key: &[u8]) -> u64 {
-        let held = self.store.entries().find(self.place, &stored_key(self.number, key));
+        let held = self.store.entries().find(self.place, &inline_key(self.number, key));
         held.filter(|held| held.is_live(self.now) || held.writes() == 0).map_or(0, Entry::version)
     }
 
@@ -181,7 +181,7 @@ impl<W> Database<'_, W> {
     /// Like [`put`](Self::put), with a value that begins with its kind.
     pub(super) fn put_stored(&mut self, key: &[u8], value: &[u8], expires: Option<Instant>) -> Result<(), Reply> {
         self.work(value.len());
-        let content = self.store.allocate(&stored_key(self.number, key), value);
+        let content = self.store.allocate(&inline_key(self.number, key), value);
         let stored = self.store.put(self.now, self.place, content, self.terms(expires));
         let full = || Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".into());
         stored.map(|_| ()).map_err(|_| full())
@@ -196,7 +196,7 @@ impl<W> Database<'_, W> {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
-        self.store.delete(self.now, self.place, &stored_key(self.number, key), self.terms(None))
+        self.store.delete(self.now, self.place, &inline_key(self.number, key), self.terms(None))
     }
 
     /// Stores the value of a key again, with another time of expiry.
@@ -565,10 +565,10 @@ mod tests {
                 }
                 .run(&words);
             }
-            let key = stored_key(0, b"k");
+            let key = inline_key(0, b"k");
             store.entries().find(KeyHash(5), &key).expect("there is a value").content().value().to_vec()
         });
-        let joined = join(&stored_key(0, b"k"), &held[0], &held[1])?;
+        let joined = join(&inline_key(0, b"k"), &held[0], &held[1])?;
         Some(Counter::decode(&joined[1..]).expect("it is a counter").value())
     }
 

@@ -35,6 +35,8 @@ const GROUPS: usize = 8;
 /// Fewest and most frames in a group. Other tasks wait for the link's lock meanwhile. But the calls that follow a group of
 /// responses share packets, and a packet costs both ends more than a call does.
 const GROUP: (usize, usize) = (32, 64);
+/// How much memory a large body gets before it has arrived. A buffer that grows is copied.
+const RESERVED_BYTES_MAX: usize = 1 << 20;
 /// Timeout for sending or receiving a large body: no call waits longer.
 pub(super) const LARGE_TIMEOUT: Duration = CALL_TIMEOUT_MAX;
 
@@ -386,10 +388,10 @@ pub(super) async fn read_answer<'a>(
     }
 }
 
-/// Reads a body of `length` bytes, and allocates only for what has arrived. Calls `came` after each part, which returns
+/// Reads a body of `length` bytes, and allocates little more than what has arrived. Calls `came` after each part, which returns
 /// whether the rest is still wanted.
 pub(super) async fn read_body(stream: &mut RecvStream, length: usize, came: impl Fn() -> bool) -> Option<Vec<u8>> {
-    let mut body = Vec::new();
+    let mut body = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
     while body.len() < length {
         let chunk = stream.read_chunk(length - body.len(), true).await.ok()??;
         body.extend_from_slice(&chunk.bytes);

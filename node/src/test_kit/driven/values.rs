@@ -31,7 +31,9 @@ pub struct Held {
 impl Key {
     /// A key of a map.
     pub fn of_map(map: &str, name: String) -> Self {
-        Self { stored: crate::values::store::stored_key(map, name.as_bytes()), name }
+        let mut stored = crate::values::store::stored_key(map, name.as_bytes());
+        stored[0] |= crate::values::replica::entity::MARK;
+        Self { stored, name }
     }
 
     /// The key of a counter of Redis clients.

@@ -9,14 +9,14 @@ use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{KeyHash, Ring};
 
 use super::cells::numbers;
-use super::counter;
-use super::entries::{Change, Entry, Full, Merged, PeerId};
+use super::entries::{Entry, PeerId};
 use super::message::{self, Cursor, HeldGroup, Item, Response};
-use super::peer::{Kind, Peer, VersionRef};
+use super::peer::{Kind, Peer};
 use super::{MESSAGE_BYTES, Replica, Sent};
 
 /// Most groups in one claim. The answer covers as many of them as fit into a message.
 const GROUPS_MAX: usize = 1_024;
+const GROUPS_MIN: usize = 4;
 /// Most groups in one claim for which calls wait.
 const URGENT_GROUPS_MAX: usize = 16;
 
@@ -182,13 +182,22 @@ impl<W> Replica<W> {
         }
     }
 
+    /// Whether this node serves all of a group that it owns. `None` if its ring has another digest than `ring`.
+    pub fn serves_group(&self, ring: u128, group: u16) -> Option<bool> {
+        (self.surroundings.as_ref()?.ring.digest() == ring).then(|| !self.claims.contains_key(&group))
+    }
+
     pub(super) fn claim_request(&mut self, now: Instant, node: NodeId, kind: Kind) -> Option<(Sent, Vec<u8>)> {
         let ring = self.surroundings.as_ref()?.ring.digest();
         let time = self.time(now);
         let mut sent = self.sent(node, kind);
         let peer = self.peers.get_mut(&node)?;
         let mut groups: Vec<(u16, Option<Cursor>)> = Vec::new();
-        let max = if kind == Kind::UrgentClaim { URGENT_GROUPS_MAX } else { GROUPS_MAX };
+        let max = if kind == Kind::UrgentClaim {
+            URGENT_GROUPS_MAX
+        } else {
+            peer.groups_per_claim.clamp(GROUPS_MIN, GROUPS_MAX)
+        };
         while groups.len() < max
             && let Some((group, cursor)) = next_claim(peer, kind)
         {
@@ -290,7 +299,7 @@ impl<W> Replica<W> {
             // What does not fit stays with the other process, which offers it again.
             _ = self.merge(now, item, from);
         }
-        let mut left = sent.claims.clone();
+        let (mut left, answered) = (sent.claims.clone(), held.len());
         for HeldGroup { group, more, served } in held {
             let Some(at) = left.iter().position(|(asked, ..)| *asked == group) else { continue };
             let (_, number, _) = left.swap_remove(at);
@@ -315,8 +324,9 @@ impl<W> Replica<W> {
                 self.finish_claim(now, group);
             }
         }
-        // The rest did not fit into the message.
         let Some(peer) = self.peers.get_mut(&sent.to) else { return };
+        peer.groups_per_claim = if left.is_empty() { peer.groups_per_claim.max(2 * answered) } else { 2 * answered };
+        // The rest did not fit into the message.
         for (group, number, cursor) in left {
             if let Some(claim) = self.claims.get(&group).filter(|claim| claim.number == number) {
                 peer.claims.insert(group, cursor);
@@ -325,57 +335,6 @@ impl<W> Replica<W> {
                 }
             }
         }
-    }
-
-    /// Takes an entry of another process if it is newer than what this node has. `from`: that process, if it still has the entry.
-    pub(super) fn merge(&mut self, now: Instant, item: &Item<'_>, from: Option<PeerId>) -> Result<Merged, Full> {
-        if item.key.0.len() > usize::from(u16::MAX) {
-            return Err(Full);
-        }
-        // Versions are times. With a clock behind them, this node would give the next number to its changes, and another node the same
-        // one to its own.
-        self.time.hear(now, item.version);
-        self.last_version = self.last_version.max(item.version);
-        let (place, key, value) = (KeyHash(item.place), item.key.0, item.value.0);
-        if let Some(joined) = self.join(now, item) {
-            self.entries.take(now, joined)?;
-            // The other copies have to get it, and the owner if that is another node.
-            self.checks.insert((now, self.group(place)));
-            return Ok(Merged::Older);
-        }
-        let merged = self.entries.compare(place, key, (item.version, item.is_deleted, value));
-        if merged == Merged::Newer {
-            let content = (self.config.allocate)(key, value);
-            let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
-            let Item { version, writes, copies, is_deleted, .. } = *item;
-            self.entries.take(now, Change { place, content, version, expires, writes, copies, is_deleted })?;
-        }
-        if let Some(from) = from.filter(|_| merged != Merged::Older) {
-            let (group, key) = (self.group(place), self.entries.key_number(key));
-            self.note_confirmed(VersionRef { group, key, version: item.version }, from);
-        }
-        Ok(merged)
-    }
-}
-
-impl<W> Replica<W> {
-    /// A new version with the content of two that were written apart. `None` if the later of them has everything.
-    fn join(&mut self, now: Instant, item: &Item<'_>) -> Option<Change> {
-        let (place, key) = (KeyHash(item.place), item.key.0);
-        let held = self.entries.get(now, place, key).filter(|_| !item.is_deleted && item.ttl_ms != Some(0))?;
-        let joined = counter::join(key, held.content().value(), item.value.0)?;
-        let (later, expires) = match item.version > held.version() {
-            true => (item.value.0, item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl))),
-            false => (held.content().value(), held.expires()),
-        };
-        if later == joined {
-            return None;
-        }
-        let (writes, copies) = (held.writes().max(item.writes), held.copies().max(item.copies));
-        let content = (self.config.allocate)(key, &joined);
-        // Not just the next number: two nodes that join different values must not give them the same version.
-        let version = self.next_version(now);
-        Some(Change { place, content, version, expires, writes, copies, is_deleted: false })
     }
 }
 

@@ -8,7 +8,7 @@ use swimring_ring::KeyHash;
 
 use super::message::{self, Request, Response, Verdict};
 use super::peer::{Kind, VersionRef};
-use super::{Access, Replica, Sent};
+use super::{Access, Replica, Sent, wakeups};
 
 /// About how many entries one offer names.
 const OFFERED_MAX: usize = 8_192;
@@ -20,10 +20,14 @@ impl<W> Replica<W> {
     pub(super) fn check(&mut self, now: Instant, group: u16) {
         let (mut is_unclear, mut is_expected) = (false, false);
         let (mut repairs, mut offers, mut unable) = (BTreeSet::new(), BTreeSet::new(), false);
+        let mut timers = Vec::new();
         for entry in self.entries.group(group.into()) {
             let (place, copies) = (entry.place(), entry.copies());
             let access = self.access(place);
             if access == Access::Served {
+                timers.extend(
+                    wakeups::due(entry.content()).map(|due| (self.entries.key_number(entry.content().key()), due)),
+                );
                 let holders = self.holders(place, copies);
                 repairs.extend(holders.into_iter().filter(|node| !entry.is_at(self.peers[node].id)));
             } else if access == Access::Elsewhere {
@@ -40,6 +44,7 @@ impl<W> Replica<W> {
                 }
             }
         }
+        timers.into_iter().for_each(|(key, due)| self.schedule(group, key, Some(due)));
         for node in repairs {
             self.peers.get_mut(&node).into_iter().for_each(|peer| _ = peer.repairs.insert(group));
             self.ready.insert(node);

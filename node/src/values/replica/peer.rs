@@ -43,8 +43,7 @@ impl Kind {
         match self {
             Self::UrgentClaim => 16,
             Self::Claim | Self::Repair => 8,
-            Self::Change => 2,
-            Self::LargeChange => 4,
+            Self::Change | Self::LargeChange => 4,
             Self::Offer => 1,
         }
     }
@@ -68,6 +67,8 @@ pub(super) struct Peer {
     pub(super) claims: BTreeMap<u16, Option<Cursor>>,
     /// Those of them for which calls wait.
     pub(super) urgent: BTreeSet<u16>,
+    /// How many groups to claim at once: twice as many as have fitted into an answer.
+    pub(super) groups_per_claim: usize,
     /// Changes that it has to copy.
     pub(super) changes: Changes,
     /// The groups with entries that it should have and may not have.
@@ -96,6 +97,7 @@ impl Peer {
             is_able: true,
             claims: BTreeMap::new(),
             urgent: BTreeSet::new(),
+            groups_per_claim: usize::MAX,
             changes: Changes::default(),
             repairs: BTreeSet::new(),
             offers: BTreeSet::new(),

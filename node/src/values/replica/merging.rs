@@ -1,0 +1,101 @@
+//! What becomes of two versions of an entry: the later one wins, unless both have to be joined.
+
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+
+use super::entity::{self, Entity};
+use super::entries::{Change, Full, Merged, PeerId};
+use super::message::Item;
+use super::peer::VersionRef;
+use super::{Access, FRAME_BYTES, Replica, counter};
+
+/// The merge functions of an application.
+pub trait Merger: Send + Sync + RefUnwindSafe + std::fmt::Debug {
+    /// Joins two values of a map that were written apart. `None`: the later one wins.
+    fn merge(&self, map: &str, earlier: &[u8], later: &[u8]) -> Option<Vec<u8>>;
+}
+
+impl<W> Replica<W> {
+    /// Sets the merge functions.
+    pub fn set_merger(&mut self, merger: Arc<dyn Merger>) {
+        self.merger = Some(merger);
+    }
+
+    /// Takes an entry of another process if it is newer than what this node has. `from`: that process, if it still has the entry.
+    pub(super) fn merge(&mut self, now: Instant, item: &Item<'_>, from: Option<PeerId>) -> Result<Merged, Full> {
+        if item.key.0.len() > usize::from(u16::MAX) {
+            return Err(Full);
+        }
+        // Versions are times. With a clock behind them, this node would give the next number to its changes, and another node the same
+        // one to its own.
+        self.time.hear(now, item.version);
+        self.last_version = self.last_version.max(item.version);
+        let (place, key, value) = (KeyHash(item.place), item.key.0, item.value.0);
+        if self.is_left_to_owner(now, item) {
+            // The check offers the owner what this node has.
+            self.checks.insert((now, self.group(place)));
+            return Err(Full);
+        }
+        if let Some(joined) = self.join(now, item) {
+            self.entries.take(now, joined)?;
+            self.release_watchers(place);
+            // The other copies have to get it, and the owner if that is another node.
+            self.checks.insert((now, self.group(place)));
+            return Ok(Merged::Older);
+        }
+        let merged = self.entries.compare(place, key, (item.version, item.is_deleted, value));
+        if merged == Merged::Newer {
+            let content = (self.config.allocate)(key, value);
+            let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
+            let Item { version, writes, copies, is_deleted, .. } = *item;
+            self.entries.take(now, Change { place, content, version, expires, writes, copies, is_deleted })?;
+            self.release_watchers(place);
+        }
+        if let Some(from) = from.filter(|_| merged != Merged::Older) {
+            let (group, key) = (self.group(place), self.entries.key_number(key));
+            self.note_confirmed(VersionRef { group, key, version: item.version }, from);
+        }
+        Ok(merged)
+    }
+
+    /// Whether a copy of an entity was written apart from the one that this node has. Only the owner merges them, so it happens once.
+    fn is_left_to_owner(&self, now: Instant, item: &Item<'_>) -> bool {
+        let (place, key) = (KeyHash(item.place), item.key.0);
+        let is_copy = key.first() >= Some(&entity::MARK) && self.access(place) == Access::Elsewhere;
+        let Some(held) = is_copy.then(|| self.entries.get(now, place, key)).flatten() else { return false };
+        let (ours, theirs) = (Entity::of(held.content().value()), Entity::of(item.value.0));
+        theirs.lacks_writes_of(&ours) && ours.lacks_writes_of(&theirs)
+    }
+
+    /// A new version with the content of two that were written apart. `None` if the later of them has everything.
+    fn join(&mut self, now: Instant, item: &Item<'_>) -> Option<Change> {
+        let (place, key) = (KeyHash(item.place), item.key.0);
+        let held = self.entries.get(now, place, key).filter(|_| !item.is_deleted && item.ttl_ms != Some(0))?;
+        let (earlier, later, expires) = match item.version > held.version() {
+            true => (held.content().value(), item.value.0, item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl))),
+            false => (item.value.0, held.content().value(), held.expires()),
+        };
+        let joined = match key.first() >= Some(&entity::MARK) {
+            true => self.join_entities(key, Entity::of(earlier), Entity::of(later))?,
+            false => counter::join(key, held.content().value(), item.value.0).filter(|joined| joined != later)?,
+        };
+        let (writes, copies) = (held.writes().max(item.writes), held.copies().max(item.copies));
+        let content = (self.config.allocate)(key, &joined);
+        // Not just the next number: two nodes that join different values must not give them the same version.
+        let version = self.next_version(now);
+        Some(Change { place, content, version, expires, writes, copies, is_deleted: false })
+    }
+
+    fn join_entities(&self, key: &[u8], earlier: Entity<'_>, later: Entity<'_>) -> Option<Vec<u8>> {
+        let merge =
+            |earlier: &[u8], later: &[u8]| self.merger.as_ref()?.merge(entity::split_key(key)?.0, earlier, later);
+        let joined = later.lacks_writes_of(&earlier).then(|| later.join(&earlier, merge))?;
+        // A value that no message can carry would never get a copy.
+        let fits = key.len() + joined.len() + FRAME_BYTES <= self.config.message_bytes_max;
+        Some(if fits { joined } else { later.join(&earlier, |_, _| None) })
+    }
+}

@@ -1,0 +1,107 @@
+//! What waits for the entities that a node serves: timers for their time, and watchers for a change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+
+use super::by_number::ByNumber;
+use super::entity::{Entity, MARK};
+use super::entries::KeyValue;
+use super::{Access, Replica};
+
+/// When an entity is named again if its timer has not run, for example because the store is full. In nanoseconds.
+const DUE_AGAIN_AFTER: u64 = 1_000_000_000;
+
+/// Names a watcher: the place of its key, and a number.
+pub type WatcherId = (KeyHash, u64);
+
+#[derive(Debug)]
+pub(super) struct Wakeups<W> {
+    /// The first timer of each entity: its time, the group, and the number of the key.
+    due: BTreeSet<(u64, u16, u64)>,
+    due_of: ByNumber<u64>,
+    /// Waits for a timer that is earlier than all others.
+    runner: Option<W>,
+    watchers: BTreeMap<WatcherId, W>,
+    watchers_so_far: u64,
+}
+
+impl<W> Default for Wakeups<W> {
+    fn default() -> Self {
+        let (due, due_of, watchers) = Default::default();
+        Self { due, due_of, runner: None, watchers, watchers_so_far: 0 }
+    }
+}
+
+/// When the first timer of an entry is due.
+pub(super) fn due(content: &KeyValue) -> Option<u64> {
+    content.key().first().filter(|first| **first >= MARK).and_then(|_| Entity::of(content.value()).due)
+}
+
+impl<W> Replica<W> {
+    /// Notes when the first timer of an entity is due.
+    pub(super) fn schedule(&mut self, group: u16, key: u64, due: Option<u64>) {
+        let wakeups = &mut self.wakeups;
+        let first = wakeups.due.first().map(|(at, ..)| *at);
+        if let Some(before) = wakeups.due_of.remove(key) {
+            wakeups.due.remove(&(before, group, key));
+        }
+        let Some(due) = due else { return };
+        wakeups.due_of.insert(key, due);
+        wakeups.due.insert((due, group, key));
+        if first.is_none_or(|first| due < first) {
+            self.released.extend(wakeups.runner.take());
+        }
+    }
+
+    /// The stored key of the next entity that this node serves, and that has a timer to run.
+    pub fn poll_due(&mut self, now: Instant) -> Option<Vec<u8>> {
+        let time = self.time(now);
+        loop {
+            let (_, group, key) = self.wakeups.due.first().copied().filter(|(at, ..)| *at <= time)?;
+            let entry = self.entries.get_by_number(group.into(), key);
+            let entry = entry.filter(|entry| entry.is_live(now) && self.access(entry.place()) == Access::Served);
+            match entry.and_then(|entry| Some((due(entry.content())?, entry.content().key().to_vec()))) {
+                Some((at, stored_key)) if at <= time => {
+                    self.schedule(group, key, Some(time + DUE_AGAIN_AFTER));
+                    return Some(stored_key);
+                }
+                later => self.schedule(group, key, later.map(|(at, _)| at)),
+            }
+        }
+    }
+
+    /// How long it is until [`poll_due`](Self::poll_due) has something. `runner` is released if that becomes sooner.
+    pub fn await_due(&mut self, now: Instant, runner: W) -> Option<Duration> {
+        self.wakeups.runner = Some(runner);
+        self.wakeups.due.first().map(|(at, ..)| Duration::from_nanos(at.saturating_sub(self.time(now))))
+    }
+
+    /// Lets a watcher wait until an entry at `place` changes, or this node no longer serves it.
+    pub fn await_change(&mut self, place: KeyHash, watcher: W) -> WatcherId {
+        self.wakeups.watchers_so_far += 1;
+        let id = (place, self.wakeups.watchers_so_far);
+        self.wakeups.watchers.insert(id, watcher);
+        id
+    }
+
+    /// Drops a watcher that no longer waits.
+    pub fn forget_watcher(&mut self, id: WatcherId) {
+        self.wakeups.watchers.remove(&id);
+    }
+
+    pub(super) fn release_watchers(&mut self, place: KeyHash) {
+        while let Some((&id, _)) = self.wakeups.watchers.range((place, 0)..=(place, u64::MAX)).next() {
+            self.released.extend(self.wakeups.watchers.remove(&id));
+        }
+    }
+
+    /// Releases the watchers of keys that this node no longer serves.
+    pub(super) fn release_watchers_of_moved_keys(&mut self) {
+        let places = self.wakeups.watchers.keys().map(|(place, _)| *place);
+        let moved: Vec<KeyHash> = places.filter(|place| self.access(*place) != Access::Served).collect();
+        moved.into_iter().for_each(|place| self.release_watchers(place));
+    }
+}

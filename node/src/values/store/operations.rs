@@ -1,0 +1,165 @@
+//! Runs operations on keys once this node serves them: under the lock, or as a read and a write with other code in between.
+
+use smallvec::SmallVec;
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+use tokio::sync::oneshot;
+
+use super::{Replica, Store};
+use crate::runtime::service::Request;
+use crate::values::replica::Access;
+
+/// How an operation runs.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Mode {
+    /// At the owner.
+    Normal,
+    /// Here, whoever the owner is.
+    Anywhere,
+}
+
+/// What an operation on a key comes to.
+pub(crate) enum Step<T> {
+    /// It has run.
+    Done(T),
+    /// The key belongs to another node.
+    Elsewhere,
+}
+
+/// Why an attempt has changed nothing.
+pub(crate) enum Retry {
+    /// The key belongs to another node.
+    Elsewhere,
+    /// This node does not serve the key yet.
+    Claiming(oneshot::Receiver<()>),
+    /// Another operation has changed a key since it was read.
+    Changed,
+}
+
+/// The copies that an answer depends on, and that do not exist yet.
+#[derive(Default)]
+#[must_use]
+pub(crate) struct Copied(SmallVec<[oneshot::Receiver<()>; 2]>);
+
+impl Copied {
+    /// The copies of the last changes of `keys`.
+    pub(crate) fn of(replica: &mut Replica, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        let mut waiting = SmallVec::new();
+        for key in keys {
+            replica.await_copies(key.as_ref(), || {
+                let (caller, copied) = oneshot::channel();
+                waiting.push(copied);
+                caller
+            });
+        }
+        Self(waiting)
+    }
+
+    /// Whether there is nothing to wait for.
+    pub(crate) fn exist(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) async fn wait(self) {
+        for copied in self.0 {
+            _ = copied.await;
+        }
+    }
+}
+
+/// The version of each key that was read, and whether it had a value.
+#[derive(PartialEq)]
+pub(crate) struct Versions(SmallVec<[(u64, bool); 2]>);
+
+impl Versions {
+    fn of(replica: &Replica, now: Instant, place: KeyHash, keys: &[impl AsRef<[u8]>]) -> Self {
+        let entries = keys.iter().map(|key| replica.entries().find(place, key.as_ref()));
+        Self(entries.map(|entry| entry.map_or((0, false), |entry| (entry.version(), entry.is_live(now)))).collect())
+    }
+}
+
+impl Store {
+    /// Repeats an attempt until it has run here, or its key has another owner.
+    pub(crate) async fn retry<T, F: Future<Output = Result<T, Retry>>>(mut attempt: impl FnMut() -> F) -> Step<T> {
+        loop {
+            let retry = match attempt().await {
+                Ok(done) => return Step::Done(done),
+                Err(retry) => retry,
+            };
+            match retry {
+                Retry::Elsewhere => return Step::Elsewhere,
+                Retry::Claiming(served) => _ = served.await,
+                // Lets the deadline of the call end the attempts.
+                Retry::Changed => tokio::task::coop::consume_budget().await,
+            }
+        }
+    }
+
+    /// Runs an operation under the lock, and returns its answer once the last changes of `keys` have their copies.
+    #[cfg(feature = "runtime")]
+    pub(crate) async fn run<T>(
+        &self,
+        request: &Request,
+        keys: &[impl AsRef<[u8]>],
+        mode: Mode,
+        mut operation: impl FnMut(&mut Replica, Instant) -> T,
+    ) -> Step<T> {
+        let attempt = || std::future::ready(self.attempt(request, keys, mode, &mut operation));
+        let Step::Done((answer, copied)) = Self::retry(attempt).await else { return Step::Elsewhere };
+        copied.wait().await;
+        Step::Done(answer)
+    }
+
+    /// Reads `keys` for a later [`write`](Self::write).
+    pub(crate) fn read<T>(
+        &self,
+        request: &Request,
+        keys: &[impl AsRef<[u8]>],
+        look: impl FnOnce(&Replica, Instant) -> T,
+    ) -> Result<((T, Versions), Copied), Retry> {
+        self.attempt(request, keys, Mode::Normal, |replica, now| {
+            (look(replica, now), Versions::of(replica, now, request.hash, keys))
+        })
+    }
+
+    /// Changes `keys`, if they are as they were [`read`](Self::read).
+    pub(crate) fn write<T>(
+        &self,
+        request: &Request,
+        keys: &[impl AsRef<[u8]>],
+        read: &Versions,
+        change: impl FnOnce(&mut Replica, Instant) -> T,
+    ) -> Result<(T, Copied), Retry> {
+        let (changed, copied) = self.attempt(request, keys, Mode::Normal, |replica, now| {
+            (Versions::of(replica, now, request.hash, keys) == *read).then(|| change(replica, now))
+        })?;
+        Ok((changed.ok_or(Retry::Changed)?, copied))
+    }
+
+    /// Runs an operation on `keys` under the lock, if this node serves the key of the request.
+    pub(crate) fn attempt<T>(
+        &self,
+        request: &Request,
+        keys: &[impl AsRef<[u8]>],
+        mode: Mode,
+        operation: impl FnOnce(&mut Replica, Instant) -> T,
+    ) -> Result<(T, Copied), Retry> {
+        let now = self.now().unwrap_or_else(|| {
+            self.observe_if_newer(request);
+            request.received
+        });
+        let mut held = self.lock();
+        let replica = held.replica.as_mut().ok_or(Retry::Elsewhere)?;
+        let attempt = match replica.access(request.hash) {
+            Access::Elsewhere if mode != Mode::Anywhere => return Err(Retry::Elsewhere),
+            Access::Claiming if mode != Mode::Anywhere => {
+                let (caller, served) = oneshot::channel();
+                replica.await_claim(request.hash, caller);
+                Err(Retry::Claiming(served))
+            }
+            _ => Ok((operation(replica, now), Copied::of(replica, keys))),
+        };
+        self.release(now, held);
+        attempt
+    }
+}

@@ -1,0 +1,42 @@
+//! Merge functions get what was written apart, and nothing else.
+
+use swimring::{Copies, test_kit};
+
+use super::*;
+
+#[test]
+fn what_both_sides_have_written_is_merged_once_and_the_same_everywhere() {
+    test_kit::seeds(0..2).run(async |sim| {
+        sim.start(4, app).await;
+        // Each side has every value.
+        let [one, other] = [0, 2].map(|node| map(&sim, node, "merged").copies(Copies::Before(2)));
+        let keys: Vec<String> = (0..30).map(|key| key.to_string()).collect();
+        for key in &keys {
+            one.call(NOTE, key, &0).await.unwrap();
+        }
+        sim.partition(&[0, 1], &[2, 3]);
+        sim.settled().await;
+        for key in &keys[20..] {
+            one.delete(key).await.unwrap();
+        }
+        for (side, call, count) in [(&one, 1, 30), (&other, 2, 10)] {
+            for key in &keys[..count] {
+                side.call(NOTE, key, &call).await.unwrap();
+            }
+        }
+        sim.heal();
+        sim.settled().await;
+        sim.start(1, app).await;
+        // What is read now comes from copies, too.
+        sim.kill(1).await;
+        for (keys, (calls, merges)) in keys.chunks(10).zip([(0..3, 1), (0..2, 0), (1..2, 0)]) {
+            for key in keys {
+                assert_eq!(
+                    read(&other, key).await,
+                    Tally { runs: calls.clone().map(|call| (call, 1)).collect(), merges },
+                    "{key}"
+                );
+            }
+        }
+    });
+}

@@ -1,0 +1,142 @@
+//! Each call takes effect once: through deploys, crashes and partitions.
+
+use std::cell::Cell;
+
+use futures_util::future::join_all;
+use swimring::test_kit;
+use tokio::time::sleep;
+
+use super::*;
+
+const KEYS: u64 = 40;
+
+/// Makes a call every few milliseconds while `faults` run, and checks that each has taken effect once. Returns how long each took.
+async fn under_load(
+    sim: &Sim,
+    callers: &[Map<str, Tally>],
+    every: Duration,
+    faults: impl Future<Output = ()>,
+) -> Vec<Duration> {
+    let (mut calls, mut faults) = (Vec::new(), std::pin::pin!(faults));
+    while tokio::time::timeout(every, &mut faults).await.is_err() {
+        let (call, caller) = (calls.len() as u64, callers[calls.len() / 3 % callers.len()].clone());
+        calls.push(tokio::spawn(async move {
+            let begun = tokio::time::Instant::now();
+            caller.call(NOTE, &format!("k{}", call % KEYS), &call).await.map(|_| begun.elapsed())
+        }));
+    }
+    let took: Vec<_> =
+        join_all(calls).await.into_iter().map(|took| took.expect("no task panics").expect("no call fails")).collect();
+    sim.settled().await;
+    for key in 0..KEYS {
+        let runs = read(&callers[0], &format!("k{key}")).await.runs;
+        for call in (key..took.len() as u64).step_by(KEYS as usize) {
+            assert_eq!(runs.get(&call), Some(&1), "runs of call {call} of {} on k{key}", took.len());
+        }
+    }
+    took
+}
+
+async fn deploy(sim: &Sim, node: usize) {
+    sim.leave(node).await;
+    sim.restart(node).await;
+    sim.settled().await;
+}
+
+#[test]
+fn in_a_rolling_restart_no_call_fails_waits_long_or_counts_twice() {
+    test_kit::seeds([0]).run(async |sim| {
+        sim.start(3, app).await;
+        let restarts = async {
+            deploy(&sim, 1).await;
+            deploy(&sim, 2).await;
+        };
+        let took = under_load(&sim, &[map(&sim, 0, "plain")], 5 * MILLISECOND, restarts).await;
+        let slow: Vec<_> = took.iter().filter(|took| **took > 100 * MILLISECOND).collect();
+        assert!(slow.len() <= took.len() / 1_000, "of {}: {slow:?}", took.len());
+    });
+}
+
+#[test]
+fn a_node_that_dies_in_the_middle_of_a_move_loses_no_call() {
+    test_kit::seeds(0..2).run(async |sim| {
+        let nodes = sim.start(4, app).await;
+        let faults = async {
+            sleep(SECOND).await;
+            nodes[1].cordon(true).await;
+            sleep(sim.random().below(10) as u32 * MILLISECOND).await;
+            sim.kill(1 + sim.seed() as usize % 2).await;
+            sleep(SECOND).await;
+        };
+        under_load(&sim, &[map(&sim, 0, "plain")], 3 * MILLISECOND, faults).await;
+    });
+}
+
+#[test]
+fn a_call_whose_owner_dies_between_storing_and_answering_gets_its_first_answer() {
+    test_kit::seeds([0]).run(async |sim| {
+        sim.start(2, app).await;
+        sim.start(1, |builder| app(builder).weight(0)).await;
+        let (key, noted, taken) = (key_of(&sim, 1), map(&sim, 2, "noted"), map(&sim, 2, "taken"));
+        taken.call(NOTE, &key, &7).await.unwrap();
+        sim.cut_one_way(1, 2);
+        let is_killed = Cell::new(false);
+        let kill = async {
+            sleep(30 * MILLISECOND).await;
+            let beside = map(&sim, 0, "noted");
+            assert_eq!(beside.call(NOTE, &key, &2).await, Ok(2), "the first call is stored");
+            beside.put(&key, &read(&beside, &key).await).await.unwrap();
+            sim.kill(1).await;
+            is_killed.set(true);
+        };
+        let note = async { (noted.call(NOTE, &key, &1).await, is_killed.get()) };
+        assert_eq!(tokio::join!(note, taken.call(TAKE, &key, &()), kill), ((Ok(1), true), Ok(1), ()));
+        assert_eq!((read(&noted, &key).await.total(), taken.get(&key).await), (2, Ok(None)));
+    });
+}
+
+#[test]
+fn more_calls_than_a_connection_carries_all_succeed_right_after_a_restart() {
+    test_kit::seeds([0]).run(async |sim| {
+        sim.start(2, app).await;
+        sim.start(1, |builder| app(builder).weight(0)).await;
+        let tallies = map(&sim, 2, "plain");
+        sim.kill(1).await;
+        sim.restart(1).await;
+        // The first 200 are for one key.
+        let keys: Vec<String> = (0..10_000).map(|key| key.max(199).to_string()).collect();
+        let totals = join_all(keys.iter().map(|key| tallies.call(NOTE, key, &1))).await;
+        assert_eq!(totals.into_iter().sum::<Result<u64, _>>(), Ok(9_800 + (1..=200).sum::<u64>()));
+    });
+}
+
+/// Nodes 0 and 1 make the calls, and are on different sides of each partition.
+#[test]
+fn each_call_counts_once_under_random_faults() {
+    test_kit::seeds([0]).run(async |sim| {
+        sim.start(5, app).await;
+        let (mut random, has_partitions) = (sim.random(), sim.seed() % 2 == 0);
+        let faults = async {
+            for _ in 0..4 {
+                let node = 2 + random.below(3) as usize;
+                sleep(random.below(1_000) as u32 * MILLISECOND).await;
+                match random.below(if has_partitions { 5 } else { 3 }) {
+                    0 => deploy(&sim, node).await,
+                    1 | 2 => {
+                        sim.kill(node).await;
+                        sleep(random.below(5_000) as u32 * MILLISECOND).await;
+                        sim.restart(node).await;
+                    }
+                    _ => {
+                        sim.partition(&[0, node], &(1..5).filter(|other| *other != node).collect::<Vec<_>>());
+                        sleep(random.below(15_000) as u32 * MILLISECOND).await;
+                        sim.heal();
+                    }
+                }
+                sim.settled().await;
+            }
+        };
+        let callers = [0, 1].map(|node| map(&sim, node, if has_partitions { "merged" } else { "plain" }));
+        under_load(&sim, &callers, 25 * MILLISECOND, faults).await;
+    });
+}

@@ -1,0 +1,96 @@
+//! Waiting for values to change.
+
+use futures_util::future::join_all;
+use swimring::test_kit;
+use tokio::time::sleep;
+
+use super::*;
+
+#[test]
+fn a_wait_goes_on_when_its_key_moves_or_its_owner_dies_or_pauses() {
+    test_kit::seeds(0..4).run(async |sim| {
+        let nodes = sim.start(3, app).await;
+        let (key, [watcher, writer]) = (key_of(&sim, 2), [0, 1].map(|node| map(&sim, node, "plain")));
+        let write = async {
+            writer.call(NOTE, &key, &1).await.unwrap();
+            sleep(SECOND).await;
+            match sim.seed() % 4 {
+                0 => nodes[2].cordon(true).await,
+                1 => sim.kill(2).await,
+                2 => sim.pause(2),
+                _ => {}
+            }
+            sim.settled().await;
+            sleep(SECOND).await;
+            writer.call(NOTE, &key, &2).await.unwrap();
+            sim.elapsed()
+        };
+        let (total, written) = tokio::join!(watcher.wait_for(ABOVE, &key, &1), write);
+        assert_eq!((total, sim.elapsed() - written < 50 * MILLISECOND), (Ok(2), true));
+    });
+}
+
+#[test]
+fn a_watch_has_the_latest_value_and_its_end() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(2, app).await;
+        let numbers: Map<str, u8> = nodes[0].map("numbers").expires_after(2 * SECOND);
+        for key in [key_of(&sim, 0), key_of(&sim, 1)] {
+            let mut watch = numbers.watch(&key);
+            assert_eq!(watch.next().await, Some(Ok(None)));
+            assert!(tokio::time::timeout(SECOND, watch.next()).await.is_err(), "nothing has changed");
+            numbers.put(&key, &1).await.unwrap();
+            assert_eq!(watch.next().await, Some(Ok(Some(1))));
+            numbers.put(&key, &2).await.and(numbers.put(&key, &3).await).unwrap();
+            assert_eq!(watch.next().await, Some(Ok(Some(3))));
+            assert_eq!(tokio::time::timeout(3 * SECOND, watch.next()).await, Ok(Some(Ok(None))), "it has expired");
+        }
+    });
+}
+
+#[test]
+fn equal_waits_share_their_calls_and_idle_ones_make_none() {
+    test_kit::seeds([0]).run(async |sim| {
+        let runs = std::sync::Arc::new(std::sync::atomic::AtomicU64::new(0));
+        let counted = std::sync::Arc::clone(&runs);
+        const IS_SET: Method<bool, (), Option<()>> = Method::new("is_set");
+        let is_set = move |flag: &bool, ()| {
+            counted.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            flag.then_some(())
+        };
+        let nodes = sim.start(2, move |builder| builder.reading_method(IS_SET, is_set.clone())).await;
+        let (key, flags) = (key_of(&sim, 1), nodes[0].map::<str, bool>("flags"));
+        let set = async {
+            sleep(10 * SECOND).await;
+            flags.put(&key, &true).await.unwrap()
+        };
+        let (waits, _) = tokio::join!(join_all((0..500).map(|_| flags.wait_for(IS_SET, &key, &()))), set);
+        assert_eq!((waits, runs.load(std::sync::atomic::Ordering::Relaxed)), (vec![Ok(()); 500], 2));
+    });
+}
+
+#[test]
+fn thousands_of_waits_and_a_reader_that_has_stopped_delay_no_leave() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(3, app).await;
+        let tallies = map(&sim, 0, "plain");
+        let wait = |key: u64| {
+            let tallies = tallies.clone();
+            tokio::spawn(async move { tallies.wait_for(ABOVE, &key.to_string(), &0).await })
+        };
+        let (mut waits, mut stopped) = ((0..5_000).map(wait).collect::<Vec<_>>(), tallies.watch(&key_of(&sim, 1)));
+        assert!(futures_util::FutureExt::now_or_never(stopped.next()).is_none());
+        sleep(SECOND).await;
+        let leaves = async |node: usize| {
+            let begun = sim.elapsed();
+            assert!(nodes[node].leave(30 * SECOND).await.is_over() && sim.elapsed() - begun < 2 * SECOND);
+        };
+        leaves(1).await;
+        for (key, wait) in waits.drain(..20).enumerate() {
+            tallies.call(NOTE, &key.to_string(), &1).await.unwrap();
+            assert_eq!(tokio::time::timeout(SECOND, wait).await.unwrap().unwrap(), Ok(1));
+        }
+        leaves(0).await;
+        assert!(join_all(waits).await.into_iter().all(|ended| ended.unwrap().is_err()), "their node has left");
+    });
+}
