@@ -82,7 +82,7 @@ fn libraries_learn_what_they_ask_of_the_server_and_its_clients() {
     let info = talk(&a, "INFO server memory");
     assert!(["redis_mode:standalone", "uptime_in_seconds:", "maxmemory:"].iter().all(|field| info.contains(field)));
     assert!(!info.contains("role:master") && talk(&a, "INFO replication").contains("role:master"), "{info}");
-    assert!(talk(&a, "SCRIPT LOAD return\nINFO memory").contains("number_of_cached_scripts:1 "));
+    assert!(talk(&a, "SCRIPT LOAD return\nINFO memory").contains("number_of_cached_scripts:1"));
     let own = talk(&a, "CLIENT SETNAME me\nCLIENT SETINFO lib-name redis-py\nSELECT 3\nCLIENT INFO");
     assert!(own.contains(" name=me ") && own.contains(" db=3 ") && own.contains(" lib-name=redis-py "), "{own}");
     assert_eq!(talk(&a, "CLIENT REPLY SKIP\nPING\nECHO 1\nCLIENT REPLY OFF\nPING\nCLIENT REPLY ON"), "$1 1 +OK");

@@ -284,11 +284,13 @@ impl<W> Database<'_, W> {
     }
 
     fn expire(&mut self, key: &[u8], (name, time): (&str, &[u8]), options: &[&[u8]]) -> Answer {
-        let options: Vec<Vec<u8>> = options.iter().map(|option| option.to_ascii_uppercase()).collect();
-        let has = |wanted: &[u8]| options.iter().any(|option| option == wanted);
-        if let Some(option) = options.iter().find(|option| ![&b"NX"[..], b"XX", b"GT", b"LT"].contains(&&***option)) {
+        let is_known =
+            |option: &[u8]| [b"NX", b"XX", b"GT", b"LT"].iter().any(|known| option.eq_ignore_ascii_case(*known));
+        if let Some(option) = options.iter().find(|option| !is_known(option)) {
             return Err(Reply::error(format_args!("Unsupported option {}", String::from_utf8_lossy(option))));
         }
+        let options: Vec<Vec<u8>> = options.iter().map(|option| option.to_ascii_uppercase()).collect();
+        let has = |wanted: &[u8]| options.iter().any(|option| option == wanted);
         let (has_other, has_both) = (has(b"XX") || has(b"GT") || has(b"LT"), has(b"GT") && has(b"LT"));
         if has(b"NX") && has_other {
             return Err(Reply::error("NX and XX, GT or LT options at the same time are not compatible"));
@@ -454,6 +456,7 @@ mod tests {
             "0 GET k => $-1
             0 SET k v => +OK
             0 get k => $1 v
+            0 EXPIRE k 5 soon => -ERR Unsupported option soon
             0 SET k w NX => $-1
             0 SET k w XX GET => $1 v
             0 SET n w XX => $-1
