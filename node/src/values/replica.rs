@@ -315,7 +315,7 @@ impl<W> Replica<W> {
         }
         let version = self.next_version(now);
         let writes = self.get(now, place, content.key()).map_or(0, Entry::writes).saturating_add(1);
-        let (key, due) = (self.entries.key_number(content.key()), wakeups::due(&content));
+        let (key, due) = (self.entries.key_number(content.key()), entity::due(&content));
         let Terms { expires, copies, awaits_copies } = terms;
         self.entries.put(now, Change { place, content, version, expires, writes, copies, is_deleted: false })?;
         self.copy(now, place, VersionRef { group: self.group(place), key, version }, copies, awaits_copies);

@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Slice};
 
+use super::entries::KeyValue;
 use super::history::{History, Write};
 
 /// Added to the first byte of a stored key. Earlier values may begin with any byte, so only the key can tell them apart.
@@ -22,6 +23,11 @@ pub fn split_key(stored: &[u8]) -> Option<(&str, &[u8])> {
     let (first, rest) = stored.split_first()?;
     let (map, key) = rest.split_at_checked(first.checked_sub(MARK)?.into())?;
     Some((std::str::from_utf8(map).ok()?, key))
+}
+
+/// When the first timer of an entry is due.
+pub(super) fn due(content: &KeyValue) -> Option<u64> {
+    content.key().first().filter(|first| **first >= MARK).and_then(|_| Entity::of(content.value()).due)
 }
 
 /// Names a call in all its attempts. A process uses a slot of a key for one call at a time, with rising numbers. So an entity remembers

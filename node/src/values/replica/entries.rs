@@ -15,6 +15,7 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::cells::Layout;
+use super::entity;
 
 /// The expiry time of an entry that does not expire.
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
@@ -116,6 +117,8 @@ pub struct Entry {
     writes: u32,
     copies: u8,
     is_deleted: bool,
+    /// Kept here, so that a check of all entries need not read their contents.
+    has_timers: bool,
     /// Other processes that have this version, as far as this node knows. 0: none.
     known_at: [PeerId; COPIES_MAX],
     content: KeyValue,
@@ -155,6 +158,11 @@ impl Entry {
     /// When it expires. A deleted entry is forgotten then.
     pub fn expires(&self) -> Option<Instant> {
         Some(self.expires).filter(|at| *at != NEVER)
+    }
+
+    /// When its first timer is due, by the time of the stores.
+    pub(super) fn due(&self) -> Option<u64> {
+        self.has_timers.then(|| entity::due(&self.content))?
     }
 
     /// Whether there is a value now.
@@ -435,7 +443,8 @@ impl Entries {
     fn replace(&mut self, change: Change) {
         let Change { place, content, version, expires, writes, copies, is_deleted } = change;
         let (expires, known_at) = (expires.unwrap_or(NEVER), Default::default());
-        let entry = Entry { place, expires, version, writes, copies, is_deleted, known_at, content };
+        let has_timers = entity::due(&content).is_some();
+        let entry = Entry { place, expires, version, writes, copies, is_deleted, has_timers, known_at, content };
         let (number, key) = (self.layout.group_of(place), entry.content.key());
         let Some(at) = self.groups[number].position(self.hasher.hash_one(key), key) else { return self.add(entry) };
         self.count(&entry, 1);
@@ -501,7 +510,17 @@ impl Entries {
             true => {
                 let Entry { place, version, writes, copies, known_at, .. } = *entry;
                 let (content, expires) = (KeyValue::new(entry.content.key(), b""), now + DELETED_FOR);
-                expired.push(Entry { place, expires, version, writes, copies, is_deleted: true, known_at, content });
+                expired.push(Entry {
+                    place,
+                    expires,
+                    version,
+                    writes,
+                    copies,
+                    is_deleted: true,
+                    has_timers: false,
+                    known_at,
+                    content,
+                });
                 false
             }
         });

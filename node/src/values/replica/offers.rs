@@ -8,7 +8,7 @@ use swimring_ring::KeyHash;
 
 use super::message::{self, Request, Response, Verdict};
 use super::peer::{Kind, VersionRef};
-use super::{Access, Replica, Sent, wakeups};
+use super::{Access, Replica, Sent};
 
 /// About how many entries one offer names.
 const OFFERED_MAX: usize = 8_192;
@@ -25,9 +25,7 @@ impl<W> Replica<W> {
             let (place, copies) = (entry.place(), entry.copies());
             let access = self.access(place);
             if access == Access::Served {
-                timers.extend(
-                    wakeups::due(entry.content()).map(|due| (self.entries.key_number(entry.content().key()), due)),
-                );
+                timers.extend(entry.due().map(|due| (self.entries.key_number(entry.content().key()), due)));
                 let holders = self.holders(place, copies);
                 repairs.extend(holders.into_iter().filter(|node| !entry.is_at(self.peers[node].id)));
             } else if access == Access::Elsewhere {

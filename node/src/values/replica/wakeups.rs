@@ -7,8 +7,6 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::by_number::ByNumber;
-use super::entity::{Entity, MARK};
-use super::entries::KeyValue;
 use super::{Access, Replica};
 
 /// When an entity is named again if its timer has not run, for example because the store is full. In nanoseconds.
@@ -35,11 +33,6 @@ impl<W> Default for Wakeups<W> {
     }
 }
 
-/// When the first timer of an entry is due.
-pub(super) fn due(content: &KeyValue) -> Option<u64> {
-    content.key().first().filter(|first| **first >= MARK).and_then(|_| Entity::of(content.value()).due)
-}
-
 impl<W> Replica<W> {
     /// Notes when the first timer of an entity is due.
     pub(super) fn schedule(&mut self, group: u16, key: u64, due: Option<u64>) {
@@ -63,7 +56,7 @@ impl<W> Replica<W> {
             let (_, group, key) = self.wakeups.due.first().copied().filter(|(at, ..)| *at <= time)?;
             let entry = self.entries.get_by_number(group.into(), key);
             let entry = entry.filter(|entry| entry.is_live(now) && self.access(entry.place()) == Access::Served);
-            match entry.and_then(|entry| Some((due(entry.content())?, entry.content().key().to_vec()))) {
+            match entry.and_then(|entry| Some((entry.due()?, entry.content().key().to_vec()))) {
                 Some((at, stored_key)) if at <= time => {
                     self.schedule(group, key, Some(time + DUE_AGAIN_AFTER));
                     return Some(stored_key);
