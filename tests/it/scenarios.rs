@@ -518,3 +518,18 @@ fn calls_to_slow_nodes_may_time_out_until_the_faults_end() {
         expect converged<=20s";
     (0..40).for_each(|seed| _ = run_clean(plan, seed));
 }
+
+#[test]
+fn whole_nodes_keep_values_and_counters_through_faults_and_repeat_their_run() {
+    let plan = "plan 1
+        world nodes=3 seeds=3 arcs=2^10
+        data rate=8 keys=12 copies=1
+        at 8s cut isolate n1 for 60s
+        at 30s crash n2 ; restart after=1s
+        quiet at 70s core=100%";
+    let [one, two] = [run_clean(plan, 1), run_clean(plan, 1)];
+    assert_eq!(one.trace.hash(), two.trace.hash());
+    for property in [Property::S1, Property::S2, Property::S3, Property::S4, Property::S5] {
+        assert!(one.findings.checks.of(property) > 0, "{property} was never checked");
+    }
+}

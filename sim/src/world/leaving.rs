@@ -131,13 +131,18 @@ impl World {
         self.schedule(self.now + wait, WorldEvent::Leaving(process, stage));
     }
 
-    /// Ends a process that has left, and restarts it if the plan says so.
-    pub(super) fn exit(&mut self, process: Process) {
+    /// Checks that a process that has left has closed its connections, and ends it.
+    fn exit(&mut self, process: Process) {
         let index = process.host;
         let machine = &self.hosts[index];
         let held = machine.closed_connections.iter().filter_map(|conn| self.network.conns.get(conn.0));
         let left = held.filter(|conn| conn.is_open_at(process)).count();
         self.check(index, Property::P2, left == 0, || format!("ends with {left} connections that it has not closed"));
+        self.end_after_leaving(index);
+    }
+
+    /// Ends a process that has left, and restarts it if the plan says so.
+    pub(super) fn end_after_leaving(&mut self, index: usize) {
         let restarts = self.hosts[index].restarts;
         self.kill(index);
         if restarts {

@@ -165,7 +165,7 @@ impl World {
             Report::Ran(call) => self.on_whole_run(index, call),
             Report::Called(call, response) => self.on_whole_outcome(index, call, &response),
             Report::Surveyed(began, before, situation) => self.note_status(index, began, before, &situation),
-            Report::Left => self.exit(self.hosts[index].process()),
+            Report::Left => self.end_after_leaving(index),
             Report::NameLost => {
                 self.yield_name(index);
                 self.kill(index);
