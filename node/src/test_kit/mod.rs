@@ -31,6 +31,7 @@ pub mod driven;
 mod host;
 mod identities;
 mod network;
+mod router;
 mod runs;
 mod seeds;
 mod sim;

@@ -17,6 +17,7 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use swimring_membership::Rng;
 
 use super::host::Clock;
+use super::router::Router;
 use super::trace::{Packet, Trace};
 
 /// The delays between two nodes, at first: those of a busy network in one place.
@@ -41,11 +42,14 @@ struct Route {
     latency: Option<Range<Duration>>,
     loss_ppm: Option<u32>,
     is_cut: bool,
+    /// A port of the receiver that nothing reaches.
+    cut_port: Option<u16>,
 }
 
 struct State {
     sockets: BTreeMap<SocketAddr, Arc<Inbox>>,
     routes: BTreeMap<(IpAddr, IpAddr), Route>,
+    routers: BTreeMap<IpAddr, Router>,
     latency: Range<Duration>,
     loss_ppm: u32,
     /// By the time of their arrival, and then in the order in which they were sent.
@@ -93,6 +97,7 @@ impl Network {
         Self(Arc::new(Mutex::new(State {
             sockets: BTreeMap::new(),
             routes: BTreeMap::new(),
+            routers: BTreeMap::new(),
             latency: LATENCY,
             loss_ppm: 0,
             in_flight: BTreeMap::new(),
@@ -150,6 +155,16 @@ impl Network {
         self.change(from, to, |route| route.is_cut = true);
     }
 
+    /// Loses what one node sends to one port of another.
+    pub(super) fn cut_port(&self, from: usize, to: usize, port: u16) {
+        self.change(from, to, |route| route.cut_port = Some(port));
+    }
+
+    /// Puts a router without mappings in front of a node.
+    pub(super) fn set_router(&self, number: usize, lifetime: Duration) {
+        self.lock().routers.insert(address_of(number), Router::new(lifetime));
+    }
+
     fn change(&self, from: usize, to: usize, change: impl FnOnce(&mut Route)) {
         change(self.lock().routes.entry((address_of(from), address_of(to))).or_default());
     }
@@ -158,7 +173,10 @@ impl Network {
     pub(super) fn heal(&self) {
         let mut state = self.lock();
         state.loss_ppm = 0;
-        state.routes.values_mut().for_each(|route| (route.is_cut, route.loss_ppm) = (false, None));
+        state
+            .routes
+            .values_mut()
+            .for_each(|route| *route = Route { latency: route.latency.take(), ..Route::default() });
     }
 
     /// Whether datagrams get from one node to another.
@@ -226,15 +244,18 @@ impl Network {
             return outbox.push(Datagram { from, to, bytes: bytes.to_vec() });
         }
         state.trace.note(Packet { at: now, from, to, length: bytes.len() });
+        let router = state.routers.get_mut(&from.ip());
+        let (from, to) = router.map_or((from, to), |router| router.outwards(now, (from, to), &mut state.next_port));
         let route = state.routes.get(&(from.ip(), to.ip()));
         let latency = route.and_then(|route| route.latency.clone()).unwrap_or_else(|| state.latency.clone());
         let loss = route.and_then(|route| route.loss_ppm).unwrap_or(state.loss_ppm);
         // Always drawn, so that a cut does not change what happens on other routes.
         let (delay, is_lost) = (state.random.span(latency.start, latency.end), state.random.chance(loss));
-        let is_bound = state.sockets.get(&from).is_some_and(|inbox| Arc::ptr_eq(inbox, &socket.inbox));
-        if is_lost || !is_bound || route.is_some_and(|route| route.is_cut) {
+        let is_bound = state.sockets.get(&socket.address).is_some_and(|inbox| Arc::ptr_eq(inbox, &socket.inbox));
+        if is_lost || !is_bound || route.is_some_and(|route| route.is_cut || route.cut_port == Some(to.port())) {
             return;
         }
+        let (from, to) = state.routers.get_mut(&to.ip()).map_or((from, to), |router| router.inwards(now, (from, to)));
         let Some(target) = state.sockets.get(&to) else { return };
         state.sent += 1;
         let datagram = Datagram { from, to, bytes: bytes.to_vec() };

@@ -205,6 +205,22 @@ impl Sim {
         self.0.network.cut(from, to);
     }
 
+    /// Loses the calls and answers that one node sends to another, but not its gossip.
+    ///
+    /// # Panics
+    /// If the node `to` does not run.
+    pub fn cut_calls_one_way(&self, from: usize, to: usize) {
+        self.note(format!("cut calls from n{from} to n{to}"));
+        self.0.network.cut_port(from, to, self.node(to).calls_address().port());
+    }
+
+    /// Puts a node behind a NAT router that forwards its ports. Connections that the node opens get other source ports, which the
+    /// router forgets after `lifetime` without a packet. Call it before the node starts, and again to restart the router.
+    pub fn behind_router(&self, number: usize, lifetime: Duration) {
+        self.note(format!("a router starts in front of n{number}"));
+        self.0.network.set_router(number, lifetime);
+    }
+
     /// Loses this share of all packets, from 0 to 1.
     pub fn lose(&self, share: f64) {
         self.note(format!("lose {} % of all packets", share * 100.0));

@@ -8,37 +8,6 @@ use rustix::process::Signal;
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, wait_for_agreement};
 
 #[test]
-fn three_nodes_share_their_keys_and_two_take_over_when_one_is_killed() {
-    let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    let mut c = testbed.start("c", &[&a]);
-    wait_for_agreement(&[&a, &b, &c], 3);
-    for number in 0..30 {
-        assert_eq!(a.put(&format!("k{number}"), &format!("v{number}")), 204);
-        for node in [&b, &c] {
-            assert_eq!(node.get(&format!("k{number}")), Some(format!("v{number}")));
-        }
-    }
-    let owner = |node: &Node, key: &str| {
-        node.admin_get(&format!("/lookup?key={key}")).and_then(|answer| answer["owner"].as_str().map(str::to_owned))
-    };
-    let of_c: Vec<String> =
-        (0..30).map(|n| format!("k{n}")).filter(|key| owner(&a, key).as_deref() == Some("c")).collect();
-    assert!(!of_c.is_empty(), "c owns none of thirty keys");
-    c.kill();
-    for node in [&a, &b] {
-        node.wait_for_state("c", "down");
-    }
-    for key in &of_c {
-        let (at_a, at_b) = (owner(&a, key), owner(&b, key));
-        assert!(at_a == at_b && at_a.as_deref() != Some("c") && at_a.is_some(), "{key}: {at_a:?} and {at_b:?}");
-        assert_eq!(b.put(key, "again"), 204);
-        assert_eq!(a.get(key).as_deref(), Some("again"));
-    }
-}
-
-#[test]
 fn a_single_node_serves_before_another_joins_and_after_it_dies() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
@@ -128,21 +97,6 @@ fn lists_in_environment_variables_can_contain_spaces() {
 }
 
 #[test]
-fn a_node_that_restarts_under_its_old_name_is_accepted_at_once() {
-    let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let mut b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
-    let listen = b.gossip.clone();
-    b.kill();
-    let again =
-        testbed.start_with("b", "b", std::slice::from_ref(&a.gossip), &["--listen", &listen]).expect("the node starts");
-    // The new process is accepted before the suspicion of the old one could time out.
-    eventually("a sees the second boot of b", TIMEOUT, || a.incarnation_of("b").filter(|inc| inc.starts_with("2.")));
-    wait_for_agreement(&[&a, &again], 2);
-}
-
-#[test]
 fn a_node_that_lost_its_state_learns_its_last_boot_number_from_the_cluster() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
@@ -193,24 +147,6 @@ fn each_new_owner_of_a_key_has_a_higher_fence_than_all_earlier_owners() {
     let again = testbed.start("a", &[]);
     wait_for_agreement(&[&again], 1);
     assert!(fence(&again, "k").1 > last, "{last:?}");
-}
-
-#[test]
-fn nodes_that_all_restart_at_once_form_one_cluster_again() {
-    let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    let c = testbed.start("c", &[&a]);
-    wait_for_agreement(&[&a, &b, &c], 3);
-    let addresses: Vec<String> = [&a, &b, &c].iter().map(|node| node.gossip.clone()).collect();
-    drop((a, b, c));
-    let start = |index: usize, name: &str| {
-        let seeds: Vec<String> =
-            addresses.iter().enumerate().filter(|(i, _)| *i != index).map(|(_, place)| place.clone()).collect();
-        testbed.start_with(name, name, &seeds, &["--listen", &addresses[index]]).expect("the node starts")
-    };
-    let (a, b, c) = (start(0, "a"), start(1, "b"), start(2, "c"));
-    wait_for_agreement(&[&a, &b, &c], 3);
 }
 
 #[test]
@@ -297,51 +233,4 @@ fn a_node_leaves_the_cluster_on_sigterm() {
     b.signal(Signal::TERM);
     a.wait_for_state("b", "left");
     assert_eq!(b.wait_for_exit(), Some(0));
-}
-
-#[test]
-fn no_call_fails_while_a_node_restarts_gracefully() {
-    let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let mut b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
-    let listen = b.gossip.clone();
-    let mut number = 0;
-    let mut call = || {
-        number += 1;
-        assert_eq!(a.put(&format!("k{number}"), "v"), 204, "call {number}");
-    };
-    b.signal(Signal::TERM);
-    eventually("b exits", TIMEOUT, || {
-        call();
-        b.process.try_wait().ok().flatten()
-    });
-    let again =
-        testbed.start_with("b", "b", std::slice::from_ref(&a.gossip), &["--listen", &listen]).expect("the node starts");
-    wait_for_agreement(&[&a, &again], 2);
-    // Longer than the other nodes wait for final answers of the old process.
-    let begun = std::time::Instant::now();
-    eventually("four seconds have passed", TIMEOUT, || {
-        call();
-        (begun.elapsed() > std::time::Duration::from_secs(4)).then_some(())
-    });
-}
-
-#[test]
-fn an_owner_that_was_removed_while_paused_does_not_serve_its_old_values() {
-    let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
-    let of_b = |key: &String| a.admin_get(&format!("/lookup?key={key}")).is_some_and(|seen| seen["owner"] == "b");
-    let keys: Vec<String> = (0..).map(|number| format!("k{number}")).filter(of_b).take(20).collect();
-    keys.iter().for_each(|key| assert_eq!(a.put(key, "old"), 204));
-    b.signal(Signal::STOP);
-    a.wait_for_state("b", "down");
-    keys.iter().for_each(|key| assert_eq!(a.put(key, "new"), 204));
-    b.signal(Signal::CONT);
-    wait_for_agreement(&[&a, &b], 2);
-    for key in &keys {
-        assert_ne!(a.get(key).as_deref(), Some("old"), "{key}: a newer value was acknowledged");
-    }
 }

@@ -1,4 +1,4 @@
-//! Cuts between real processes, whose sockets drop datagrams in both directions or in one. Cuts between simulated nodes are in
+//! Real processes whose sockets drop datagrams, for tests of the command. The tests of cuts themselves are in
 //! `tests/kit/cuts.rs`.
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use swimring::server::readiness::Departure;
 use swimring::{Event, Preset, Settings, StoreLimits, Swimring, handler};
 
 use crate::firewall::{BlockedAddresses, firewalled_sockets};
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
+use crate::harness::{Node, TIMEOUT, Testbed, eventually};
 
 const REAP_AFTER: Duration = Duration::from_secs(3);
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
@@ -23,32 +23,6 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 const APPLIED: &str = "applied:";
 /// A process logs this about a member that was removed from its ring.
 const LEFT_RING: &str = "left the ring";
-
-#[test]
-fn a_silent_connection_is_closed_and_calls_succeed_on_a_new_one_after_the_cut() {
-    let testbed = Testbed::new();
-    // With a third node, calls would go through it.
-    let a = &start(&testbed, "a", None, IDLE_TIMEOUT * 20);
-    let b = &start(&testbed, "b", Some(a), IDLE_TIMEOUT * 20);
-    wait_for_agreement(&[a, b], 2);
-    let owner = |key: &str| a.admin_get(&format!("/lookup?key={key}")).map(|found| found["owner"].clone());
-    let mut keys = (0..100).map(|number| format!("k{number}"));
-    let key = keys.find(|key| owner(key).is_some_and(|name| name == "b")).expect("b owns about a third of the keys");
-    assert_eq!(a.put(&key, "before"), 204);
-
-    // If gossip did not arrive either, b would be removed.
-    send_command(a, &format!("mute {}", b.addresses[1]));
-    assert_eq!(a.put(&key, "lost"), 504, "the write was sent, so its outcome is unknown");
-    // Whichever of the two has waited for longer closes the connection.
-    eventually("a silent connection is closed", TIMEOUT * 2, || {
-        [a, b].iter().any(|node| node.metric("swimring_connections_silent_total", &[]) > 0).then_some(())
-    });
-    assert_eq!(a.put(&key, "never sent"), 503);
-    assert_eq!(b.get(&key).as_deref(), Some("before"));
-    send_command(a, "heal");
-    eventually("a new connection carries calls", TIMEOUT, || (a.put(&key, "after") == 204).then_some(()));
-    assert_eq!(b.get(&key).as_deref(), Some("after"));
-}
 
 /// Sends a command to the stdin of a node's process, and waits until it is applied.
 pub(crate) fn send_command(node: &Node, command: &str) {
@@ -74,7 +48,7 @@ pub(crate) fn start(testbed: &Testbed, name: &str, seed: Option<&Node>, idle: Du
 }
 
 #[test]
-#[ignore = "not a test: the tests above start it as a process"]
+#[ignore = "not a test: other tests start it as a process"]
 fn a_node_that_can_be_cut_off() {
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     if variable("IDENTITY").is_empty() {

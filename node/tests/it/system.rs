@@ -1,4 +1,4 @@
-//! The operating system with UDP sockets that a test wraps, to drop packets, to fail, or to translate addresses.
+//! The operating system with UDP sockets that a test wraps, to drop packets or to fail.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,19 +12,13 @@ type Wrap = dyn Fn(Arc<dyn AsyncUdpSocket>) -> io::Result<Arc<dyn AsyncUdpSocket
 /// The operating system, with each UDP socket wrapped when a node opens it.
 pub(crate) struct WrappedSockets {
     wrap: Arc<Wrap>,
-    runtime: Arc<dyn Runtime>,
 }
 
 impl WrappedSockets {
     pub(crate) fn new(
         wrap: impl Fn(Arc<dyn AsyncUdpSocket>) -> io::Result<Arc<dyn AsyncUdpSocket>> + Send + Sync + 'static,
     ) -> Self {
-        Self { wrap: Arc::new(wrap), runtime: Arc::new(TokioRuntime) }
-    }
-
-    /// Replaces the runtime that drives the transport.
-    pub(crate) fn runtime(self, runtime: impl Runtime) -> Self {
-        Self { runtime: Arc::new(runtime), ..self }
+        Self { wrap: Arc::new(wrap) }
     }
 }
 
@@ -36,7 +30,7 @@ impl System for WrappedSockets {
     }
 
     fn runtime(&self) -> Arc<dyn Runtime> {
-        Arc::clone(&self.runtime)
+        Arc::new(TokioRuntime)
     }
 
     fn now(&self) -> swimring::membership::Instant {

@@ -1,6 +1,6 @@
-//! Values stay while nodes restart, join, change and die under load.
+//! Values in real processes, read and written over HTTP.
 //!
-//! The tests that are ignored do the same at the size of a real service:
+//! The tests that are ignored do what `tests/kit/values.rs` does, at the size of a real service:
 //! `cargo test --release -p swimring --test it -- --ignored --nocapture values::`
 
 use std::net::TcpStream;
@@ -255,18 +255,6 @@ impl Drop for Cluster {
         self.clients.is_over.store(true, SeqCst);
         self.threads.drain(..).for_each(|thread| _ = thread.join());
     }
-}
-
-#[test]
-fn planned_changes_lose_no_value_and_fail_no_call() {
-    Cluster::new(3, 200, 1_000).change_everything(3);
-}
-
-#[test]
-fn a_crash_loses_nothing_that_was_acknowledged() {
-    let mut cluster = Cluster::new(3, 200, 1_000);
-    cluster.crash("b");
-    cluster.crash("a");
 }
 
 #[test]

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use metrics_exporter_prometheus::PrometheusBuilder;
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use swimring::test_kit::{self, Sim};
-use swimring::{Builder, Event, Map, Swimring};
+use swimring::{Builder, Copies, Event, Map, Swimring};
 
 use super::app;
+use crate::pair::Pair;
 
 /// Shorter than the cuts, so that connections from before do not survive them.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
@@ -81,15 +82,42 @@ async fn call_around_a_cut(sim: Sim, relayed: impl Fn() -> u64) {
 #[test]
 fn nodes_that_cannot_reach_each_other_call_each_other_through_a_third_one() {
     let recorder = PrometheusBuilder::new().build_recorder();
-    let counted = recorder.handle();
-    let relayed = || {
-        let text = counted.render();
-        let count =
-            text.lines().find_map(|line| line.strip_prefix(r#"swimring_packets_relayed_total{outcome="passed_on"} "#));
-        count.map_or(0, |count| count.parse().expect("a counter is a number"))
-    };
+    let relayed = || count(&recorder, r#"swimring_packets_relayed_total{outcome="passed_on"}"#);
     // All nodes run on this thread.
     metrics::with_local_recorder(&recorder, || {
         test_kit::seeds(0..2).run(async |sim| call_around_a_cut(sim, relayed).await);
     });
+}
+
+#[test]
+fn a_silent_connection_is_closed_and_calls_succeed_on_a_new_one_after_the_cut() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let closed = || count(&recorder, "swimring_connections_silent_total");
+    let test = async |sim: Sim| {
+        // With a third node, calls would go through it.
+        let pair = Pair::start(&sim, app).await;
+        // Copies would travel in the direction that still works, and show that the other process is alive.
+        let (key, map) = (pair.key_owned_by(&pair.two), values(&pair.one).copies(Copies::None));
+        let put = async |value: &str| map.put(&key, &value.into()).await;
+        put("before").await.unwrap();
+        let (before, cut) = (closed(), sim.elapsed());
+        sim.cut_calls_one_way(0, 1);
+        assert!(!put("lost").await.unwrap_err().is_not_executed(), "it was sent, so its outcome is unknown");
+        sim.eventually("a silent connection is closed", async || closed() > before).await;
+        sim.eventually("calls are no longer sent", async || put("never sent").await.unwrap_err().is_not_executed())
+            .await;
+        assert!(sim.elapsed() < cut + Duration::from_secs(60));
+        assert_eq!(values(&pair.two).get(&key).await.unwrap().as_deref(), Some("before"));
+        sim.heal();
+        sim.eventually("a new connection carries calls", async || put("after").await.is_ok()).await;
+        assert_eq!(values(&pair.two).get(&key).await.unwrap().as_deref(), Some("after"));
+    };
+    metrics::with_local_recorder(&recorder, || test_kit::seeds(0..2).run(test));
+}
+
+/// The sum of a counter over all nodes.
+fn count(recorder: &PrometheusRecorder, counter: &str) -> u64 {
+    let text = recorder.handle().render();
+    let counts = text.lines().filter(|line| line.starts_with(counter)).filter_map(|line| line.rsplit(' ').next());
+    counts.map(|count| count.parse::<u64>().expect("a counter is a number")).sum()
 }

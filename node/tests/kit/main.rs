@@ -2,12 +2,16 @@
 //!
 //! Each runs few seeds, so that all take seconds. `SWIMRING_TEST_SEED=0..100` runs more.
 
+mod clusters;
 mod cuts;
+mod duplex;
 mod faults;
+mod lifecycle;
 mod maps;
+mod pair;
 mod repetition;
+mod router;
 mod speed;
-mod state;
 mod values;
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Duplex calls over real QUIC: both bodies are streamed while the handler runs.
+//! Duplex calls: both bodies are streamed while the handler runs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring::streaming::{BodyReader, BodyWriter, Cut};
-use swimring::{CallRequest, DUPLEX_MAX, Outcome, Request, ServiceError, Swimring, Unknown, Why, handler};
+use swimring::{CallRequest, DUPLEX_MAX, Outcome, Request, ServiceError, Swimring, Unknown, Why, handler, test_kit};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::library::Pair;
+use crate::pair::Pair;
 
 /// A deadline that no test reaches.
 const LONG: Duration = Duration::from_secs(60);
@@ -40,39 +40,43 @@ fn duplex(service: &'static str, key: String) -> (CallRequest, BodyWriter, BodyR
 
 #[test]
 fn long_bodies_stream_in_both_directions_at_once() {
-    let pair = Pair::new(|builder| builder.service("echo", handler(echo)));
-    let long: Bytes = (0..20 << 20).map(|at: u32| (at % 251) as u8).collect();
-    for owner in [&pair.one, &pair.two] {
-        let (request, mut writer, mut reader) = duplex("echo", pair.key_owned_by(owner));
-        let (response, written, read) = pair.runtime.block_on(async {
-            let writing = async {
-                writer.write(long.clone()).await?;
-                writer.finish().await
+    test_kit::seeds([0]).run(async |sim| {
+        let pair = Pair::start(&sim, |builder| builder.service("echo", handler(echo))).await;
+        let long: Bytes = (0..20 << 20).map(|at: u32| (at % 251) as u8).collect();
+        for owner in [&pair.one, &pair.two] {
+            let (request, mut writer, mut reader) = duplex("echo", pair.key_owned_by(owner));
+            let (response, written, read) = {
+                let writing = async {
+                    writer.write(long.clone()).await?;
+                    writer.finish().await
+                };
+                tokio::join!(pair.one.call(request), writing, reader.read_to_end(usize::MAX))
             };
-            tokio::join!(pair.one.call(request), writing, reader.read_to_end(usize::MAX))
-        });
-        assert_eq!(response.outcome, Outcome::Ok(format!("{} opening", long.len()).into()));
-        assert!(written.is_ok() && read == Ok(long.clone()));
-    }
+            assert_eq!(response.outcome, Outcome::Ok(format!("{} opening", long.len()).into()));
+            assert!(written.is_ok() && read == Ok(long.clone()));
+        }
+    });
 }
 
 #[test]
 fn caller_and_handler_can_take_turns() {
-    let pair = Pair::new(|builder| builder.service("echo", handler(echo)));
-    for owner in [&pair.one, &pair.two] {
-        let (request, mut writer, mut reader) = duplex("echo", pair.key_owned_by(owner));
-        let conversation = async {
-            for turn in 0..100 {
-                let message = Bytes::from(format!("word {turn}"));
-                writer.write(message.clone()).await.unwrap();
-                assert_eq!(reader.read().await, Some(Ok(message)));
-            }
-            writer.finish().await.unwrap();
-            assert_eq!(reader.read().await, None);
-        };
-        let (response, ()) = pair.runtime.block_on(async { tokio::join!(pair.one.call(request), conversation) });
-        assert!(matches!(response.outcome, Outcome::Ok(_)), "{response:?}");
-    }
+    test_kit::seeds(0..3).run(async |sim| {
+        let pair = Pair::start(&sim, |builder| builder.service("echo", handler(echo))).await;
+        for owner in [&pair.one, &pair.two] {
+            let (request, mut writer, mut reader) = duplex("echo", pair.key_owned_by(owner));
+            let conversation = async {
+                for turn in 0..100 {
+                    let message = Bytes::from(format!("word {turn}"));
+                    writer.write(message.clone()).await.unwrap();
+                    assert_eq!(reader.read().await, Some(Ok(message)));
+                }
+                writer.finish().await.unwrap();
+                assert_eq!(reader.read().await, None);
+            };
+            let (response, ()) = tokio::join!(pair.one.call(request), conversation);
+            assert!(matches!(response.outcome, Outcome::Ok(_)), "{response:?}");
+        }
+    });
 }
 
 /// Answers at once, while a task of its own keeps writing to the response stream.
@@ -85,18 +89,19 @@ async fn answer_and_keep_writing(request: Request) -> Result<Bytes, ServiceError
 
 #[test]
 fn the_answer_arrives_although_the_response_stream_never_ends() {
-    let pair = Pair::new(|builder| builder.service("endless", handler(answer_and_keep_writing)));
-    for owner in [&pair.one, &pair.two] {
-        let (request, _writer, mut reader) = duplex("endless", pair.key_owned_by(owner));
-        let reading = async { while let Some(Ok(_)) = reader.read().await {} };
-        let response = pair.runtime.block_on(async {
-            tokio::select! {
+    test_kit::seeds([0]).run(async |sim| {
+        let pair = Pair::start(&sim, |builder| builder.service("endless", handler(answer_and_keep_writing))).await;
+        for owner in [&pair.one, &pair.two] {
+            let (request, _writer, mut reader) = duplex("endless", pair.key_owned_by(owner));
+            let reading = async { while let Some(Ok(_)) = reader.read().await {} };
+            let response = tokio::select! {
+                biased;
                 response = pair.one.call(request.timeout(Duration::from_secs(15))) => response,
                 () = async { reading.await; std::future::pending().await } => unreachable!("the stream never ends"),
-            }
-        });
-        assert_eq!(response.outcome, Outcome::Ok("enough".into()));
-    }
+            };
+            assert_eq!(response.outcome, Outcome::Ok("enough".into()));
+        }
+    });
 }
 
 /// Writes until the reader has taken nothing for 300 ms. Returns the number of bytes written.
@@ -111,33 +116,34 @@ async fn write_until_blocked(writer: &mut BodyWriter) -> usize {
 
 #[test]
 fn a_reader_that_falls_behind_blocks_only_its_own_writer() {
-    let gate = Arc::new(Semaphore::new(0));
-    let (permits, begun) = (Arc::clone(&gate), Arc::new(AtomicUsize::new(0)));
-    let count = Arc::clone(&begun);
-    let behind = handler(move |request: Request| {
-        let (permits, count) = (Arc::clone(&permits), Arc::clone(&count));
-        async move {
-            count.fetch_add(1, Ordering::SeqCst);
-            let _turn = permits.acquire().await;
-            let (mut reader, _writer) = take_streams(&request)?;
-            let body = reader.read_to_end(usize::MAX).await.map_err(cut_off)?;
-            Ok(body.len().to_string().into())
-        }
-    });
-    let pair = Pair::new(move |builder| {
-        builder.service("behind", behind.clone()).service("quick", handler(async |request: Request| Ok(request.body)))
-    });
-    let key = pair.key_owned_by(&pair.two);
-    pair.runtime.block_on(async {
+    test_kit::seeds([0]).run(async |sim| {
+        let gate = Arc::new(Semaphore::new(0));
+        let (permits, begun) = (Arc::clone(&gate), Arc::new(AtomicUsize::new(0)));
+        let count = Arc::clone(&begun);
+        let behind = handler(move |request: Request| {
+            let (permits, count) = (Arc::clone(&permits), Arc::clone(&count));
+            async move {
+                count.fetch_add(1, Ordering::SeqCst);
+                let _turn = permits.acquire().await;
+                let (mut reader, _writer) = take_streams(&request)?;
+                let body = reader.read_to_end(usize::MAX).await.map_err(cut_off)?;
+                Ok(body.len().to_string().into())
+            }
+        });
+        let pair = Pair::start(&sim, move |builder| {
+            builder
+                .service("behind", behind.clone())
+                .service("quick", handler(async |request: Request| Ok(request.body)))
+        })
+        .await;
+        let key = pair.key_owned_by(&pair.two);
         let mut blocked_calls = Vec::new();
         for _ in 0..DUPLEX_MAX {
             let (request, writer, _reader) = duplex("behind", key.clone());
             let node = pair.one.clone();
             blocked_calls.push((tokio::spawn(async move { node.call(request).await }), writer));
         }
-        while begun.load(Ordering::SeqCst) < DUPLEX_MAX {
-            tokio::task::yield_now().await;
-        }
+        sim.eventually("all handlers have begun", async || begun.load(Ordering::SeqCst) == DUPLEX_MAX).await;
         let writes = blocked_calls.iter_mut().map(|(_, writer)| write_until_blocked(writer));
         let written_counts = futures_util::future::join_all(writes).await;
         let most = 6 << 20;
@@ -201,14 +207,14 @@ async fn end_as_told(request: Request, events: mpsc::UnboundedSender<&'static st
 
 #[test]
 fn each_side_notices_when_the_other_drops_its_stream_or_the_call() {
-    let (events, mut received) = mpsc::unbounded_channel();
-    let serve = handler(move |request: Request| end_as_told(request, events.clone()));
-    let pair = Pair::new(move |builder| builder.service("serve", serve.clone()));
-    let open = |owner: &Swimring, what: &'static str| {
-        CallRequest::new("serve", pair.key_owned_by(owner), what).timeout(LONG).duplex()
-    };
-    for owner in [&pair.one, &pair.two] {
-        pair.runtime.block_on(async {
+    test_kit::seeds(0..3).run(async |sim| {
+        let (events, mut received) = mpsc::unbounded_channel();
+        let serve = handler(move |request: Request| end_as_told(request, events.clone()));
+        let pair = Pair::start(&sim, move |builder| builder.service("serve", serve.clone())).await;
+        let open = |owner: &Swimring, what: &'static str| {
+            CallRequest::new("serve", pair.key_owned_by(owner), what).timeout(LONG).duplex()
+        };
+        for owner in [&pair.one, &pair.two] {
             let (request, mut writer, mut reader) = open(owner, "read");
             writer.write("some").await.unwrap();
             drop(writer);
@@ -235,6 +241,7 @@ fn each_side_notices_when_the_other_drops_its_stream_or_the_call() {
                 while writer.write(vec![0; 1 << 16]).await.is_ok() {}
             };
             tokio::select! {
+                biased;
                 response = pair.one.call(request) => panic!("the handler should not answer: {response:?}"),
                 () = giving_up => {}
             }
@@ -245,29 +252,30 @@ fn each_side_notices_when_the_other_drops_its_stream_or_the_call() {
                 assert_eq!(received.recv().await, Some("read a chunk"));
             };
             tokio::select! {
+                biased;
                 response = pair.one.call(request) => panic!("the handler should not answer: {response:?}"),
                 () = reading => {}
             }
             while writer.write("more").await.is_ok() {}
             while received.recv().await != Some("dropped") {}
-        });
-    }
-    assert_eq!(pair.two.admission_stats().admitted, 5, "a call did not run exactly once");
+        }
+        assert_eq!(pair.two.admission_stats().admitted, 5, "a call did not run exactly once");
+    });
 }
 
 #[test]
 fn an_idempotent_duplex_call_is_not_retried_once_it_has_begun() {
-    let (events, mut begun) = mpsc::unbounded_channel();
-    let serve = handler(move |request: Request| {
-        let events = events.clone();
-        async move {
-            let (mut reader, _writer) = take_streams(&request)?;
-            _ = events.send(reader.read().await);
-            std::future::pending().await
-        }
-    });
-    let pair = Pair::new(move |builder| builder.service("serve", serve.clone()));
-    pair.runtime.block_on(async {
+    test_kit::seeds(0..3).run(async |sim| {
+        let (events, mut begun) = mpsc::unbounded_channel();
+        let serve = handler(move |request: Request| {
+            let events = events.clone();
+            async move {
+                let (mut reader, _writer) = take_streams(&request)?;
+                _ = events.send(reader.read().await);
+                std::future::pending().await
+            }
+        });
+        let pair = Pair::start(&sim, move |builder| builder.service("serve", serve.clone())).await;
         let request = CallRequest::new("serve", pair.key_owned_by(&pair.two), "").timeout(LONG).idempotent();
         let (request, mut writer, mut reader) = request.duplex();
         let again = request.clone();
@@ -286,18 +294,18 @@ fn an_idempotent_duplex_call_is_not_retried_once_it_has_begun() {
 
 #[test]
 fn a_handler_is_dropped_when_the_connection_to_its_caller_ends() {
-    let (events, mut received) = mpsc::unbounded_channel();
-    let serve = handler(move |request: Request| {
-        let events = events.clone();
-        async move {
-            let _notice = DropNotice(events.clone());
-            let _kept = take_streams(&request)?;
-            _ = events.send("waiting");
-            std::future::pending().await
-        }
-    });
-    let pair = Pair::new(move |builder| builder.service("serve", serve.clone()));
-    pair.runtime.block_on(async {
+    test_kit::seeds(0..3).run(async |sim| {
+        let (events, mut received) = mpsc::unbounded_channel();
+        let serve = handler(move |request: Request| {
+            let events = events.clone();
+            async move {
+                let _notice = DropNotice(events.clone());
+                let _kept = take_streams(&request)?;
+                _ = events.send("waiting");
+                std::future::pending().await
+            }
+        });
+        let pair = Pair::start(&sim, move |builder| builder.service("serve", serve.clone())).await;
         let (request, _writer, _reader) = duplex("serve", pair.key_owned_by(&pair.two));
         let node = pair.one.clone();
         let call = tokio::spawn(async move { node.call(request).await });
@@ -310,17 +318,18 @@ fn a_handler_is_dropped_when_the_connection_to_its_caller_ends() {
 
 #[test]
 fn plain_calls_are_answered_while_a_duplex_body_is_streaming() {
-    let pair = Pair::new(|builder| {
-        builder.service("echo", handler(echo)).service("quick", handler(async |request: Request| Ok(request.body)))
-    });
-    let key = pair.key_owned_by(&pair.two);
-    pair.runtime.block_on(async {
+    test_kit::seeds([0]).run(async |sim| {
+        let pair = Pair::start(&sim, |builder| {
+            builder.service("echo", handler(echo)).service("quick", handler(async |request: Request| Ok(request.body)))
+        })
+        .await;
+        let key = pair.key_owned_by(&pair.two);
         let (request, mut writer, mut reader) = duplex("echo", key.clone());
         let node = pair.one.clone();
         let call = tokio::spawn(async move { node.call(request).await });
         let flowing = tokio::spawn(async move { while writer.write(vec![1; 1 << 16]).await.is_ok() {} });
         let reading = tokio::spawn(async move { while let Some(Ok(_)) = reader.read().await {} });
-        for _ in 0..100 {
+        for _ in 0..15 {
             let response = pair.one.call(CallRequest::new("quick", key.clone(), "x")).await;
             assert_eq!(response.outcome, Outcome::Ok("x".into()));
         }

@@ -1,0 +1,104 @@
+//! Clusters that lose nodes and get them back.
+
+use std::time::Duration;
+
+use swimring::test_kit::{self, Sim};
+use swimring::{CallRequest, Map};
+
+use crate::app;
+use crate::pair::echoing;
+
+fn values(sim: &Sim, number: usize) -> Map<str, u64> {
+    sim.node(number).map("values")
+}
+
+fn keys_of(sim: &Sim, owner: usize) -> Vec<String> {
+    (0..).map(|number| format!("k{number}")).filter(|key| sim.owner(key) == owner).take(10).collect()
+}
+
+#[test]
+fn three_nodes_share_their_keys_and_two_take_over_when_one_is_killed() {
+    test_kit::seeds(0..2).run(async |sim| {
+        sim.start(3, app).await;
+        let keys = keys_of(&sim, 2);
+        for key in &keys {
+            values(&sim, 0).put(key, &1).await.unwrap();
+            assert_eq!(values(&sim, 1).get(key).await, Ok(Some(1)));
+        }
+        sim.kill(2).await;
+        sim.settled().await;
+        for key in &keys {
+            assert_ne!(sim.owner(key), 2);
+            values(&sim, 1).put(key, &2).await.unwrap();
+            assert_eq!(values(&sim, 0).get(key).await, Ok(Some(2)));
+        }
+    });
+}
+
+#[test]
+fn a_node_that_restarts_under_its_old_name_is_accepted_at_once() {
+    test_kit::seeds(0..3).run(async |sim| {
+        let nodes = sim.start(2, echoing).await;
+        let again = sim.restart(1).await.view().me();
+        let accepted =
+            nodes[0].wait_for(|view| view.member(again.node).is_some_and(|it| it.record.instance() == again));
+        let before_any_suspicion_ends = Duration::from_secs(2);
+        tokio::time::timeout(before_any_suspicion_ends, accepted).await.expect("n0 accepts the new process");
+        sim.settled().await;
+    });
+}
+
+#[test]
+fn nodes_that_all_restart_at_once_form_one_cluster_again() {
+    test_kit::seeds(0..3).run(async |sim| {
+        sim.start(3, echoing).await;
+        tokio::join!(sim.restart(0), sim.restart(1), sim.restart(2));
+        tokio::time::timeout(Duration::from_secs(20), sim.settled()).await.expect("they agree");
+    });
+}
+
+#[test]
+fn no_call_fails_while_a_node_restarts_gracefully() {
+    test_kit::seeds(0..2).run(async |sim| {
+        let nodes = sim.start(2, echoing).await;
+        let calling = async {
+            for number in 0.. {
+                nodes[0].call(CallRequest::new("echo", format!("k{number}"), "x")).await.into_result().unwrap();
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let restarting = async {
+            sim.leave(1).await;
+            sim.restart(1).await;
+            sim.settled().await;
+            // Longer than the other nodes wait for final answers of the old process.
+            tokio::time::sleep(Duration::from_secs(4)).await;
+        };
+        tokio::select! {
+            biased;
+            () = calling => {}
+            () = restarting => {}
+        }
+    });
+}
+
+#[test]
+fn an_owner_that_was_removed_while_paused_does_not_serve_its_old_values() {
+    test_kit::seeds(0..2).run(async |sim| {
+        sim.start(2, app).await;
+        let (keys, values) = (keys_of(&sim, 1), values(&sim, 0));
+        for key in &keys {
+            values.put(key, &1).await.unwrap();
+        }
+        sim.pause(1);
+        sim.settled().await;
+        for key in &keys {
+            values.put(key, &2).await.unwrap();
+        }
+        sim.resume(1);
+        sim.node(0).wait_for(|view| view.ring().members().len() == 2).await;
+        for key in &keys {
+            assert_eq!(values.get(key).await, Ok(Some(2)), "{key}");
+        }
+    });
+}
