@@ -149,8 +149,11 @@ impl Calls {
 
     /// The round trips of a few connections, in microseconds.
     pub(crate) fn round_trips(&self, count: usize) -> Vec<(NodeId, u64)> {
-        let connections = self.conns.iter().take(count);
-        connections.map(|held| (held.1.node, held.0.rtt().as_micros() as u64)).collect()
+        let mut all: Vec<_> = self.conns.iter().map(|held| (held.1.node, held.0.rtt().as_micros() as u64)).collect();
+        all.sort_unstable();
+        all.dedup_by_key(|(node, _)| *node);
+        all.truncate(count);
+        all
     }
 
     /// How often each node has acknowledged packets for calls. That needs no handler, so a node with an overloaded processor does it in
