@@ -23,6 +23,11 @@
 //! bytes, and [`server::kv`] is a key-value store. [`membership`], [`ring`],
 //! [`forwarder`] and [`proto`] make the protocol decisions, without sockets, clocks or threads.
 
+#![cfg_attr(
+    not(feature = "runtime"),
+    allow(dead_code, reason = "parts of the lower layers serve only `server` and `redis`")
+)]
+
 #[doc(hidden)]
 pub mod compat;
 pub mod proto;

@@ -46,6 +46,8 @@ pub struct Control {
     reach: Reach,
     /// Whether the application wants this node to own keys.
     takes_keys: bool,
+    /// Whether the driver still builds the ring in which this node owns keys.
+    lacks_ring: bool,
     waiting: BTreeMap<Target, Vec<(Delivery, Vec<u8>)>>,
     ready: VecDeque<(ConnId, Delivery, Vec<u8>)>,
     events: VecDeque<ControlEvent>,
@@ -105,6 +107,7 @@ impl Control {
             next_unused_check: None,
             reach: Reach::new(now),
             takes_keys: true,
+            lacks_ring: false,
             waiting: BTreeMap::new(),
             ready: VecDeque::new(),
             events: VecDeque::new(),

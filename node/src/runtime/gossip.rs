@@ -14,7 +14,7 @@ use std::time::Duration;
 use quinn::Connection;
 use swimring_membership::{Delivery, Event, Instant, NodeId, Peer};
 use swimring_ring::Placement;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
@@ -164,7 +164,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         followed: Followed::default(),
         warned: HashMap::new(),
     };
-    runtime.run(driver.run(inputs))?;
+    runtime.run(driver.run(inputs, Arc::clone(&gossip.published.has_ring)))?;
     Ok((gossip, to_dial))
 }
 
@@ -212,7 +212,7 @@ struct Driver {
 }
 
 impl Driver {
-    async fn run(mut self, mut inputs: mpsc::Receiver<Input>) {
+    async fn run(mut self, mut inputs: mpsc::Receiver<Input>, has_ring: Arc<Notify>) {
         let accepting = tokio::spawn(accept(self.port.clone(), self.inbox.clone()));
         let mut store = tokio::time::interval(STORE_EVERY);
         let mut forget = tokio::time::interval(WARN_AGAIN_EVERY);
@@ -223,6 +223,7 @@ impl Driver {
         for ticks in [&mut observe, &mut renew] {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
+        self.control.set_lacks_ring(self.clock.now(), true);
         self.settle();
         loop {
             let deadline = self.control.poll_timeout();
@@ -233,6 +234,10 @@ impl Driver {
                     true
                 }
                 input = inputs.recv() => self.handle_batch(input, &mut inputs),
+                () = has_ring.notified() => {
+                    self.control.set_lacks_ring(self.clock.now(), false);
+                    true
+                }
                 _ = store.tick() => {
                     self.store_contacts();
                     true

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use swimring_membership::{Event, Phase};
 use swimring_ring::Ring;
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
 
 use super::keeper::KeeperSlot;
 use super::sabotage;
@@ -59,6 +59,8 @@ pub(crate) struct Published {
     pub(crate) rings: broadcast::WeakSender<RingChange>,
     pub(crate) events: broadcast::WeakSender<Event>,
     pub(crate) behind: Behind,
+    /// Notified when this node knows other members, and has built the ring that it expects with them.
+    pub(crate) has_ring: Arc<Notify>,
     /// Follows each view before that is published.
     pub(crate) keeper: KeeperSlot,
 }
@@ -85,9 +87,11 @@ pub(crate) fn start(first: View, has_threads: bool) -> io::Result<(mpsc::Unbound
         events: events.downgrade(),
         behind: Behind::default(),
         keeper: Arc::default(),
+        has_ring: Arc::default(),
     };
     let (behind, keeper) = (Arc::clone(&published.behind), Arc::clone(&published.keeper));
     let mut publisher = Publisher::new(view, keeper, publish, (rings, events), behind);
+    publisher.has_ring = Arc::clone(&published.has_ring);
     if has_threads {
         let run = move || {
             while let Some(first) = receiver.blocking_recv() {
@@ -118,6 +122,9 @@ struct Publisher {
     between: TransientOwners,
     /// Built before it is needed, and kept so that it can be found then.
     _expected: Option<Arc<Ring>>,
+    /// The ring before the last one. It is needed again when a member that has left comes back.
+    _previous: Option<Arc<Ring>>,
+    has_ring: Arc<Notify>,
 }
 
 impl Publisher {
@@ -130,7 +137,19 @@ impl Publisher {
     ) -> Self {
         let mut between = TransientOwners::new(view.load().me().node);
         between.next(Arc::clone(view.load().owners()));
-        Self { view, keeper, changed, rings, events, behind, last: None, between, _expected: None }
+        Self {
+            view,
+            keeper,
+            changed,
+            rings,
+            events,
+            behind,
+            last: None,
+            between,
+            _expected: None,
+            _previous: None,
+            has_ring: Arc::default(),
+        }
     }
 
     /// Publishes the newest of the first publication and of those that wait in `receiver`.
@@ -151,6 +170,9 @@ impl Publisher {
         }
         if let Some(new) = newest {
             let ring = Arc::clone(new.ring());
+            if self.last.is_some_and(|last| last != ring.digest()) {
+                self._previous = Some(Arc::clone(self.view.load().ring()));
+            }
             let (fence, passed) = (new.fence(), self.between.next(Arc::clone(new.owners())));
             retaken |= passed.retaken;
             // A fence that other members have raised does not change who owns which keys.
@@ -178,6 +200,9 @@ impl Publisher {
         let is_joining =
             view.members().any(|member| member.state.is_present() && member.record.phase() == Phase::Joining);
         self._expected = is_joining.then(|| view.expected_ring());
+        if view.members().nth(1).is_some() {
+            self.has_ring.notify_one();
+        }
     }
 }
 

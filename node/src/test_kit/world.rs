@@ -131,6 +131,8 @@ impl World {
         let mut state = self.shared.lock();
         state.started += 1;
         let random = Rng::new(self.shared.seed).fork(2 + state.started);
+        // A node with seeds waits for another one.
+        let seeds = if state.slots.len() == 1 { 0 } else { SEEDS };
         let slot = &mut state.slots[number];
         slot.is_paused = false;
         let system = SimulatedSystem {
@@ -145,8 +147,6 @@ impl World {
         };
         let builder = Builder::new("identity").listen((address_of(number), PORT).into()).system(Arc::new(system));
         let builder = builder.arcs_log2(ARCS_LOG2);
-        // A node with seeds waits for another one.
-        let seeds = if state.slots.len() == 1 { 0 } else { SEEDS };
         let builder = (0..seeds).fold(builder, |builder, seed| builder.seed(format!("n{seed}:{PORT}")));
         let (app, shared, handle) = (Arc::clone(&slot.app), Arc::clone(&self.shared), host.handle().clone());
         drop(state);

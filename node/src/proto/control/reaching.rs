@@ -17,8 +17,20 @@ impl Control {
         self.process_events(now);
     }
 
+    /// Sets whether the driver still builds the ring in which this node owns keys. Meanwhile the node takes none from other
+    /// members, because their calls would wait for that ring.
+    pub fn set_lacks_ring(&mut self, now: Instant, lacks_ring: bool) {
+        self.lacks_ring = lacks_ring;
+        self.take_keys(now, self.takes_keys);
+    }
+
+    fn others_own_keys(&self) -> bool {
+        self.membership.roster().iter().any(|(id, member)| id != self.me && member.owns())
+    }
+
     fn update_phase(&mut self, now: Instant) {
-        let phase = match self.membership.is_joined() && self.reach.may_own() {
+        let waits = self.lacks_ring && self.membership.record().phase() == Phase::Joining && self.others_own_keys();
+        let phase = match self.membership.is_joined() && self.reach.may_own() && !waits {
             _ if !self.takes_keys => Phase::Draining,
             true => Phase::Ready,
             false => Phase::Joining,
@@ -40,8 +52,7 @@ impl Control {
             return false;
         }
         let roster = self.membership.roster();
-        let is_owned = || roster.iter().any(|(id, member)| id != self.me && member.owns());
-        let around = Surroundings { has_others: roster.present_count() > 1, is_owned: is_owned() };
+        let around = Surroundings { has_others: roster.present_count() > 1, is_owned: self.others_own_keys() };
         let mut events = Vec::new();
         let count = self.reach.handle_timeout(now, around, &mut events);
         if count > 0 {

@@ -96,7 +96,6 @@ impl Store {
     }
 
     /// Runs an operation under the lock, and returns its answer once the last changes of `keys` have their copies.
-    #[cfg(feature = "runtime")]
     pub(crate) async fn run<T>(
         &self,
         request: &Request,
