@@ -413,7 +413,7 @@ impl Builder {
             control: gossip.inbox.clone(),
             to_dial,
             services: Services::new(self.services),
-            long_streams: LongStreams::new(self.stream_services, gossip.published.changed.clone()),
+            long_streams: LongStreams::new(self.stream_services, gossip.published.clone()),
             port,
             peers: Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1)),
             admission: Admission::new(me, self.limits),

@@ -232,16 +232,8 @@ impl Swimring {
 
     /// Waits until `is_true` holds for the view, and returns that view: for example, until all nodes of a test have
     /// met. Returns `None` if the node ends first.
-    pub async fn wait_for(&self, mut is_true: impl FnMut(&View) -> bool) -> Option<Arc<View>> {
-        let mut changes = self.changes();
-        loop {
-            changes.borrow_and_update();
-            let view = self.view();
-            if is_true(&view) {
-                return Some(view);
-            }
-            changes.changed().await.ok()?;
-        }
+    pub async fn wait_for(&self, is_true: impl FnMut(&View) -> bool) -> Option<Arc<View>> {
+        self.0.gossip.published.wait_for(is_true).await
     }
 
     /// Subscribes to ring changes. Each is sent before the view that uses the new ring. A receiver that falls behind
@@ -291,12 +283,11 @@ impl Swimring {
     /// # Errors
     /// If the node will never be ready, because it has ended or lost its name.
     pub async fn ready(&self) -> Result<(), NeverReady> {
-        let mut changes = self.changes();
         while !self.is_ready() {
             tokio::select! {
                 biased;
                 lost = self.name_lost() => return Err(lost.into()),
-                changed = changes.changed() => changed.map_err(|_| NeverReady::Ended)?,
+                ready = self.wait_for(|_| self.is_ready()) => return ready.map(drop).ok_or(NeverReady::Ended),
                 // A process that was paused can become ready again without a change of the view.
                 () = tokio::time::sleep(READY_CHECK_EVERY) => {}
             }
@@ -468,10 +459,8 @@ const GOODBYE_MAX: Duration = Duration::from_millis(200);
 
 /// Follows the view, and forgets the processes of members that are down or have left.
 pub(crate) async fn follow(node: Swimring) {
-    let mut changes = node.changes();
     let (mut leaving, mut before) = (BTreeSet::new(), node.view());
-    while changes.changed().await.is_ok() {
-        let view = node.view();
+    while let Some(view) = node.wait_for(|view| !std::ptr::eq(view, &*before)).await {
         node.0.calls.give_back_from_the_gone(&before, &view);
         let gone = node.0.calls.gone(&before, &view);
         before = view;

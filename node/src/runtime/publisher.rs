@@ -55,6 +55,8 @@ pub(crate) struct Publication {
 pub(crate) struct Published {
     pub(crate) view: Arc<ArcSwap<View>>,
     pub(crate) changed: watch::Receiver<u64>,
+    /// Notified after `changed`, which wakes its receivers in a random order. Tests in virtual time could not be repeated with that.
+    changed_in_order: Arc<Notify>,
     /// Weak, so that listeners notice when the thread has ended, even if this value still exists.
     pub(crate) rings: broadcast::WeakSender<RingChange>,
     pub(crate) events: broadcast::WeakSender<Event>,
@@ -63,6 +65,29 @@ pub(crate) struct Published {
     pub(crate) has_ring: Arc<Notify>,
     /// Follows each view before that is published.
     pub(crate) keeper: KeeperSlot,
+}
+
+impl Published {
+    /// Waits until `is_true` holds for the view. `None` if the publisher ends first.
+    pub(crate) async fn wait_for(&self, mut is_true: impl FnMut(&View) -> bool) -> Option<Arc<View>> {
+        loop {
+            let (changed, has_ended) = (self.changed_in_order.notified(), self.changed.has_changed().is_err());
+            let found = Some(self.view.load_full()).filter(|view| is_true(view));
+            if found.is_some() || has_ended {
+                return found;
+            }
+            changed.await;
+        }
+    }
+}
+
+#[derive(Default)]
+struct NotifyOnDrop(Arc<Notify>);
+
+impl Drop for NotifyOnDrop {
+    fn drop(&mut self) {
+        self.0.notify_waiters();
+    }
 }
 
 /// Subscribes to a channel. If its sender is gone, returns a receiver that is closed.
@@ -83,6 +108,7 @@ pub(crate) fn start(first: View, has_threads: bool) -> io::Result<(mpsc::Unbound
     let published = Published {
         view: Arc::clone(&view),
         changed,
+        changed_in_order: Arc::default(),
         rings: rings.downgrade(),
         events: events.downgrade(),
         behind: Behind::default(),
@@ -91,6 +117,7 @@ pub(crate) fn start(first: View, has_threads: bool) -> io::Result<(mpsc::Unbound
     };
     let (behind, keeper) = (Arc::clone(&published.behind), Arc::clone(&published.keeper));
     let mut publisher = Publisher::new(view, keeper, publish, (rings, events), behind);
+    publisher.changed_in_order = NotifyOnDrop(Arc::clone(&published.changed_in_order));
     publisher.has_ring = Arc::clone(&published.has_ring);
     if has_threads {
         let run = move || {
@@ -114,6 +141,8 @@ struct Publisher {
     view: Arc<ArcSwap<View>>,
     keeper: KeeperSlot,
     changed: watch::Sender<u64>,
+    /// Dropped after `changed`.
+    changed_in_order: NotifyOnDrop,
     rings: broadcast::Sender<RingChange>,
     events: broadcast::Sender<Event>,
     behind: Behind,
@@ -148,6 +177,7 @@ impl Publisher {
             between,
             _expected: None,
             _previous: None,
+            changed_in_order: NotifyOnDrop::default(),
             has_ring: Arc::default(),
         }
     }
@@ -191,6 +221,7 @@ impl Publisher {
                 self.view.store(Arc::new(new));
             }
             self.changed.send_replace(version);
+            self.changed_in_order.0.notify_waiters();
         }
         events_waiting.into_iter().for_each(|event| _ = self.events.send(event));
         self.behind.fetch_sub(editions, Ordering::AcqRel);

@@ -15,12 +15,13 @@ use swimring_forwarder::wire::{Refusal, Scope, StreamHeader};
 use swimring_forwarder::{Ownership, Resolution, Unsent, Why};
 use swimring_membership::{Formats, Instance, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use self::pump::{Pump, Transport};
 use super::Calls;
 use super::connections::Lane;
+use crate::runtime::publisher::Published;
 use crate::runtime::streaming::{LongStream, body};
 use crate::telemetry::metrics;
 use crate::transport::stream_limits::{ConnectionLimits, LONG_STREAMS_MAX};
@@ -88,14 +89,14 @@ fn take_places(of_node: &Arc<Semaphore>, of_link: Option<&Arc<Semaphore>>) -> Op
 /// The long streams of a node.
 pub(crate) struct LongStreams {
     services: BTreeMap<String, StreamService>,
-    views: watch::Receiver<u64>,
+    views: Published,
     pub(super) places: Places,
     /// Cancelled when the node begins to leave.
     pub(crate) leaving: CancellationToken,
 }
 
 impl LongStreams {
-    pub(crate) fn new(services: BTreeMap<String, StreamService>, views: watch::Receiver<u64>) -> Self {
+    pub(crate) fn new(services: BTreeMap<String, StreamService>, views: Published) -> Self {
         Self { services, views, places: Places::new(OF_NODE_MAX), leaving: CancellationToken::new() }
     }
 }
@@ -216,12 +217,9 @@ impl Calls {
         let (calls, hash, scope) = (Arc::clone(self), self.hash(header.key.0), header.scope);
         self.spawn(async move {
             let (_places, _ends) = (places, ending.clone().drop_guard());
-            let (pump, mut views) = (Pump::new(calls.clock(), ending.clone()), calls.long_streams.views.clone());
-            let moved = async {
-                while calls.view().resolve_at(server, hash, scope) != Resolution::Gone && views.changed().await.is_ok()
-                {
-                }
-            };
+            let pump = Pump::new(calls.clock(), ending.clone());
+            let moved =
+                calls.long_streams.views.wait_for(|view| view.resolve_at(server, hash, scope) == Resolution::Gone);
             let drained = async {
                 ending.run_until_cancelled(moved).await;
                 ending.cancel();

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use swimring_forwarder::Why;
 use swimring_membership::NodeId;
 use swimring_membership::codec::Slice;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, broadcast};
 
 use super::sending::{RawMap, is_passing, not_executed};
 use super::watching::Streams;
@@ -36,7 +36,7 @@ type Ended = (u64, Result<Bytes, MapError>);
 
 /// The waits of one node.
 pub(crate) struct Waits {
-    running: Mutex<BTreeMap<Question, watch::Sender<Option<Ended>>>>,
+    running: Mutex<BTreeMap<Question, broadcast::Sender<Ended>>>,
     questions_so_far: AtomicU64,
     /// Chosen by the owner, so that a dead one delays few waits for others.
     questions: [Semaphore; 64],
@@ -63,17 +63,16 @@ impl RawMap {
         let leaving = &self.node.0.calls.long_streams.leaving;
         loop {
             let mut wait = self.join(&options)?;
-            let ended = async { wait.wait_for(Option::is_some).await.ok().and_then(|ended| ended.clone()) };
             // An answer to an earlier question may lack what this caller has written before.
-            match leaving.run_until_cancelled(ended).await.ok_or_else(|| not_executed(Why::Leaving))? {
-                Some((asked, reply)) if asked >= begun => return reply,
+            match leaving.run_until_cancelled(wait.recv()).await.ok_or_else(|| not_executed(Why::Leaving))? {
+                Ok((asked, reply)) if asked >= begun => return reply,
                 _ => {}
             }
         }
     }
 
     /// Joins the task for this question, or starts it. In a task, a caller that is not polled holds up neither others nor `leave`.
-    fn join(&self, options: &CallOptions) -> Result<watch::Receiver<Option<Ended>>, MapError> {
+    fn join(&self, options: &CallOptions) -> Result<broadcast::Receiver<Ended>, MapError> {
         let question = (options.payload.key.clone(), options.payload.body.clone());
         let mut running = lock(&self.node.values().waits.running);
         if let Some(callers) = running.get(&question) {
@@ -82,22 +81,19 @@ impl RawMap {
         if running.len() >= WAITS_MAX {
             return Err(MapError::Busy);
         }
-        let ((callers, joined), map, options) = (watch::channel(None), self.clone(), options.clone());
+        let ((callers, joined), map, options) = (broadcast::channel(1), self.clone(), options.clone());
         running.insert(question.clone(), callers.clone());
         self.node.0.calls.spawn(Box::pin(async move {
             let ended = map.ask_after_each_change(&options, &callers).await;
             lock(&map.node.values().waits.running).remove(&question);
-            callers.send_replace(ended);
+            // A caller that has joined after the last one left finds the channel closed, and begins again.
+            ended.into_iter().for_each(|ended| _ = callers.send(ended));
         }));
         Ok(joined)
     }
 
     /// `None` if no caller is left.
-    async fn ask_after_each_change(
-        &self,
-        options: &CallOptions,
-        callers: &watch::Sender<Option<Ended>>,
-    ) -> Option<Ended> {
+    async fn ask_after_each_change(&self, options: &CallOptions, callers: &broadcast::Sender<Ended>) -> Option<Ended> {
         let (node, key) = (&self.node, &options.payload.key);
         loop {
             let (ended, owner) = tokio::select! {

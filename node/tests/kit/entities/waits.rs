@@ -94,3 +94,27 @@ fn thousands_of_waits_and_a_reader_that_has_stopped_delay_no_leave() {
         assert!(join_all(waits).await.into_iter().all(|ended| ended.unwrap().is_err()), "their node has left");
     });
 }
+
+#[test]
+fn a_test_with_waits_runs_the_same_way_each_time() {
+    test_kit::seeds([0]).twice().run(async |sim| {
+        let nodes = sim.start(3, app).await;
+        let tallies = map(&sim, 0, "plain");
+        let wait = |number: u32| {
+            let (tallies, key) = (tallies.clone(), "k".repeat(1 + number as usize % 20));
+            tokio::spawn(async move {
+                tallies.wait_for(ABOVE, &key, &0).await.unwrap();
+                // The order in which they wake shows in the time of the next packet.
+                sleep(tallies.call(NOTE, "order", &0).await.unwrap() as u32 * number * MILLISECOND).await;
+                tallies.call(NOTE, &key, &0).await.unwrap();
+            })
+        };
+        let waits: Vec<_> = (0..40).map(wait).collect();
+        sleep(SECOND).await;
+        nodes[1].cordon(true).await;
+        for length in 1..=20 {
+            tallies.call(NOTE, &"k".repeat(length), &0).await.unwrap();
+        }
+        assert!(join_all(waits).await.iter().all(Result::is_ok));
+    });
+}
