@@ -180,6 +180,11 @@ impl Swimring {
         &self.0.name
     }
 
+    /// This node's id, as [`owner`](Self::owner) returns it.
+    pub fn id(&self) -> NodeId {
+        self.0.calls.me.node
+    }
+
     /// The address at which other nodes reach this node for gossip. Other nodes can use it as a seed.
     pub fn gossip_address(&self) -> SocketAddr {
         self.own_profile(|profile| profile.gossip)

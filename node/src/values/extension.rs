@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use swimring_forwarder::Limits;
 
 use super::map::functions::Functions;
-use super::map::sending::Sending;
+use super::map::sending::{Sending, follow_releases};
 use super::map::waits::Waits;
 use super::map::{keys, later, service, watching, wire};
 use super::replica::MESSAGE_BYTES_MAX_MIN;
@@ -52,6 +52,7 @@ impl Extension for Values {
     }
 
     fn start(&self, node: &Swimring) {
+        node.0.calls.spawn(follow_releases(node.clone()));
         if let Some(store) = &self.store {
             tokio::spawn(store.clone().follow(node.clone()));
             store.change(|replica| replica.set_merger(Arc::new(self.functions.clone())));

@@ -33,6 +33,7 @@ mod method;
 pub(super) mod sending;
 pub(super) mod service;
 mod stored;
+mod upgrade;
 pub(super) mod waits;
 pub(super) mod watching;
 pub(super) mod wire;
@@ -189,12 +190,15 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     }
 
     async fn store(&self, key: &K, value: &V, expected: Option<u64>) -> Result<u64, MapError> {
-        let encoding = self.raw.encoding().await?;
-        let value = encoding.encode_value(value)?;
-        let put = if encoding == Encoding::Named { Action::PutNamed } else { Action::Put };
-        match reply(&self.raw.send(key.as_ref(), put(Slice(&value), expected)).await?)? {
-            Reply::Stored(version) => Ok(version),
-            other => Err(refusal(other)),
+        let mut encoding = self.raw.encoding().await?;
+        loop {
+            let value = encoding.encode_value(value)?;
+            let put = if encoding == Encoding::Named { Action::PutNamed } else { Action::Put };
+            match reply(&self.raw.send(key.as_ref(), put(Slice(&value), expected)).await?)? {
+                Reply::Stored(version) => return Ok(version),
+                Reply::NeedsNames if encoding == Encoding::Positional => encoding = Encoding::Named,
+                other => return Err(refusal(other)),
+            }
         }
     }
 

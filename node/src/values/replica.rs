@@ -319,7 +319,7 @@ impl<W> Replica<W> {
         let Terms { expires, copies, awaits_copies } = terms;
         self.entries.put(now, Change { place, content, version, expires, writes, copies, is_deleted: false })?;
         self.copy(now, place, VersionRef { group: self.group(place), key, version }, copies, awaits_copies);
-        self.schedule(self.group(place), key, due);
+        self.schedule(now, self.group(place), key, due);
         self.release_watchers(place);
         Ok(version)
     }
@@ -343,7 +343,7 @@ impl<W> Replica<W> {
         self.entries.take(now, deletion).expect("a deletion always fits");
         let change = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
         self.copy(now, place, change, copies, terms.awaits_copies);
-        self.schedule(change.group, change.key, None);
+        self.schedule(now, change.group, change.key, None);
         self.release_watchers(place);
         true
     }

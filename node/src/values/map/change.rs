@@ -14,7 +14,7 @@ use super::wire::{Action, Failure, Operation, Reply};
 use crate::values::encode;
 use crate::values::replica::Terms;
 use crate::values::replica::counter::Writer;
-use crate::values::replica::entity::{CallId, Notes, Remembered, TIMERS_MAX, Timer};
+use crate::values::replica::entity::{CallId, Entity, Notes, Remembered, TIMERS_MAX, Timer};
 use crate::values::replica::entries::KeyValue;
 use crate::values::store::content_with_head;
 
@@ -67,6 +67,7 @@ impl<'a> Change<'a> {
                 Decision::Reply(not_yet(self.stored, self.now))
             }
             Action::Get | Action::GetUnless(_) => Decision::Reply(found(self.stored)),
+            Action::Put(..) if self.needs_names() => only(&Reply::NeedsNames),
             Action::Put(value, expected) => self.put((Positional, value.0), expected, terms),
             Action::PutNamed(value, expected) => self.put((Named, value.0), expected, terms),
             Action::Rewrite(encoding, value, version) => {
@@ -79,11 +80,13 @@ impl<'a> Change<'a> {
             }
             Action::Delete => deletes(encode(if self.value().is_some() { &Reply::Deleted } else { &Reply::Absent })),
             Action::Remove => deletes(found(self.stored)),
-            Action::Update(name, argument) => self.update(name, argument.0, Positional)?,
-            Action::UpdateNamed(name, argument) => self.update(name, argument.0, Named)?,
+            Action::Update(name, argument) if !self.needs_names() => self.update(name, argument.0, Positional)?,
+            Action::Update(name, argument) | Action::UpdateNamed(name, argument) => {
+                self.update(name, argument.0, Named)?
+            }
             Action::Call(name, argument, id) => self.call(name, argument.0, id)?,
             Action::Peek(name, argument) => self.peek(name, argument.0)?,
-            Action::RunTimer => self.run_timer()?,
+            Action::RunTimer => self.run_timer(self.writer.time)?,
         })
     }
 
@@ -96,6 +99,22 @@ impl<'a> Change<'a> {
         let mut notes = self.stored.map(Stored::notes).unwrap_or_default();
         notes.calls.retain(|call| call.until > self.writer.time);
         notes
+    }
+
+    /// Nodes learn at different times that all members are upgraded. One that is late must not erase what methods have left.
+    fn needs_names(&self) -> bool {
+        let notes = self.notes();
+        !notes.timers.is_empty() || !notes.calls.is_empty()
+    }
+
+    /// The write of a timer that was due when this call was `received`. After a crash, a late bid must not overtake the end of its auction.
+    pub(super) fn overdue_timer(&self, received: Instant) -> Option<Write> {
+        let stored = self
+            .stored
+            .filter(|stored| stored.encoding == Named && matches!(self.operation.action, Action::Call(..)))?;
+        let due_by = self.writer.time.saturating_sub(self.now.since(received).as_nanos() as u64);
+        Entity::of(stored.bytes).due.filter(|due| *due <= due_by)?;
+        if let Ok(Decision::Write(write, _)) = self.run_timer(due_by) { Some(write) } else { None }
     }
 
     fn same_terms(&self) -> Terms {
@@ -209,10 +228,9 @@ impl<'a> Change<'a> {
     }
 
     /// The change of the method and the end of its timer are one write, so it takes effect once.
-    fn run_timer(&self) -> Result<Decision, Failure> {
+    fn run_timer(&self, due_by: u64) -> Result<Decision, Failure> {
         let mut notes = self.notes();
-        let mut due: Vec<usize> =
-            (0..notes.timers.len()).filter(|at| notes.timers[*at].at <= self.writer.time).collect();
+        let mut due: Vec<usize> = (0..notes.timers.len()).filter(|at| notes.timers[*at].at <= due_by).collect();
         due.sort_by_key(|at| notes.timers[*at].at);
         let mut decision = Ok(only(&Reply::Absent));
         for at in due {

@@ -210,17 +210,17 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// safe under load. Use it to give field names to the values of an earlier release, or before you drop the `alias` of a field.
     ///
     /// # Errors
-    /// The first error of any key. Call it again to finish.
+    /// The first error of any key, after all others were tried. [`MapError::OtherVersion`] if other callers changed one all the time.
     pub async fn rewrite(&self) -> Result<u64, MapError> {
-        let (mut next, mut rewritten) = (Some(KeyCursor::default()), 0);
+        let (mut next, mut rewritten) = (Some(KeyCursor::default()), Ok(0));
         while let Some(from) = next {
             let page = self.raw.page(from).await?;
             next = page.next;
             for has_changed in each(page.keys, |key| self.rewrite_key(key)).await {
-                rewritten += u64::from(has_changed?);
+                rewritten = rewritten.and_then(|count| has_changed.map(|has_changed| count + u64::from(has_changed)));
             }
         }
-        Ok(rewritten)
+        rewritten
     }
 
     async fn rewrite_key(&self, key: Vec<u8>) -> Result<bool, MapError> {

@@ -2,16 +2,18 @@
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{NotExecuted, Outcome, Why};
+use swimring_membership::Instant;
 use swimring_membership::codec::Slice;
-use swimring_membership::{Formats, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::upgrade::EarlierMembers;
+use super::waits::lock;
 use super::wire::{Action, Operation, SERVICE};
 use super::{Copies, Encoding, MapError};
 use crate::api::node::{CALL_TIMEOUT, Swimring};
@@ -31,8 +33,18 @@ const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(4), Duration::f
 pub(crate) struct Sending {
     /// The version of the last view in which all members understood entities, plus 1.
     upgraded_view: AtomicU64,
+    earlier: Mutex<EarlierMembers>,
     calls_so_far: AtomicU64,
     slots: OnceLock<Box<[Slots]>>,
+}
+
+/// Notes the members of earlier releases in every view, because they may be gone from it at the next write.
+pub(crate) async fn follow_releases(node: Swimring) {
+    let observe = |view: &View| {
+        lock(&node.values().sending.earlier).observe(node.0.calls.clock.now(), view);
+        false
+    };
+    node.wait_for(observe).await;
 }
 
 /// The 64 slots for the calls to a key. See [`CallId`].
@@ -85,7 +97,7 @@ impl RawMap {
         Self { node, shared, name, copies, ttl: None, timeout: CALL_TIMEOUT, encoding: Encoding::Named }
     }
 
-    /// Checks that all members understand entities. Those that are down or have left count while they are listed: they may come back.
+    /// Checks that all members understand entities.
     pub(super) async fn require_entities(&self) -> Result<(), MapError> {
         if self.shared.upgraded_view.load(Ordering::Relaxed) == self.node.0.calls.view_version() + 1 {
             return Ok(());
@@ -93,8 +105,8 @@ impl RawMap {
         // A node that has not joined knows only itself.
         let joined = self.until(self.deadline(), Why::NoOwner, self.node.wait_for(View::has_joined));
         let view = Box::pin(joined).await?.ok_or_else(|| not_executed(Why::Leaving))?;
-        if let Some(earlier) = view.members().find(|member| !member.record.formats().contains(Formats::ENTITIES)) {
-            return Err(MapError::EarlierRelease(earlier.record.profile().name.to_string()));
+        if let Some(earlier) = lock(&self.shared.earlier).observe(self.node.0.calls.clock.now(), &view) {
+            return Err(MapError::EarlierRelease(earlier.to_string()));
         }
         self.shared.upgraded_view.store(view.version() + 1, Ordering::Relaxed);
         Ok(())

@@ -110,6 +110,15 @@ impl Owner {
             Change { operation, key, keys, functions, stored, last_version, writer: replica.writer(now), now, deadline }
         })?;
         change.stored = change.stored.map(|stored| stored.with_bytes(&bytes));
+        if let Some((new, terms)) = change.overdue_timer(request.received)
+            && self
+                .store
+                .write(request, &keys.both, &versions, |replica, now| keys.set(replica, now, new, terms))?
+                .0
+                .is_ok()
+        {
+            return Err(Retry::Changed);
+        }
         match change.decide() {
             Ok(Decision::Write(new, reply)) => self.store.write(request, &keys.both, &versions, |replica, now| {
                 write(replica, now, (operation, keys), new, reply)

@@ -96,6 +96,8 @@ impl RawMap {
     async fn ask_after_each_change(&self, options: &CallOptions, callers: &broadcast::Sender<Ended>) -> Option<Ended> {
         let (node, key) = (&self.node, &options.payload.key);
         loop {
+            // The node that answers is another one while this node's view is behind.
+            let expected = node.owner(key);
             let (ended, owner) = tokio::select! {
                 biased;
                 () = callers.closed() => return None,
@@ -110,7 +112,7 @@ impl RawMap {
                 tokio::select! {
                     biased;
                     () = callers.closed() => {}
-                    _ = node.wait_for(|view| view.ring().owner(hash) != Ok(owner)) => {}
+                    _ = node.wait_for(|view| view.ring().owner(hash) != expected) => {}
                     () = tokio::time::sleep(expires_ms.map_or(Duration::MAX, Duration::from_millis)) => {}
                 }
             });

@@ -89,6 +89,8 @@ pub(crate) enum Reply<'a> {
     NotYet(u64, Option<u64>),
     /// A method has no result.
     Failed(Failure),
+    /// The entry has timers or remembered calls, which a value without field names would erase. Nothing has changed.
+    NeedsNames,
 }
 
 /// Why a method has no result. See the variants of [`MapError`](super::MapError) with these names.

@@ -118,10 +118,12 @@ impl<W> Replica<W> {
             && peers.any(|peer| peer.changes.has(pending.change.group))
     }
 
-    /// Sends a change for whose copies a caller waits to one more node. Not to one that has just refused it: that would go on
-    /// without a pause.
+    /// Sends a change for whose copies a caller waits to one more node. Refusals do that only a few times, and not to the
+    /// node that has refused: it would go on without a pause.
     fn spread(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
-        if let Some(pending) = self.pending.get_mut(key) {
+        if let Some(pending) =
+            self.pending.get_mut(key).filter(|pending| refused_by.is_none() || pending.spread < SPREAD_MAX)
+        {
             pending.spread = (pending.spread + 1).min(SPREAD_MAX);
             self.resend(now, key, refused_by);
         }

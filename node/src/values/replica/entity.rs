@@ -182,10 +182,11 @@ impl<'a> Entity<'a> {
         }
         let mut notes = self.notes();
         notes.join(&earlier.notes());
-        if self.value.is_none() {
-            notes.timers.clear();
-        }
         let merged = earlier.value.zip(self.value).and_then(|(earlier, later)| merge(earlier, later));
+        if merged.is_none() {
+            // The effects of timers that have run on the other side are lost with its value.
+            notes.timers = self.notes().timers;
+        }
         [&notes.encode(), merged.as_deref().or(self.value).unwrap_or_default()].concat()
     }
 }
@@ -227,6 +228,18 @@ mod tests {
         assert_eq!(notes.calls.iter().map(|call| call.answer.is_some()).collect::<Vec<_>>(), [false, true]);
         notes.calls.extend((2..CALLS_MAX as u64).map(|process| call(process, 0, b"")));
         assert!(notes.remember(call(1, 1, b"")) && !notes.remember(call(u64::MAX, 0, b"")));
+    }
+
+    #[test]
+    fn a_value_that_wins_against_a_removal_keeps_its_timers() {
+        let mut kept = Notes::default();
+        set(&mut kept, (1, 1), "close");
+        let mut removed = Notes { timers: Vec::new(), ..kept.clone() };
+        removed.history.add(Writer { id: 2, time: 2, settled: 0 }, 0);
+        set(&mut kept, (3, 3), "remind");
+        let joined =
+            Entity::of(&[&kept.encode(), &b"v"[..]].concat()).join(&Entity::of(&removed.encode()), |_, _| None);
+        assert_eq!(Entity::of(&joined).notes().timers, kept.timers);
     }
 
     #[test]

@@ -42,7 +42,7 @@ impl<W> Replica<W> {
                 }
             }
         }
-        timers.into_iter().for_each(|(key, due)| self.schedule(group, key, Some(due)));
+        timers.into_iter().for_each(|(key, due)| self.schedule(now, group, key, Some(due)));
         for node in repairs {
             self.peers.get_mut(&node).into_iter().for_each(|peer| _ = peer.repairs.insert(group));
             self.ready.insert(node);

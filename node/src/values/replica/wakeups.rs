@@ -12,6 +12,9 @@ use super::{Access, Replica};
 /// When an entity is named again if its timer has not run, for example because the store is full. In nanoseconds.
 const DUE_AGAIN_AFTER: u64 = 1_000_000_000;
 
+/// Later timers are looked at earlier, so that those of entities that have expired or moved are forgotten. In nanoseconds.
+const LOOKED_AT_WITHIN: u64 = 120_000_000_000;
+
 /// Names a watcher: the place of its key, and a number.
 pub type WatcherId = (KeyHash, u64);
 
@@ -35,7 +38,8 @@ impl<W> Default for Wakeups<W> {
 
 impl<W> Replica<W> {
     /// Notes when the first timer of an entity is due.
-    pub(super) fn schedule(&mut self, group: u16, key: u64, due: Option<u64>) {
+    pub(super) fn schedule(&mut self, now: Instant, group: u16, key: u64, due: Option<u64>) {
+        let due = due.map(|due| due.min(self.time(now) + LOOKED_AT_WITHIN));
         let wakeups = &mut self.wakeups;
         let first = wakeups.due.first().map(|(at, ..)| *at);
         if let Some(before) = wakeups.due_of.remove(key) {
@@ -58,10 +62,10 @@ impl<W> Replica<W> {
             let entry = entry.filter(|entry| entry.is_live(now) && self.access(entry.place()) == Access::Served);
             match entry.and_then(|entry| Some((entry.due()?, entry.content().key().to_vec()))) {
                 Some((at, stored_key)) if at <= time => {
-                    self.schedule(group, key, Some(time + DUE_AGAIN_AFTER));
+                    self.schedule(now, group, key, Some(time + DUE_AGAIN_AFTER));
                     return Some(stored_key);
                 }
-                later => self.schedule(group, key, later.map(|(at, _)| at)),
+                later => self.schedule(now, group, key, later.map(|(at, _)| at)),
             }
         }
     }

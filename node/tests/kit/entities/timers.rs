@@ -19,6 +19,7 @@ fn timers_run_on_time_until_they_are_cancelled_or_their_value_ends() {
         tallies.call(STOP, "stopped", &()).await.unwrap();
         tallies.delete("deleted").await.unwrap();
         tallies.put("replaced", &Tally::default()).await.unwrap();
+        tallies.clone().encoding(swimring::Encoding::Positional).put("replaced", &Tally::default()).await.unwrap();
         sleep(2 * SECOND).await;
         for (key, ticks) in [("stopped", 3), ("deleted", 0), ("replaced", 2), ("expired", 0)] {
             assert_eq!(read(&tallies, key).await.total(), ticks, "{key}");
@@ -72,5 +73,19 @@ fn in_a_partition_a_timer_runs_once_on_each_side_and_does_not_double_afterwards(
         let before = read(&sides[0], "k").await.total();
         sleep(5 * SECOND).await;
         assert!((4..=6).contains(&(read(&sides[0], "k").await.total() - before)));
+    });
+}
+
+#[test]
+fn after_a_crash_a_call_does_not_overtake_timers_that_were_due_before() {
+    test_kit::seeds([0]).run(async |sim| {
+        sim.start(3, app).await;
+        let (tallies, key) = (map(&sim, 0, "plain"), key_of(&sim, 2));
+        for call in 1..=5 {
+            tallies.call(NOTE_AFTER, &key, &(SECOND, call)).await.unwrap();
+        }
+        sim.kill(2).await;
+        sleep(SECOND).await;
+        assert_eq!(tallies.call(NOTE, &key, &6).await, Ok(6));
     });
 }
