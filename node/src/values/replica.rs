@@ -20,6 +20,7 @@ use swimring_ring::KeyHash;
 
 use self::by_number::ByNumber;
 use self::cells::{Cells, Layout};
+use self::checks::Checks;
 use self::claims::Claim;
 use self::copies::Pending;
 use self::counter::Writer;
@@ -40,6 +41,7 @@ pub use self::wakeups::WatcherId;
 mod by_number;
 pub mod cells;
 mod changes;
+mod checks;
 mod claims;
 mod copies;
 pub mod counter;
@@ -150,7 +152,7 @@ pub struct Replica<W> {
     /// Whether the check has begun although the members have not changed.
     checks_routinely: bool,
     /// Groups that have to be checked again at a time.
-    checks: BTreeSet<(Instant, u16)>,
+    checks: Checks,
     /// When all groups are checked again, whatever has happened.
     check_all_at: Instant,
     /// Until when other nodes are expected to claim what this one has served.
@@ -189,7 +191,7 @@ impl<W> Replica<W> {
             retries: BTreeSet::new(),
             next_check: config.layout.groups(),
             checks_routinely: false,
-            checks: BTreeSet::new(),
+            checks: Checks::default(),
             check_all_at: Instant::ORIGIN,
             expects_claims_until: Instant::ORIGIN,
             time: SharedTime::default(),
@@ -396,10 +398,7 @@ impl<W> Replica<W> {
         for _ in 0..CHECKS_AT_ONCE {
             let due = self.checks.first().copied().filter(|(at, _)| *at <= now);
             match due {
-                Some(due) => {
-                    self.checks.remove(&due);
-                    self.check(now, due.1);
-                }
+                Some((_, group)) => self.check(now, group),
                 None if self.next_check < groups => {
                     self.next_check += 1;
                     self.check(now, self.next_check as u16 - 1);

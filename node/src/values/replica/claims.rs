@@ -168,7 +168,7 @@ impl<W> Replica<W> {
         let serving = self.serving.group_mut(group.into());
         serving.iter_mut().zip(&claim.cells).for_each(|(held, won)| *held |= won);
         self.released.extend(claim.waiting);
-        self.checks.insert((now, group));
+        self.checks.add(now, group);
     }
 
     /// Lets a caller wait until this node may serve its key, or no longer owns it.
@@ -245,7 +245,7 @@ impl<W> Replica<W> {
             served.iter().for_each(|cell| words[usize::from(cell / 64)] &= !(1 << (cell % 64)));
             if !served.is_empty() {
                 // Once the claimant has them, this node may drop them.
-                self.checks.insert((now + CLAIM_TAKES, *group));
+                self.checks.add(now + CLAIM_TAKES, *group);
                 // Claims of many entries take a while. An owner that is still busy with them can use no offers.
                 self.expects_claims_until = now + super::CLAIMED_WITHIN;
             }
@@ -318,7 +318,7 @@ impl<W> Replica<W> {
             claim.open -= usize::from(claim.heard.insert(sent.peer) && claim.open > 0);
             if !served.is_empty() {
                 self.released.append(&mut claim.waiting);
-                self.checks.insert((now, group));
+                self.checks.add(now, group);
             }
             if claim.open == 0 || claim.cells.iter().all(|word| *word == 0) {
                 self.finish_claim(now, group);

@@ -277,10 +277,10 @@ impl<W> Replica<W> {
                 continue;
             };
             if is_mine && !counts {
-                self.checks.insert((now, self.group(place)));
+                self.checks.add(now, self.group(place));
             }
             match self.merge(now, item, counts.then_some(peer)) {
-                Ok(Merged::Newer) if is_mine || is_leaving => _ = self.checks.insert((now, self.group(place))),
+                Ok(Merged::Newer) if is_mine || is_leaving => self.checks.add(now, self.group(place)),
                 Ok(Merged::Newer) => {}
                 Ok(Merged::Same) => {
                     let key = self.entries.key_number(item.key.0);
@@ -304,7 +304,7 @@ impl<W> Replica<W> {
     pub(super) fn note_copied(&mut self, now: Instant, sent: &Sent, refused: &[u32], outdated: &[u32]) {
         for (entry, number) in sent.entries.iter().zip(0..) {
             if refused.binary_search(&number).is_ok() {
-                self.checks.insert((now + RETRY_AFTER, entry.group));
+                self.checks.add(now + RETRY_AFTER, entry.group);
                 // It has another ring, or is full. The next node may take the copy.
                 self.spread(now, entry.key, Some(sent.to));
                 continue;
@@ -316,7 +316,7 @@ impl<W> Replica<W> {
                     self.forget(entry);
                 }
                 // Perhaps this node need not keep it any longer.
-                self.checks.insert((now, entry.group));
+                self.checks.add(now, entry.group);
             }
         }
     }

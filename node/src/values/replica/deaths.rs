@@ -58,9 +58,14 @@ impl<W> Replica<W> {
         self.deaths.last = now;
     }
 
+    /// Whether values still lack copies because a member has died.
+    pub fn is_restoring(&self) -> bool {
+        !self.deaths.dead.is_empty() && self.deaths.whole_since.is_none()
+    }
+
     /// Notes when this node has restored all copies after a death.
     pub(super) fn note_restored(&mut self, now: Instant) {
-        if !self.deaths.dead.is_empty() && self.deaths.whole_since.is_none() && self.is_complete() {
+        if self.is_restoring() && self.is_complete() {
             self.deaths.whole_since = Some(now);
         }
     }

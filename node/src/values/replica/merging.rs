@@ -37,14 +37,14 @@ impl<W> Replica<W> {
         let (place, key, value) = (KeyHash(item.place), item.key.0, item.value.0);
         if self.is_left_to_owner(now, item) {
             // The check offers the owner what this node has.
-            self.checks.insert((now, self.group(place)));
+            self.checks.add(now, self.group(place));
             return Err(Full);
         }
         if let Some(joined) = self.join(now, item) {
             self.entries.take(now, joined)?;
             self.release_watchers(place);
             // The other copies have to get it, and the owner if that is another node.
-            self.checks.insert((now, self.group(place)));
+            self.checks.add(now, self.group(place));
             return Ok(Merged::Older);
         }
         let merged = self.entries.compare(place, key, (item.version, item.is_deleted, value));

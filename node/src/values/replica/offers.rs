@@ -18,6 +18,7 @@ const LATER: Duration = Duration::from_millis(50);
 impl<W> Replica<W> {
     /// Finds out which entries of a group other nodes should have, and to whom this node has to offer what it has.
     pub(super) fn check(&mut self, now: Instant, group: u16) {
+        self.checks.remove(group);
         let (mut is_unclear, mut is_expected) = (false, false);
         let (mut repairs, mut offers, mut unable) = (BTreeSet::new(), BTreeSet::new(), false);
         let mut timers = Vec::new();
@@ -52,10 +53,10 @@ impl<W> Replica<W> {
             self.ready.insert(node);
         }
         if is_unclear {
-            self.checks.insert((now + LATER, group));
+            self.checks.add(now + LATER, group);
         }
         if is_expected {
-            self.checks.insert((self.expects_claims_until, group));
+            self.checks.add(self.expects_claims_until, group);
         }
         if unable {
             self.drop_unable(group);
@@ -143,7 +144,7 @@ impl<W> Replica<W> {
                 self.entries.by_number(group.into(), key).into_iter().for_each(|entry| entry.forget_at(peer));
             } else {
                 verdicts.push(Verdict::Later);
-                self.checks.insert((now, group));
+                self.checks.add(now, group);
             }
         }
         message::encode(&Response::Offered { time: self.time(now), verdicts })
@@ -153,14 +154,14 @@ impl<W> Replica<W> {
         for (offered, verdict) in sent.entries.iter().zip(verdicts) {
             match verdict {
                 // See `void_offers`.
-                _ if offered.version == 0 => _ = self.checks.insert((now + LATER, offered.group)),
-                Verdict::Later => _ = self.checks.insert((now + LATER, offered.group)),
+                _ if offered.version == 0 => self.checks.add(now + LATER, offered.group),
+                Verdict::Later => self.checks.add(now + LATER, offered.group),
                 Verdict::Want => {
                     let entry = self.entries.by_number(offered.group.into(), offered.key);
                     entry.into_iter().for_each(|entry| entry.forget_at(sent.peer));
                     let peer = self.peers.get_mut(&sent.to);
                     if !peer.is_some_and(|peer| peer.changes.push(*offered)) {
-                        self.checks.insert((now + LATER, offered.group));
+                        self.checks.add(now + LATER, offered.group);
                     }
                 }
                 Verdict::Keep | Verdict::Drop => {
@@ -175,7 +176,7 @@ impl<W> Replica<W> {
                         self.forget(offered);
                     } else if place.is_some_and(|(place, copies)| !self.is_holder(place, copies)) {
                         // The owner does not know the latest ring yet.
-                        self.checks.insert((now + LATER, offered.group));
+                        self.checks.add(now + LATER, offered.group);
                     }
                 }
             }

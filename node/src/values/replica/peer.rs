@@ -42,7 +42,9 @@ impl Kind {
     fn in_flight_max(self) -> u8 {
         match self {
             Self::UrgentClaim => 16,
-            Self::Claim | Self::Repair => 8,
+            // Calls for a group that is being claimed wait for these.
+            Self::Claim => 3,
+            Self::Repair => 8,
             Self::Change | Self::LargeChange => 4,
             Self::Offer => 1,
         }
@@ -97,7 +99,7 @@ impl Peer {
             is_able: true,
             claims: BTreeMap::new(),
             urgent: BTreeSet::new(),
-            groups_per_claim: usize::MAX,
+            groups_per_claim: 128,
             changes: Changes::default(),
             repairs: BTreeSet::new(),
             offers: BTreeSet::new(),

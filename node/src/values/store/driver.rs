@@ -11,7 +11,7 @@ use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::Instant;
 
-use super::{Held, Store};
+use super::{Held, Replica, Store};
 use crate::runtime::calls::streams::yield_once;
 use crate::runtime::calls::{CallOptions, Calls};
 use crate::runtime::service::{Entry, Request, handler};
@@ -24,6 +24,10 @@ pub(crate) const SERVICE: &str = "swimring.store";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest time between two looks at the timers.
 const TURN: Duration = Duration::from_millis(1);
+/// After a turn of checks, the store pauses this many times as long, up to a limit. Each check leads to copies and offers that cost several times
+/// as much, and in a deploy all nodes make them at once while calls wait for claims. It does not pause while it restores copies after a death.
+const PAUSE_FACTOR: u32 = 20;
+const PAUSE_MAX: Duration = Duration::from_millis(3);
 
 /// The service that answers other stores. `store` has the node's store, if there is one.
 pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
@@ -62,11 +66,17 @@ impl Store {
     /// Does what has to be done over time, until the node ends.
     pub(super) async fn run_timers(self) {
         let Some((clock, ending)) = self.calls().map(|calls| (calls.clock(), calls.ending())) else { return };
-        let mut observe_at = Instant::ORIGIN;
+        let (mut observe_at, mut pause) = (Instant::ORIGIN, Duration::ZERO);
         while !ending.is_cancelled() {
             let now = clock.now();
             let Some(next) = self.handle_timeout(now) else {
-                tokio::task::yield_now().await;
+                if self.with(Replica::is_restoring) == Some(false) {
+                    pause += clock.now().since(now) * PAUSE_FACTOR;
+                }
+                match pause >= TURN {
+                    true => tokio::time::sleep(std::mem::take(&mut pause).min(PAUSE_MAX)).await,
+                    false => tokio::task::yield_now().await,
+                }
                 continue;
             };
             if observe_at <= now {
