@@ -123,3 +123,18 @@ fn the_values_of_a_node_that_leaves_are_at_the_other() {
         }
     });
 }
+
+#[test]
+fn the_copy_of_a_small_value_does_not_wait_behind_large_ones() {
+    test_kit::seeds([0]).run(async |sim| {
+        let [node, _] = start(&sim, StoreLimits::default()).await;
+        let own_keys = (0..1_000).map(|key| key.to_string()).filter(|key| sim.owner(key) == 0);
+        let put = |(key, length): (String, usize)| {
+            let texts: Map<str, String> = node.map("texts");
+            tokio::spawn(async move { texts.put(&key, &"x".repeat(length)).await.unwrap() })
+        };
+        let mut puts: Vec<_> = own_keys.zip([200_000; 40].into_iter().chain([1])).map(put).collect();
+        puts.pop().unwrap().await.unwrap();
+        assert!(puts.iter().filter(|large| large.is_finished()).count() < 10);
+    });
+}

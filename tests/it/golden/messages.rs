@@ -254,3 +254,13 @@ fn truncated_and_corrupted_messages_do_not_panic() {
         assert!(Message::decode(&bytes).is_err(), "a message of a later version was accepted");
     }
 }
+
+#[test]
+fn the_header_of_a_long_stream_keeps_its_bytes() {
+    use swimring_forwarder::wire::{Prefix, StreamHeader};
+    let header = StreamHeader { service: "s", key: Slice(b"k"), scope: Scope::Members, idle_ms: 5, drain_ms: 6 };
+    let golden = b"\x0b\0\0\0\x0b\x01\x07\0\x01s\x01k\x02\x05\x06";
+    assert_eq!(header.encode(), golden);
+    let (prefix, bytes, _) = Prefix::split(golden).expect("it is one frame");
+    assert_eq!(StreamHeader::decode(&prefix, bytes), Ok(Some(header)));
+}

@@ -12,7 +12,7 @@ fn what_both_sides_have_written_is_merged_once_and_the_same_everywhere() {
         let [one, other] = [0, 2].map(|node| map(&sim, node, "merged").copies(Copies::Before(2)));
         let keys: Vec<String> = (0..30).map(|key| key.to_string()).collect();
         for key in &keys {
-            one.call(NOTE, key, &0).await.unwrap();
+            one.put(key, &Tally { runs: [(0, 1)].into(), merges: 0 }).await.unwrap();
         }
         sim.partition(&[0, 1], &[2, 3]);
         sim.settled().await;

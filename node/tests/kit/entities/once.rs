@@ -64,7 +64,7 @@ fn a_node_that_dies_in_the_middle_of_a_move_loses_no_call() {
         let faults = async {
             sleep(SECOND).await;
             nodes[1].cordon(true).await;
-            sleep(sim.random().below(10) as u32 * MILLISECOND).await;
+            sleep((sim.seed() / 2 % 10) as u32 * MILLISECOND).await;
             sim.kill(1 + sim.seed() as usize % 2).await;
             sleep(SECOND).await;
         };

@@ -77,15 +77,18 @@ fn in_a_partition_a_timer_runs_once_on_each_side_and_does_not_double_afterwards(
 }
 
 #[test]
-fn after_a_crash_a_call_does_not_overtake_timers_that_were_due_before() {
+fn after_a_pause_a_call_does_not_overtake_timers_that_were_due_before() {
     test_kit::seeds([0]).run(async |sim| {
         sim.start(3, app).await;
         let (tallies, key) = (map(&sim, 0, "plain"), key_of(&sim, 2));
         for call in 1..=5 {
-            tallies.call(NOTE_AFTER, &key, &(SECOND, call)).await.unwrap();
+            tallies.call(NOTE_AFTER, &key, &(100 * MILLISECOND, call)).await.unwrap();
         }
-        sim.kill(2).await;
-        sleep(SECOND).await;
-        assert_eq!(tallies.call(NOTE, &key, &6).await, Ok(6));
+        sim.pause(2);
+        sleep(200 * MILLISECOND).await;
+        let at_owner = map(&sim, 2, "plain");
+        let call = sim.spawn_on(2, async move { at_owner.call(NOTE, &key, &6).await });
+        sim.resume(2);
+        assert_eq!(call.await.unwrap(), Ok(6));
     });
 }
