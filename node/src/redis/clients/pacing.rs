@@ -83,6 +83,8 @@ pub(super) async fn run_whole<T>(weight: usize, work: impl Future<Output = T>) -
     if weight > SHORT_WEIGHT_MAX { run_step(weight, work).await } else { work.await }
 }
 
+// They need the paused clock of tokio.
+#[cfg(feature = "test-kit")]
 #[cfg(test)]
 mod tests {
     use std::future::pending;
