@@ -2,6 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
+use swimring::proto::store::entity::Entity;
 use swimring::proto::store::message::{Request, Response, decode};
 use swimring_forwarder::wire::Frame;
 
@@ -14,4 +15,6 @@ fuzz_target!(|input: &[u8]| {
     }
     _ = decode::<Request<'_>>(input);
     _ = decode::<Response<'_>>(input);
+    let notes = Entity::of(input).notes();
+    assert_eq!(Entity::of(&notes.encode()).notes(), notes);
 });
