@@ -47,12 +47,12 @@ impl<W> Replica<W> {
     /// What moves, and what is missing.
     pub fn progress(&self) -> Progress {
         let sum = |count: fn(&Peer) -> usize| self.peers.values().map(count).sum::<usize>();
-        let repairs = self.requests.values().filter(|sent| sent.kind == Kind::Repair).count();
+        let in_flight = |kind| self.requests.values().filter(|sent| sent.kind == kind).count();
         Progress {
             claiming: self.claims.len(),
             copying: sum(|peer| peer.changes.len() + peer.repairs.len() + peer.sent.len()),
-            repairing: sum(|peer| peer.repairs.len()) + repairs,
-            offering: sum(|peer| peer.offers.len()),
+            repairing: sum(|peer| peer.repairs.len()) + in_flight(Kind::Repair),
+            offering: sum(|peer| peer.offers.len()) + in_flight(Kind::Offer),
             checking: self.checks.len()
                 + if self.checks_routinely { 0 } else { self.config.layout.groups() - self.next_check },
         }
