@@ -81,13 +81,22 @@ pub(super) fn run(args: NodeArgs, unused: &[UnusedVariable]) -> Result<ExitCode,
     #[cfg(feature = "otlp")]
     let _traces = traces::export().map_err(Failure::with(REFUSED))?;
     raise_file_limit();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(Failure::with(INTERNAL_ERROR))?;
+    let runtime = runtime().map_err(Failure::with(INTERNAL_ERROR))?;
     let ended = runtime.block_on(serve(args, passed, unused, (dropped, journal, change_log)));
     // Do not wait for a DNS lookup that is still running.
     runtime.shutdown_background();
     write_with_timeout(move || drop(written));
     ended.map(|()| ExitCode::SUCCESS)
+}
+
+/// The node shares its machine with an application, so it takes half of the processors, unless `TOKIO_WORKER_THREADS` says otherwise.
+/// With more workers than free processors, they wake each other and send fewer calls in a packet: a command then costs 40 % more.
+fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2)));
+    }
+    builder.enable_all().build()
 }
 
 /// Raises the limit of open files to its maximum. Each HTTP client uses one file, and the usual limit is about a

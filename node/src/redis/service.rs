@@ -132,6 +132,9 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
             let run = |replica: &mut Replica, now| {
                 let (place, copies) = (request.hash, store.copies());
                 let (writer, worked) = (None, Cell::default());
+                if places.len() > 1 {
+                    replica.entries().prefetch(places.iter().copied().zip(stored_keys.iter().map(|key| &**key)));
+                }
                 let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer, worked };
                 if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
                     return encode(&Answers::None);
@@ -153,6 +156,11 @@ pub(crate) fn run_now(store: &Store, number: u8, commands: &[(KeyHash, &Command)
     let (unix_ms, copies, now) = (unix_ms(), store.copies(), store.now().unwrap_or_default());
     store.change(|replica| {
         let (place, writer, worked) = (KeyHash(0), None, Cell::default());
+        if commands.len() > 1 {
+            let keys: Vec<_> =
+                commands.iter().map(|(place, command)| (*place, inline_key(number, &command[1]))).collect();
+            replica.entries().prefetch(keys.iter().map(|(place, key)| (*place, &**key)));
+        }
         let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer, worked };
         let split =
             commands.iter().map(|(place, command)| (*place, command.iter().map(|argument| &**argument).collect()));

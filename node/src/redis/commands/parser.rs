@@ -66,6 +66,10 @@ impl Parser {
     pub fn next(&mut self, input: &mut BytesMut, limits: CommandLimits) -> Result<Option<Vec<Bytes>>, Malformed> {
         loop {
             if self.left == 0 {
+                if let Some(count) = take_number(input, b'*', limits.arguments_max) {
+                    self.begin(count);
+                    continue;
+                }
                 let Some(line) = line(input, limits)? else { return Ok(None) };
                 let Some(count) = line.strip_prefix(b"*") else {
                     if is_http(&line) {
@@ -77,10 +81,10 @@ impl Parser {
                     }
                 };
                 let count = number(count).filter(|count| *count <= limits.arguments_max as i64);
-                self.left = count.ok_or(Malformed::Count)?.max(0) as usize;
-                self.bytes = 0;
+                self.begin(count.ok_or(Malformed::Count)?.max(0) as usize);
                 continue;
             }
+            self.length = self.length.or_else(|| take_number(input, b'$', limits.bytes_max - self.bytes));
             let length = match self.length {
                 Some(length) => length,
                 None => {
@@ -108,6 +112,20 @@ impl Parser {
             }
         }
     }
+
+    fn begin(&mut self, arguments: usize) {
+        (self.left, self.bytes) = (arguments, 0);
+    }
+}
+
+/// Takes a line with a `mark` and a small number up to `max`, as nearly all lines are. Leaves any other line to [`line`], which costs more.
+fn take_number(input: &mut BytesMut, mark: u8, max: usize) -> Option<usize> {
+    let [first, digits @ ..] = &input[..] else { return None };
+    let count = digits.iter().take(6).take_while(|byte| byte.is_ascii_digit()).count();
+    let is_whole = *first == mark && digits[count..].starts_with(b"\r\n");
+    let number = number(&digits[..count]).map(|number| number as usize).filter(|number| is_whole && *number <= max)?;
+    input.advance(count + 3);
+    Some(number)
 }
 
 /// Whether the last word of a line is the version of HTTP.
@@ -134,8 +152,13 @@ fn line(input: &mut BytesMut, limits: CommandLimits) -> Result<Option<BytesMut>,
 /// A number in its only form: no spaces, no plus, no leading zeros.
 pub fn number(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let is_canonical = matches!(digits, [b'1'..=b'9', ..]) || text == b"0";
-    std::str::from_utf8(text).ok().filter(|_| is_canonical)?.parse().ok()
+    if text != b"0" && !matches!(digits, [b'1'..=b'9', ..]) {
+        return None;
+    }
+    // Summed below zero, because the lowest number has no opposite.
+    let add = |sum: i64, digit: &u8| sum.checked_mul(10)?.checked_sub(char::from(*digit).to_digit(10)?.into());
+    let negative = digits.iter().try_fold(0, add)?;
+    if digits.len() < text.len() { Some(negative) } else { negative.checked_neg() }
 }
 
 /// Splits a line into words, which may be quoted. Returns `None` if a quote does not end.

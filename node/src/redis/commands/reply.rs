@@ -57,43 +57,49 @@ impl Reply {
 
     /// Appends the answer as it is sent to a client. `is_third`: the client speaks the third version of the protocol.
     pub fn write(&self, is_third: bool, out: &mut Vec<u8>) {
-        let mut line = |kind: char, text: &str| {
-            out.extend_from_slice(kind.encode_utf8(&mut [0; 4]).as_bytes());
-            // A line break would end the answer early.
-            out.extend(text.bytes().map(|byte| if byte < b' ' { b' ' } else { byte }));
-            out.extend_from_slice(b"\r\n");
-        };
         match self {
-            Self::Null | Self::NullArray if is_third => line('_', ""),
-            Self::Null => line('$', "-1"),
-            Self::NullArray => line('*', "-1"),
-            Self::Integer(number) => line(':', &number.to_string()),
-            Self::Status(text) => line('+', text),
-            Self::Error(text) => line('-', text),
+            Self::Null | Self::NullArray if is_third => write_line(b'_', "", out),
+            Self::Null => write_number(b'$', -1, out),
+            Self::NullArray => write_number(b'*', -1, out),
+            Self::Integer(number) => write_number(b':', *number, out),
+            Self::Status(text) => write_line(b'+', text, out),
+            Self::Error(text) => write_line(b'-', text, out),
             Self::Text(Blob(text)) => {
-                line('$', &text.len().to_string());
+                write_number(b'$', text.len(), out);
+                out.reserve(text.len() + 2);
                 out.extend_from_slice(text);
                 out.extend_from_slice(b"\r\n");
             }
             Self::Array(parts) => {
-                line('*', &parts.len().to_string());
+                write_number(b'*', parts.len(), out);
                 parts.iter().for_each(|part| part.write(is_third, out));
             }
             Self::Push(parts) => {
-                line(if is_third { '>' } else { '*' }, &parts.len().to_string());
+                write_number(if is_third { b'>' } else { b'*' }, parts.len(), out);
                 parts.iter().for_each(|part| part.write(is_third, out));
             }
             Self::Several(replies) => replies.iter().for_each(|reply| reply.write(is_third, out)),
             Self::Map(pairs) => {
                 if is_third {
-                    line('%', &pairs.len().to_string());
+                    write_number(b'%', pairs.len(), out);
                 } else {
-                    line('*', &(pairs.len() * 2).to_string());
+                    write_number(b'*', pairs.len() * 2, out);
                 }
                 pairs.iter().flat_map(|(key, value)| [key, value]).for_each(|part| part.write(is_third, out));
             }
         }
     }
+}
+
+fn write_line(kind: u8, text: &str, out: &mut Vec<u8>) {
+    out.push(kind);
+    // A line break would end the answer early.
+    out.extend(text.bytes().map(|byte| byte.max(b' ')));
+    out.extend_from_slice(b"\r\n");
+}
+
+fn write_number(kind: u8, number: impl itoa::Integer, out: &mut Vec<u8>) {
+    write_line(kind, itoa::Buffer::new().format(number), out);
 }
 
 #[cfg(test)]

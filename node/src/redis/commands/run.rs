@@ -140,7 +140,7 @@ impl<W> Database<'_, W> {
         match held.map(<[u8]>::split_first) {
             None => Ok(None),
             Some(Some((held, value))) if *held == kind => Ok(Some(value)),
-            _ => Err(Reply::Error("WRONGTYPE Operation against a key holding the wrong kind of value".into())),
+            _ => Err(wrong_kind()),
         }
     }
 
@@ -149,10 +149,14 @@ impl<W> Database<'_, W> {
     }
 
     fn text(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Reply> {
-        Ok(match self.counter(key) {
-            Some(counter) => Some(counter.value().to_string().into_bytes()),
-            None => self.value(key, TEXT)?.map(<[u8]>::to_vec),
-        })
+        match self.entry(key).map(|entry| entry.content().value()) {
+            None => Ok(None),
+            Some([TEXT, text @ ..]) => {
+                self.work(text.len());
+                Ok(Some(text.to_vec()))
+            }
+            Some(_) => Ok(Some(self.counter(key).ok_or_else(wrong_kind)?.value().to_string().into_bytes())),
+        }
     }
 
     fn counter(&self, key: &[u8]) -> Option<Counter> {
@@ -175,16 +179,20 @@ impl<W> Database<'_, W> {
     }
 
     pub(super) fn put(&mut self, key: &[u8], kind: u8, value: &[u8], expires: Option<Instant>) -> Result<(), Reply> {
-        self.put_stored(key, &[&[kind], value].concat(), expires)
+        self.work(value.len());
+        let mut head = inline_key(self.number, key);
+        head.push(kind);
+        // The kind is allocated as the end of the key, so that the value is copied once.
+        let content = self.store.allocate(&head, value).with_key_of(head.len() - 1);
+        let stored = self.store.put(self.now, self.place, content, self.terms(expires));
+        let full = || Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".into());
+        stored.map(|_| ()).map_err(|_| full())
     }
 
     /// Like [`put`](Self::put), with a value that begins with its kind.
     pub(super) fn put_stored(&mut self, key: &[u8], value: &[u8], expires: Option<Instant>) -> Result<(), Reply> {
-        self.work(value.len());
-        let content = self.store.allocate(&inline_key(self.number, key), value);
-        let stored = self.store.put(self.now, self.place, content, self.terms(expires));
-        let full = || Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".into());
-        stored.map(|_| ()).map_err(|_| full())
+        let (kind, value) = value.split_first().ok_or_else(syntax_error)?;
+        self.put(key, *kind, value, expires)
     }
 
     /// Stores a text. A number under a key without a value begins a counter, as rate limiters do.
@@ -367,6 +375,10 @@ fn range(value: &[u8], first: i64, last: i64) -> &[u8] {
 
 pub(super) fn integer(text: &[u8]) -> Result<i64, Reply> {
     number(text).ok_or_else(|| Reply::error("value is not an integer or out of range"))
+}
+
+pub(super) fn wrong_kind() -> Reply {
+    Reply::Error("WRONGTYPE Operation against a key holding the wrong kind of value".into())
 }
 
 pub(super) fn syntax_error() -> Reply {

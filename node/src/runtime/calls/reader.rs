@@ -56,6 +56,11 @@ impl Reader {
         self.read.get_or_insert(now);
     }
 
+    /// Whether calls that began in place wait for something.
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub(super) fn has_time_left(&self) -> bool {
         !self.time_left.is_zero()
     }

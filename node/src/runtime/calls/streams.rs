@@ -165,8 +165,13 @@ async fn read(lane: &Lane, mut recv: RecvStream) {
                 Ok(taken) => from += taken,
                 Err(problem) => return close_malformed(lane, problem),
             }
-            // Lets the writer send replies, and other tasks run, before the next group of frames.
-            yield_once().await;
+            if from < to && reader.has_waiting() {
+                // What these calls wait for, such as copies, has to leave before the next group begins. Then both ends work at the same time.
+                tokio::task::yield_now().await;
+            } else {
+                // Lets the writer send replies, and other tasks run, before the next group of frames.
+                yield_once().await;
+            }
         }
         if from == to || to > BUFFER / 2 {
             buffer.copy_within(from..to, 0);

@@ -69,6 +69,11 @@ impl<W> Replica<W> {
         }
     }
 
+    /// How many changes have callers that wait for their copies.
+    pub(crate) fn awaited_changes(&self) -> usize {
+        self.pending.len()
+    }
+
     /// Lets a caller wait until the copies exist that its answer depends on. Returns false if they do.
     pub fn await_copies(&mut self, key: &[u8], caller: impl FnOnce() -> W) -> bool {
         if self.pending.is_empty() {
@@ -263,6 +268,7 @@ impl<W> Replica<W> {
         let peer = self.sender(from, time);
         self.time.hear(now, time);
         let (mut refused, mut outdated) = (Vec::new(), Vec::new());
+        self.entries.prefetch(items.iter().map(|item| (KeyHash(item.place), item.key.0)));
         // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
         let me = self.config.me;
         let is_leaving =

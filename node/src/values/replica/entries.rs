@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
+use smallvec::SmallVec;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
@@ -79,6 +80,13 @@ impl KeyValue {
     pub fn provided(bytes: Bytes, length: usize) -> Self {
         assert!(length <= bytes.len(), "the key is part of the bytes");
         Self::Provided(key_bytes(length), Box::new(bytes))
+    }
+
+    /// The same bytes, of which the first `length` are the key.
+    pub(crate) fn with_key_of(mut self, length: usize) -> Self {
+        let (Self::Owned(held, _) | Self::Provided(held, _)) = &mut self;
+        *held = key_bytes(length);
+        self
     }
 
     fn parts(&self) -> (&[u8], &[u8]) {
@@ -350,6 +358,18 @@ impl Entries {
     pub fn find(&self, place: KeyHash, key: &[u8]) -> Option<&Entry> {
         let group = &self.groups[self.layout.group_of(place)];
         group.position(self.hasher.hash_one(key), key).map(|at| &group.entries[at])
+    }
+
+    /// Loads the entries of several keys into the processor's cache. Each takes four loads from memory that depend on each other.
+    /// Stage by stage, those of all keys overlap.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = (KeyHash, &'a [u8])>) {
+        let hashed = keys.map(|(place, key)| (&self.groups[self.layout.group_of(place)], self.hasher.hash_one(key)));
+        let hashed: SmallVec<[(&Group, u64); 32]> = hashed.collect();
+        let found =
+            hashed.iter().filter_map(|(group, hash)| group.entries.get(*group.index.find(*hash, |_| true)? as usize));
+        let found: SmallVec<[&Entry; 32]> = found.collect();
+        let contents: SmallVec<[&[u8]; 32]> = found.iter().map(|entry| entry.content.parts().0).collect();
+        std::hint::black_box(contents.iter().filter_map(|content| content.first()).fold(0, |all, byte| all ^ byte));
     }
 
     /// The entry of a key, unless it has expired or was deleted.

@@ -22,6 +22,8 @@ use crate::values::replica::{Answer, Outgoing};
 pub(crate) const SERVICE: &str = "swimring.store";
 /// How long a request to another store may take. A process that is gone is noticed earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// So many changes leave without waiting for more.
+const WORTH_A_REQUEST: usize = 16;
 /// The shortest time between two looks at the timers.
 const TURN: Duration = Duration::from_millis(1);
 /// After a turn of checks, the store pauses this many times as long, up to a limit. Each check leads to copies and offers that cost several times
@@ -48,7 +50,9 @@ impl Store {
                 Some(answered) = in_flight.next() => Some(answered),
                 () = self.0.requests.notified() => {
                     // Other tasks that are ready may add their changes to the same request.
-                    yield_once().await;
+                    if self.with(Replica::awaited_changes) < Some(WORTH_A_REQUEST) {
+                        yield_once().await;
+                    }
                     None
                 }
             };
