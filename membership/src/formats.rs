@@ -18,8 +18,10 @@ impl Formats {
     pub const LONG_STREAMS: Self = Self(2);
     /// Entities: values of maps with field names, methods, and the other operations that came with them.
     pub const ENTITIES: Self = Self(4);
+    /// Collections: sets and sorted sets, the Redis commands that came with them, and copies that consist of edits.
+    pub const COLLECTIONS: Self = Self(8);
     /// All formats that this release understands.
-    pub const OWN: Self = Self(Self::RELAYED_PACKETS.0 | Self::LONG_STREAMS.0 | Self::ENTITIES.0);
+    pub const OWN: Self = Self(Self::RELAYED_PACKETS.0 | Self::LONG_STREAMS.0 | Self::ENTITIES.0 | Self::COLLECTIONS.0);
 
     /// Whether all formats in `others` are among these.
     pub const fn contains(self, others: Self) -> bool {

@@ -76,7 +76,7 @@ pub use self::{
     values::map::{
         Copies, Encoding, KeyCursor, KeyPage, ListedKey, MAP_NAME_BYTES_MAX, Map, MapError, Method, Turn, Watch,
     },
-    values::replica::entries::StoreLimits,
+    values::replica::entries::{Eviction, StoreLimits},
     values::store::Store,
 };
 pub use swimring_forwarder::{Limits, NotExecuted, Outcome, Unknown, Why};

@@ -16,7 +16,7 @@ use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement}
 use tower::Service;
 
 use super::address::follow_address;
-use super::extension::Extensions;
+use super::extension::{Extensions, Starting};
 use super::node::{Parts, Swimring, discover, follow};
 use super::renewal::{Renewal, keep_identity};
 use super::report;
@@ -332,7 +332,10 @@ impl Builder {
             tags: std::mem::take(&mut self.tags),
         };
         profile.validate()?;
-        self.assemble(identity, tls, (config, profile), state, (gossip_socket, calls_socket))
+        let hasher = KeyHasher::new(self.hashing, &identity.secret);
+        let withholds_keys =
+            self.extensions.prepare(Starting { system: &self.system, name: &identity.name, hasher }).await?;
+        self.assemble(identity, tls, (config, profile, withholds_keys), state, (gossip_socket, calls_socket))
     }
 
     fn check(&mut self) -> Result<(), StartError> {
@@ -365,7 +368,7 @@ impl Builder {
         mut self,
         identity: Identity,
         tls: Tls,
-        (config, profile): (Config, Profile),
+        (config, profile, withholds_keys): (Config, Profile, bool),
         state: State,
         (gossip_socket, calls_socket): (Socket, Socket),
     ) -> Result<Swimring, StartError> {
@@ -388,6 +391,7 @@ impl Builder {
             membership.remember_contacts(state.contacts());
             membership.remember_fence(state.fence());
         });
+        control.withhold_keys(clock.now(), withholds_keys);
         let remembered = state.members();
         let (me, peer) = (control.membership().record().instance(), control.membership().record().peer());
         let (gossip, to_dial) = gossip::start(GossipStart {

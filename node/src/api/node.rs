@@ -435,11 +435,14 @@ impl Swimring {
     }
 
     /// Stops the node at once, without leaving the cluster. The other members lose their connections and remove this
-    /// node as after a crash.
+    /// node as after a crash. A store that [saves](crate::Store::saved_in) writes its last changes.
     pub async fn close(&self) {
         self.0.calls.close().await;
         self.ask(ControlRequest::Close).await;
         let _ = tokio::time::timeout(Duration::from_secs(2), self.0.gossip.inbox.closed()).await;
+        if let Some(keeper) = self.keeper() {
+            keeper.close().await;
+        }
     }
 }
 

@@ -53,6 +53,16 @@ pub enum StartError {
         /// The cause.
         source: io::Error,
     },
+    /// The saved values cannot be read.
+    #[error(
+        "cannot use the saved values in {path}: {source}; to start without them, move the files away, or choose another directory with `--save` or `Store::saved_in`"
+    )]
+    Saved {
+        /// The directory.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
     /// A tag, the zone or the weight breaks its limit.
     #[error(transparent)]
     Profile(#[from] InvalidProfile),

@@ -132,7 +132,8 @@ async fn serve(
     let hangups = signal(SignalKind::hangup()).map_err(Failure::with(INTERNAL_ERROR))?;
     let render = install_metrics(dropped).map_err(Failure::with(INTERNAL_ERROR))?;
     let limits = StoreLimits { entries_max: args.max_entries, bytes_max: args.max_memory };
-    let store = Store::new(limits, args.copies);
+    let store = Store::new(limits, args.copies).evicting(args.eviction).expecting(args.expect);
+    let store = args.save.iter().fold(store, Store::saved_in);
     let state = args.state.clone().unwrap_or_else(|| args.identity.join("state"));
     let (address, port) = match &args.advertise {
         Some(place) => tokio::select! {

@@ -48,6 +48,8 @@ pub struct Control {
     takes_keys: bool,
     /// Whether the driver still builds the ring in which this node owns keys.
     lacks_ring: bool,
+    /// Whether the node still lacks what it needs to serve keys, such as its saved values.
+    withholds_keys: bool,
     waiting: BTreeMap<Target, Vec<(Delivery, Vec<u8>)>>,
     ready: VecDeque<(ConnId, Delivery, Vec<u8>)>,
     events: VecDeque<ControlEvent>,
@@ -108,6 +110,7 @@ impl Control {
             reach: Reach::new(now),
             takes_keys: true,
             lacks_ring: false,
+            withholds_keys: false,
             waiting: BTreeMap::new(),
             ready: VecDeque::new(),
             events: VecDeque::new(),

@@ -149,7 +149,9 @@ impl Situation {
     /// Everything that an operator should know, the most important first.
     pub fn problems(&self) -> Vec<Problem> {
         let rules = [
+            Self::awaited_nodes,
             Self::deaths,
+            Self::unsaved_values,
             Self::silence,
             Self::disk_and_log,
             Self::authorities,
@@ -393,6 +395,9 @@ impl Situation {
 
     fn joining(&self) -> Vec<Problem> {
         let uptime = |member: &MemberSeen| member.report.as_ref().map_or(0, |report| report.uptime_s);
+        if !self.awaited_nodes().is_empty() {
+            return Vec::new();
+        }
         if let [only] = &*self.members
             && only.phase == Phase::Joining
         {

@@ -177,6 +177,33 @@ pub struct DataCounts {
     pub missing_copies: usize,
     /// What the last deaths of members have cost. `None`: it knows of none.
     pub toll: Option<Toll>,
+    /// Whether it evicts values when it is full.
+    pub evicts: bool,
+    /// How many it has evicted.
+    pub evicted: u64,
+    /// How it saves its values. `None`: it does not.
+    pub saving: Option<SavingReport>,
+}
+
+/// How a member saves its values.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SavingReport {
+    /// Whether it has not taken its saved values yet, and so owns no keys.
+    pub is_loading: bool,
+    /// The nodes whose saved values it waits for.
+    pub awaited: Vec<String>,
+    /// If no node has saved values: how many more members it waits for.
+    pub awaited_members: usize,
+    /// The bytes of its files.
+    pub file_bytes: u64,
+    /// For how long changes have not reached the disk. 0 if the disk keeps up.
+    pub unsaved_for_s: u64,
+    /// Why it cannot write.
+    pub problem: Option<String>,
+    /// How many bytes of its files were damaged when it started.
+    pub damaged_bytes: u64,
 }
 
 /// What the death of members has cost.

@@ -2,6 +2,7 @@
 //!
 //! The server splits commands by key, and sends each part to the owner. There, [`run::Database`] runs it.
 
+mod collections;
 pub mod glob;
 mod hashes;
 pub mod header;
@@ -13,6 +14,8 @@ pub mod pattern;
 pub mod renames;
 pub mod reply;
 pub mod run;
+mod sets;
+mod sorted_sets;
 pub mod split;
 pub mod table;
 

@@ -1,5 +1,5 @@
 //! Runs a script on copies of its keys, without the lock of the store. What it has changed is stored at once, if nothing else has
-//! changed the keys meanwhile.
+//! changed the keys meanwhile. The copy of a large collection shares its elements, and only its edits are stored.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -15,15 +15,16 @@ use super::channels::{Channels, Kind, Message};
 use super::lua::{self, Exceeded, Limits};
 use super::service::{Batch, unix_ms};
 use crate::redis::commands::reply::Reply;
-use crate::redis::commands::run::Database;
+use crate::redis::commands::run::{Database, full};
 use crate::redis::commands::split::{Command, split};
 use crate::redis::commands::table::{self, Keys, count_keys};
 use crate::redis::commands::{database_of, header, parser, stored_key};
 use crate::runtime::service::Request;
 use crate::telemetry::metrics;
 use crate::values::replica::cells::Layout;
+use crate::values::replica::collection::{Collection, Kind as CollectionKind, growth};
 use crate::values::replica::counter::Writer;
-use crate::values::replica::entries::{Change, Entry, KeyValue, StoreLimits};
+use crate::values::replica::entries::{Change, Entry, KeyValue, PeerId, StoreLimits};
 use crate::values::replica::{self, StoreConfig, Terms};
 use crate::values::store::{Copied, Replica, Retry, Step, Store};
 
@@ -33,6 +34,9 @@ const QUICK: Limits = Limits { time: Duration::from_millis(1), memory_bytes: 1 <
 const QUICK_TEXT_BYTES_MAX: usize = 64 << 10;
 /// The most that a script may use.
 const LONG: Limits = Limits { time: Duration::from_millis(100), memory_bytes: 64 << 20 };
+
+/// For whom the copies of collections remember their edits: the store.
+const STORE: PeerId = PeerId(1);
 
 /// A script, and what it gets.
 pub(super) struct Script {
@@ -50,6 +54,8 @@ struct Start {
     place: KeyHash,
     writer: Writer,
     limits: StoreLimits,
+    /// Whether all members know the commands that came with sets.
+    has_collections: bool,
     /// The databases whose keys it has.
     databases: Vec<u8>,
     /// What its keys have, and the names under which they are stored.
@@ -57,17 +63,51 @@ struct Start {
 }
 
 /// What a key has, or had before it was deleted.
-#[derive(Clone, PartialEq)]
 struct Held {
     /// `None`: it was deleted.
     value: Option<Vec<u8>>,
+    /// The collection, if it is open. The value is only its kind then.
+    collection: Option<Collection>,
     expires: Option<Instant>,
     version: u64,
     writes: u32,
 }
 
-/// What a script has made of a key: its value and expiry, unless it has deleted it.
-type New = Option<(Vec<u8>, Option<Instant>)>;
+/// What a script has made of a key.
+enum New {
+    Deleted,
+    /// A value, and when it expires.
+    Whole(Vec<u8>, Option<Instant>),
+    /// The edits of its collection, and when that expires.
+    Edited(Vec<u8>, Option<Instant>),
+}
+
+impl New {
+    fn of(entry: Option<&Entry>) -> Self {
+        match entry.map(|entry| (entry, entry.lacked_by(STORE))) {
+            None => Self::Deleted,
+            Some((entry, None)) => Self::Whole(entry.whole().into_owned(), entry.expires()),
+            Some((entry, Some(lacked))) => Self::Edited(lacked.edits.clone(), entry.expires()),
+        }
+    }
+
+    /// What the key had before.
+    fn before(held: Option<&Held>) -> Self {
+        let Some(Held { value: Some(value), collection, expires, .. }) = held else { return Self::Deleted };
+        Self::Whole(collection.as_ref().map_or_else(|| value.clone(), Collection::encode), *expires)
+    }
+
+    /// Whether it may take more room than what the key had before.
+    fn grows(&self, held: Option<&Held>) -> bool {
+        match self {
+            Self::Deleted => false,
+            Self::Whole(new, _) => {
+                held.and_then(|held| held.value.as_ref()).is_none_or(|before| new.len() > before.len())
+            }
+            Self::Edited(edits, _) => growth(edits).0 > 0,
+        }
+    }
+}
 
 /// What a script has done.
 struct Done {
@@ -131,7 +171,8 @@ impl Script {
         let ((start, versions), _) = store.read(request, &names, |replica, now| {
             let keys = names.iter().map(|name| (held(replica, now, request.hash, name), name.clone())).collect();
             let (place, writer, limits) = (request.hash, replica.writer(now), store.limits());
-            Arc::new(Start { now, place, writer, limits, databases: databases.to_vec(), keys })
+            let has_collections = store.has_collections();
+            Arc::new(Start { now, place, writer, limits, has_collections, databases: databases.to_vec(), keys })
         })?;
         let ran = if is_long {
             let (script, start, channels) = (Arc::clone(self), Arc::clone(&start), Arc::clone(channels));
@@ -219,12 +260,14 @@ impl<'a> Running<'a> {
     fn run(mut self, limits: Limits) -> Result<Done, Again> {
         let Start { now, place, ref keys, .. } = *self.start;
         for (held, name) in keys {
-            if let Some(Held { value, expires, version, writes }) = held {
+            if let Some(Held { value, collection, expires, version, writes }) = held {
                 let (content, is_deleted) =
                     (KeyValue::new(name, value.as_deref().unwrap_or_default()), value.is_none());
                 let (expires, version, writes) = (*expires, *version, *writes);
                 let entry = Change { place, content, version, expires, writes, copies: 0, is_deleted };
-                if self.copies.restore(now, entry).is_err() {
+                if let Some(collection) = collection {
+                    self.copies.restore_open(entry, collection.clone(), STORE);
+                } else if self.copies.restore(now, entry).is_err() {
                     return Ok(Done::only(full()));
                 }
             }
@@ -251,8 +294,7 @@ impl<'a> Running<'a> {
         }
         let changed = keys.iter().zip(versions).enumerate();
         let changed = changed.filter(|(_, ((_, name), before))| version(&self.copies, name) != *before);
-        let value = |entry: &Entry| (entry.content().value().to_vec(), entry.expires());
-        let changes = changed.map(|(number, ((_, name), _))| (number, self.copies.get(now, place, name).map(value)));
+        let changes = changed.map(|(number, ((_, name), _))| (number, New::of(self.copies.get(now, place, name))));
         Ok(Done { answer, changes: changes.collect(), messages: self.messages })
     }
 
@@ -265,6 +307,10 @@ impl<'a> Running<'a> {
         };
         if !spec.takes(command.len()) {
             return Err(Reply::error("Wrong number of args calling Redis command from script"));
+        }
+        if !self.start.has_collections && spec.needs_collections() {
+            self.is_lost = true;
+            return Err(spec.not_yet());
         }
         match (spec.keys, spec.name) {
             (Keys::None, name) => self.call_without_keys(name, &command),
@@ -333,40 +379,37 @@ fn not_allowed() -> Reply {
 /// Stores what a script has changed. Returns false if it does not fit, and nothing has changed then.
 fn write(replica: &mut Replica, (now, copies): (Instant, u8), start: &Start, changes: &[(usize, New)]) -> bool {
     let terms = |expires| Terms { expires, copies, awaits_copies: true };
-    let length = |value: Option<&Vec<u8>>| value.map_or(0, |value| value.len() + 1);
-    let before = |number: usize| start.keys[number].0.as_ref().filter(|held| held.value.is_some());
-    let grows = |(number, new): &&(usize, New)| {
-        length(new.as_ref().map(|(value, _)| value)) > length(before(*number).and_then(|held| held.value.as_ref()))
-    };
-    let mut set = |number: usize, new: Option<(&Vec<u8>, Option<Instant>)>| match new {
-        None => {
-            replica.delete(now, start.place, &start.keys[number].1, terms(None));
-            true
-        }
-        Some((value, expires)) => {
-            let content = replica.allocate(&start.keys[number].1, value);
-            replica.put(now, start.place, content, terms(expires)).is_ok()
+    let mut set = |number: usize, new: &New| {
+        let name = &start.keys[number].1;
+        match new {
+            New::Deleted => {
+                replica.delete(now, start.place, name, terms(None));
+                true
+            }
+            New::Whole(value, expires) => {
+                replica.put(now, start.place, replica.allocate(name, value), terms(*expires)).is_ok()
+            }
+            New::Edited(edits, expires) => replica.edit(now, (start.place, name), edits, terms(*expires)).is_ok(),
         }
     };
     // Only what grows can be refused, so it comes first.
-    let (growing, others): (Vec<_>, Vec<_>) = changes.iter().partition(grows);
+    let held = |number: usize| start.keys[number].0.as_ref();
+    let (growing, others): (Vec<_>, Vec<_>) = changes.iter().partition(|(number, new)| new.grows(held(*number)));
     for (stored, (number, new)) in growing.iter().enumerate() {
-        if !set(*number, new.as_ref().map(|(value, expires)| (value, *expires))) {
-            for (number, _) in &growing[..stored] {
-                set(*number, before(*number).and_then(|held| Some((held.value.as_ref()?, held.expires))));
-            }
+        if !set(*number, new) {
+            growing[..stored].iter().for_each(|(number, _)| _ = set(*number, &New::before(held(*number))));
             return false;
         }
     }
-    others.into_iter().all(|(number, new)| set(*number, new.as_ref().map(|(value, expires)| (value, *expires))))
+    others.into_iter().all(|(number, new)| set(*number, new))
 }
 
-fn full() -> Reply {
-    Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".into())
-}
-
-fn held(replica: &Replica, now: Instant, place: KeyHash, name: &[u8]) -> Option<Held> {
+fn held(replica: &mut Replica, now: Instant, place: KeyHash, name: &[u8]) -> Option<Held> {
+    if replica.get(now, place, name).is_some_and(|entry| CollectionKind::of(entry.content().value()).is_some()) {
+        replica.open(place, name);
+    }
     let entry = replica.entries().find(place, name)?;
     let value = entry.is_live(now).then(|| entry.content().value().to_vec());
-    Some(Held { value, expires: entry.expires(), version: entry.version(), writes: entry.writes() })
+    let collection = entry.collection().filter(|_| value.is_some()).cloned();
+    Some(Held { value, collection, expires: entry.expires(), version: entry.version(), writes: entry.writes() })
 }

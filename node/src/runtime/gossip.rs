@@ -358,6 +358,8 @@ impl Driver {
                 self.update_phase();
                 self.publish_waiters.push(done);
             }
+            ControlRequest::ReleaseKeys => self.control.withhold_keys(now, false),
+            ControlRequest::IsJoined(reply) => _ = reply.send(self.control.membership().is_joined()),
             ControlRequest::Connections(done) => {
                 let _ = done.send(self.conns.values().map(|conn| conn.connection.clone()).collect());
             }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use futures_util::future::BoxFuture;
 use swimring_ring::KeyHash;
 
 use crate::proto::report::DataCounts;
@@ -24,6 +25,9 @@ pub(crate) trait Keeper: Send + Sync + std::fmt::Debug {
 
     /// Notes that all members have said that they lack no copies.
     fn note_whole(&self);
+
+    /// Waits until everything is saved that has to be. Called when the node serves no more calls.
+    fn close(&self) -> BoxFuture<'_, ()>;
 }
 
 /// The keeper of a node, once one has registered.

@@ -21,6 +21,7 @@ use super::kv::{ABSENT, Command, FULL, MISROUTED, MOVED, SERVICE};
 use crate::api::node::{CallRequest, Swimring};
 use crate::runtime::calls::CallResponse;
 use crate::telemetry::metrics;
+use crate::values::store::Store;
 
 /// Most bytes of a value.
 pub const VALUE_BYTES_MAX: usize = 16 * 1_024 * 1_024 - 1_024;
@@ -77,6 +78,13 @@ async fn serve(State(service): State<Http>, request: Request) -> Response {
             return refusal_response(owner, (StatusCode::REQUEST_TIMEOUT, "the body took too long\n").into_response());
         }
     };
+    if service.node.store().is_some_and(Store::is_awaiting_nodes) {
+        let text = "nothing was done: the cluster waits for nodes with saved values\n";
+        return refusal_response(
+            None,
+            (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], text).into_response(),
+        );
+    }
     let mut call = CallRequest::new(SERVICE, key, command.encode(&body));
     drop(body);
     if command == Command::Get {

@@ -132,6 +132,9 @@ fn problem(node: &Swimring, departure: &Departure) -> Option<&'static str> {
     let phase = view.member(view.me().node).map(|own| own.record.phase());
     match phase {
         _ if departure.begun.is_cancelled() => Some("this node leaves"),
+        _ if node.store().is_some_and(Store::is_awaiting_nodes) => {
+            Some("the cluster waits for nodes with saved values")
+        }
         // Only at first: later, a node stays ready while values move.
         _ if node.is_ready() => {
             let is_complete = node.store().is_none_or(Store::was_complete);

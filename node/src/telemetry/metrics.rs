@@ -67,6 +67,14 @@ pub const ENTRY_BYTES: &str = "swimring_entry_bytes";
 pub const ENTRIES_LIMIT: &str = "swimring_entries_limit";
 /// Most bytes of keys and values that this node keeps.
 pub const ENTRY_BYTES_LIMIT: &str = "swimring_entry_bytes_limit";
+/// Values that this node has evicted to make room.
+pub const EVICTED: &str = "swimring_entries_evicted_total";
+/// Bytes of the files in which this node saves its values.
+pub const SAVED_BYTES: &str = "swimring_saved_bytes";
+/// For how many seconds changes have not reached the disk.
+pub const UNSAVED_SECONDS: &str = "swimring_unsaved_seconds";
+/// Nodes that this one waits for before it serves saved values.
+pub const AWAITED_NODES: &str = "swimring_awaited_nodes";
 /// Whether this node takes keys: 0 or 1.
 pub const READY: &str = "swimring_ready";
 /// Members, by state.
@@ -139,6 +147,10 @@ pub(crate) fn describe() {
     describe_gauge!(ENTRY_BYTES, Unit::Bytes, "bytes of these values and their keys");
     describe_gauge!(ENTRIES_LIMIT, "most values that this node keeps");
     describe_gauge!(ENTRY_BYTES_LIMIT, Unit::Bytes, "most bytes of keys and values that this node keeps");
+    describe_counter!(EVICTED, "values that this node has evicted to make room");
+    describe_gauge!(SAVED_BYTES, Unit::Bytes, "bytes of the files in which this node saves its values");
+    describe_gauge!(UNSAVED_SECONDS, Unit::Seconds, "for how long changes have not reached the disk");
+    describe_gauge!(AWAITED_NODES, "nodes that this one waits for before it serves saved values");
     describe_gauge!(READY, "whether this node takes keys");
     describe_gauge!(MEMBERS, "members by state");
     describe_counter!(MEMBERSHIP, "actions and refusals of the membership protocol");
@@ -494,6 +506,12 @@ pub(crate) fn observe_store(counts: &DataCounts) {
     }
     gauge!(ENTRIES).set(counts.entries as f64);
     gauge!(ENTRY_BYTES).set(counts.bytes as f64);
+    counter!(EVICTED).absolute(counts.evicted);
+    if let Some(saving) = &counts.saving {
+        gauge!(SAVED_BYTES).set(saving.file_bytes as f64);
+        gauge!(UNSAVED_SECONDS).set(saving.unsaved_for_s as f64);
+        gauge!(AWAITED_NODES).set((saving.awaited.len() + saving.awaited_members) as f64);
+    }
 }
 
 #[cfg(all(test, feature = "command"))]

@@ -1,11 +1,21 @@
-//! The disk of a simulated node: it keeps the state directory while the node is down.
+//! The disk of a simulated node: it keeps the state directory and the saved values while the node is down.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::transport::system::StateDirectory;
+use crate::transport::system::{SaveDirectory, StateDirectory};
+
+/// How the disk of a node fails when it saves values.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum DiskFault {
+    /// It takes half of each write.
+    Full,
+    /// Nothing can be written or removed.
+    ReadOnly,
+}
 
 /// The files of one node. Clones are the same disk.
 #[derive(Clone, Debug, Default)]
@@ -16,6 +26,7 @@ struct Content {
     files: BTreeMap<PathBuf, Vec<u8>>,
     /// The directories that a process has open.
     open: Vec<PathBuf>,
+    fault: Option<DiskFault>,
 }
 
 impl Disk {
@@ -25,7 +36,17 @@ impl Disk {
 
     /// Another disk with the same files.
     pub fn copy(&self) -> Self {
-        Self(Arc::new(Mutex::new(Content { files: self.lock().files.clone(), open: Vec::new() })))
+        Self(Arc::new(Mutex::new(Content { files: self.lock().files.clone(), open: Vec::new(), fault: None })))
+    }
+
+    pub(super) fn set_fault(&self, fault: Option<DiskFault>) {
+        self.lock().fault = fault;
+    }
+
+    /// Lets `change` have the files with saved values.
+    pub(super) fn change_saved(&self, change: impl FnOnce(Vec<&mut Vec<u8>>)) {
+        let is_saved = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "values");
+        change(self.lock().files.iter_mut().filter(|(path, _)| is_saved(path)).map(|(_, bytes)| bytes).collect());
     }
 
     pub(super) fn open(&self, directory: &Path) -> io::Result<OpenDirectory> {
@@ -59,6 +80,45 @@ impl StateDirectory for OpenDirectory {
         let bytes = content.files.remove(&self.path.join(from)).ok_or(io::ErrorKind::NotFound)?;
         content.files.insert(self.path.join(to), bytes);
         Ok(())
+    }
+}
+
+impl OpenDirectory {
+    fn writable(&self) -> io::Result<MutexGuard<'_, Content>> {
+        Some(self.disk.lock())
+            .filter(|content| content.fault != Some(DiskFault::ReadOnly))
+            .ok_or_else(|| io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+}
+
+impl SaveDirectory for OpenDirectory {
+    fn list(&self) -> io::Result<Vec<String>> {
+        let content = self.disk.lock();
+        Ok(content.files.keys().filter_map(|path| Some(path.strip_prefix(&self.path).ok()?.to_str()?.into())).collect())
+    }
+
+    fn read(&self, name: &str, bytes: &mut Vec<u8>) -> io::Result<()> {
+        StateDirectory::read(self, name).map(|read| bytes.extend(read))
+    }
+
+    fn append(&self, name: &str, length: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut content = self.writable()?;
+        let is_full = content.fault == Some(DiskFault::Full);
+        let file = content.files.entry(self.path.join(name)).or_default();
+        if file.len() as u64 != length {
+            return Err(io::Error::other("the file is not as long as what was written to it"));
+        }
+        file.extend_from_slice(&bytes[..if is_full { bytes.len() / 2 } else { bytes.len() }]);
+        if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        drop(self.writable()?);
+        StateDirectory::rename(self, from, to)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.writable().map(|mut content| _ = content.files.remove(&self.path.join(name)))
     }
 }
 

@@ -39,6 +39,7 @@ mod system;
 mod trace;
 mod world;
 
+pub use self::disk::DiskFault;
 pub use self::runs::Runs;
 pub use self::seeds::{Seeds, seeds};
 pub use self::sim::Sim;

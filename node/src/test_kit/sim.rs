@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::disk::Disk;
+use super::disk::{Disk, DiskFault};
 use super::world::{App, Request, Shared, Slot};
 use crate::api::builder::{Builder, StartError};
 use crate::api::node::Swimring;
@@ -156,7 +156,7 @@ impl Sim {
         finish((number, self.begin(number))).await
     }
 
-    /// Starts a node again with an empty state directory, as on a new machine. Kills it first if it runs.
+    /// Starts a node again with an empty disk, as on a new machine. Kills it first if it runs.
     ///
     /// # Panics
     /// If it does not start.
@@ -165,6 +165,20 @@ impl Sim {
         self.end(number).await;
         self.0.lock().slots[number].disk = Disk::default();
         finish((number, self.begin(number))).await
+    }
+
+    /// Lets the disk of a node fail when it [saves values](crate::Store::saved_in), or work again.
+    pub fn fail_disk(&self, number: usize, fault: Option<DiskFault>) {
+        self.note(format!("the disk of n{number} has the fault {fault:?}"));
+        self.0.lock().slots[number].disk.set_fault(fault);
+    }
+
+    /// Changes the files with the saved values of a node, which come in the order in which they were written. A test can tear the last one,
+    /// or damage any.
+    pub fn damage_saved(&self, number: usize, damage: impl FnOnce(Vec<&mut Vec<u8>>)) {
+        self.note(format!("the saved values of n{number} are damaged"));
+        let disk = self.0.lock().slots[number].disk.clone();
+        disk.change_saved(damage);
     }
 
     /// Stops all tasks of a node until [`resume`](Self::resume), as a suspended virtual machine does.

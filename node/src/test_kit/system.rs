@@ -14,7 +14,7 @@ use super::host::Clock;
 use super::identities::identity_of;
 use super::network::{Network, address_of};
 use crate::transport::identity::{Identity, IdentityError};
-use crate::transport::system::{Resolving, Socket, StateDirectory, System};
+use crate::transport::system::{Resolving, SaveDirectory, Socket, StateDirectory, System};
 
 /// What a node's clock shows when the simulation begins. It is never zero in production either.
 const CLOCK_BEGINS_AT: Duration = Duration::from_secs(1_000);
@@ -80,6 +80,10 @@ impl System for SimulatedSystem {
     }
 
     fn state(&self, directory: &Path) -> io::Result<Box<dyn StateDirectory>> {
+        Ok(Box::new(self.disk.open(directory)?))
+    }
+
+    fn saved(&self, directory: &Path) -> io::Result<Box<dyn SaveDirectory>> {
         Ok(Box::new(self.disk.open(directory)?))
     }
 

@@ -12,6 +12,7 @@ pub mod identity;
 mod identity_text;
 pub(crate) mod keep_alive;
 pub(crate) mod relay;
+mod save_directory;
 mod socket_watch;
 mod state_directory;
 pub(crate) mod stream_limits;

@@ -44,7 +44,7 @@ impl Files {
     /// [`WouldBlock`](io::ErrorKind::WouldBlock).
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         fs::create_dir_all(path)?;
-        Ok(Self { path: path.into(), _lock: lock(path)? })
+        Ok(Self { path: path.into(), _lock: lock(&path.join("lock"))? })
     }
 }
 
@@ -62,9 +62,9 @@ impl StateDirectory for Files {
     }
 }
 
-/// Locks the directory for this process. Some network file systems have no locks; there, only the check for duplicate
+/// Locks a directory, by a file in it, for this process. Some network file systems have no locks; there, only the check for duplicate
 /// names keeps two processes apart.
-fn lock(directory: &Path) -> io::Result<fs::File> {
+pub(super) fn lock(path: &Path) -> io::Result<fs::File> {
     let mut options = fs::OpenOptions::new();
     options.create(true).truncate(false).write(true);
     #[cfg(unix)]
@@ -74,7 +74,7 @@ fn lock(directory: &Path) -> io::Result<fs::File> {
         // owner could have made it a link to another user's file.
         options.mode(0o600).custom_flags(OFlags::NOFOLLOW.bits() as i32);
     }
-    let file = options.open(directory.join("lock"))?;
+    let file = options.open(path)?;
     #[cfg(unix)]
     if rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
         return Err(io::Error::new(io::ErrorKind::WouldBlock, "another running node uses it"));

@@ -17,6 +17,8 @@ use tokio::task::JoinHandle;
 
 use super::certs::random;
 use super::identity::{Identity, IdentityError};
+pub use super::save_directory::SaveDirectory;
+use super::save_directory::SavedFiles;
 use super::state_directory::Files;
 pub use super::state_directory::StateDirectory;
 use super::udp_socket::UdpSocket;
@@ -105,6 +107,14 @@ pub trait System: Send + Sync + 'static {
     /// [`WouldBlock`](io::ErrorKind::WouldBlock) if another process has it open, or why it cannot be used.
     fn state(&self, directory: &Path) -> io::Result<Box<dyn StateDirectory>> {
         Ok(Box::new(Files::open(directory)?))
+    }
+
+    /// Opens the directory for saved values for this process alone. It need not exist yet.
+    ///
+    /// # Errors
+    /// [`WouldBlock`](io::ErrorKind::WouldBlock) if another process has it open, or why it can never be used.
+    fn saved(&self, directory: &Path) -> io::Result<Box<dyn SaveDirectory>> {
+        Ok(Box::new(SavedFiles::open(directory)?))
     }
 
     /// Looks up the addresses of a seed, which is given as `HOST:PORT`.

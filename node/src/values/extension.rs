@@ -1,7 +1,8 @@
 //! Makes values a part of a node: their settings and their services.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use futures_util::future::BoxFuture;
 use swimring_forwarder::Limits;
 
 use super::map::functions::Functions;
@@ -9,9 +10,10 @@ use super::map::sending::{Sending, follow_releases};
 use super::map::waits::Waits;
 use super::map::{keys, later, service, watching, wire};
 use super::replica::MESSAGE_BYTES_MAX_MIN;
+use super::store::loading::{self, Loaded};
 use super::store::{Store, driver};
 use crate::api::builder::{Builder, StartError};
-use crate::api::extension::{Extension, Extensions};
+use crate::api::extension::{Extension, Extensions, Starting};
 use crate::api::node::Swimring;
 use crate::runtime::calls::long_streams::StreamService;
 use crate::runtime::service::Entry;
@@ -26,6 +28,8 @@ pub(crate) struct Values {
     pub(super) functions: Functions,
     pub(super) sending: Arc<Sending>,
     pub(super) waits: Waits,
+    /// The saved values, until the node runs.
+    loaded: Mutex<Option<Loaded>>,
 }
 
 impl Extension for Values {
@@ -37,9 +41,22 @@ impl Extension for Values {
         if is_too_short { Err(StartError::BodiesForStore(limits.body_bytes_max)) } else { Ok(()) }
     }
 
+    fn prepare<'a>(&'a self, starting: &'a Starting<'a>) -> BoxFuture<'a, Result<bool, StartError>> {
+        Box::pin(async {
+            let Some(store) = &self.store else { return Ok(false) };
+            let loaded = store.read_files(starting).await?;
+            let withholds_keys = loaded.is_some();
+            *self.loaded.lock().unwrap_or_else(PoisonError::into_inner) = loaded;
+            Ok(withholds_keys)
+        })
+    }
+
     fn services(&self, _all: &Extensions) -> Vec<(&'static str, Entry)> {
         // A node without a store has to say so to other stores.
-        let mut services = vec![(driver::SERVICE, driver::service(Arc::clone(&self.first)))];
+        let mut services = vec![
+            (driver::SERVICE, driver::service(Arc::clone(&self.first))),
+            (loading::SERVICE, loading::service(Arc::clone(&self.first))),
+        ];
         if let Some(store) = &self.store {
             services.push((wire::SERVICE, service::service(store.clone(), self.functions.clone())));
             services.push((keys::SERVICE, keys::service(store.clone())));
@@ -57,6 +74,9 @@ impl Extension for Values {
             tokio::spawn(store.clone().follow(node.clone()));
             store.change(|replica| replica.set_merger(Arc::new(self.functions.clone())));
             node.0.calls.spawn(later::run_timers(store.clone(), Arc::clone(&node.0.calls)));
+            if let Some(loaded) = self.loaded.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                tokio::spawn(store.load(node.clone(), loaded));
+            }
         }
     }
 }

@@ -25,24 +25,27 @@ use self::claims::Claim;
 use self::copies::Pending;
 use self::counter::Writer;
 use self::deaths::Deaths;
-use self::entries::{Change, Entries, Entry, Full, KeyValue, PeerId, StoreLimits};
+use self::entries::{Entries, Entry, KeyValue, PeerId, StoreLimits};
 use self::holders::KnownHolders;
 pub use self::merging::Merger;
 use self::missing::Missing;
-use self::peer::{Peer, VersionRef};
+use self::peer::Peer;
 pub use self::progress::Progress;
 use self::requests::Sent;
 pub use self::requests::{Answer, Outgoing};
+use self::saving::Saving;
 pub use self::surroundings::Surroundings;
 use self::time::SharedTime;
 use self::wakeups::Wakeups;
 pub use self::wakeups::WatcherId;
+use self::writes::Evictions;
 
 mod by_number;
 pub mod cells;
 mod changes;
 mod checks;
 mod claims;
+pub(crate) mod collection;
 mod copies;
 pub mod counter;
 pub mod deaths;
@@ -57,11 +60,14 @@ mod offers;
 mod peer;
 mod progress;
 mod requests;
+pub mod saving;
 mod surroundings;
 #[cfg(test)]
 mod tests;
 mod time;
+mod tree;
 mod wakeups;
+mod writes;
 
 /// The number of groups, as a power of two. With a million entries each group has about 250, and a look at all of them takes less
 /// than a microsecond.
@@ -167,6 +173,8 @@ pub struct Replica<W> {
     deaths: Deaths,
     wakeups: Wakeups<W>,
     merger: Option<Arc<dyn Merger>>,
+    evictions: Evictions,
+    saving: Saving,
 }
 
 impl<W> Replica<W> {
@@ -202,6 +210,8 @@ impl<W> Replica<W> {
             deaths: Deaths::default(),
             wakeups: Wakeups::default(),
             merger: None,
+            evictions: Evictions::default(),
+            saving: Saving::default(),
             config,
         }
     }
@@ -266,6 +276,11 @@ impl<W> Replica<W> {
         self.check_all(now);
     }
 
+    /// Notes which of the other members take the edits of collections. To be called after [`observe`](Self::observe).
+    pub(crate) fn observe_formats(&mut self, takes_edits: impl Fn(NodeId) -> bool) {
+        self.peers.iter_mut().for_each(|(node, peer)| peer.takes_edits = takes_edits(*node));
+    }
+
     /// Drops the entries of other owners: of a store that cannot give them to anybody. With `all`, drops the others as well.
     pub fn drop_lost(&mut self, all: bool) {
         let Some(seen) = &self.surroundings else { return };
@@ -305,49 +320,6 @@ impl<W> Replica<W> {
     /// The value of a key that this node serves.
     pub fn get(&self, now: Instant, place: KeyHash, key: &[u8]) -> Option<&Entry> {
         self.entries.get(now, place, key)
-    }
-
-    /// Stores a value under a key that this node serves. Returns its version.
-    ///
-    /// # Errors
-    /// If it does not fit, or is too long to be copied. Nothing changed then.
-    pub fn put(&mut self, now: Instant, place: KeyHash, content: KeyValue, terms: Terms) -> Result<u64, Full> {
-        if content.bytes() + FRAME_BYTES > self.config.message_bytes_max {
-            return Err(Full);
-        }
-        let version = self.next_version(now);
-        let writes = self.get(now, place, content.key()).map_or(0, Entry::writes).saturating_add(1);
-        let (key, due) = (self.entries.key_number(content.key()), entity::due(&content));
-        let Terms { expires, copies, awaits_copies } = terms;
-        self.entries.put(now, Change { place, content, version, expires, writes, copies, is_deleted: false })?;
-        self.copy(now, place, VersionRef { group: self.group(place), key, version }, copies, awaits_copies);
-        self.schedule(now, self.group(place), key, due);
-        self.release_watchers(place);
-        Ok(version)
-    }
-
-    /// Takes an entry as it was in another store of this process.
-    ///
-    /// # Errors
-    /// If it does not fit.
-    pub fn restore(&mut self, now: Instant, entry: Change) -> Result<(), Full> {
-        self.last_version = self.last_version.max(entry.version);
-        self.entries.take(now, entry)
-    }
-
-    /// Removes a key that this node serves. Returns whether it had a value.
-    pub fn delete(&mut self, now: Instant, place: KeyHash, key: &[u8], terms: Terms) -> bool {
-        let Some(held) = self.get(now, place, key) else { return false };
-        let (copies, writes) = (held.copies().max(terms.copies), 0);
-        let (version, content) = (self.next_version(now), KeyValue::new(key, b""));
-        let expires = Some(entries::deletion_ends(now));
-        let deletion = Change { place, content, version, expires, writes, copies, is_deleted: true };
-        self.entries.take(now, deletion).expect("a deletion always fits");
-        let change = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
-        self.copy(now, place, change, copies, terms.awaits_copies);
-        self.schedule(now, change.group, change.key, None);
-        self.release_watchers(place);
-        true
     }
 
     fn group(&self, place: KeyHash) -> u16 {
@@ -407,10 +379,7 @@ impl<W> Replica<W> {
             }
         }
         self.missing.expire(now);
-        let is_incomplete = !self.missing.is_empty();
-        let settled = self.settled;
-        let keeps = |entry: &Entry| is_incomplete && entry.version() > settled;
-        let has_expired = self.entries.sweep_next(now, keeps);
+        let has_expired = self.sweep(now);
         self.spread_pending(now);
         while let Some((at, node)) = self.retries.first().copied().filter(|(at, _)| *at <= now) {
             self.retries.remove(&(at, node));

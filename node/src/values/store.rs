@@ -1,7 +1,8 @@
 //! The store of a node: runs operations on its replica once it serves their keys, and lets their answers wait for copies.
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::sync::atomic::AtomicBool;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
@@ -15,17 +16,21 @@ use tokio::sync::{Notify, oneshot};
 
 pub use self::contents::StoredData;
 pub(crate) use self::operations::{Copied, Mode, Retry, Step};
+use self::saving::Saving;
 use super::replica::GROUPS_LOG2;
 use super::replica::cells::Cells;
-use super::replica::entries::{KeyValue, StoreLimits};
+use super::replica::entries::{Eviction, KeyValue, StoreLimits};
 use crate::runtime::calls::{CallOptions, Calls};
 use crate::runtime::service::{Request, ServiceError};
 use crate::transport::system::Clock;
 
 mod contents;
 pub(super) mod driver;
+mod files;
 mod following;
+pub(super) mod loading;
 mod operations;
+mod saving;
 
 /// How long to wait before a call for a key that has just moved is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(5);
@@ -50,7 +55,13 @@ impl RefUnwindSafe for Store {}
 struct Shared {
     limits: StoreLimits,
     copies: u8,
+    settings: Mutex<Settings>,
     held: Mutex<Held>,
+    /// Whether all members know sets, sorted sets, and the commands that came with them.
+    has_collections: AtomicBool,
+    /// Whether this node waits for nodes with saved values, and whether its claims wait for such a node.
+    awaits_nodes: AtomicBool,
+    awaits_files: AtomicBool,
     /// The node's calls and its clock, once the store belongs to a node.
     node: OnceLock<(Weak<Calls>, Clock)>,
     /// Whether everything was here once.
@@ -61,6 +72,13 @@ struct Shared {
     timers: Notify,
     /// Notified when there may be requests for other stores.
     requests: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Settings {
+    eviction: Eviction,
+    saving: Option<Arc<Saving>>,
+    expected: usize,
 }
 
 #[derive(Debug, Default)]
@@ -99,7 +117,61 @@ impl Store {
     pub fn new(limits: StoreLimits, copies: u8) -> Self {
         let (held, node, was_complete) = (Mutex::default(), OnceLock::new(), AtomicBool::new(false));
         let (next, timers, requests) = (OnceLock::new(), Notify::new(), Notify::new());
-        Self(Arc::new(Shared { limits, copies, held, node, was_complete, next, timers, requests }))
+        let (settings, has_collections, awaits_nodes, awaits_files) = Default::default();
+        Self(Arc::new(Shared {
+            limits,
+            copies,
+            settings,
+            held,
+            has_collections,
+            awaits_nodes,
+            awaits_files,
+            node,
+            was_complete,
+            next,
+            timers,
+            requests,
+        }))
+    }
+
+    /// Saves the values in a directory, so that they survive a stop of the whole cluster. A power cut costs the last second at most. Set it
+    /// at all nodes, before the store is given to [`Builder::store`](crate::Builder::store). Default: values are in memory only.
+    ///
+    /// The node then takes no keys until the nodes with the other saved values are there.
+    #[must_use]
+    pub fn saved_in(self, directory: impl Into<PathBuf>) -> Self {
+        let directory = directory.into();
+        self.settings().saving = Some(Arc::new(Saving::new(std::path::absolute(&directory).unwrap_or(directory))));
+        self
+    }
+
+    /// How many members to wait for if none of those that are there has [saved values](Self::saved_in). A node that has lost its disk
+    /// cannot know otherwise that values exist. Default: 1.
+    #[must_use]
+    pub fn expecting(self, members: usize) -> Self {
+        self.settings().expected = members;
+        self
+    }
+
+    /// What the store does with a new value when it is full. Default: it refuses the value.
+    #[must_use]
+    pub fn evicting(self, policy: Eviction) -> Self {
+        self.settings().eviction = policy;
+        self.change(|replica| replica.set_eviction(policy));
+        self
+    }
+
+    pub(crate) fn eviction(&self) -> Eviction {
+        self.settings().eviction
+    }
+
+    /// Whether all members know sets, sorted sets, and the commands that came with them.
+    pub(crate) fn has_collections(&self) -> bool {
+        self.0.has_collections.load(Relaxed)
+    }
+
+    fn settings(&self) -> MutexGuard<'_, Settings> {
+        self.0.settings.lock().expect("nothing panics while it holds the lock")
     }
 
     fn lock(&self) -> MutexGuard<'_, Held> {
@@ -147,6 +219,7 @@ impl Store {
     fn release(&self, now: Instant, mut held: MutexGuard<'_, Held>) {
         let Held { replica: Some(replica), planned, is_sending, .. } = &mut *held else { return };
         let released: Vec<Caller> = std::iter::from_fn(|| replica.poll_released()).collect();
+        self.0.awaits_files.store(replica.awaits_files(), Relaxed);
         let sends = replica.has_requests() && !std::mem::replace(is_sending, true);
         if replica.is_due_before(now, *planned) {
             *planned = now;

@@ -3,9 +3,11 @@
 //! Each runs few seeds, so that all take seconds. `SWIMRING_TEST_SEED=0..100` runs more.
 
 mod clusters;
+mod collections;
 mod cuts;
 mod duplex;
 mod entities;
+mod eviction;
 mod faults;
 mod lifecycle;
 mod long_streams;
@@ -13,6 +15,7 @@ mod maps;
 mod pair;
 mod repetition;
 mod router;
+mod saving;
 mod speed;
 mod values;
 

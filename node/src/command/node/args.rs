@@ -3,10 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use swimring::server::admin::AdminAddress;
 use swimring::server::kv::ENTRIES_MAX;
-use swimring::{Name, is_seed};
+use swimring::{Eviction, Name, is_seed};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::filter::{ParseError, Targets};
 
@@ -43,7 +44,8 @@ pub(in crate::command) struct NodeArgs {
     /// that it remembers, and begins a cluster of its own if it finds none
     #[arg(long = "seed", env = "SWIMRING_SEED", value_name = "HOST:PORT", value_parser = seeds)]
     seeds: Vec<Seeds>,
-    /// Number of members that the cluster should have; `swimring health` reports when the node sees fewer
+    /// Number of members that the cluster should have; `swimring health` reports when the node sees fewer. With --save and no
+    /// saved values, the node waits for so many
     #[arg(long, env = "SWIMRING_EXPECT", default_value_t = 1, value_parser = whole::<usize>(0..=usize::MAX))]
     pub(super) expect: usize,
     /// Address to serve the key-value service on, over plain HTTP and without authentication; by default, none
@@ -62,6 +64,12 @@ pub(in crate::command) struct NodeArgs {
     /// Most memory for keys and values on this node, such as 512MiB or 4GiB
     #[arg(long, env = "SWIMRING_MAX_MEMORY", default_value = "1GiB", value_name = "SIZE", value_parser = size)]
     pub(super) max_memory: usize,
+    /// What a full node does with a new value, as in Redis: refuse it (`noeviction`, for sessions), or remove others (for caches)
+    #[arg(long, env = "SWIMRING_EVICTION", default_value = "noeviction", value_name = "POLICY", ignore_case = true, value_parser = eviction())]
+    pub(super) eviction: Eviction,
+    /// Directory to save the values in, so that they survive a stop of all nodes; by default, they are in memory only
+    #[arg(long, env = "SWIMRING_SAVE", value_name = "DIR")]
+    pub(super) save: Option<PathBuf>,
     /// How many other nodes keep a copy of each value, from 0 to 2; the answer to a write waits for them
     #[arg(long, env = "SWIMRING_COPIES", default_value_t = 1, value_name = "N", value_parser = whole::<u8>(0..=2))]
     pub(super) copies: u8,
@@ -118,6 +126,12 @@ pub(super) enum PresetArg {
 pub(super) enum LogFormat {
     Text,
     Json,
+}
+
+fn eviction() -> impl TypedValueParser<Value = Eviction> {
+    let policy = |name: String| Eviction::ALL.iter().copied().find(|policy| policy.name().eq_ignore_ascii_case(&name));
+    PossibleValuesParser::new(Eviction::ALL.iter().map(|policy| policy.name()))
+        .map(move |name| policy(name).unwrap_or_default())
 }
 
 fn tag(text: &str) -> Result<(String, String), String> {

@@ -24,13 +24,19 @@ impl Control {
         self.take_keys(now, self.takes_keys);
     }
 
+    /// Sets whether the node still lacks what it needs to serve keys. It stays a joining member meanwhile.
+    pub fn withhold_keys(&mut self, now: Instant, withholds_keys: bool) {
+        self.withholds_keys = withholds_keys;
+        self.take_keys(now, self.takes_keys);
+    }
+
     fn others_own_keys(&self) -> bool {
         self.membership.roster().iter().any(|(id, member)| id != self.me && member.owns())
     }
 
     fn update_phase(&mut self, now: Instant) {
         let waits = self.lacks_ring && self.membership.record().phase() == Phase::Joining && self.others_own_keys();
-        let phase = match self.membership.is_joined() && self.reach.may_own() && !waits {
+        let phase = match self.membership.is_joined() && self.reach.may_own() && !waits && !self.withholds_keys {
             _ if !self.takes_keys => Phase::Draining,
             true => Phase::Ready,
             false => Phase::Joining,

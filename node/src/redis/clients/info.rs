@@ -6,10 +6,13 @@ use bytes::Bytes;
 
 use super::CLIENTS_MAX;
 use super::connection::LIMITS;
+use crate::proto::report::SavingReport;
 use crate::redis::commands::glob::Pattern;
 use crate::redis::commands::reply::Reply;
 use crate::redis::commands::table::{COMMANDS, Keys, Spec};
 use crate::redis::commands::{DATABASES, REDIS_VERSION};
+use crate::values::replica::entries::Eviction;
+use crate::values::store::{Store, StoredData};
 
 /// What `INFO` tells of this node.
 pub(super) struct About<'a> {
@@ -17,16 +20,46 @@ pub(super) struct About<'a> {
     pub(super) clients: (u64, u64),
     pub(super) uptime: Duration,
     pub(super) port: &'a str,
-    /// The values, their bytes, and the most bytes.
-    pub(super) data: (usize, usize, usize),
+    pub(super) data: Data,
     /// How many scripts this node knows.
     pub(super) scripts: usize,
+}
+
+/// What `INFO` and `CONFIG GET` say of the store.
+#[derive(Default)]
+pub(super) struct Data {
+    stored: StoredData,
+    eviction: Eviction,
+    evicted: u64,
+    saving: Option<SavingReport>,
+    is_awaiting_nodes: bool,
+}
+
+impl Data {
+    pub(super) fn of(store: &Store) -> Self {
+        Self {
+            stored: store.data(),
+            eviction: store.eviction(),
+            evicted: store.evicted(),
+            saving: store.saving_report(),
+            is_awaiting_nodes: store.is_awaiting_nodes(),
+        }
+    }
+
+    fn persistence(&self) -> String {
+        let status = if self.saving.as_ref().is_some_and(|saving| saving.problem.is_some()) { "err" } else { "ok" };
+        let (saves, loading) = (u8::from(self.saving.is_some()), u8::from(self.is_awaiting_nodes));
+        format!(
+            "loading:{loading}\nrdb_bgsave_in_progress:0\nrdb_last_bgsave_status:ok\naof_enabled:{saves}\naof_last_write_status:{status}\n"
+        )
+    }
 }
 
 /// The answer to `INFO`, with the sections that were named, or all.
 pub(super) fn info(sections: &[String], about: &About<'_>) -> Reply {
     let (seconds, (clients, clients_so_far)) = (about.uptime.as_secs(), about.clients);
-    let (keys, bytes, bytes_max) = about.data;
+    let StoredData { entries: keys, bytes, bytes_max, .. } = about.data.stored;
+    let (policy, evicted) = (about.data.eviction.name(), about.data.evicted);
     let (version, process, days) = (env!("CARGO_PKG_VERSION"), std::process::id(), seconds / 86_400);
     let (used, most) = (human(bytes), human(bytes_max));
     let all: [(&str, String); 8] = [
@@ -46,12 +79,12 @@ pub(super) fn info(sections: &[String], about: &About<'_>) -> Reply {
             "Memory",
             format!(
                 "used_memory:{bytes}\nused_memory_human:{used}\nused_memory_peak:{bytes}\nused_memory_peak_human:{used}\n\
-                 maxmemory:{bytes_max}\nmaxmemory_human:{most}\nmaxmemory_policy:noeviction\nnumber_of_cached_scripts:{}\n",
+                 maxmemory:{bytes_max}\nmaxmemory_human:{most}\nmaxmemory_policy:{policy}\nnumber_of_cached_scripts:{}\n",
                 about.scripts
             ),
         ),
-        ("Persistence", "loading:0\nrdb_bgsave_in_progress:0\nrdb_last_bgsave_status:ok\naof_enabled:0\n".into()),
-        ("Stats", format!("total_connections_received:{clients_so_far}\n")),
+        ("Persistence", about.data.persistence()),
+        ("Stats", format!("total_connections_received:{clients_so_far}\nevicted_keys:{evicted}\n")),
         ("Replication", "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n".into()),
         ("Cluster", "cluster_enabled:0\n".into()),
         ("Swimring", format!("keys_on_this_node:{keys}\n")),
@@ -73,17 +106,17 @@ fn human(bytes: usize) -> String {
 }
 
 /// The answer to `CONFIG GET`: the settings that clients ask for, as they are here.
-pub(super) fn config(patterns: &[Bytes], bytes_max: usize) -> Reply {
+pub(super) fn config(patterns: &[Bytes], data: &Data) -> Reply {
     let patterns: Vec<Pattern> = patterns.iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())).collect();
-    let (bytes_max, clients_max) = (bytes_max.to_string(), CLIENTS_MAX.to_string());
+    let (bytes_max, clients_max) = (data.stored.bytes_max.to_string(), CLIENTS_MAX.to_string());
     let (databases, command_max) = (DATABASES.to_string(), LIMITS.bytes_max.to_string());
     let settings = [
-        ("appendonly", "no"),
+        ("appendonly", if data.saving.is_some() { "yes" } else { "no" }),
         ("cluster-enabled", "no"),
         ("databases", &databases),
         ("maxclients", &clients_max),
         ("maxmemory", &bytes_max),
-        ("maxmemory-policy", "noeviction"),
+        ("maxmemory-policy", data.eviction.name()),
         ("notify-keyspace-events", ""),
         ("proto-max-bulk-len", &command_max),
         ("save", ""),

@@ -19,8 +19,6 @@ use crate::redis::commands::run::VERSION;
 use crate::redis::commands::split::Command;
 use crate::redis::commands::table::{self, Keys, Spec};
 use crate::telemetry::metrics;
-use crate::values::store::Store;
-use crate::values::store::StoredData;
 
 mod transactions;
 
@@ -276,6 +274,14 @@ impl Session {
         if !spec.takes(command.len()) {
             return Err(wrong_number(spec.name));
         }
+        if let Some(store) = self.shared.node.store().filter(|_| spec.keys != Keys::None) {
+            if store.is_awaiting_nodes() {
+                return Err(keyed::not_joined("the cluster waits for nodes with saved values, see `swimring status`"));
+            }
+            if !store.has_collections() && spec.needs_collections() {
+                return Err(spec.not_yet());
+            }
+        }
         let is_allowed = || spec.name.ends_with("SUBSCRIBE") || ["PING", "QUIT", "RESET"].contains(&spec.name);
         if !self.is_third && !self.subscriptions.is_empty() && !is_allowed() {
             // Clients of the second version could not tell the answer from a message.
@@ -308,7 +314,7 @@ impl Session {
             "CLIENT" => self.client(&command[1..], &words),
             "COMMAND" => Ok(info::commands(&words)),
             "CONFIG" if words[0] == "GET" && words.len() == 1 => Err(wrong_number("config|get")),
-            "CONFIG" if words[0] == "GET" => Ok(info::config(&command[2..], self.data().bytes_max)),
+            "CONFIG" if words[0] == "GET" => Ok(info::config(&command[2..], &self.data())),
             "CONFIG" => Err(unknown_subcommand("CONFIG", &words[0])),
             "PUBLISH" | "SPUBLISH" => Ok(messages::publish(&self.shared.node, name, &command[1], &command[2]).await),
             "PUBSUB" => messages::inspect(&self.shared.node, &command[1..]).await,
@@ -322,12 +328,12 @@ impl Session {
             }
             "INFO" => {
                 let clients = (CLIENTS_MAX - self.shared.places.available_permits()) as u64;
-                let (node, data) = (&self.shared.node.0, self.data());
+                let node = &self.shared.node.0;
                 let about = info::About {
                     clients: (clients, self.shared.clients.so_far()),
                     uptime: node.calls.clock.now().since(node.started),
                     port: self.client.port(),
-                    data: (data.entries, data.bytes, data.bytes_max),
+                    data: self.data(),
                     scripts: self.shared.node.redis().scripts.count(),
                 };
                 Ok(info::info(&words, &about))
@@ -357,8 +363,8 @@ impl Session {
         }
     }
 
-    fn data(&self) -> StoredData {
-        self.shared.node.store().map(Store::data).unwrap_or_default()
+    fn data(&self) -> info::Data {
+        self.shared.node.store().map(info::Data::of).unwrap_or_default()
     }
 
     async fn authenticate(&mut self, arguments: &[Bytes]) -> Result<Reply, Reply> {

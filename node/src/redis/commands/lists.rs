@@ -1,52 +1,93 @@
 //! Commands on lists.
-//!
-//! A list is stored as one value, so a change costs as much as the whole list. Rate limiters keep a few entries.
 
-use serde::{Deserialize, Serialize};
-use swimring_membership::codec::{self, Slice};
+use swimring_membership::codec::Slice;
 
+use super::collections::{count, how_many, positions, value_of, wrong_number};
 use super::reply::Reply;
-use super::run::{Answer, Database, LIST, integer, syntax_error, text};
-
-/// The elements, the first one in front.
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct Elements<'a>(#[serde(borrow)] Vec<Slice<'a>>);
+use super::run::{Answer, Database, integer, syntax_error};
+use crate::values::replica::collection::{Collection, Edit, Kind, encode_edits};
 
 pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
-    let mut elements = match database.value(key, LIST)? {
-        Some(value) => codec::decode_long(value).map_err(|_| Reply::error("a later release has written this list"))?,
-        None => Elements::default(),
-    };
-    let length = elements.0.len() as i64;
-    let position = |at: i64| if at < 0 { at + length } else { at };
-    let range = |first: &[u8], last: &[u8]| -> Result<std::ops::Range<usize>, Reply> {
-        let (first, last) = (position(integer(first)?).max(0), position(integer(last)?).min(length - 1));
-        Ok(if first > last { 0..0 } else { first as usize..last as usize + 1 })
-    };
+    // Redis looks at these arguments before the key.
     match (name, arguments) {
-        ("LLEN", []) => return Ok(Reply::Integer(length)),
-        ("LINDEX", [at]) => {
-            let at = usize::try_from(position(integer(at)?)).ok();
-            return Ok(at.and_then(|at| elements.0.get(at)).map_or(Reply::Null, text));
-        }
+        ("LRANGE" | "LTRIM", [first, last]) => _ = (integer(first)?, integer(last)?),
+        ("LREM", [most, _]) => _ = integer(most)?,
+        ("LPOP" | "RPOP", [most]) => _ = how_many(most)?,
+        ("LPOP" | "RPOP", [_, _, ..]) => return Err(wrong_number(name)),
+        _ => {}
+    }
+    let list = database.collection(key, Kind::List)?;
+    let length = list.len();
+    let position =
+        |at: i64| usize::try_from(if at < 0 { at + length as i64 } else { at }).ok().filter(|at| *at < length);
+    Ok(match (name, arguments) {
+        ("LLEN", []) => count(length),
+        ("LINDEX", [_]) | ("LPOP" | "RPOP", []) if length == 0 => Reply::Null,
+        ("LINDEX", [at]) => position(integer(at)?).and_then(|at| list.at(at)).map_or(Reply::Null, value_of),
         ("LRANGE", [first, last]) => {
-            return Ok(Reply::Array(elements.0[range(first, last)?].iter().map(text).collect()));
+            Reply::Array(list.range(positions(length, integer(first)?, integer(last)?)).map(value_of).collect())
         }
-        ("LPUSH", new) if !new.is_empty() => {
-            let new = new.iter().rev().map(|element| Slice(element));
-            elements.0.splice(0..0, new);
+        ("LPUSH" | "RPUSH", new) => {
+            let at = |end: usize| if name == "LPUSH" { 0 } else { end };
+            let edits = new.iter().zip(length..).map(|(value, end)| Edit::Insert(at(end), Slice(value)));
+            count(database.edit(key, list, &encode_edits(edits))?)
         }
-        ("RPUSH", new) if !new.is_empty() => elements.0.extend(new.iter().map(|element| Slice(element))),
-        ("LTRIM", [first, last]) => elements.0 = elements.0.drain(range(first, last)?).collect(),
+        ("LTRIM", [first, last]) => {
+            let kept = positions(length, integer(first)?, integer(last)?);
+            if kept.is_empty() {
+                database.remove(key);
+            } else if kept.len() < length {
+                database.edit(key, list, &encode_edits([Edit::Cut(kept.end, length), Edit::Cut(0, kept.start)]))?;
+            }
+            Reply::ok()
+        }
+        ("LPOP" | "RPOP", [_]) if length == 0 => Reply::NullArray,
+        ("LPOP" | "RPOP", []) => pop(database, key, list, (name == "LPOP", 1))?.pop().unwrap_or_default(),
+        ("LPOP" | "RPOP", [most]) => Reply::Array(pop(database, key, list, (name == "LPOP", how_many(most)?))?),
+        ("LSET", [_, _]) if length == 0 => return Err(Reply::error("no such key")),
+        ("LSET", [at, value]) => {
+            let at = position(integer(at)?).ok_or_else(|| Reply::error("index out of range"))?;
+            database.edit(key, list, &encode_edits([Edit::Insert(at, Slice(value)), Edit::Cut(at + 1, 1)]))?;
+            Reply::ok()
+        }
+        ("LREM", [most, value]) => {
+            let found = find(&list, value, integer(most)?);
+            database.edit(key, list, &encode_edits(found.iter().rev().map(|at| Edit::Cut(*at, 1))))?;
+            count(found.len())
+        }
         _ => return Err(syntax_error()),
+    })
+}
+
+fn pop<W>(
+    database: &mut Database<'_, W>,
+    key: &[u8],
+    list: Collection,
+    (is_left, most): (bool, usize),
+) -> Result<Vec<Reply>, Reply> {
+    let taken = if is_left { 0..most.min(list.len()) } else { list.len().saturating_sub(most)..list.len() };
+    let mut values: Vec<Reply> = list.range(taken.clone()).map(value_of).collect();
+    if !is_left {
+        values.reverse();
     }
-    let answer = if name == "LTRIM" { Reply::ok() } else { Reply::Integer(elements.0.len() as i64) };
-    if elements.0.is_empty() {
-        database.remove(key);
-        return Ok(answer);
+    database.cut(key, list, taken)?;
+    Ok(values)
+}
+
+/// The positions of a value, in order: the first `most`, the last ones if that is negative, or all if it is 0.
+fn find(list: &Collection, value: &[u8], most: i64) -> Vec<usize> {
+    let wanted = if most == 0 { usize::MAX } else { most.unsigned_abs() as usize };
+    if most >= 0 {
+        return list
+            .all()
+            .enumerate()
+            .filter(|(_, held)| held.value() == value)
+            .map(|(at, _)| at)
+            .take(wanted)
+            .collect();
     }
-    let mut value = Vec::new();
-    codec::encode(&elements, &mut value);
-    database.put(key, LIST, &value, database.expires(key))?;
-    Ok(answer)
+    let is_it = |at: &usize| list.at(*at).is_some_and(|held| held.value() == value);
+    let mut found: Vec<usize> = (0..list.len()).rev().filter(is_it).take(wanted).collect();
+    found.reverse();
+    found
 }

@@ -49,6 +49,33 @@ pub fn general(number: f64, digits: usize) -> String {
     without_zeros(&format!("{number:.*}", (digits as i32 - 1 - exponent) as usize)).into()
 }
 
+/// Reads a score. Infinity has to be written as such.
+pub(super) fn float(text: &[u8]) -> Option<f64> {
+    let number: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+    let mut mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    let is_out_of_range = (number.is_infinite() || number == 0.0) && mantissa.any(|byte| (b'1'..=b'9').contains(byte));
+    Some(number).filter(|number| !number.is_nan() && !is_out_of_range)
+}
+
+/// Writes a score as Redis 7.2 does: with the fewest digits that read as the same number.
+pub(super) fn shortest(number: f64) -> String {
+    if !number.is_finite() {
+        return general(number, 17);
+    }
+    if number.fract() == 0.0 && number.abs() <= (i64::MAX / 2) as f64 {
+        return format!("{number:.0}");
+    }
+    let scientific = format!("{number:e}");
+    let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
+    let (digits, exponent) =
+        (mantissa.bytes().filter(u8::is_ascii_digit).count() as i32, exponent.parse().unwrap_or(0_i32));
+    let is_plain = match exponent + 1 - digits {
+        0.. => exponent < digits + 7,
+        last_digit => last_digit > -7 || exponent.abs() < 4,
+    };
+    if is_plain { number.to_string() } else { format!("{mantissa}e{exponent:+}") }
+}
+
 fn without_zeros(number: &str) -> &str {
     if number.contains('.') { number.trim_end_matches('0').trim_end_matches('.') } else { number }
 }

@@ -11,7 +11,7 @@ pub const DUMP: &str = "SWIMRING.DUMP";
 pub const RESTORE: &str = "SWIMRING.RESTORE";
 
 pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
-    let Some(held) = database.entry(key).map(|held| (held.content().value().to_vec(), held.expires())) else {
+    let Some(held) = database.entry(key).map(|held| (held.whole().into_owned(), held.expires())) else {
         return match name {
             RESTORE => restore(database, key, arguments),
             DUMP => Ok(Reply::Null),

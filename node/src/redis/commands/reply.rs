@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::Blob;
 
+use super::number::shortest;
+
 /// The answer to a command. Nodes send it to each other, so new forms come at the end.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub enum Reply {
@@ -27,6 +29,12 @@ pub enum Reply {
     Push(Vec<Self>),
     /// Several answers to one command, one after the other.
     Several(Vec<Self>),
+    /// A score. Clients of the second version get a text.
+    Double(f64),
+    /// The members of a set. Clients of the second version get an array.
+    Set(Vec<Self>),
+    /// Members with their scores: an array of pairs, or for clients of the second version [one array](Self::flat).
+    Scored(Vec<(Blob, f64)>),
 }
 
 impl Reply {
@@ -45,11 +53,24 @@ impl Reply {
         Self::Error(format!("ERR {text}"))
     }
 
+    /// Members and their scores in turn.
+    pub(crate) fn flat(scored: Vec<(Blob, f64)>) -> Self {
+        Self::Array(scored.into_iter().flat_map(|(member, score)| [Self::Text(member), Self::Double(score)]).collect())
+    }
+
+    /// A score as the second version of the protocol has it.
+    pub(crate) fn score_text(score: f64) -> Self {
+        Self::text(shortest(score))
+    }
+
     /// The bytes of all texts in the answer.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Text(text) => text.0.len(),
-            Self::Array(parts) | Self::Push(parts) | Self::Several(parts) => parts.iter().map(Self::bytes).sum(),
+            Self::Array(parts) | Self::Push(parts) | Self::Several(parts) | Self::Set(parts) => {
+                parts.iter().map(Self::bytes).sum()
+            }
+            Self::Scored(scored) => scored.iter().map(|(member, _)| member.0.len() + size_of::<f64>()).sum(),
             Self::Map(pairs) => pairs.iter().map(|(key, value)| key.bytes() + value.bytes()).sum(),
             _ => 0,
         }
@@ -64,11 +85,22 @@ impl Reply {
             Self::Integer(number) => write_number(b':', *number, out),
             Self::Status(text) => write_line(b'+', text, out),
             Self::Error(text) => write_line(b'-', text, out),
-            Self::Text(Blob(text)) => {
-                write_number(b'$', text.len(), out);
-                out.reserve(text.len() + 2);
-                out.extend_from_slice(text);
-                out.extend_from_slice(b"\r\n");
+            Self::Text(Blob(text)) => write_text(text, out),
+            Self::Double(score) if is_third => write_line(b',', &shortest(*score), out),
+            Self::Double(score) => write_text(shortest(*score).as_bytes(), out),
+            Self::Set(parts) => {
+                write_number(if is_third { b'~' } else { b'*' }, parts.len(), out);
+                parts.iter().for_each(|part| part.write(is_third, out));
+            }
+            Self::Scored(scored) => {
+                write_number(b'*', if is_third { scored.len() } else { scored.len() * 2 }, out);
+                for (Blob(member), score) in scored {
+                    if is_third {
+                        write_number(b'*', 2, out);
+                    }
+                    write_text(member, out);
+                    Self::Double(*score).write(is_third, out);
+                }
             }
             Self::Array(parts) => {
                 write_number(b'*', parts.len(), out);
@@ -89,6 +121,13 @@ impl Reply {
             }
         }
     }
+}
+
+fn write_text(text: &[u8], out: &mut Vec<u8>) {
+    write_number(b'$', text.len(), out);
+    out.reserve(text.len() + 2);
+    out.extend_from_slice(text);
+    out.extend_from_slice(b"\r\n");
 }
 
 fn write_line(kind: u8, text: &str, out: &mut Vec<u8>) {

@@ -4,22 +4,20 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::codec::Slice;
 use swimring_ring::KeyHash;
 
 use super::number::add;
 use super::parser::number;
 use super::reply::Reply;
-use super::{hashes, inline_key, lists, renames};
+use super::{hashes, inline_key, lists, renames, sets, sorted_sets};
+use crate::values::replica::collection::Kind;
 use crate::values::replica::counter::{COUNTER, Counter, Writer};
 use crate::values::replica::entries::Entry;
 use crate::values::replica::{Replica, Terms};
 
 /// The first byte of a stored value: what kind of value it is. The rest is the value.
 pub(super) const TEXT: u8 = 0;
-pub(super) const HASH: u8 = 1;
-pub(super) const LIST: u8 = 2;
-// A counter looks like a text to clients. See `counter::COUNTER`.
+// A counter looks like a text to clients. See `counter::COUNTER`, and `collection::Kind` for the others.
 
 /// The command for the version of a key. Only servers send it, for `WATCH`.
 pub const VERSION: &str = "SWIMRING.VERSION";
@@ -120,6 +118,8 @@ impl<W> Database<'_, W> {
                 renames::dispatch(self, name, key, rest)
             }
             (_, rest) if name.starts_with('H') => hashes::dispatch(self, name, key, rest),
+            (_, rest) if name.starts_with('S') => sets::dispatch(self, name, key, rest),
+            (_, rest) if name.starts_with('Z') => sorted_sets::dispatch(self, name, key, rest),
             (_, rest) => lists::dispatch(self, name, key, rest),
         }
     }
@@ -144,7 +144,7 @@ impl<W> Database<'_, W> {
         }
     }
 
-    fn work(&self, bytes: usize) {
+    pub(super) fn work(&self, bytes: usize) {
         self.worked.set(self.worked.get() + bytes);
     }
 
@@ -174,7 +174,7 @@ impl<W> Database<'_, W> {
         held.filter(|held| held.is_live(self.now) || held.writes() == 0).map_or(0, Entry::version)
     }
 
-    fn terms(&self, expires: Option<Instant>) -> Terms {
+    pub(super) fn terms(&self, expires: Option<Instant>) -> Terms {
         Terms { expires, copies: self.copies, awaits_copies: true }
     }
 
@@ -185,7 +185,6 @@ impl<W> Database<'_, W> {
         // The kind is allocated as the end of the key, so that the value is copied once.
         let content = self.store.allocate(&head, value).with_key_of(head.len() - 1);
         let stored = self.store.put(self.now, self.place, content, self.terms(expires));
-        let full = || Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".into());
         stored.map(|_| ()).map_err(|_| full())
     }
 
@@ -209,6 +208,10 @@ impl<W> Database<'_, W> {
 
     /// Stores the value of a key again, with another time of expiry.
     fn expire_at(&mut self, key: &[u8], expires: Option<Instant>) -> Result<(), Reply> {
+        if self.entry(key).and_then(Entry::collection).is_some() {
+            let stored = inline_key(self.number, key);
+            return self.store.edit(self.now, (self.place, &stored), &[], self.terms(expires)).map_err(|_| full());
+        }
         let held = self.entry(key).and_then(|entry| entry.content().value().split_first());
         let Some((kind, value)) = held.map(|(kind, value)| (*kind, value.to_vec())) else { return Ok(()) };
         self.put(key, kind, &value, expires)
@@ -377,6 +380,11 @@ pub(super) fn integer(text: &[u8]) -> Result<i64, Reply> {
     number(text).ok_or_else(|| Reply::error("value is not an integer or out of range"))
 }
 
+/// The answer of a full store.
+pub(crate) fn full() -> Reply {
+    Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".into())
+}
+
 pub(super) fn wrong_kind() -> Reply {
     Reply::Error("WRONGTYPE Operation against a key holding the wrong kind of value".into())
 }
@@ -387,16 +395,13 @@ pub(super) fn syntax_error() -> Reply {
 
 /// The name of the kind of a value.
 pub fn kind_of(entry: &Entry) -> &'static str {
-    match entry.content().value().first() {
-        Some(&HASH) => "hash",
-        Some(&LIST) => "list",
-        _ => "string",
+    match Kind::of(entry.content().value()) {
+        Some(Kind::Hash) => "hash",
+        Some(Kind::List) => "list",
+        Some(Kind::Set) => "set",
+        Some(Kind::SortedSet) => "zset",
+        None => "string",
     }
-}
-
-/// A text in an answer.
-pub(super) fn text(text: &Slice<'_>) -> Reply {
-    Reply::text(text.0)
 }
 
 #[cfg(test)]
@@ -555,6 +560,56 @@ mod tests {
             0 SET z 007 => +OK
             0 INCR z => -ERR value is not an integer or out of range",
         );
+    }
+
+    #[test]
+    fn sets_and_sorted_sets_work_as_in_redis() {
+        play(
+            "0 SADD s a b a => :2
+            0 SMISMEMBER s a x => *2 :1 :0
+            0 SREM s a x => :1
+            0 SPOP s 5 => *1 $1 b
+            0 TYPE s => +none
+            0 ZADD z 2 b 1 a 3 c 1.5 b => :3
+            0 ZADD z GT CH 0 a 4 c -inf d => :2
+            0 ZADD z NX XX 1 a => -ERR XX and NX options at the same time are not compatible
+            0 ZADD z 1e999 a => -ERR value is not a valid float
+            0 ZINCRBY z inf d => -ERR resulting score is not a number (NaN)
+            0 ZRANGE z 0 -1 WITHSCORES => *8 $1 d $4 -inf $1 a $1 1 $1 b $3 1.5 $1 c $1 4
+            0 ZRANGE z (4 -inf BYSCORE REV LIMIT 1 1 => *1 $1 a
+            0 ZRANGE z 0 1 REV => *2 $1 c $1 b
+            0 ZREVRANK z a => :2
+            0 ZCOUNT z (1 4 => :2
+            0 ZREMRANGEBYSCORE z -inf 1 => :2
+            0 ZPOPMIN z => *2 $1 b $3 1.5
+            0 ZINCRBY z 1e30 c => $5 1e+30
+            0 SADD z a => -WRONGTYPE Operation against a key holding the wrong kind of value
+            0 RPUSH l a b a c a => :5
+            0 LREM l -2 a => :2
+            0 LSET l -1 z => +OK
+            0 RPOP l 2 => *2 $1 z $1 b
+            0 LPOP l => $1 a
+            0 LPOP l 1 => *-1",
+        );
+    }
+
+    #[test]
+    fn a_large_collection_keeps_its_expiry_and_ends_with_its_last_element() {
+        let members: Vec<String> = (0..40).map(|number| number.to_string()).collect();
+        let all = members.join(" ");
+        play(&format!(
+            "0 SADD s {all} => :40
+            0 SCARD s => :40
+            0 EXPIRE s 10 => :1
+            1 SADD s x => :1
+            1 TTL s => :9
+            1 SADD s {} => -OOM command not allowed when used memory > 'maxmemory'.
+            1 RENAME s t => +OK
+            1 SREM t {all} => :40
+            1 SREM t x => :1
+            1 EXISTS t => :0",
+            "y".repeat(7_000)
+        ));
     }
 
     /// What a key holds after two sides of a partition have run these commands, each at its own time, and met again.

@@ -1,5 +1,7 @@
 //! Commands on several keys: one command for each key, and how the answers are joined.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::reply::Reply;
@@ -19,13 +21,25 @@ pub enum Join {
     Sum,
     /// `OK`, if nothing has failed.
     Ok,
+    /// The members of any of the sets.
+    Union,
+    /// The members of all sets.
+    Intersection,
+    /// The members of the first set that no other one has.
+    Difference,
 }
 
 /// Makes a command for each key.
 pub fn split(spec: &'static Spec, command: Command) -> (Join, Vec<Command>) {
     match spec.keys {
         Keys::Each => {
-            let (name, join) = if spec.name == "MGET" { ("GET", Join::Array) } else { (spec.name, Join::Sum) };
+            let (name, join) = match spec.name {
+                "MGET" => ("GET", Join::Array),
+                "SUNION" => ("SMEMBERS", Join::Union),
+                "SINTER" => ("SMEMBERS", Join::Intersection),
+                "SDIFF" => ("SMEMBERS", Join::Difference),
+                name => (name, Join::Sum),
+            };
             let part = |key| vec![Bytes::from_static(name.as_bytes()), key];
             (join, command.into_iter().skip(1).map(part).collect())
         }
@@ -47,7 +61,8 @@ impl Join {
         if self == Self::Only {
             return answers.into_iter().next().unwrap_or(Reply::Null);
         }
-        let is_other_kind = |reply: &Reply| matches!(reply, Reply::Error(why) if why.starts_with("WRONGTYPE"));
+        let is_other_kind =
+            |reply: &Reply| matches!(reply, Reply::Error(why) if why.starts_with("WRONGTYPE") && self == Self::Array);
         let mut failed = answers.iter().filter(|reply| matches!(reply, Reply::Error(_)) && !is_other_kind(reply));
         if let Some(error) = failed.next() {
             return error.clone();
@@ -60,6 +75,25 @@ impl Join {
                 Reply::Array(answers.into_iter().map(value).collect())
             }
             Self::Only | Self::Ok => Reply::ok(),
+            Self::Union | Self::Intersection | Self::Difference => self.join_sets(answers),
         }
+    }
+
+    fn join_sets(self, answers: Vec<Reply>) -> Reply {
+        let members = |answer| {
+            let members = if let Reply::Set(members) = answer { members } else { Vec::new() };
+            members
+                .into_iter()
+                .filter_map(|member| if let Reply::Text(name) = member { Some(name.0) } else { None })
+                .collect()
+        };
+        let joined = answers.into_iter().map(members).reduce(|mut all: BTreeSet<Vec<u8>>, next| {
+            match self {
+                Self::Union => all.extend(next),
+                _ => all.retain(|member| next.contains(member) == (self == Self::Intersection)),
+            }
+            all
+        });
+        Reply::Set(joined.into_iter().flatten().map(Reply::text).collect())
     }
 }

@@ -1,5 +1,7 @@
 //! The Redis commands that are there, and how each is split by key.
 
+use super::reply::Reply;
+
 /// Which keys a command names, and so who runs it.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Keys {
@@ -37,6 +39,31 @@ impl Spec {
         Self { name, arity, keys, is_read }
     }
 
+    /// Whether it came with sets and sorted sets, so that nodes of earlier releases cannot run it.
+    pub(crate) fn needs_collections(&self) -> bool {
+        let is_on_sets = matches!(
+            self.name,
+            "SADD"
+                | "SREM"
+                | "SISMEMBER"
+                | "SMISMEMBER"
+                | "SMEMBERS"
+                | "SCARD"
+                | "SSCAN"
+                | "SPOP"
+                | "SRANDMEMBER"
+                | "SUNION"
+                | "SINTER"
+                | "SDIFF"
+        );
+        is_on_sets || self.name.starts_with('Z') || matches!(self.name, "HSCAN" | "LPOP" | "RPOP" | "LREM" | "LSET")
+    }
+
+    /// The answer to such a command while there are such nodes.
+    pub(crate) fn not_yet(&self) -> Reply {
+        Reply::error(format_args!("{} is not available until all nodes of the cluster are upgraded", self.name))
+    }
+
     /// Whether the command can have so many arguments, the name included.
     pub fn takes(&self, arguments: usize) -> bool {
         let wanted = usize::from(self.arity.unsigned_abs());
@@ -54,7 +81,7 @@ const READ: bool = true;
 const WRITE: bool = false;
 
 /// All commands, by name.
-pub const COMMANDS: [Spec; 87] = [
+pub const COMMANDS: [Spec; 122] = [
     Spec::new("APPEND", 3, Keys::One, WRITE),
     Spec::new("AUTH", -2, Keys::None, READ),
     Spec::new("CLIENT", -2, Keys::None, READ),
@@ -91,6 +118,7 @@ pub const COMMANDS: [Spec; 87] = [
     Spec::new("HLEN", 2, Keys::One, READ),
     Spec::new("HMGET", -3, Keys::One, READ),
     Spec::new("HMSET", -4, Keys::One, WRITE),
+    Spec::new("HSCAN", -3, Keys::One, READ),
     Spec::new("HSET", -4, Keys::One, WRITE),
     Spec::new("HSETNX", 4, Keys::One, WRITE),
     Spec::new("HVALS", 2, Keys::One, READ),
@@ -101,8 +129,11 @@ pub const COMMANDS: [Spec; 87] = [
     Spec::new("KEYS", 2, Keys::Nodes, READ),
     Spec::new("LINDEX", 3, Keys::One, READ),
     Spec::new("LLEN", 2, Keys::One, READ),
+    Spec::new("LPOP", -2, Keys::One, WRITE),
     Spec::new("LPUSH", -3, Keys::One, WRITE),
     Spec::new("LRANGE", 4, Keys::One, READ),
+    Spec::new("LREM", 4, Keys::One, WRITE),
+    Spec::new("LSET", 4, Keys::One, WRITE),
     Spec::new("LTRIM", 4, Keys::One, WRITE),
     Spec::new("MGET", -2, Keys::Each, READ),
     Spec::new("MSET", -3, Keys::Pairs, WRITE),
@@ -121,18 +152,31 @@ pub const COMMANDS: [Spec; 87] = [
     Spec::new("RENAME", 3, Keys::Two, WRITE),
     Spec::new("RENAMENX", 3, Keys::Two, WRITE),
     Spec::new("RESET", 1, Keys::None, READ),
+    Spec::new("RPOP", -2, Keys::One, WRITE),
     Spec::new("RPUSH", -3, Keys::One, WRITE),
+    Spec::new("SADD", -3, Keys::One, WRITE),
     Spec::new("SCAN", -2, Keys::Nodes, READ),
+    Spec::new("SCARD", 2, Keys::One, READ),
     Spec::new("SCRIPT", -2, Keys::None, READ),
+    Spec::new("SDIFF", -2, Keys::Each, READ),
     Spec::new("SELECT", 2, Keys::None, READ),
     Spec::new("SET", -3, Keys::One, WRITE),
     Spec::new("SETEX", 4, Keys::One, WRITE),
     Spec::new("SETNX", 3, Keys::One, WRITE),
+    Spec::new("SINTER", -2, Keys::Each, READ),
+    Spec::new("SISMEMBER", 3, Keys::One, READ),
+    Spec::new("SMEMBERS", 2, Keys::One, READ),
+    Spec::new("SMISMEMBER", -3, Keys::One, READ),
+    Spec::new("SPOP", -2, Keys::One, WRITE),
     Spec::new("SPUBLISH", 3, Keys::None, READ),
+    Spec::new("SRANDMEMBER", -2, Keys::One, READ),
+    Spec::new("SREM", -3, Keys::One, WRITE),
+    Spec::new("SSCAN", -3, Keys::One, READ),
     Spec::new("SSUBSCRIBE", -2, Keys::None, READ),
     Spec::new("STRLEN", 2, Keys::One, READ),
     Spec::new("SUBSCRIBE", -2, Keys::None, READ),
     Spec::new("SUBSTR", 4, Keys::One, READ),
+    Spec::new("SUNION", -2, Keys::Each, READ),
     Spec::new("SUNSUBSCRIBE", -1, Keys::None, READ),
     Spec::new("TIME", 1, Keys::None, READ),
     Spec::new("TOUCH", -2, Keys::Each, READ),
@@ -142,6 +186,24 @@ pub const COMMANDS: [Spec; 87] = [
     Spec::new("UNSUBSCRIBE", -1, Keys::None, READ),
     Spec::new("UNWATCH", 1, Keys::None, READ),
     Spec::new("WATCH", -2, Keys::None, READ),
+    Spec::new("ZADD", -4, Keys::One, WRITE),
+    Spec::new("ZCARD", 2, Keys::One, READ),
+    Spec::new("ZCOUNT", 4, Keys::One, READ),
+    Spec::new("ZINCRBY", 4, Keys::One, WRITE),
+    Spec::new("ZMSCORE", -3, Keys::One, READ),
+    Spec::new("ZPOPMAX", -2, Keys::One, WRITE),
+    Spec::new("ZPOPMIN", -2, Keys::One, WRITE),
+    Spec::new("ZRANGE", -4, Keys::One, READ),
+    Spec::new("ZRANGEBYSCORE", -4, Keys::One, READ),
+    Spec::new("ZRANK", -3, Keys::One, READ),
+    Spec::new("ZREM", -3, Keys::One, WRITE),
+    Spec::new("ZREMRANGEBYRANK", 4, Keys::One, WRITE),
+    Spec::new("ZREMRANGEBYSCORE", 4, Keys::One, WRITE),
+    Spec::new("ZREVRANGE", -4, Keys::One, READ),
+    Spec::new("ZREVRANGEBYSCORE", -4, Keys::One, READ),
+    Spec::new("ZREVRANK", -3, Keys::One, READ),
+    Spec::new("ZSCAN", -3, Keys::One, READ),
+    Spec::new("ZSCORE", 3, Keys::One, READ),
 ];
 
 /// No command has a longer name.

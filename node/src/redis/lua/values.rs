@@ -38,7 +38,22 @@ pub(super) fn to_lua(lua: &Lua, timer: &Timer, is_third: bool, reply: Reply) -> 
         Reply::Text(text) => lua.create_string(text.0).map(Value::String),
         Reply::Status(text) => field("ok", text),
         Reply::Error(text) => field("err", text),
-        Reply::Array(parts) | Reply::Push(parts) | Reply::Several(parts) => {
+        Reply::Double(score) if is_third => lua.create_table_from([("double", score)]).map(Value::Table),
+        Reply::Double(score) => to_lua(lua, timer, false, Reply::score_text(score)),
+        Reply::Scored(scored) if is_third => {
+            let pairs = scored.into_iter().map(|pair| Reply::flat(vec![pair]));
+            to_lua(lua, timer, true, Reply::Array(pairs.collect()))
+        }
+        Reply::Scored(scored) => to_lua(lua, timer, false, Reply::flat(scored)),
+        Reply::Set(members) if is_third => {
+            let set = lua.create_table()?;
+            for member in members {
+                timer.check()?;
+                set.raw_set(to_lua(lua, timer, true, member)?, true)?;
+            }
+            lua.create_table_from([("set", set)]).map(Value::Table)
+        }
+        Reply::Array(parts) | Reply::Push(parts) | Reply::Several(parts) | Reply::Set(parts) => {
             let list = lua.create_table_with_capacity(parts.len(), 0)?;
             for (part, at) in parts.into_iter().zip(1..) {
                 timer.check()?;

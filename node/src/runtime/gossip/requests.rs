@@ -18,6 +18,10 @@ pub(crate) enum ControlRequest {
     Drain(oneshot::Sender<()>),
     /// Give up the keys while this is true. Answered once the published view says so.
     Cordon(bool, oneshot::Sender<()>),
+    /// Stop withholding the keys.
+    ReleaseKeys,
+    /// Return whether the node has joined its cluster, or begun one.
+    IsJoined(oneshot::Sender<bool>),
     /// Return the peers that cannot be connected to for gossip.
     Unreached(oneshot::Sender<Vec<Peer>>),
     /// Return the gossip connections.

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_membership::codec::{self, Slice};
+use swimring_membership::codec;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{KeyHash, Ring};
 
 use super::cells::numbers;
 use super::entries::{Entry, PeerId};
-use super::message::{self, Cursor, HeldGroup, Item, Response};
+use super::message::{self, Cursor, HeldGroup, Item, Items, Response};
 use super::peer::{Kind, Peer};
 use super::{MESSAGE_BYTES, Replica, Sent};
 
@@ -165,6 +165,7 @@ impl<W> Replica<W> {
         }
         let Some(claim) = self.claims.remove(&group) else { return };
         self.time.begin();
+        self.begin_history(now);
         let serving = self.serving.group_mut(group.into());
         serving.iter_mut().zip(&claim.cells).for_each(|(held, won)| *held |= won);
         self.released.extend(claim.waiting);
@@ -221,12 +222,13 @@ impl<W> Replica<W> {
         let asked: BTreeSet<u16> = groups.iter().map(|(group, _)| *group).collect();
         self.void_offers(|offered| asked.contains(&offered.group));
         let time = self.time(now);
-        let is_present = self.peers.get(&from.node).is_some_and(|peer| peer.process == from);
-        let Some(seen) = self.surroundings.as_ref().filter(|seen| seen.ring.digest() == ring && is_present) else {
+        // A store that has not taken its saved values yet cannot say what it has.
+        let answers = self.peers.get(&from.node).is_some_and(|peer| peer.process == from) && !self.saving.has_files;
+        let Some(seen) = self.surroundings.as_ref().filter(|seen| seen.ring.digest() == ring && answers) else {
             return message::encode(&Response::OtherRing);
         };
         let is_theirs = |place| seen.ring.owner(place) == Ok(from.node);
-        let (mut held, mut items, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut held, mut items, mut bytes) = (Vec::new(), Items::default(), 0);
         for (group, after) in groups.iter().filter(|(group, _)| usize::from(*group) < self.config.layout.groups()) {
             if bytes >= MESSAGE_BYTES {
                 break;
@@ -257,18 +259,18 @@ impl<W> Replica<W> {
             let mut more = None;
             for entry in entries {
                 if !items.is_empty() && bytes + message::bytes_of(entry) > self.config.message_bytes_max {
-                    more = items.last().map(|item: &Item<'_>| (item.place, item.version));
+                    more = items.last().map(position);
                     break;
                 }
                 bytes += message::bytes_of(entry);
-                items.push(item(now, entry));
+                items.push(entry, None);
             }
             let served = if more.is_none() { given.1.clone() } else { Vec::new() };
             bytes += message::HELD_GROUP_BYTES + size_of::<u32>() * served.len();
             held.push(HeldGroup { group: *group, more, served });
         }
-        let mut response = message::encode_long(&Response::Have { time, groups: held, items }, bytes);
-        codec::encode(&self.missing.told(now), &mut response);
+        let mut response = message::encode_long(&Response::Have { time, groups: held, items: items.list(now) }, bytes);
+        codec::encode(&(self.missing.told(now), self.history(now)), &mut response);
         response
     }
 
@@ -355,19 +357,4 @@ fn next_claim(peer: &mut Peer, kind: Kind) -> Option<(u16, Option<Cursor>)> {
 
 fn position(entry: &Entry) -> Cursor {
     (entry.place().0, entry.version())
-}
-
-/// An entry as it is sent to another process.
-pub(super) fn item(now: Instant, entry: &Entry) -> Item<'_> {
-    let content = entry.content();
-    Item {
-        place: entry.place().0,
-        version: entry.version(),
-        writes: entry.writes(),
-        copies: entry.copies(),
-        is_deleted: entry.is_deleted(),
-        ttl_ms: entry.expires().map(|at| at.since(now).as_millis() as u64),
-        key: Slice(content.key()),
-        value: Slice(content.value()),
-    }
 }

@@ -9,9 +9,8 @@ use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
-use super::claims::item;
-use super::entries::{COPIES_MAX, Merged, PeerId};
-use super::message::{self, Item, Request, Response};
+use super::entries::{Base, COPIES_MAX, Merged, PeerId};
+use super::message::{self, Item, Items, Response};
 use super::peer::{Kind, VersionRef};
 use super::{Access, FRAME_BYTES, MESSAGE_BYTES, RETRY_AFTER, Replica, Sent};
 
@@ -175,7 +174,8 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn change_request(&mut self, now: Instant, node: NodeId, kind: Kind) -> Option<(Sent, Vec<u8>)> {
-        let (mut sent, mut items, mut bytes) = (self.sent(node, kind), Vec::new(), 0);
+        let (mut sent, mut items, mut bytes) = (self.sent(node, kind), Items::default(), 0);
+        let mut collections = Vec::new();
         let bytes_max = if kind == Kind::Change { SMALL_BYTES_MAX } else { MESSAGE_BYTES };
         let (time, entries) = (self.time(now), &self.entries);
         let peer = self.peers.get_mut(&node)?;
@@ -184,7 +184,7 @@ impl<W> Replica<W> {
         {
             // The latest version counts: earlier ones need not be sent.
             let latest = |change: &VersionRef| entries.get_by_number(group.into(), change.key);
-            let length = changes.iter().filter_map(latest).map(message::bytes_of).sum::<usize>();
+            let length = changes.iter().filter_map(latest).map(|entry| peer.bytes_of(entry)).sum::<usize>();
             if kind == Kind::Change && length > SMALL_BYTES_MAX {
                 peer.changes.put_back(group, &changes);
                 peer.changes.set_aside(group);
@@ -195,13 +195,14 @@ impl<W> Replica<W> {
             while let Some(change) = changes.get(next).filter(|_| !is_too_long) {
                 let is_sent = |version| peer.sent.get(change.key) == Some(&version);
                 if let Some(entry) = latest(change).filter(|entry| !entry.is_at(peer.id) && !is_sent(entry.version())) {
-                    if !items.is_empty() && bytes + message::bytes_of(entry) > self.config.message_bytes_max {
+                    if !items.is_empty() && bytes + peer.bytes_of(entry) > self.config.message_bytes_max {
                         break;
                     }
                     peer.sent.insert(change.key, entry.version());
                     sent.entries.push(VersionRef { version: entry.version(), ..*change });
-                    bytes += message::bytes_of(entry);
-                    items.push(item(now, entry));
+                    bytes += peer.bytes_of(entry);
+                    items.push(entry, peer.lacks(entry));
+                    collections.extend(entry.collection().map(|_| *change));
                 }
                 next += 1;
             }
@@ -216,14 +217,20 @@ impl<W> Replica<W> {
                 break;
             }
         }
-        let request = (!items.is_empty()).then(|| message::encode_long(&Request::Copy { time, items }, bytes))?;
+        let request = items.request(now, time, bytes)?;
+        collections.iter().for_each(|change| self.set_follows(change, sent.peer, true));
         let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<BTreeSet<u64>>());
         self.void_offers(move |offered| keys.contains(&offered.key));
         Some((sent, request))
     }
 
+    /// Sets whether the next edits of a collection are remembered for a process. If not, it gets the whole value next.
+    fn set_follows(&mut self, of: &VersionRef, peer: PeerId, follows: bool) {
+        self.entries.by_number(of.group.into(), of.key).into_iter().for_each(|entry| entry.set_follows(peer, follows));
+    }
+
     pub(super) fn repair_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
-        let (mut sent, mut items, mut bytes) = (self.sent(node, Kind::Repair), Vec::new(), 0);
+        let (mut sent, mut items, mut bytes) = (self.sent(node, Kind::Repair), Items::default(), 0);
         let time = self.time(now);
         let mut groups = std::mem::take(&mut self.peers.get_mut(&node)?.repairs);
         let peer = &self.peers[&node];
@@ -246,14 +253,14 @@ impl<W> Replica<W> {
                 }
                 sent.entries.push(VersionRef { group, key, version });
                 bytes += message::bytes_of(entry);
-                items.push(item(now, entry));
+                items.push(entry, None);
             }
             sent.groups.push(group);
         }
         let peer = self.peers.get_mut(&node)?;
         peer.repairs = groups;
         sent.entries.iter().for_each(|entry| peer.sent.insert(entry.key, entry.version));
-        (!items.is_empty()).then(|| (sent, message::encode_long(&Request::Copy { time, items }, bytes)))
+        Some((sent, items.request(now, time, bytes)?))
     }
 
     /// The process that has sent a message at this time, and whether what it says of its entries still counts: a message that was
@@ -264,7 +271,14 @@ impl<W> Replica<W> {
     }
 
     /// Keeps copies that another process sends, and takes over entries that it gives up.
-    pub(super) fn handle_copies(&mut self, now: Instant, from: Instance, time: u64, items: &[Item<'_>]) -> Vec<u8> {
+    pub(super) fn handle_copies(
+        &mut self,
+        now: Instant,
+        from: Instance,
+        time: u64,
+        items: &[Item<'_>],
+        bases: &[(u32, Base)],
+    ) -> Vec<u8> {
         let peer = self.sender(from, time);
         self.time.hear(now, time);
         let (mut refused, mut outdated) = (Vec::new(), Vec::new());
@@ -285,7 +299,11 @@ impl<W> Replica<W> {
             if is_mine && !counts {
                 self.checks.add(now, self.group(place));
             }
-            match self.merge(now, item, counts.then_some(peer)) {
+            let merged = match bases.binary_search_by_key(&number, |(of, _)| *of) {
+                Ok(at) => self.merge_edits(now, item, bases[at].1, counts.then_some(peer)),
+                Err(_) => self.merge(now, item, counts.then_some(peer)),
+            };
+            match merged {
                 Ok(Merged::Newer) if is_mine || is_leaving => self.checks.add(now, self.group(place)),
                 Ok(Merged::Newer) => {}
                 Ok(Merged::Same) => {
@@ -311,7 +329,8 @@ impl<W> Replica<W> {
         for (entry, number) in sent.entries.iter().zip(0..) {
             if refused.binary_search(&number).is_ok() {
                 self.checks.add(now + RETRY_AFTER, entry.group);
-                // It has another ring, or is full. The next node may take the copy.
+                self.set_follows(entry, sent.peer, false);
+                // It has another ring, is full, or lacks the version that edits apply to. The next node may take the copy.
                 self.spread(now, entry.key, Some(sent.to));
                 continue;
             }

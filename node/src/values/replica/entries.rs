@@ -6,17 +6,28 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
+use self::content::Content;
+pub use self::content::KeyValue;
+pub use self::eviction::Eviction;
+use self::eviction::Uses;
+pub(crate) use self::eviction::Victim;
+pub(crate) use self::open::{Base, Edited, Lacked};
 use super::cells::Layout;
 use super::entity;
+use super::saving::log::Log;
+
+mod content;
+mod eviction;
+mod open;
 
 /// The expiry time of an entry that does not expire.
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
@@ -41,7 +52,7 @@ impl Default for StoreLimits {
 pub const COPIES_MAX: usize = 2;
 
 /// How long a deletion is remembered. Meanwhile, outdated copies of the entry cannot bring it back.
-const DELETED_FOR: Duration = Duration::from_secs(120);
+pub(super) const DELETED_FOR: Duration = Duration::from_secs(120);
 
 /// Another process, as the entries of this node refer to it. A process that comes back after it was considered dead gets another
 /// number, because it may have dropped entries in the meantime.
@@ -52,69 +63,6 @@ pub struct PeerId(pub u32);
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the store is full")]
 pub struct Full;
-
-/// A key and its value, in one piece of memory.
-///
-/// The length of the key lies in both variants, where the compiler finds room for it. That saves 8 bytes an entry.
-#[derive(Clone, Debug)]
-pub enum KeyValue {
-    /// Ordinary memory.
-    Owned(u16, Box<[u8]>),
-    /// Memory that the caller has provided, for long values.
-    Provided(u16, Box<Bytes>),
-}
-
-impl KeyValue {
-    /// Copies a key and its value.
-    ///
-    /// # Panics
-    /// If the key has more than 65,535 bytes: callers have checked it.
-    pub fn new(key: &[u8], value: &[u8]) -> Self {
-        Self::Owned(key_bytes(key.len()), [key, value].concat().into())
-    }
-
-    /// Takes `bytes`, which begin with a key of `length` bytes. The value follows.
-    ///
-    /// # Panics
-    /// If the key is longer than `bytes`, or than 65,535 bytes.
-    pub fn provided(bytes: Bytes, length: usize) -> Self {
-        assert!(length <= bytes.len(), "the key is part of the bytes");
-        Self::Provided(key_bytes(length), Box::new(bytes))
-    }
-
-    /// The same bytes, of which the first `length` are the key.
-    pub(crate) fn with_key_of(mut self, length: usize) -> Self {
-        let (Self::Owned(held, _) | Self::Provided(held, _)) = &mut self;
-        *held = key_bytes(length);
-        self
-    }
-
-    fn parts(&self) -> (&[u8], &[u8]) {
-        match self {
-            Self::Owned(length, bytes) => bytes.split_at(usize::from(*length)),
-            Self::Provided(length, bytes) => bytes.split_at(usize::from(*length)),
-        }
-    }
-
-    /// The key.
-    pub fn key(&self) -> &[u8] {
-        self.parts().0
-    }
-
-    /// The value.
-    pub fn value(&self) -> &[u8] {
-        self.parts().1
-    }
-
-    /// The bytes of both.
-    pub fn bytes(&self) -> usize {
-        self.key().len() + self.value().len()
-    }
-}
-
-fn key_bytes(length: usize) -> u16 {
-    u16::try_from(length).expect("keys are short")
-}
 
 /// One entry, or the memory of a deleted one.
 #[derive(Debug)]
@@ -129,7 +77,9 @@ pub struct Entry {
     has_timers: bool,
     /// Other processes that have this version, as far as this node knows. 0: none.
     known_at: [PeerId; COPIES_MAX],
-    content: KeyValue,
+    /// When it was last read or written, see [`Uses`].
+    used: AtomicU32,
+    content: Content,
 }
 
 impl Entry {
@@ -138,7 +88,7 @@ impl Entry {
         self.place
     }
 
-    /// The key and the value.
+    /// The key and the value. Of a large hash, list or set that is in use, the value has only its first byte, the kind.
     pub fn content(&self) -> &KeyValue {
         &self.content
     }
@@ -201,8 +151,12 @@ impl Entry {
         self.known_at = Default::default();
     }
 
-    fn bytes(&self) -> usize {
-        self.content.bytes()
+    /// What it counts towards the limit of bytes.
+    pub(super) fn bytes(&self) -> usize {
+        match &self.content {
+            Content::Flat(content) => content.bytes(),
+            Content::Open(open) => open.bytes(),
+        }
     }
 }
 
@@ -312,8 +266,17 @@ pub struct Entries {
     /// The entries with a value, and those without.
     live: usize,
     deleted: usize,
+    /// The bytes of the keys of deletions.
+    deleted_bytes: usize,
+    /// The values that expire.
+    expiring: usize,
     bytes: usize,
     hasher: FixedState,
+    uses: Uses,
+    /// The highest version of a deletion that is not remembered any more.
+    forgotten: u64,
+    /// The changes that still have to be saved.
+    pub(super) log: Log,
 }
 
 impl Entries {
@@ -321,7 +284,22 @@ impl Entries {
     pub fn new(layout: Layout, limits: StoreLimits, seed: u64) -> Self {
         let groups = std::iter::repeat_with(Group::default).take(layout.groups()).collect();
         let hasher = FixedState::with_seed(seed);
-        Self { layout, groups, due: BTreeSet::new(), limits, live: 0, deleted: 0, bytes: 0, hasher }
+        let (due, uses, log) = Default::default();
+        Self {
+            layout,
+            groups,
+            due,
+            limits,
+            live: 0,
+            deleted: 0,
+            deleted_bytes: 0,
+            expiring: 0,
+            bytes: 0,
+            hasher,
+            uses,
+            forgotten: 0,
+            log,
+        }
     }
 
     /// How many values there are, including expired ones that have not been removed yet.
@@ -337,6 +315,11 @@ impl Entries {
     /// How many deleted entries are remembered.
     pub fn deleted(&self) -> usize {
         self.deleted
+    }
+
+    /// The bytes of their keys.
+    pub(crate) fn deleted_bytes(&self) -> usize {
+        self.deleted_bytes
     }
 
     /// The most that is kept.
@@ -374,7 +357,9 @@ impl Entries {
 
     /// The entry of a key, unless it has expired or was deleted.
     pub fn get(&self, now: Instant, place: KeyHash, key: &[u8]) -> Option<&Entry> {
-        self.find(place, key).filter(|entry| entry.is_live(now))
+        self.find(place, key)
+            .filter(|entry| entry.is_live(now))
+            .inspect(|entry| entry.used.store(self.uses.tick(), Relaxed))
     }
 
     /// The entry of the key with this number, see [`key_number`](Self::key_number).
@@ -388,6 +373,7 @@ impl Entries {
         let position = self.groups[group].position_of(number, &self.hasher);
         if let Some(removed) = position.map(|at| self.groups[group].remove(at, &self.hasher)) {
             self.count(&removed, -1);
+            self.log.remove(&removed);
         }
     }
 
@@ -430,7 +416,9 @@ impl Entries {
     /// can cause, all nodes take the same one.
     pub fn compare(&self, place: KeyHash, key: &[u8], theirs: (u64, bool, &[u8])) -> Merged {
         let held = self.find(place, key);
-        match held.map(|held| (held.version, held.is_deleted, held.content.value()).cmp(&theirs)) {
+        match held.map(|held| {
+            (held.version, held.is_deleted).cmp(&(theirs.0, theirs.1)).then_with(|| (*held.whole()).cmp(theirs.2))
+        }) {
             Some(Ordering::Equal) => Merged::Same,
             Some(Ordering::Greater) => Merged::Older,
             Some(Ordering::Less) | None => Merged::Newer,
@@ -449,25 +437,62 @@ impl Entries {
         Ok(())
     }
 
-    fn has_room_for(&self, now: Instant, change: &Change, factor: usize) -> bool {
-        let fits = |count: usize, bytes: usize| {
-            self.live + count <= self.limits.entries_max.saturating_mul(factor)
-                && self.bytes + bytes <= self.limits.bytes_max.saturating_mul(factor)
-        };
-        let bytes = change.content.bytes();
-        // A node that has taken over from others may hold more than its limits. What does not grow still fits.
-        let replaces = |held: &Entry| bytes <= held.bytes() || fits(0, bytes - held.bytes());
-        fits(1, bytes) || self.get(now, change.place, change.content.key()).is_some_and(replaces)
+    /// Whether so many more values and bytes fit into a multiple of the limits.
+    pub(super) fn fits(&self, (count, bytes): (usize, usize), factor: usize) -> bool {
+        self.live + count <= self.limits.entries_max.saturating_mul(factor)
+            && self.bytes + bytes <= self.limits.bytes_max.saturating_mul(factor)
     }
 
-    fn replace(&mut self, change: Change) {
+    /// How many values and bytes a new value adds. `None` if it does not grow: that fits even into a node that has taken over more than its
+    /// limits from others.
+    pub(super) fn growth(&self, now: Instant, place: KeyHash, content: &KeyValue) -> Option<(usize, usize)> {
+        let Some(held) = self.get(now, place, content.key()) else { return Some((1, content.bytes())) };
+        content.bytes().checked_sub(held.bytes()).filter(|more| *more > 0).map(|more| (0, more))
+    }
+
+    fn has_room_for(&self, now: Instant, change: &Change, factor: usize) -> bool {
+        self.fits((1, change.content.bytes()), factor)
+            || self.growth(now, change.place, &change.content).is_none_or(|growth| self.fits(growth, factor))
+    }
+
+    /// See [`History::forgotten`](super::saving::History::forgotten).
+    pub(super) fn forgotten(&self) -> u64 {
+        self.forgotten
+    }
+
+    /// Adds all entries of a group to the log.
+    pub(super) fn log_group(&mut self, group: usize) {
+        self.groups[group].entries.iter().for_each(|entry| self.log.put(entry));
+    }
+
+    /// Removes and returns all entries of a group, as changes.
+    pub(super) fn take_group(&mut self, group: usize) -> Vec<Change> {
+        let Group { entries, next_expiry, .. } = std::mem::take(&mut self.groups[group]);
+        self.schedule(group, next_expiry);
+        let change = |entry: Entry| {
+            self.count(&entry, -1);
+            let (expires, Entry { place, version, writes, copies, is_deleted, .. }) = (entry.expires(), &entry);
+            let (place, version, writes, copies, is_deleted) = (*place, *version, *writes, *copies, *is_deleted);
+            let content = match entry.content {
+                Content::Flat(content) => content,
+                Content::Open(_) => KeyValue::new(entry.content.key(), &entry.whole()),
+            };
+            Change { place, content, version, expires, writes, copies, is_deleted }
+        };
+        entries.into_iter().map(change).collect()
+    }
+
+    /// Stores an entry in place of what its key has, whatever the limits say.
+    pub(super) fn replace(&mut self, change: Change) {
         let Change { place, content, version, expires, writes, copies, is_deleted } = change;
         let (expires, known_at) = (expires.unwrap_or(NEVER), Default::default());
         let has_timers = entity::due(&content).is_some();
-        let entry = Entry { place, expires, version, writes, copies, is_deleted, has_timers, known_at, content };
+        let (used, content) = (self.uses.tick().into(), Content::Flat(content));
+        let entry = Entry { place, expires, version, writes, copies, is_deleted, has_timers, known_at, used, content };
         let (number, key) = (self.layout.group_of(place), entry.content.key());
         let Some(at) = self.groups[number].position(self.hasher.hash_one(key), key) else { return self.add(entry) };
         self.count(&entry, 1);
+        self.log.put(&entry);
         let group = &mut self.groups[number];
         let (replaced, due) = (std::mem::replace(&mut group.entries[at], entry), group.next_expiry);
         group.next_expiry = due.min(expires);
@@ -477,6 +502,7 @@ impl Entries {
 
     fn add(&mut self, entry: Entry) {
         self.count(&entry, 1);
+        self.log.put(&entry);
         let number = self.layout.group_of(entry.place);
         let due = self.groups[number].next_expiry;
         self.groups[number].push(entry, &self.hasher);
@@ -487,8 +513,10 @@ impl Entries {
     fn count(&mut self, entry: &Entry, by: isize) {
         if entry.is_deleted {
             self.deleted = self.deleted.wrapping_add_signed(by);
+            self.deleted_bytes = self.deleted_bytes.wrapping_add_signed(by * entry.bytes() as isize);
         } else {
             self.live = self.live.wrapping_add_signed(by);
+            self.expiring = self.expiring.wrapping_add_signed(if entry.expires == NEVER { 0 } else { by });
             self.bytes = self.bytes.wrapping_add_signed(by * entry.bytes() as isize);
         }
     }
@@ -503,6 +531,7 @@ impl Entries {
             } else {
                 let removed = self.groups[group].remove(at, &self.hasher);
                 self.count(&removed, -1);
+                self.log.remove(&removed);
             }
         }
         let held = &mut self.groups[group];
@@ -519,14 +548,17 @@ impl Entries {
             return false;
         };
         let too_many = self.deleted > self.limits.entries_max;
-        let mut expired = Vec::new();
+        let (mut expired, mut forgotten) = (Vec::new(), self.forgotten);
         self.retain(group, |entry| match entry.expires <= now {
             false => true,
             true if entry.is_deleted && !too_many && keeps(entry) => {
                 entry.expires = now + DELETED_FOR;
                 true
             }
-            true if entry.is_deleted || too_many => false,
+            true if entry.is_deleted || too_many => {
+                forgotten = forgotten.max(entry.version);
+                false
+            }
             true => {
                 let Entry { place, version, writes, copies, known_at, .. } = *entry;
                 let (content, expires) = (KeyValue::new(entry.content.key(), b""), now + DELETED_FOR);
@@ -539,11 +571,13 @@ impl Entries {
                     is_deleted: true,
                     has_timers: false,
                     known_at,
-                    content,
+                    used: AtomicU32::new(0),
+                    content: Content::Flat(content),
                 });
                 false
             }
         });
+        self.forgotten = forgotten;
         expired.into_iter().for_each(|entry| self.add(entry));
         true
     }

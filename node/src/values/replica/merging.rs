@@ -1,5 +1,6 @@
 //! What becomes of two versions of an entry: the later one wins, unless both have to be joined.
 
+use std::cmp::Ordering;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,10 +9,10 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::entity::{self, Entity};
-use super::entries::{Change, Full, Merged, PeerId};
+use super::entries::{Base, Change, Edited, Entry, Full, Merged, PeerId};
 use super::message::Item;
 use super::peer::VersionRef;
-use super::{Access, FRAME_BYTES, Replica, counter};
+use super::{Access, FRAME_BYTES, Replica, collection, counter};
 
 /// The merge functions of an application.
 pub trait Merger: Send + Sync + RefUnwindSafe + std::fmt::Debug {
@@ -59,6 +60,35 @@ impl<W> Replica<W> {
             let (group, key) = (self.group(place), self.entries.key_number(key));
             self.note_confirmed(VersionRef { group, key, version: item.version }, from);
         }
+        Ok(merged)
+    }
+
+    /// Like [`merge`](Self::merge), for an item whose value is edits. Refuses them if this node has an earlier version than they apply to.
+    pub(super) fn merge_edits(
+        &mut self,
+        now: Instant,
+        item: &Item<'_>,
+        base: Base,
+        from: Option<PeerId>,
+    ) -> Result<Merged, Full> {
+        self.time.hear(now, item.version);
+        self.last_version = self.last_version.max(item.version);
+        let (place, key, edits) = (KeyHash(item.place), item.key.0, item.value.0);
+        let Item { version, writes, copies, .. } = *item;
+        let held = self.entries.find(place, key).ok_or(Full)?;
+        let merged = match (held.version(), held.is_deleted()).cmp(&(version, false)) {
+            Ordering::Greater => return Ok(Merged::Older),
+            Ordering::Equal => Merged::Same,
+            Ordering::Less => {
+                let fits = collection::growth(edits).0 == 0 || self.entries.fits((0, edits.len()), 2);
+                Entry::base(held).filter(|held| *held == base && fits).ok_or(Full)?;
+                let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
+                self.entries.edit(Edited { place, key, edits, version, expires, writes, copies }).ok_or(Full)?;
+                Merged::Newer
+            }
+        };
+        let confirmed = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
+        from.into_iter().for_each(|from| self.note_confirmed(confirmed, from));
         Ok(merged)
     }
 

@@ -2,11 +2,15 @@
 //!
 //! An empty response comes from a process that keeps nothing. A later release may append fields to the end of a message.
 
+use std::borrow::Cow;
+
 use serde::{Deserialize, Serialize};
+use swimring_membership::Instant;
 use swimring_membership::codec::{self, Malformed, Slice};
 
-use super::entries::Entry;
+use super::entries::{Base, Entry, Lacked};
 pub use super::missing::Told;
+use super::saving::History;
 
 /// Where a claimant continues to read a group: after the entry with this place and version.
 pub type Cursor = (u64, u64);
@@ -107,12 +111,14 @@ pub enum Verdict {
 
 /// An item has at most about so many bytes besides its key and value.
 const ITEM_BYTES: usize = 48;
+/// The same for what it has besides its edits.
+pub(super) const BASE_BYTES: usize = 20;
 /// The same for a [`HeldGroup`] without its cells.
 pub const HELD_GROUP_BYTES: usize = 32;
 
 /// At most about how many bytes an entry takes in a message.
 pub fn bytes_of(entry: &Entry) -> usize {
-    entry.content().bytes() + ITEM_BYTES
+    entry.content().key().len() + entry.whole_bytes() + ITEM_BYTES
 }
 
 /// An entry on its way.
@@ -136,6 +142,82 @@ pub struct Item<'a> {
     /// The value.
     #[serde(borrow)]
     pub value: Slice<'a>,
+}
+
+impl<'a> Item<'a> {
+    /// An entry with this value. `ttl_ms` says how it expires.
+    pub(super) fn of(entry: &'a Entry, value: &'a [u8], ttl_ms: impl FnOnce(Instant) -> u64) -> Self {
+        Self {
+            place: entry.place().0,
+            version: entry.version(),
+            writes: entry.writes(),
+            copies: entry.copies(),
+            is_deleted: entry.is_deleted(),
+            ttl_ms: entry.expires().map(ttl_ms),
+            key: Slice(entry.content().key()),
+            value: Slice(value),
+        }
+    }
+}
+
+/// The first byte of [`Edits`]: the number after those of the variants of [`Request`].
+const EDITS: u8 = 3;
+
+/// Like [`Request::Copy`], but the values of some items are edits of a collection. Only for processes whose records say that they
+/// know it. Others could not decode it, so none takes edits for a value.
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Edits<'a> {
+    pub(super) time: u64,
+    #[serde(borrow)]
+    pub(super) items: Vec<Item<'a>>,
+    /// The positions of the items with edits, in order, and what these apply to.
+    pub(super) bases: Vec<(u32, Base)>,
+}
+
+impl<'a> Edits<'a> {
+    pub(super) fn decode(bytes: &'a [u8]) -> Option<Self> {
+        decode(bytes.strip_prefix(&[EDITS])?).ok()
+    }
+}
+
+/// The entries of a message that is being made.
+#[derive(Default)]
+pub(super) struct Items<'a> {
+    entries: Vec<(&'a Entry, Cow<'a, [u8]>)>,
+    bases: Vec<(u32, Base)>,
+}
+
+impl<'a> Items<'a> {
+    /// Adds an entry, or only the edits that the receiver lacks.
+    pub(super) fn push(&mut self, entry: &'a Entry, lacked: Option<&'a Lacked>) {
+        self.bases.extend(lacked.map(|lacked| (self.entries.len() as u32, lacked.base)));
+        self.entries.push((entry, lacked.map_or_else(|| entry.whole(), |lacked| lacked.edits[..].into())));
+    }
+
+    pub(super) fn last(&self) -> Option<&'a Entry> {
+        self.entries.last().map(|(entry, _)| *entry)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(super) fn list(&self, now: Instant) -> Vec<Item<'_>> {
+        self.entries
+            .iter()
+            .map(|(entry, value)| Item::of(entry, value, |at| at.since(now).as_millis() as u64))
+            .collect()
+    }
+
+    /// The request to keep them, which has about so many bytes. `None` if there are none.
+    pub(super) fn request(mut self, now: Instant, time: u64, bytes: usize) -> Option<Vec<u8>> {
+        let bases = std::mem::take(&mut self.bases);
+        let items = Some(self.list(now)).filter(|items| !items.is_empty())?;
+        Some(match bases.is_empty() {
+            true => encode_long(&Request::Copy { time, items }, bytes),
+            false => encode_long(&(EDITS, Edits { time, items, bases }), bytes),
+        })
+    }
 }
 
 /// Encodes a message.
@@ -164,8 +246,16 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
 /// # Errors
 /// If the bytes are not a response.
 pub fn decode_response(bytes: &[u8]) -> Result<(Response<'_>, Vec<Told>), Malformed> {
+    decode_with_history(bytes).map(|(response, (missing, _))| (response, missing))
+}
+
+/// What follows [`Response::Have`]: who is missing, and then the history, each as far as the responder's release knows it.
+pub(super) type Appended = (Vec<Told>, History);
+
+pub(super) fn decode_with_history(bytes: &[u8]) -> Result<(Response<'_>, Appended), Malformed> {
     let (response, appended) = codec::decode_long_prefix(bytes)?;
-    Ok((response, codec::decode_long(appended).unwrap_or_default()))
+    let (missing, appended) = codec::decode_long_prefix(appended).unwrap_or_default();
+    Ok((response, (missing, codec::decode_long(appended).unwrap_or_default())))
 }
 
 #[cfg(test)]
@@ -208,6 +298,11 @@ mod tests {
         let have = &bytes[4];
         assert_eq!(decode_response(have).unwrap().1, []);
         assert_eq!(decode_response(&[&have[..], &appended].concat()).unwrap().1, missing);
+        let history = History { since: 1, forgotten: 2 };
+        assert_eq!(decode_with_history(&[&have[..], &appended, &[1, 2]].concat()).unwrap().1, (missing, history));
+        let edits = encode(&(EDITS, Edits { time: 5, items: vec![item], bases: vec![(0, Base(8, 9))] }));
+        assert_eq!(hex(&edits), format!("03{}01000809", &GOLDEN[1][2..]));
+        assert!(decode::<Request<'_>>(&edits).is_err() && Edits::decode(&edits).is_some());
     }
 
     const GOLDEN_MISSING: &str = "010307fb60ea";

@@ -25,15 +25,26 @@ pub(super) struct Missing(BTreeMap<NodeId, (Instance, Instant)>);
 
 impl Missing {
     pub(super) fn observe(&mut self, now: Instant, seen: &Surroundings) {
-        self.0.extend(seen.down.iter().map(|process| (process.node, (*process, now + REMEMBERED_FOR))));
+        seen.down.iter().for_each(|process| self.note_down(now, *process));
         for (process, _) in &seen.others {
-            if self.0.get(&process.node).is_some_and(|(missing, _)| missing != process) {
-                self.0.remove(&process.node);
-            } else if let Some((_, until)) = self.0.get_mut(&process.node) {
-                // It is back, and its entries are being compared.
+            if let Some((_, until)) = self.0.get_mut(&process.node) {
+                // It is back, or another process is, perhaps with its saved values. The entries are being compared.
                 *until = deletion_ends(now).min(*until);
             }
         }
+    }
+
+    pub(super) fn note_down(&mut self, now: Instant, process: Instance) {
+        self.0.insert(process.node, (process, now + REMEMBERED_FOR));
+    }
+
+    /// Remembers deletions for a process that is about to bring saved values.
+    pub(super) fn expect(&mut self, process: Instance, until: Instant) {
+        self.0.insert(process.node, (process, until));
+    }
+
+    pub(super) fn has(&self, node: NodeId) -> bool {
+        self.0.contains_key(&node)
     }
 
     /// Forgets those that are not expected any more.

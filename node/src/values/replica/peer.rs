@@ -7,8 +7,8 @@ use swimring_membership::{Instance, Instant};
 
 use super::by_number::ByNumber;
 use super::changes::Changes;
-use super::entries::PeerId;
-use super::message::Cursor;
+use super::entries::{Entry, Lacked, PeerId};
+use super::message::{self, Cursor};
 
 /// One version of an entry, as a position that stays valid when the entry moves in memory.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -65,6 +65,10 @@ pub(super) struct Peer {
     pub(super) counts_since: u64,
     /// Whether its release can keep copies. Assumed until it refuses a request.
     pub(super) is_able: bool,
+    /// Whether its release takes the edits of collections instead of whole values.
+    pub(super) takes_edits: bool,
+    /// Whether it has said that it has saved values from before this store began.
+    pub(super) has_earlier_values: bool,
     /// The groups whose claim it has to answer, and where to begin.
     pub(super) claims: BTreeMap<u16, Option<Cursor>>,
     /// Those of them for which calls wait.
@@ -97,6 +101,8 @@ impl Peer {
             joins,
             counts_since,
             is_able: true,
+            takes_edits: false,
+            has_earlier_values: false,
             claims: BTreeMap::new(),
             urgent: BTreeSet::new(),
             groups_per_claim: 128,
@@ -124,6 +130,17 @@ impl Peer {
             self.failures += 1;
         }
         self.not_before
+    }
+
+    /// The edits that it can be sent instead of an entry.
+    pub(super) fn lacks<'a>(&self, entry: &'a Entry) -> Option<&'a Lacked> {
+        entry.lacked_by(self.id).filter(|_| self.takes_edits)
+    }
+
+    /// At most about how many bytes the change of an entry takes in a message to it.
+    pub(super) fn bytes_of(&self, entry: &Entry) -> usize {
+        let whole = message::bytes_of(entry);
+        self.lacks(entry).map_or(whole, |lacked| whole - entry.whole_bytes() + lacked.edits.len() + message::BASE_BYTES)
     }
 
     /// Forgets that it has to answer for the claim of a group.

@@ -2,6 +2,7 @@
 
 use swimring_membership::Instant;
 
+use super::entries::Eviction;
 use super::peer::{Kind, Peer};
 use super::{Replica, Surroundings};
 use crate::proto::report::DataCounts;
@@ -73,6 +74,9 @@ impl<W> Replica<W> {
             checking: progress.checking,
             missing_copies: self.missing_copies(),
             toll: self.toll(now, copies),
+            evicts: self.evictions.policy != Eviction::None,
+            evicted: self.evictions.count,
+            saving: None,
         }
     }
 

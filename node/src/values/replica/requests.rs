@@ -5,7 +5,7 @@ use std::time::Duration;
 use swimring_membership::{Instance, Instant, NodeId};
 
 use super::entries::PeerId;
-use super::message::{self, Cursor, Request, Response};
+use super::message::{self, Cursor, Edits, Request, Response};
 use super::peer::{Kind, Peer, VersionRef};
 use super::{OTHER_RING_RETRY_AFTER, RETRY_AFTER, Replica};
 
@@ -104,15 +104,15 @@ impl<W> Replica<W> {
                 peer.sent.remove(entry.key);
             }
         }
-        let (response, missing) = match answer {
+        let (response, (missing, history)) = match answer {
             Answer::Unable => return self.note_unable(now, sent.to),
             // It keeps nothing, and has nothing to give.
             Answer::Body([]) if !sent.claims.is_empty() => {
                 let groups = sent.claims.iter().map(|(group, ..)| message::HeldGroup::empty(*group)).collect();
-                (Some(Response::Have { time: 0, groups, items: Vec::new() }), Vec::new())
+                (Some(Response::Have { time: 0, groups, items: Vec::new() }), Default::default())
             }
-            Answer::Body(body) => message::decode_response(body)
-                .map_or_else(|_| Default::default(), |(response, missing)| (Some(response), missing)),
+            Answer::Body(body) => message::decode_with_history(body)
+                .map_or_else(|_| Default::default(), |(response, appended)| (Some(response), appended)),
             Answer::Failed => Default::default(),
         };
         let retry_after = match &response {
@@ -131,6 +131,7 @@ impl<W> Replica<W> {
                 let from = counts(time).then_some(sent.peer);
                 self.time.hear(now, time);
                 self.missing.hear(now, missing, |node| node == self.config.me || self.peers.contains_key(&node));
+                self.saving.history.hear(history);
                 self.take(now, &sent, from, groups, &items);
             }
             Some(Response::Copied { time, refused, outdated }) => {
@@ -191,10 +192,13 @@ impl<W> Replica<W> {
 
     /// Answers a request of another process. An empty answer means that the body is not a request.
     pub fn handle_request(&mut self, now: Instant, from: Instance, body: &[u8]) -> Vec<u8> {
+        if let Some(Edits { time, items, bases }) = Edits::decode(body) {
+            return self.handle_copies(now, from, time, &items, &bases);
+        }
         let Ok(request) = message::decode::<Request<'_>>(body) else { return Vec::new() };
         match request {
             Request::Claim { ring, time, groups } => self.handle_claim(now, from, (ring, time), &groups),
-            Request::Copy { time, items } => self.handle_copies(now, from, time, &items),
+            Request::Copy { time, items } => self.handle_copies(now, from, time, &items, &[]),
             Request::Offer { time, entries } => self.handle_offers(now, from, time, &entries),
         }
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde::{Deserialize, Serialize};
 
 use super::{Replica, Store, stored_key};
+use crate::proto::report::SavingReport;
 use crate::values::replica::entries::StoreLimits;
 use crate::values::replica::{Access, GROUPS_LOG2, Progress};
 
@@ -66,6 +67,16 @@ impl Store {
     /// Whether this node has once served all keys that it owns, and made all copies.
     pub(crate) fn was_complete(&self) -> bool {
         self.0.was_complete.load(Relaxed) || self.with(Replica::is_complete).unwrap_or(true)
+    }
+
+    /// How the store saves its values. `None`: it does not.
+    pub(crate) fn saving_report(&self) -> Option<SavingReport> {
+        Some(self.saving()?.report(self.now()?))
+    }
+
+    /// How many values the store has evicted.
+    pub(crate) fn evicted(&self) -> u64 {
+        self.with(Replica::evicted).unwrap_or(0)
     }
 
     /// What still moves.

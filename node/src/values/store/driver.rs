@@ -14,6 +14,7 @@ use swimring_membership::Instant;
 use super::{Held, Replica, Store};
 use crate::runtime::calls::streams::yield_once;
 use crate::runtime::calls::{CallOptions, Calls};
+use crate::runtime::keeper::Keeper;
 use crate::runtime::service::{Entry, Request, handler};
 use crate::telemetry::metrics;
 use crate::values::replica::{Answer, Outgoing};
@@ -85,7 +86,7 @@ impl Store {
             };
             if observe_at <= now {
                 observe_at = now + metrics::OBSERVE_EVERY;
-                self.observe_metrics(now);
+                self.observe_metrics();
             }
             tokio::select! {
                 biased;
@@ -96,11 +97,9 @@ impl Store {
         }
     }
 
-    fn observe_metrics(&self, now: Instant) {
-        let held = self.lock();
-        let counts = held.replica.as_ref().filter(|_| !held.is_alone).map(|replica| replica.counts(now, self.copies()));
-        drop(held);
-        counts.iter().for_each(metrics::observe_store);
+    fn observe_metrics(&self) {
+        let is_alone = self.lock().is_alone;
+        self.counts().iter().filter(|_| !is_alone).for_each(metrics::observe_store);
     }
 
     /// Does a little of what has to be done by now. Returns when the next look is due, or `None` if there is more to do.

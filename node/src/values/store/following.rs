@@ -1,8 +1,10 @@
 //! How a store comes to belong to a node, and follows its views.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use swimring_membership::Instant;
+use futures_util::future::BoxFuture;
+use swimring_membership::{Formats, Instant, Record};
 use swimring_ring::KeyHash;
 
 use super::{Held, Replica, Store, content};
@@ -52,7 +54,7 @@ impl Store {
         let known = self.lock().owned.clone().filter(|(of, _)| *of == digest).map(|(_, owned)| owned);
         // Without the lock, because it looks at all arcs.
         let mut seen = Surroundings::of(view, layout, known.as_ref(), retaken);
-        let calls = self.calls();
+        let (calls, eviction, saves) = (self.calls(), self.eviction(), self.saving().is_some());
         let message_bytes_max = calls.as_ref().map_or(usize::MAX, |calls| calls.body_bytes_max);
         let mut held = self.lock();
         if held.replica.is_some() && held.version > view.version() && !retaken {
@@ -76,9 +78,17 @@ impl Store {
                 allocate: content,
             });
             clock.iter().for_each(|clock| replica.set_time_of_day(now, clock.time_of_day()));
+            replica.set_eviction(eviction);
             replica
         });
         replica.observe(now, seen);
+        let present = || view.members().filter(|member| member.state.is_present()).map(|member| &member.record);
+        let has_collections = |record: &Record| record.formats().contains(Formats::COLLECTIONS);
+        replica.observe_formats(|node| view.member(node).is_some_and(|member| has_collections(&member.record)));
+        self.0.has_collections.store(present().all(has_collections), Relaxed);
+        if saves {
+            replica.observe_names(present().map(|record| (record.id(), record.profile().name.to_string())));
+        }
         if is_alone {
             replica.drop_lost(retaken);
         }
@@ -98,7 +108,15 @@ impl Keeper for Store {
 
     fn counts(&self) -> Option<DataCounts> {
         let now = self.now()?;
-        self.with(|replica| replica.counts(now, self.copies()))
+        Some(DataCounts { saving: self.saving_report(), ..self.with(|replica| replica.counts(now, self.copies()))? })
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if let (Some(saving), Some((_, clock))) = (self.saving(), self.0.node.get()) {
+                saving.close(clock).await;
+            }
+        })
     }
 
     fn at(&self, place: KeyHash) -> (usize, usize) {
@@ -107,7 +125,7 @@ impl Keeper for Store {
             let group = replica.entries().group_of(place);
             let here =
                 replica.entries().group(group).iter().filter(|entry| entry.place() == place && entry.is_live(now));
-            here.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.content().value().len()))
+            here.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.whole_bytes()))
         });
         found.unwrap_or_default()
     }

@@ -114,7 +114,7 @@ impl Store {
         &self,
         request: &Request,
         keys: &[impl AsRef<[u8]>],
-        look: impl FnOnce(&Replica, Instant) -> T,
+        look: impl FnOnce(&mut Replica, Instant) -> T,
     ) -> Result<((T, Versions), Copied), Retry> {
         self.attempt(request, keys, Mode::Normal, |replica, now| {
             (look(replica, now), Versions::of(replica, now, request.hash, keys))

@@ -1,0 +1,119 @@
+//! The directory in which a node saves its values, as files of the operating system.
+
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use rustix::fs::OFlags;
+
+use super::state_directory::lock;
+
+/// A directory for saved values that this process has open, and no other. What a method has done survives a power cut.
+pub trait SaveDirectory: Send + Sync {
+    /// The names of all files.
+    ///
+    /// # Errors
+    /// If the directory cannot be read.
+    fn list(&self) -> io::Result<Vec<String>>;
+
+    /// Appends the content of a file to `bytes`.
+    ///
+    /// # Errors
+    /// If not all of it can be read. `bytes` has the beginning then.
+    fn read(&self, name: &str, bytes: &mut Vec<u8>) -> io::Result<()>;
+
+    /// Appends to a file that has `length` bytes, or creates it if that is 0. Only the node's user may read it.
+    ///
+    /// # Errors
+    /// If it has another length, or cannot be written. A part of the bytes may have been appended.
+    fn append(&self, name: &str, length: u64, bytes: &[u8]) -> io::Result<()>;
+
+    /// Renames a file.
+    ///
+    /// # Errors
+    /// If it cannot be renamed.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+
+    /// Removes a file, if it exists.
+    ///
+    /// # Errors
+    /// If it cannot be removed.
+    fn remove(&self, name: &str) -> io::Result<()>;
+}
+
+/// A directory of the operating system.
+pub(super) struct SavedFiles {
+    path: PathBuf,
+    /// Empty while the disk is full or read-only.
+    lock: OnceLock<fs::File>,
+}
+
+impl SavedFiles {
+    /// Opens the directory. One that cannot be written is no error yet: the node can serve from memory.
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        let files = Self { path: path.into(), lock: OnceLock::new() };
+        match files.prepare() {
+            Err(problem) if matches!(problem.kind(), ErrorKind::WouldBlock | ErrorKind::PermissionDenied) => {
+                Err(problem)
+            }
+            _ => Ok(files),
+        }
+    }
+
+    /// Creates the directory if it is missing, and locks it.
+    fn prepare(&self) -> io::Result<()> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+        if self.lock.get().is_none() {
+            _ = self.lock.set(lock(&self.path.join("values.lock"))?);
+        }
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        fs::File::open(&self.path)?.sync_all()
+    }
+}
+
+impl SaveDirectory for SavedFiles {
+    fn list(&self) -> io::Result<Vec<String>> {
+        let files = match fs::read_dir(&self.path) {
+            Err(problem) if problem.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            files => files?,
+        };
+        files.map(|file| Ok(file?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    fn read(&self, name: &str, bytes: &mut Vec<u8>) -> io::Result<()> {
+        io::Read::read_to_end(&mut fs::File::open(self.path.join(name))?, bytes).map(drop)
+    }
+
+    fn append(&self, name: &str, length: u64, bytes: &[u8]) -> io::Result<()> {
+        if length == 0 {
+            self.prepare()?;
+        }
+        // Opened each time, so that the node notices if the file was removed.
+        let mut options = fs::OpenOptions::new();
+        options.append(true).create_new(length == 0).mode(0o600).custom_flags(OFlags::NOFOLLOW.bits() as i32);
+        let mut file = options.open(self.path.join(name))?;
+        if file.metadata()?.len() != length {
+            return Err(io::Error::other(format!("{name} is not as long as what was written to it")));
+        }
+        file.write_all(bytes)?;
+        file.sync_data()?;
+        if length == 0 { self.sync() } else { Ok(()) }
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        fs::rename(self.path.join(from), self.path.join(to))?;
+        self.sync()
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        match fs::remove_file(self.path.join(name)) {
+            Err(problem) if problem.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| self.sync()),
+        }
+    }
+}

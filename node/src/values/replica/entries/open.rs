@@ -1,0 +1,174 @@
+//! Entries whose collection is open: it is changed in place, and remembers the edits that each copy lacks.
+//!
+//! A collection arrives as one value, and is opened when it is first used. Small ones stay values, which take less memory.
+
+use std::borrow::Cow;
+
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+
+use super::content::Content;
+use super::{Change, Entries, Entry, KeyValue, NEVER, PeerId};
+use crate::values::replica::collection::{Collection, ELEMENT_BYTES};
+
+/// A collection with more elements or bytes is kept open. Up to here, decoding it takes less time than a call.
+const FLAT_MAX: (usize, usize) = (32, 4_096);
+/// Most processes whose edits are remembered: those with copies, and those that stand in for slow ones.
+const FOLLOWERS_MAX: usize = 5;
+
+#[derive(Debug)]
+pub(super) struct Open {
+    /// The key and the kind.
+    pub(super) head: KeyValue,
+    collection: Collection,
+    followers: Vec<(PeerId, Lacked)>,
+}
+
+impl Open {
+    fn new(key: &[u8], kind: &[u8], collection: Collection) -> Box<Self> {
+        Box::new(Self { head: KeyValue::new(key, &kind[..1]), collection, followers: Vec::new() })
+    }
+
+    /// About how much memory it takes.
+    pub(super) fn bytes(&self) -> usize {
+        self.head.key().len() + self.collection.whole_bytes() + self.collection.len() * ELEMENT_BYTES
+    }
+
+    fn follow(&mut self, peer: PeerId, version: u64) {
+        self.followers.retain(|(follower, _)| *follower != peer);
+        self.followers.truncate(FOLLOWERS_MAX - 1);
+        let base = Base(version, self.collection.whole_bytes());
+        self.followers.insert(0, (peer, Lacked { base, edits: Vec::new() }));
+    }
+}
+
+/// The version of a collection to which edits apply, and the length of its whole value.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Base(pub(crate) u64, pub(crate) usize);
+
+/// The edits since the version that a process was sent last.
+#[derive(Debug)]
+pub(crate) struct Lacked {
+    pub(crate) base: Base,
+    pub(crate) edits: Vec<u8>,
+}
+
+impl Entry {
+    fn open(&self) -> Option<&Open> {
+        if let Content::Open(open) = &self.content { Some(open) } else { None }
+    }
+
+    /// The collection, if it is open.
+    pub(crate) fn collection(&self) -> Option<&Collection> {
+        self.open().map(|open| &open.collection)
+    }
+
+    /// The whole value. That of an open collection has to be encoded.
+    pub(crate) fn whole(&self) -> Cow<'_, [u8]> {
+        self.collection().map_or(self.content.value().into(), |collection| collection.encode().into())
+    }
+
+    /// The length of the whole value.
+    pub(crate) fn whole_bytes(&self) -> usize {
+        self.collection().map_or(self.content.value().len(), Collection::whole_bytes)
+    }
+
+    /// What edits have to name as their base to apply to this entry.
+    pub(crate) fn base(&self) -> Option<Base> {
+        (!self.is_deleted).then(|| Base(self.version, self.whole_bytes()))
+    }
+
+    /// The edits that bring a process up to date, if they are known.
+    pub(crate) fn lacked_by(&self, peer: PeerId) -> Option<&Lacked> {
+        self.open()?.followers.iter().find(|(follower, _)| *follower == peer).map(|(_, lacked)| lacked)
+    }
+
+    /// Notes whether a process was sent this version, so that later edits are remembered for it.
+    pub(crate) fn set_follows(&mut self, peer: PeerId, follows: bool) {
+        match &mut self.content {
+            Content::Open(open) if follows => open.follow(peer, self.version),
+            Content::Open(open) => open.followers.retain(|(follower, _)| *follower != peer),
+            Content::Flat(_) => {}
+        }
+    }
+}
+
+/// A new version of a collection.
+#[derive(Copy, Clone, Debug)]
+pub(crate) struct Edited<'a> {
+    pub(crate) place: KeyHash,
+    pub(crate) key: &'a [u8],
+    pub(crate) edits: &'a [u8],
+    pub(crate) version: u64,
+    pub(crate) expires: Option<Instant>,
+    pub(crate) writes: u32,
+    pub(crate) copies: u8,
+}
+
+impl Entries {
+    fn position(&self, place: KeyHash, key: &[u8]) -> Option<(usize, usize)> {
+        let group = self.group_of(place);
+        Some((group, self.groups[group].position(self.key_number(key), key)?))
+    }
+
+    /// The collection under a key, which is opened unless it is small. `None` if the key has none.
+    pub(crate) fn open(&mut self, place: KeyHash, key: &[u8]) -> Option<Collection> {
+        let at = self.position(place, key)?;
+        let entry = &self.groups[at.0].entries[at.1];
+        if let Some(collection) = entry.collection() {
+            return Some(collection.clone());
+        }
+        let collection = Collection::decode(entry.content.value())?;
+        if collection.len() > FLAT_MAX.0 || collection.whole_bytes() > FLAT_MAX.1 {
+            self.keep_open(at, collection.clone());
+        }
+        Some(collection)
+    }
+
+    fn keep_open(&mut self, (group, at): (usize, usize), collection: Collection) {
+        let entry = &mut self.groups[group].entries[at];
+        let before = entry.bytes();
+        entry.content = Content::Open(Open::new(entry.content.key(), entry.content.value(), collection));
+        self.bytes = self.bytes - before + entry.bytes();
+    }
+
+    /// Takes a collection of another store of this process, and remembers its edits for `follower`. The value of `head` is its kind.
+    pub(crate) fn share(&mut self, head: Change, collection: Collection, follower: PeerId) {
+        let (place, key) = (head.place, head.content.key().to_vec());
+        self.replace(head);
+        let Some(at) = self.position(place, &key) else { return };
+        self.keep_open(at, collection);
+        self.groups[at.0].entries[at.1].set_follows(follower, true);
+    }
+
+    /// Changes a collection in place, whatever the limits say. `None` if the key has none.
+    pub(crate) fn edit(&mut self, edited: Edited<'_>) -> Option<()> {
+        let (group, at) = self.position(edited.place, edited.key)?;
+        let entry = &self.groups[group].entries[at];
+        let base = entry.base()?;
+        if entry.collection().is_none() {
+            self.keep_open((group, at), Collection::decode(entry.content.value())?);
+        }
+        let (due, expires) = (self.groups[group].next_expiry, edited.expires.unwrap_or(NEVER));
+        let entry = &mut self.groups[group].entries[at];
+        let before = (entry.bytes(), usize::from(entry.expires != NEVER));
+        let Content::Open(open) = &mut entry.content else { return None };
+        for peer in std::mem::take(&mut entry.known_at).into_iter().filter(|peer| *peer != PeerId::default()) {
+            open.follow(peer, entry.version);
+        }
+        open.collection.apply(edited.edits);
+        // A process that lacks much gets the whole value.
+        let bytes_max = (open.collection.whole_bytes() / 2).max(FLAT_MAX.1);
+        open.followers.retain(|(_, lacked)| lacked.edits.len() + edited.edits.len() <= bytes_max);
+        open.followers.iter_mut().for_each(|(_, lacked)| lacked.edits.extend_from_slice(edited.edits));
+        (entry.version, entry.expires, entry.writes, entry.copies) =
+            (edited.version, expires, edited.writes, edited.copies);
+        entry.used.store(self.uses.tick(), std::sync::atomic::Ordering::Relaxed);
+        self.bytes = self.bytes - before.0 + entry.bytes();
+        self.expiring = self.expiring - before.1 + usize::from(expires != NEVER);
+        self.log.edit(entry, base, edited.edits);
+        self.groups[group].next_expiry = due.min(expires);
+        self.schedule(group, due);
+        Some(())
+    }
+}

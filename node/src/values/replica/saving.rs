@@ -1,0 +1,244 @@
+//! What a store saves in files, and how it takes saved values back. docs/saving.md describes the files.
+//!
+//! The store adds each change to a [`Log`](log::Log), which the driver appends to a file. From time to time the store rewrites all
+//! entries, so that older files can go. At a start, [`reading`] replays the files, and [`start`] decides whether they are current.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::codec::Slice;
+use swimring_membership::{Instance, Instant, NodeId};
+
+use self::log::{Batch, Mark};
+use self::start::Resumption;
+use super::Replica;
+use super::entries::{Change, DELETED_FOR, Entries, deletion_ends};
+use super::message::Item;
+
+pub(crate) mod log;
+pub mod reading;
+pub(crate) mod start;
+
+/// About how many bytes a rewrite adds to the log while it holds the store.
+const REWRITE_STEP_BYTES: usize = 128 << 10;
+
+/// What a cluster knows of its past. It tells whether saved values may be merged without bringing back deleted ones.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct History {
+    /// When the cluster began to serve values, by the time of the stores. A start from saved values keeps it. 0: it has not begun.
+    pub(crate) since: u64,
+    /// Deletions up to this time may be forgotten.
+    pub(crate) forgotten: u64,
+}
+
+impl History {
+    /// Learns the history of another store. The older of two counts: the other is that of a node that began without its files.
+    pub(crate) fn hear(&mut self, other: Self) {
+        if other.since == self.since {
+            self.forgotten = self.forgotten.max(other.forgotten);
+        } else if self.since == 0 || (1..self.since).contains(&other.since) {
+            *self = other;
+        }
+    }
+
+    /// Whether the cluster with this history ran at a time.
+    fn covers(self, time: u64) -> bool {
+        (1..=time).contains(&self.since)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Saving {
+    pub(super) history: History,
+    /// Whether the node has saved values that this store has not taken or rejected yet.
+    pub(super) has_files: bool,
+    /// Whether another node waits for more saved values, and so do the claims of this one.
+    awaits_files: bool,
+    /// See [`Mark::complete_until`].
+    complete_until: u64,
+    /// Whether the files have nothing but the present entries, apart from the log.
+    is_exact: bool,
+    /// The next group of a rewrite.
+    rewrite: Option<usize>,
+    /// The members whose files a start of the whole cluster needs.
+    members: BTreeMap<NodeId, String>,
+}
+
+impl<W> Replica<W> {
+    pub(crate) fn history(&self, now: Instant) -> History {
+        // A store with too many deletions forgets some early. The files of nodes that are running must not count as outdated for that.
+        let own = self.entries.forgotten().min(self.time(now).saturating_sub(DELETED_FOR.as_nanos() as u64));
+        History { forgotten: self.saving.history.forgotten.max(own), ..self.saving.history }
+    }
+
+    /// The time of the stores. 0 if there is none yet.
+    pub(crate) fn shared_time(&self, now: Instant) -> u64 {
+        self.time(now)
+    }
+
+    pub(super) fn begin_history(&mut self, now: Instant) {
+        if self.saving.history.since == 0 {
+            self.saving.history.since = self.time(now);
+        }
+    }
+
+    /// Lets claims of other nodes wait until this store has [resumed](Self::resume).
+    pub(crate) fn expect_files(&mut self) {
+        self.saving.has_files = true;
+    }
+
+    /// Notes that a process starts with saved values from a time. `is_waiting`: it lacks those of other nodes.
+    pub(crate) fn note_starting(&mut self, now: Instant, process: Instance, saved_at: u64, is_waiting: bool) {
+        self.missing.expect(process, deletion_ends(now));
+        let owners = self.surroundings.as_ref().map_or(0, |seen| seen.ring.members().len());
+        // This node has lost its files, and has started before the others. A cluster that serves values of its own goes on.
+        let began_without = !self.saving.history.covers(saved_at) && (owners == 1 || self.entries.is_empty());
+        let Some(peer) = self.peers.get_mut(&process.node).filter(|_| began_without) else { return };
+        self.saving.awaits_files |= is_waiting;
+        if !std::mem::replace(&mut peer.has_earlier_values, true) {
+            self.serving.clear();
+            self.claims.values_mut().for_each(|claim| claim.restart());
+            self.renew_claims(now, None);
+        }
+    }
+
+    /// Whether the keys of this node cannot be served until more nodes with saved values are there.
+    pub(crate) fn awaits_files(&mut self) -> bool {
+        self.saving.awaits_files &= !self.claims.is_empty();
+        self.saving.awaits_files
+    }
+
+    /// Takes the entries of one group of saved values, whatever the limits say.
+    pub(crate) fn take_saved(&mut self, now: Instant, saved: &mut Entries, group: usize) {
+        for mut change in saved.take_group(group) {
+            self.last_version = self.last_version.max(change.version);
+            if change.is_deleted {
+                change.expires = Some(deletion_ends(now));
+            }
+            if self.entries.find(change.place, change.content.key()).is_none() {
+                self.entries.replace(change);
+                continue;
+            }
+            let Change { place, ref content, version, expires, writes, copies, is_deleted } = change;
+            let (key, value) = (Slice(content.key()), Slice(content.value()));
+            let ttl_ms = expires.map(|at| at.since(now).as_millis() as u64);
+            let item = Item { place: place.0, version, writes, copies, is_deleted, ttl_ms, key, value };
+            if self.merge(now, &item, None).is_err()
+                && self.entries.find(place, key.0).is_some_and(|held| held.version() < version)
+            {
+                self.entries.replace(change);
+            }
+        }
+    }
+
+    /// Continues the time and the history of the saved values. To be called before they are taken.
+    pub(crate) fn continue_history(&mut self, now: Instant, resumption: &Resumption) {
+        self.time.hear(now, resumption.time_of_others);
+        if resumption.saved_at > 0 {
+            self.time.begin();
+            self.time.hear(now, resumption.saved_at);
+        }
+        self.saving.history.hear(resumption.history);
+        self.saving.complete_until = resumption.complete_until;
+        resumption.absent.iter().for_each(|node| self.missing.note_down(now, Instance { node: *node, life: 0 }));
+    }
+
+    /// Ends the start: the store has all its saved values, and answers claims.
+    pub(crate) fn resume(&mut self, now: Instant) {
+        self.saving.has_files = false;
+        self.check_all(now);
+    }
+
+    /// Follows the present members, this node included. To be called after [`observe`](Self::observe).
+    pub(crate) fn observe_names(&mut self, present: impl Iterator<Item = (NodeId, String)>) {
+        // What a node without keys drops stays in its files. If the whole cluster stops, no value then depends on the disk of the last node.
+        let keeps_files = !self.owns_keys();
+        self.entries.log.omits_removals = keeps_files;
+        if keeps_files {
+            (self.saving.is_exact, self.saving.rewrite) =
+                (false, self.saving.rewrite.filter(|_| self.entries.log.has_gap));
+        } else {
+            self.saving.members.retain(|node, _| self.missing.has(*node));
+        }
+        self.saving.members.extend(present);
+    }
+
+    /// Whether only a rewrite can bring the files up to date. `is_large`: they are much larger than the entries.
+    pub(crate) fn needs_rewrite(&self, is_large: bool) -> bool {
+        let is_wanted = self.owns_keys() && (is_large || !self.saving.is_exact);
+        self.saving.rewrite.is_none() && (is_wanted || self.entries.log.has_gap)
+    }
+
+    /// Begins to log changes. A rewrite has to follow.
+    pub(crate) fn begin_log(&mut self, now: Instant, time_of_day: Duration) {
+        self.entries.log.begin(now, time_of_day);
+    }
+
+    /// Begins to add all entries to the log. Once they are written, earlier files are not needed.
+    pub(crate) fn begin_rewrite(&mut self, now: Instant, time_of_day: Duration) {
+        self.begin_log(now, time_of_day);
+        self.saving.rewrite = Some(0);
+    }
+
+    /// Does a little of a rewrite, unless the log has `bytes_max`. Returns whether it has done something.
+    pub(crate) fn continue_rewrite(&mut self, bytes_max: usize) -> bool {
+        let (until, before) = (bytes_max.min(self.entries.log.len() + REWRITE_STEP_BYTES), self.saving.rewrite);
+        while let Some(group) = self.saving.rewrite.filter(|group| *group < self.config.layout.groups())
+            && self.entries.log.len() < until
+        {
+            self.entries.log_group(group);
+            self.saving.rewrite = Some(group + 1);
+        }
+        self.saving.rewrite != before
+    }
+
+    /// Notes that the last batch of a rewrite is written, and that earlier files are gone.
+    pub(crate) fn end_rewrite(&mut self) {
+        if self.saving.rewrite.take().is_some() && self.entries.log.is_on() {
+            (self.saving.is_exact, self.entries.log.has_gap) = (self.owns_keys(), false);
+        }
+    }
+
+    /// Notes that a batch could not be written.
+    pub(crate) fn abandon_log(&mut self) {
+        self.entries.log.abandon();
+        (self.saving.is_exact, self.saving.rewrite) = (false, None);
+    }
+
+    /// Whether changes are missing in the files and in the log.
+    pub(crate) fn has_unsaved(&self) -> bool {
+        self.entries.log.has_gap
+    }
+
+    /// Takes what has to be written. `None`: the log has overflowed, or was abandoned.
+    pub(crate) fn take_batch(
+        &mut self,
+        now: Instant,
+        time_of_day: Duration,
+        (places, copies): (u64, u8),
+    ) -> Option<Batch> {
+        if !self.entries.log.is_on() {
+            self.abandon_log();
+            return None;
+        }
+        let at = self.time(now).max(self.last_version);
+        if self.saving.is_exact {
+            self.saving.complete_until = at;
+        }
+        // The files of dead members are needed if some values are nowhere else.
+        let needs_dead =
+            !self.owns_keys() || self.is_restoring() || self.toll(now, copies).is_some_and(|toll| toll.loses_values);
+        let is_needed = |node: &NodeId| needs_dead || *node == self.config.me || self.peers.contains_key(node);
+        let members =
+            self.saving.members.iter().filter(|(node, _)| is_needed(node)).map(|(_, name)| name.clone()).collect();
+        // Other nodes go on without this one, and soon have values that fewer nodes than usual have saved.
+        let has_handed_over =
+            !self.owns_keys() && self.surroundings.as_ref().is_some_and(|seen| !seen.ring.members().is_empty());
+        let (complete_until, history) = (self.saving.complete_until, self.history(now));
+        let mark =
+            Mark { places, at, complete_until, history, copies: if has_handed_over { 0 } else { copies }, members };
+        let rewritten = self.saving.rewrite.map(|group| group == self.config.layout.groups());
+        Some(self.entries.log.take(now, time_of_day, mark, rewritten))
+    }
+}

@@ -1,0 +1,197 @@
+//! The changes of a store that still have to be written, and their form in a file.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::Instant;
+use swimring_membership::codec::{self, Slice};
+
+use super::History;
+use crate::values::replica::GROUPS_LOG2;
+use crate::values::replica::entries::{Base, Entry};
+use crate::values::replica::message::Item;
+
+/// The version of the format, which each block names.
+pub(super) const VERSION: u8 = 1;
+/// The bytes of a block before its content: the marker of the file, the length, and the checksum.
+pub(super) const HEAD_BYTES: usize = 16;
+/// A block ends after so many bytes. Damage costs a whole block.
+const BLOCK_BYTES: usize = 16 << 10;
+/// If more waits for the disk, the log is dropped, and all entries are written anew later.
+const BYTES_MAX: usize = 256 << 20;
+
+/// A line of the log. Later releases have to read these, so new forms come at the end.
+///
+/// The `ttl_ms` of an item is the time of day at which it expires, in milliseconds since 1970.
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(super) enum Record<'a> {
+    /// An entry, in place of what its key had.
+    Put(#[serde(borrow)] Item<'a>),
+    /// A new version of a collection. The value is its edits.
+    Edit(#[serde(borrow)] Item<'a>, Base),
+    /// The node no longer has the key at this place.
+    Remove(u64, #[serde(borrow)] Slice<'a>),
+    Mark(Mark),
+}
+
+/// What the node knew when it wrote the records before.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    /// The place of a fixed key on the ring. Places depend on the secret of the cluster.
+    pub(crate) places: u64,
+    /// When it was written, by the time of the stores.
+    pub(crate) at: u64,
+    /// Up to this time, the files have every change of their entries.
+    pub(crate) complete_until: u64,
+    pub(crate) history: History,
+    /// How many members' files may be missing without a loss.
+    pub(crate) copies: u8,
+    /// The names of the members whose files are needed.
+    pub(crate) members: Vec<String>,
+}
+
+/// Records that wait for the disk.
+#[derive(Debug, Default)]
+pub(in crate::values::replica) struct Log {
+    /// The time of day minus the node's clock, in milliseconds. `None`: nothing is logged.
+    clock_offset_ms: Option<u64>,
+    bytes: Vec<u8>,
+    /// Where blocks end in `bytes`.
+    ends: Vec<usize>,
+    /// The group of the last record. A block ends only between groups, so it has a transaction as a whole.
+    group: u64,
+    /// Whether changes were not logged since the last complete rewrite.
+    pub(super) has_gap: bool,
+    pub(super) omits_removals: bool,
+}
+
+impl Log {
+    pub(super) fn begin(&mut self, now: Instant, time_of_day: Duration) {
+        self.clock_offset_ms = Some((time_of_day.as_millis() as u64).wrapping_sub(now.as_millis()));
+    }
+
+    pub(super) fn abandon(&mut self) {
+        *self = Self { has_gap: true, omits_removals: self.omits_removals, ..Self::default() };
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.clock_offset_ms.is_some()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(in crate::values::replica) fn put(&mut self, entry: &Entry) {
+        if let Some(offset) = self.clock_offset_ms {
+            self.push(entry, &Record::Put(item(entry, &entry.whole(), offset)));
+        }
+    }
+
+    pub(in crate::values::replica) fn edit(&mut self, entry: &Entry, base: Base, edits: &[u8]) {
+        if let Some(offset) = self.clock_offset_ms {
+            self.push(entry, &Record::Edit(item(entry, edits, offset), base));
+        }
+    }
+
+    pub(in crate::values::replica) fn remove(&mut self, entry: &Entry) {
+        if self.is_on() && !self.omits_removals {
+            self.push(entry, &Record::Remove(entry.place().0, Slice(entry.content().key())));
+        }
+    }
+
+    fn push(&mut self, of: &Entry, record: &Record<'_>) {
+        let group = of.place().0 >> (64 - GROUPS_LOG2);
+        if std::mem::replace(&mut self.group, group) != group
+            && self.len() - self.ends.last().unwrap_or(&0) >= BLOCK_BYTES
+        {
+            self.ends.push(self.len());
+        }
+        codec::encode(record, &mut self.bytes);
+        if self.len() > BYTES_MAX {
+            self.abandon();
+        }
+    }
+
+    /// Takes all records, and follows the time of day.
+    pub(super) fn take(&mut self, now: Instant, time_of_day: Duration, mark: Mark, rewritten: Option<bool>) -> Batch {
+        self.begin(now, time_of_day);
+        let room = Vec::with_capacity(self.len() + self.len() / 4);
+        Batch { bytes: std::mem::replace(&mut self.bytes, room), ends: std::mem::take(&mut self.ends), mark, rewritten }
+    }
+}
+
+fn item<'a>(entry: &'a Entry, value: &'a [u8], clock_offset_ms: u64) -> Item<'a> {
+    Item::of(entry, value, |at| at.as_millis().wrapping_add(clock_offset_ms))
+}
+
+/// Records to append to a file, and the mark after them.
+#[derive(Debug)]
+pub(crate) struct Batch {
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+    pub(crate) mark: Mark,
+    /// During a rewrite: whether this is its last batch.
+    pub(crate) rewritten: Option<bool>,
+}
+
+impl Batch {
+    /// The bytes of its records.
+    pub(crate) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Its blocks, for the file with this marker.
+    pub(crate) fn encode(&self, marker: u64) -> Vec<u8> {
+        let mut mark = Vec::new();
+        codec::encode(&Record::Mark(self.mark.clone()), &mut mark);
+        let starts = std::iter::once(0).chain(self.ends.iter().copied());
+        let blocks =
+            starts.zip(self.ends.iter().copied().chain([self.len()])).map(|(start, end)| &self.bytes[start..end]);
+        let mut out = Vec::with_capacity(self.len() + mark.len() + (self.ends.len() + 2) * (HEAD_BYTES + 1));
+        blocks
+            .chain([&mark[..]])
+            .filter(|records| !records.is_empty())
+            .for_each(|records| write_block(marker, records, &mut out));
+        out
+    }
+}
+
+/// Appends a block with these records.
+pub(super) fn write_block(marker: u64, records: &[u8], out: &mut Vec<u8>) {
+    let mut checksum = crc32fast::Hasher::new();
+    checksum.update(&[VERSION]);
+    checksum.update(records);
+    out.extend_from_slice(&marker.to_be_bytes());
+    out.extend_from_slice(&(records.len() as u32 + 1).to_be_bytes());
+    out.extend_from_slice(&checksum.finalize().to_be_bytes());
+    out.push(VERSION);
+    out.extend_from_slice(records);
+}
+
+/// The name of a file with saved values.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct FileName {
+    /// The node that has written it.
+    pub(crate) node: String,
+    /// The files of a node are read in the order of their numbers.
+    pub(crate) number: u64,
+    /// A random number with which each block begins. After damage, the reader looks for it, and no value can pass for a block.
+    pub(crate) marker: u64,
+}
+
+impl FileName {
+    /// `None` for any other file.
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let [node, number, marker, "values"] = name.split('.').collect::<Vec<_>>()[..] else { return None };
+        let parsed =
+            Self { node: node.into(), number: number.parse().ok()?, marker: u64::from_str_radix(marker, 16).ok()? };
+        Some(parsed).filter(|parsed| parsed.to_string() == name)
+    }
+}
+
+impl std::fmt::Display for FileName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}.{:08}.{:016x}.values", self.node, self.number, self.marker)
+    }
+}

@@ -1,0 +1,256 @@
+//! How a store that saves its values starts: it reads its files, asks the other members, and takes the values once it may.
+//!
+//! Until then the node takes no keys, so calls wait or go to other nodes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use swimring_forwarder::wire::{Refusal, Scope};
+use swimring_forwarder::{Outcome, Why};
+use swimring_membership::{Instant, Name, NodeId, codec};
+use tokio::runtime::Handle;
+
+use super::files::Files;
+use super::saving::{Saving, Writer};
+use super::{Replica, Store};
+use crate::api::builder::StartError;
+use crate::api::extension::Starting;
+use crate::api::node::Swimring;
+use crate::runtime::calls::CallOptions;
+use crate::runtime::service::{Entry, Request, ServiceError, handler};
+use crate::transport::system::spawn_blocking;
+use crate::values::encode;
+use crate::values::replica::GROUPS_LOG2;
+use crate::values::replica::saving::reading::Reader;
+use crate::values::replica::saving::start::{Awaited, Resumption, Saved, Standing, Start};
+
+/// The service with which a store that starts asks the others.
+pub(crate) const SERVICE: &str = "swimring.store.start";
+/// How long a member may take to answer.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause before a waiting node asks again, for each member and at least.
+const ASK_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
+/// How often a node looks whether it has joined its cluster.
+const JOINED_LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long to wait for a process that is just ending to release the directory.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The files of a node, and what was read from them.
+pub(crate) struct Loaded {
+    files: Files,
+    readers: BTreeMap<String, Reader>,
+    /// The place of a fixed key in this cluster.
+    places: u64,
+}
+
+/// The service that answers stores that start. `store` has the node's store, if there is one.
+pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
+    let answer = move |request: Request| {
+        let answer = || {
+            let theirs: Standing =
+                codec::decode_long(&request.body).map_err(|_| "this is not the question of a store")?;
+            let Some(store) = store.get() else { return Ok(encode(&Standing::default())) };
+            if let Some(saved_at) = theirs.saved.iter().map(|saved| saved.mark.at).max() {
+                store.change(|replica| {
+                    replica.note_starting(request.received, request.caller, saved_at, theirs.is_waiting)
+                });
+            }
+            Ok::<_, ServiceError>(encode(&store.standing(request.received)))
+        };
+        std::future::ready(answer())
+    };
+    Entry::new(handler(answer)).everywhere()
+}
+
+impl Store {
+    /// Whether the values cannot be served yet, because nodes with saved values are missing.
+    pub fn is_awaiting_nodes(&self) -> bool {
+        self.0.awaits_nodes.load(Relaxed) || self.0.awaits_files.load(Relaxed)
+    }
+
+    /// Lets a cluster that waits for nodes with saved values go on without them. Values that only they have read as absent. If they start
+    /// within an hour, their values come back. Returns false if this node does not wait.
+    pub fn resume(&self) -> bool {
+        self.saving().is_some_and(|saving| {
+            let mut state = saving.state();
+            state.is_forced = state.report.is_loading;
+            state.is_forced
+        })
+    }
+
+    pub(super) fn saving(&self) -> Option<Arc<Saving>> {
+        self.settings().saving.clone()
+    }
+
+    fn standing(&self, now: Instant) -> Standing {
+        let saved = self.saving().map(|saving| saving.state().saved.clone()).unwrap_or_default();
+        let (time, history) = self.with(|replica| (replica.shared_time(now), replica.history(now))).unwrap_or_default();
+        // A store that is just taking its files does not serve yet.
+        let history = if saved.is_empty() { history } else { Default::default() };
+        Standing { time, history, saved, is_waiting: self.0.awaits_nodes.load(Relaxed) }
+    }
+
+    /// Reads the files, before the node joins its cluster. `None` if the store saves nothing.
+    pub(crate) async fn read_files(&self, starting: &Starting<'_>) -> Result<Option<Loaded>, StartError> {
+        let Some(saving) = self.saving() else { return Ok(None) };
+        let (system, node, began) = (Arc::clone(starting.system), starting.name.to_string(), starting.system.now());
+        let failure = |source| StartError::Saved { path: saving.directory.clone(), source };
+        let directory = loop {
+            match system.saved(&saving.directory) {
+                Err(held) if held.kind() == io::ErrorKind::WouldBlock && system.now() < began + LOCK_TIMEOUT => {
+                    tokio::time::sleep(LOCK_TIMEOUT / 40).await;
+                }
+                opened => break opened.map_err(failure)?,
+            }
+        };
+        let read =
+            spawn_blocking(system.has_threads(), &Handle::current(), move || Files::read(directory, system, node));
+        let (files, readers) = read.await.map_err(io::Error::other).and_then(|read| read).map_err(failure)?;
+        let places = starting.hasher.hash(b"swimring").0;
+        if readers.values().filter_map(|reader| reader.mark.as_ref()).any(|mark| mark.places != places) {
+            let why = "they belong to a cluster with another cluster.key; `swimring data export` and `import` move values between clusters";
+            return Err(failure(io::Error::other(why)));
+        }
+        let (values, took) =
+            (readers.values().map(|reader| reader.entries.len()).sum::<usize>(), starting.system.now().since(began));
+        tracing::info!(directory = %saving.directory.display(), values, bytes = files.bytes(), ?took, "read the saved values");
+        let mut state = saving.state();
+        // Files whose marks are all damaged name no members, and count as current.
+        let saved = |(node, reader): (&String, &Reader)| Saved {
+            node: node.clone(),
+            mark: reader.mark.clone().unwrap_or_default(),
+        };
+        state.saved = readers
+            .iter()
+            .filter(|(_, reader)| reader.mark.is_some() || !reader.entries.is_empty())
+            .map(saved)
+            .collect();
+        (state.report.is_loading, state.report.file_bytes, state.report.damaged_bytes) =
+            (true, files.bytes(), files.damaged_bytes);
+        Ok(Some(Loaded { files, readers, places }))
+    }
+
+    /// Takes the saved values once the node may, lets it take keys, and saves changes until it ends.
+    pub(crate) fn load(&self, node: Swimring, loaded: Loaded) -> impl Future<Output = ()> + Send + use<> {
+        let (store, saving) = (self.clone(), self.saving().expect("only a store that saves has files"));
+        saving.state().has_task = true;
+        if !saving.state().saved.is_empty() {
+            self.change(Replica::expect_files);
+        }
+        async move {
+            let _closed = saving.closed.clone().drop_guard();
+            let Some(resumption) = saving.closing.run_until_cancelled(store.await_members(&node, &saving)).await else {
+                return;
+            };
+            let Loaded { mut files, readers, places } = loaded;
+            store.take_values(&node, resumption, readers, &mut files).await;
+            {
+                let mut state = saving.state();
+                state.saved.clear();
+                (state.report.is_loading, state.report.awaited, state.report.awaited_members) = (false, Vec::new(), 0);
+            }
+            store.0.awaits_nodes.store(false, Relaxed);
+            node.release_keys().await;
+            Writer::new(store, Arc::clone(&saving), node.0.calls.clock(), (files, places)).run().await;
+        }
+    }
+
+    async fn await_members(&self, node: &Swimring, saving: &Saving) -> Resumption {
+        let expected = self.settings().expected;
+        let mut start = Start::new(node.name().to_string(), saving.state().saved.clone(), expected);
+        while !node.is_joined().await {
+            tokio::time::sleep(JOINED_LOOK_EVERY).await;
+        }
+        loop {
+            let (view, clock) = (node.view(), node.0.calls.clock());
+            let (others, question) =
+                (view.members().filter(|member| member.state.is_present()), encode(&self.standing(clock.now())));
+            let others = others.map(|member| &member.record).filter(|record| record.id() != node.id());
+            let ask = |record: &swimring_membership::Record| {
+                let (name, asked) = (record.profile().name.to_string(), ask(node, record.id(), question.clone()));
+                async move { (name, asked.await) }
+            };
+            let answers = join_all(others.map(ask).collect::<Vec<_>>()).await;
+            let is_forced = saving.state().is_forced;
+            match start.decide(clock.now(), &answers, is_forced) {
+                Ok(resumption) => return resumption,
+                Err(awaited) => self.note_awaited(saving, awaited),
+            }
+            tokio::time::sleep((ASK_EVERY.0 * answers.len() as u32).max(ASK_EVERY.1)).await;
+        }
+    }
+
+    fn note_awaited(&self, saving: &Saving, awaited: Awaited) {
+        let (nodes, members) = match awaited {
+            Awaited::Answers => return,
+            Awaited::Nodes(nodes) => (nodes, 0),
+            Awaited::Members(members) => (Vec::new(), members),
+        };
+        self.0.awaits_nodes.store(true, Relaxed);
+        let report = &mut saving.state().report;
+        if (&report.awaited, report.awaited_members) != (&nodes, members) {
+            let awaited = if nodes.is_empty() { format!("{members} more") } else { nodes.join(",") };
+            tracing::info!(
+                awaited,
+                "this node waits for others before it serves values; `swimring data resume` goes on without them"
+            );
+            (report.awaited, report.awaited_members) = (nodes, members);
+        }
+    }
+
+    async fn take_values(
+        &self,
+        node: &Swimring,
+        mut resumption: Resumption,
+        readers: BTreeMap<String, Reader>,
+        files: &mut Files,
+    ) {
+        let clock = node.0.calls.clock();
+        if !resumption.absent_names.is_empty() {
+            tracing::warn!(
+                absent = resumption.absent_names.join(","),
+                "the cluster goes on without the saved values of some nodes"
+            );
+        }
+        let names = resumption.absent_names.iter().filter_map(|name| Name::new(name).ok());
+        resumption.absent = names.map(|name| NodeId::of(node.cluster(), &name)).collect();
+        self.change(|replica| replica.continue_history(clock.now(), &resumption));
+        for (name, mut reader) in readers {
+            let is_outdated = reader.mark.as_ref().is_some_and(|mark| resumption.is_outdated(mark));
+            if is_outdated {
+                tracing::info!(
+                    of = name,
+                    "the cluster has gone on since these values were saved: the node sets their files aside"
+                );
+                files.note_outdated(&name);
+            }
+            for group in 0..1 << GROUPS_LOG2 {
+                match is_outdated {
+                    true => reader.entries.retain(group, |_| false),
+                    false => self.change(|replica| replica.take_saved(clock.now(), &mut reader.entries, group)),
+                }
+                tokio::task::coop::consume_budget().await;
+            }
+        }
+        self.change(|replica| {
+            replica.resume(clock.now());
+            replica.begin_log(clock.now(), clock.time_of_day());
+        });
+    }
+}
+
+async fn ask(node: &Swimring, member: NodeId, question: Bytes) -> Option<Standing> {
+    let options = CallOptions::new(SERVICE, "store", question, ASK_TIMEOUT);
+    match node.0.calls.call(options.at(member, Scope::Members).idempotent(true)).await.outcome {
+        Outcome::Ok(answer) => codec::decode_long(&answer).ok(),
+        // It runs an earlier release, which saves nothing.
+        Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => Some(Standing::default()),
+        _ => None,
+    }
+}

@@ -1,0 +1,61 @@
+//! A full store evicts what its policy allows, together with the copies.
+
+use std::time::Duration;
+
+use swimring::test_kit::{self, Sim};
+use swimring::{Eviction, Map, Store, StoreLimits};
+
+/// Each of three nodes has room for 100 values, so the cluster has room for about 150 with their copies.
+async fn start(sim: &Sim, policy: Eviction) -> Map<str, u64> {
+    let limits = StoreLimits { entries_max: 100, bytes_max: 1 << 20 };
+    sim.start(3, move |builder| builder.store(Store::with_limits(limits).evicting(policy))).await[0].map("cache")
+}
+
+async fn count(map: &Map<str, u64>, prefix: &str, numbers: std::ops::Range<u64>) -> usize {
+    let mut found = 0;
+    for number in numbers {
+        found += usize::from(map.get(&format!("{prefix}{number}")).await.expect("it answers").is_some());
+    }
+    found
+}
+
+#[test]
+fn values_that_are_in_use_stay_and_evicted_ones_do_not_return_after_a_crash() {
+    test_kit::seeds([0]).run(async |sim| {
+        let map = start(&sim, Eviction::AllKeysLru).await;
+        for number in 0..600 {
+            map.put(&format!("k{number}"), &number).await.unwrap();
+            map.get(&format!("k{}", number % 10)).await.unwrap();
+        }
+        assert_eq!((count(&map, "k", 0..10).await, count(&map, "k", 10..200).await), (10, 0));
+        let kept = count(&map, "k", 0..600).await;
+        assert!((120..=165).contains(&kept), "{kept}");
+        sim.kill(2).await;
+        assert_eq!(count(&map, "k", 0..600).await, kept);
+    });
+}
+
+#[test]
+fn the_volatile_policies_never_evict_values_without_expiry() {
+    for policy in [Eviction::VolatileLru, Eviction::VolatileTtl] {
+        test_kit::seeds([1]).run(async |sim| {
+            let map = start(&sim, policy).await;
+            let expiring = |seconds| map.clone().ttl(Duration::from_secs(seconds));
+            for number in 0..20 {
+                map.put(&format!("session{number}"), &number).await.unwrap();
+                expiring(9_000).put(&format!("late{number}"), &number).await.unwrap();
+            }
+            for number in 0..400 {
+                expiring(1_000).put(&format!("soon{number}"), &number).await.unwrap();
+            }
+            let late = if policy == Eviction::VolatileTtl { 20 } else { 0 };
+            assert_eq!((count(&map, "session", 0..20).await, count(&map, "late", 0..20).await), (20, late));
+            let mut stored = 20;
+            while map.put(&format!("session{stored}"), &0).await.is_ok() {
+                stored += 1;
+                assert!(stored < 300, "a store with nothing to evict is full");
+            }
+            assert_eq!(count(&map, "session", 0..stored).await, stored as usize);
+        });
+    }
+}
