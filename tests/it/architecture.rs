@@ -103,7 +103,7 @@ const OUTSIDE: [&str; 12] = [
 ];
 
 /// Files of the node that may use the operating system, and why.
-const MAY_USE_IT: [(&str, &str); 7] = [
+const MAY_USE_IT: [(&str, &str); 9] = [
     ("transport/system.rs", "`OperatingSystem`"),
     ("transport/state_directory.rs", "`OperatingSystem`"),
     ("transport/atomic_file.rs", "`OperatingSystem`"),
@@ -111,6 +111,8 @@ const MAY_USE_IT: [(&str, &str); 7] = [
     ("transport/identity_text.rs", "`OperatingSystem`"),
     ("transport/certs.rs", "creates identities, outside a node"),
     ("transport/tls.rs", "checks an identity when the operating system reads it"),
+    ("transport/server_certificate.rs", "for the TCP listeners of clients, outside a node"),
+    ("transport/client_tls.rs", "for the TCP listeners of clients, outside a node"),
 ];
 
 #[test]

@@ -196,7 +196,9 @@ pub(super) fn show(command: Command, path: Option<&Path>) -> Result<ExitCode, Fa
         let is_shown =
             (!option.is_hide_set() || id == TAGS) && id != "tags" && !["help", "version", "config"].contains(&id);
         let Some(values) = raw_values(matches, id).filter(|_| is_shown) else { continue };
-        let value = if SECRETS.contains(&id) { "(not shown)".into() } else { values.join(", ") };
+        // The user may have put a key where its path belongs.
+        let is_secret = SECRETS.contains(&id) || values.iter().any(|value| value.contains("PRIVATE KEY"));
+        let value = if is_secret { "(not shown)".into() } else { values.join(", ") };
         let field = fields.iter().find(|field| argument_of(&field.name) == id);
         let source = match (matches.value_source(id), field, &path) {
             (Some(ValueSource::EnvVariable), ..) => {

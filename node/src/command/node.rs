@@ -152,10 +152,7 @@ async fn serve(
     }
     let listeners = Listeners::open(&args, &mut passed).await.map_err(Failure::with(REFUSED))?;
     passed.check_all_used().map_err(|problem| Failure(WRONG_USAGE, problem))?;
-    if listeners.is_redis_reachable() && args.redis_password.is_none() {
-        let text = "other machines can reach the --redis address: set SWIMRING_REDIS_PASSWORD, or listen on 127.0.0.1";
-        return Err(Failure(WRONG_USAGE, text.into()));
-    }
+    listeners.check(&args).map_err(|problem| Failure(WRONG_USAGE, problem))?;
     if let Some(address) = listeners.reachable_http() {
         tracing::warn!(%address, "other machines can reach the --http address, and read and change all keys without a password: let a \
             firewall or a proxy protect it, or listen on 127.0.0.1");

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::net::TcpListener;
+use futures_util::future::join_all;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -13,10 +14,12 @@ use tokio_util::task::TaskTracker;
 use self::connection::Stage;
 use self::list::Clients;
 use self::session::Session;
+use self::stream::Stream;
 use crate::api::node::Swimring;
 use crate::telemetry;
 use crate::telemetry::log_dedup::Once;
 use crate::transport::client_tcp;
+use crate::transport::client_tls::{Acceptor, HandshakeError, ServerCertificate};
 
 mod connection;
 mod info;
@@ -28,6 +31,7 @@ mod pacing;
 mod renames;
 mod scripts;
 mod session;
+mod stream;
 
 /// Most clients that are connected at the same time.
 const CLIENTS_MAX: usize = 10_000;
@@ -57,6 +61,38 @@ impl std::fmt::Debug for RedisSettings {
     }
 }
 
+/// A socket at which clients connect, with or without TLS.
+pub struct RedisListener {
+    socket: TcpListener,
+    tls: Option<Arc<Tls>>,
+}
+
+impl RedisListener {
+    /// For clients without TLS (`redis://`).
+    pub fn plain(socket: TcpListener) -> Self {
+        Self { socket, tls: None }
+    }
+
+    /// For clients with TLS 1.2 or 1.3 (`rediss://`). They need no certificate of their own.
+    pub fn tls(socket: TcpListener, certificate: &ServerCertificate) -> Self {
+        let tls = Tls { acceptor: Acceptor::new(certificate, &[]), log_dedup: Once::default() };
+        Self { socket, tls: Some(Arc::new(tls)) }
+    }
+}
+
+impl std::fmt::Debug for RedisListener {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RedisListener").field("socket", &self.socket).field("has_tls", &self.tls.is_some()).finish()
+    }
+}
+
+/// What the connections of a TLS listener share.
+struct Tls {
+    acceptor: Acceptor,
+    /// Apart from that for failed logins, so that port scans cannot fill that one.
+    log_dedup: Once,
+}
+
 /// Whether an address needs a password: every client that reaches it can read and change all keys.
 pub fn needs_password(address: SocketAddr) -> bool {
     !address.ip().is_loopback()
@@ -81,6 +117,16 @@ struct Shared {
 /// Serves clients until `ending` is cancelled. Then each connection is closed right after an answer, and those that stay idle last. The
 /// node needs a [store](crate::Builder::store).
 pub async fn serve(listener: TcpListener, node: Swimring, settings: RedisSettings, ending: CancellationToken) {
+    serve_all(vec![RedisListener::plain(listener)], node, settings, ending).await;
+}
+
+/// Like [`serve`], for several listeners. They share one list of clients and one limit.
+pub async fn serve_all(
+    listeners: Vec<RedisListener>,
+    node: Swimring,
+    settings: RedisSettings,
+    ending: CancellationToken,
+) {
     let (clients, commands) = (Clients::default(), telemetry::metrics::redis_commands());
     let places = telemetry::client_places::open("Redis", CLIENTS_MAX);
     let has_listeners = AtomicBool::new(false);
@@ -88,27 +134,8 @@ pub async fn serve(listener: TcpListener, node: Swimring, settings: RedisSetting
     let shared =
         Arc::new(Shared { node, settings, clients, commands, failed_logins, log_dedup, places, has_listeners });
     let (connections, stages) = (TaskTracker::new(), watch::Sender::new(Stage::Serves));
-    while let Some(accepted) = ending.run_until_cancelled(listener.accept()).await {
-        let Ok((stream, _)) = accepted else {
-            tokio::time::sleep(RETRY_AFTER).await;
-            continue;
-        };
-        client_tcp::prepare(&stream);
-        let (shared, stages) = (Arc::clone(&shared), stages.subscribe());
-        connections.spawn(async move {
-            let Ok(_place) = shared.places.try_acquire() else {
-                telemetry::metrics::redis_client_refused();
-                return connection::refuse(stream, "max number of clients reached").await;
-            };
-            let client = shared.clients.add(&stream);
-            let id = client.id;
-            let mut session = Session::new(Arc::clone(&shared), client);
-            connection::serve(stream, &mut session, stages).await;
-            session.end().await;
-            shared.clients.remove(id);
-        });
-    }
-    drop(listener);
+    let accepting = listeners.into_iter().map(|listener| accept(listener, &shared, &connections, &stages));
+    ending.run_until_cancelled(join_all(accepting)).await;
     connections.close();
     let move_time = Duration::from_secs(if shared.has_listeners.load(Ordering::Relaxed) { MOVE_SECONDS } else { 0 });
     for (stage, time) in [
@@ -121,4 +148,78 @@ pub async fn serve(listener: TcpListener, node: Swimring, settings: RedisSetting
             return;
         }
     }
+}
+
+/// Starts a task for each client of a listener. Never returns.
+async fn accept(
+    listener: RedisListener,
+    shared: &Arc<Shared>,
+    connections: &TaskTracker,
+    stages: &watch::Sender<Stage>,
+) {
+    loop {
+        let Ok((stream, address)) = listener.socket.accept().await else {
+            tokio::time::sleep(RETRY_AFTER).await;
+            continue;
+        };
+        client_tcp::prepare(&stream);
+        let (shared, stages) = (Arc::clone(shared), stages.subscribe());
+        match &listener.tls {
+            Some(tls) => connections.spawn(admit_tls(stream, address, Arc::clone(tls), shared, stages)),
+            None => connections.spawn(admit_plain(stream, shared, stages)),
+        };
+    }
+}
+
+async fn admit_plain(mut stream: TcpStream, shared: Arc<Shared>, stages: watch::Receiver<Stage>) {
+    let Ok(_place) = shared.places.try_acquire() else {
+        telemetry::metrics::redis_client_refused();
+        return connection::refuse(&mut stream, "max number of clients reached").await;
+    };
+    serve_client(stream, &shared, stages).await;
+}
+
+async fn admit_tls(
+    stream: TcpStream,
+    address: SocketAddr,
+    tls: Arc<Tls>,
+    shared: Arc<Shared>,
+    mut stages: watch::Receiver<Stage>,
+) {
+    let warn = |problem: &str| {
+        let client = address.ip();
+        if tls.log_dedup.is_new(shared.node.0.calls.clock.now(), format!("{client} {problem}")) {
+            tracing::warn!(%client, problem, "a Redis client could not connect with TLS");
+        }
+    };
+    let Ok(_place) = shared.places.try_acquire() else {
+        // An answer would need a handshake, and those count against the limit.
+        telemetry::metrics::redis_client_refused();
+        return warn("max number of clients reached");
+    };
+    let accepted = tokio::select! {
+        // On the heap, so that the task does not keep this memory after the handshake.
+        accepted = Box::pin(tls.acceptor.accept(stream)) => accepted,
+        _ = stages.wait_for(|stage| *stage == Stage::ClosesAll) => return,
+    };
+    match accepted {
+        Ok(stream) => serve_client(stream, &shared, stages).await,
+        Err(HandshakeError::Unused) => {}
+        Err(problem) => {
+            warn(&problem.to_string());
+            if let HandshakeError::Plain(mut stream) = problem {
+                connection::refuse(&mut stream, "this port needs TLS: connect with rediss:// or redis-cli --tls").await;
+                connection::end(&mut stream).await;
+            }
+        }
+    }
+}
+
+async fn serve_client(stream: impl Stream, shared: &Arc<Shared>, stages: watch::Receiver<Stage>) {
+    let client = shared.clients.add(stream.tcp());
+    let id = client.id;
+    let mut session = Session::new(Arc::clone(shared), client);
+    connection::serve(stream, &mut session, stages).await;
+    session.end().await;
+    shared.clients.remove(id);
 }

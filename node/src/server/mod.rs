@@ -15,3 +15,4 @@ pub mod web;
 pub use crate::redis::clients as redis;
 #[doc(hidden)]
 pub use crate::transport::client_tcp;
+pub use crate::transport::client_tls::{CertificateError, ServerCertificate};

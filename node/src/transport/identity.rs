@@ -136,7 +136,7 @@ pub(crate) fn content_error(path: &Path, problem: impl Into<String>) -> Identity
 }
 
 /// What helps against this error, as the end of a message.
-fn hint(problem: &std::io::Error) -> &'static str {
+pub(super) fn hint(problem: &std::io::Error) -> &'static str {
     match problem.kind() {
         ErrorKind::NotFound => "; `swimring certs issue` creates an identity directory",
         ErrorKind::NotADirectory => "; an identity is a directory, not a file",

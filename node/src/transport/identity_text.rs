@@ -47,12 +47,12 @@ impl PemKind {
 
 /// The certificates in a file, at least one.
 pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
-    decode(path, &read_pem(path, PemKind::Certificates)?)
+    parse_pem(&read(path)?, PemKind::Certificates).map_err(|problem| content_error(path, problem))
 }
 
 /// The private keys in a file, at least one.
 pub(crate) fn read_keys(path: &Path) -> Result<Vec<PrivateKeyDer<'static>>, IdentityError> {
-    decode(path, &read_pem(path, PemKind::Keys)?)
+    parse_pem(&read(path)?, PemKind::Keys).map_err(|problem| content_error(path, problem))
 }
 
 /// The certificates or keys in a file, at least one, formatted as openssl does it.
@@ -69,9 +69,15 @@ fn read(path: &Path) -> Result<Vec<u8>, IdentityError> {
     std::fs::read(path).map_err(|source| IdentityError::Read { path: path.into(), source })
 }
 
-fn decode<T: PemObject>(path: &Path, pem: &str) -> Result<Vec<T>, IdentityError> {
-    let decoded: Result<Vec<T>, _> = T::pem_slice_iter(pem.as_bytes()).collect();
-    decoded.map_err(|problem| content_error(path, format!("is damaged ({problem}): copy the file again")))
+/// The certificates or keys in the content of a file, at least one. An error is the rest of a sentence about the file.
+pub(crate) fn parse_pem<T: PemObject>(bytes: &[u8], wanted: PemKind) -> Result<Vec<T>, String> {
+    let decoded: Result<Vec<T>, _> = T::pem_slice_iter(clean_pem(bytes, wanted)?.as_bytes()).collect();
+    decoded.map_err(|problem| format!("is damaged ({problem}): copy the file again"))
+}
+
+/// Whether a text is the content of a PEM file, as it is or in base64. Such a text must not be shown as a path.
+pub(crate) fn is_pem(text: &str) -> bool {
+    text.contains(BEGIN) || text.contains(BEGIN_ENCODED)
 }
 
 /// Keeps only ASCII, because identity files contain nothing else. Any other byte is part of a byte-order mark, of
@@ -143,7 +149,11 @@ fn next_section(text: &str) -> Result<Option<Section<'_>>, String> {
         Some((body, (end, rest))) if end.trim() == label && !body.contains(BEGIN) => {
             Ok(Some(Section { label, body, rest }))
         }
-        _ => Err(format!("is cut off or damaged: no line `{END}{label}{HYPHENS}` follows `{BEGIN}{label}{HYPHENS}`")),
+        _ => {
+            // In a damaged file that has only one line, the label runs on into the key.
+            let label: String = label.chars().take(ENCRYPTED.len()).collect();
+            Err(format!("is cut off or damaged: no line `{END}{label}{HYPHENS}` follows `{BEGIN}{label}{HYPHENS}`"))
+        }
     }
 }
 

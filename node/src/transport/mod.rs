@@ -4,6 +4,8 @@ pub(crate) mod atomic_file;
 pub mod certs;
 #[cfg(feature = "runtime")]
 pub mod client_tcp;
+#[cfg(feature = "runtime")]
+pub(crate) mod client_tls;
 pub(crate) mod congestion;
 pub(crate) mod endpoint;
 pub(crate) mod families;
@@ -12,6 +14,8 @@ pub mod identity;
 mod identity_text;
 pub(crate) mod keep_alive;
 pub(crate) mod relay;
+#[cfg(feature = "runtime")]
+mod server_certificate;
 mod socket_watch;
 mod state_directory;
 pub(crate) mod stream_limits;

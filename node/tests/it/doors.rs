@@ -138,7 +138,7 @@ fn a_client_that_asks_for_it_is_told_to_move_before_the_node_stops() {
 }
 
 /// Lets the first descriptor that a service manager would pass be this listener.
-fn pass(listener: &TcpListener, command: &Command) -> Command {
+pub(crate) fn pass(listener: &TcpListener, command: &Command) -> Command {
     let mut passing = Command::new("sh");
     passing.args(["-c", "exec 3<&0 </dev/null; export LISTEN_PID=$$; exec \"$@\"", "sh"]);
     passing.arg(command.get_program()).args(command.get_args()).env("LISTEN_FDS", "1").env("LISTEN_FDNAMES", "redis");

@@ -159,6 +159,8 @@ pub(crate) struct Node {
     pub(crate) http: Option<String>,
     /// The address of `--redis`.
     pub(crate) redis: Option<String>,
+    /// The address of `--redis-tls`.
+    pub(crate) redis_tls: Option<String>,
     /// The address of `--metrics`.
     pub(crate) metrics: Option<String>,
     log: PathBuf,
@@ -213,6 +215,7 @@ impl Node {
             gossip,
             http: field("http"),
             redis: field("redis"),
+            redis_tls: field("redis_tls"),
             metrics: field("metrics"),
             log,
             process,

@@ -19,6 +19,7 @@ mod lifecycle;
 mod mistakes;
 mod redis;
 mod redis_peer;
+mod redis_tls;
 mod refusals;
 mod released;
 mod renewal;

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, swimring, text, wait_for_agreement};
 
 /// The environment variables of all optional options, without their prefix `SWIMRING_`.
-const OPTIONAL: [&str; 23] = [
+const OPTIONAL: [&str; 26] = [
     "NAME",
     "LISTEN",
     "LISTEN_CALLS",
@@ -21,6 +21,9 @@ const OPTIONAL: [&str; 23] = [
     "MAX_MEMORY",
     "COPIES",
     "METRICS",
+    "REDIS_TLS",
+    "TLS_CERT",
+    "TLS_KEY",
     "LINGER",
     "ADMIN",
     "STATE",

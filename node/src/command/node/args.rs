@@ -52,8 +52,17 @@ pub(in crate::command) struct NodeArgs {
     /// Address to serve Redis clients on, without TLS; by default, none
     #[arg(long, env = "SWIMRING_REDIS", value_name = "IP:PORT", value_parser = address)]
     pub(super) redis: Option<SocketAddr>,
-    /// Password for Redis clients; required unless --redis is a loopback address. Better set SWIMRING_REDIS_PASSWORD:
-    /// others can see the options of a process
+    /// Address to serve Redis clients on, with TLS (rediss://); needs --tls-cert and --tls-key; by default, none
+    #[arg(long, env = "SWIMRING_REDIS_TLS", value_name = "IP:PORT", value_parser = address)]
+    pub(super) redis_tls: Option<SocketAddr>,
+    /// PEM file with the certificate chain for --redis-tls; read again when it changes
+    #[arg(long, env = "SWIMRING_TLS_CERT", value_name = "FILE")]
+    pub(super) tls_cert: Option<PathBuf>,
+    /// PEM file with the private key of --tls-cert, which may be the same file; read again when it changes
+    #[arg(long, env = "SWIMRING_TLS_KEY", value_name = "FILE")]
+    pub(super) tls_key: Option<PathBuf>,
+    /// Password for Redis clients; required unless --redis and --redis-tls are loopback addresses. Better set
+    /// SWIMRING_REDIS_PASSWORD: others can see the options of a process
     #[arg(long, env = "SWIMRING_REDIS_PASSWORD", hide_env_values = true, value_name = "PASSWORD", value_parser = password)]
     pub(super) redis_password: Option<String>,
     /// Most entries of the key-value store on this node

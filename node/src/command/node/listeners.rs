@@ -16,9 +16,9 @@ use swimring::server::admin::{Admin, AdminAddress, AdminListener, ChangeLog, Ren
 use swimring::server::kv::Store;
 use swimring::server::overview::Overviews;
 use swimring::server::readiness::{self, Departure};
-use swimring::server::redis::{self, RedisSettings, needs_password};
+use swimring::server::redis::{self, RedisListener, RedisSettings, needs_password};
 use swimring::server::web::{self, WebLimits};
-use swimring::server::{client_tcp, dashboard, http, local_host};
+use swimring::server::{ServerCertificate, client_tcp, dashboard, http, local_host};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -37,6 +37,9 @@ pub(super) struct Listeners {
     http: Option<TcpListener>,
     metrics: Option<TcpListener>,
     redis: Option<TcpListener>,
+    redis_tls: Option<TcpListener>,
+    /// From `--tls-cert` and `--tls-key`.
+    certificate: Option<ServerCertificate>,
     /// `None` if `--admin` was not given.
     admin: Option<AdminListener>,
 }
@@ -59,12 +62,14 @@ impl Listeners {
             (None, None) => Ok(None),
         };
         let (http, metrics) = (tcp("http", args.http).await?, tcp("metrics", args.metrics).await?);
-        let redis = tcp("redis", args.redis).await?;
+        let (redis_tls, redis) = (tcp("redis-tls", args.redis_tls).await?, tcp("redis", args.redis).await?);
+        let files = args.tls_cert.as_ref().zip(args.tls_key.as_ref());
+        let certificate = files.map(|(chain, key)| ServerCertificate::watch(chain, key)).transpose()?;
         let admin = match &args.admin {
             Some(address) => Some(listen_admin(address).await?),
             None => None,
         };
-        Ok(Self { http, metrics, redis, admin })
+        Ok(Self { http, metrics, redis, redis_tls, certificate, admin })
     }
 
     /// The address of the key-value service, if other machines can connect.
@@ -73,9 +78,31 @@ impl Listeners {
         (!address.ip().is_loopback()).then_some(address)
     }
 
-    /// Whether Redis clients of other machines can connect.
-    pub(super) fn is_redis_reachable(&self) -> bool {
-        self.redis.as_ref().is_some_and(|listener| listener.local_addr().is_ok_and(needs_password))
+    /// Checks that the options fit the listeners. Some of those may come from the service manager, without an option.
+    pub(super) fn check(&self, args: &NodeArgs) -> Result<(), String> {
+        if self.redis_tls.is_some() && self.certificate.is_none() {
+            return Err("--redis-tls needs both --tls-cert and --tls-key; if one file holds both, give it twice".into());
+        }
+        if self.redis_tls.is_none() && (args.tls_cert.is_some() || args.tls_key.is_some()) {
+            return Err("--tls-cert and --tls-key have no effect without --redis-tls; --redis never uses TLS".into());
+        }
+        for (option, listener) in [("--redis", &self.redis), ("--redis-tls", &self.redis_tls)] {
+            let is_reachable =
+                listener.as_ref().is_some_and(|listener| listener.local_addr().is_ok_and(needs_password));
+            if is_reachable && args.redis_password.is_none() {
+                return Err(format!(
+                    "other machines can reach the {option} address: set SWIMRING_REDIS_PASSWORD, or listen on 127.0.0.1"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the listeners for Redis clients.
+    fn take_redis(&mut self) -> Vec<RedisListener> {
+        let tls = self.redis_tls.take().zip(self.certificate.as_ref());
+        let tls = tls.map(|(socket, certificate)| RedisListener::tls(socket, certificate));
+        self.redis.take().map(RedisListener::plain).into_iter().chain(tls).collect()
     }
 }
 
@@ -128,7 +155,7 @@ fn serve_web(
 pub(super) async fn announce(
     args: &NodeArgs,
     (node, store): (&Swimring, Store),
-    listeners: Listeners,
+    mut listeners: Listeners,
     state: &Path,
     (departure, doors): (&Departure, &Doors),
     (render, change_log): (&Arc<Render>, Arc<ChangeLog>),
@@ -136,14 +163,15 @@ pub(super) async fn announce(
     let readiness = || readiness::router(node.clone(), departure.clone());
     let address = |listener: &Option<TcpListener>| listener.as_ref().map(TcpListener::local_addr).transpose();
     let (http, metrics) = (address(&listeners.http)?, address(&listeners.metrics)?);
-    let redis = address(&listeners.redis)?;
+    let (redis, redis_tls) = (address(&listeners.redis)?, address(&listeners.redis_tls)?);
+    let for_redis = listeners.take_redis();
     if let Some(listener) = listeners.http {
         let router = local_host::guard(http::router(node.clone()), listener.local_addr()?).merge(readiness());
         doors.servers.spawn(serve_web(listener, router, departure, doors.closing.clone()));
     }
-    if let Some(listener) = listeners.redis {
+    if !for_redis.is_empty() {
         let settings = RedisSettings { password: args.redis_password.clone() };
-        doors.servers.spawn(redis::serve(listener, node.clone(), settings, doors.closing.clone()));
+        doors.servers.spawn(redis::serve_all(for_redis, node.clone(), settings, doors.closing.clone()));
     }
     if let Some(listener) = listeners.metrics {
         let overviews = Overviews::new(node.clone(), args.expect);
@@ -169,6 +197,7 @@ pub(super) async fn announce(
                 "http": http.map(|http| http.to_string()),
                 "metrics": metrics.map(|metrics| metrics.to_string()),
                 "redis": redis.map(|redis| redis.to_string()),
+                "redis_tls": redis_tls.map(|redis| redis.to_string()),
                 "admin": admin.to_string(),
             });
             outln!("{line}");
@@ -184,6 +213,9 @@ pub(super) async fn announce(
             }
             if let Some(redis) = redis {
                 outln!("redis  redis://{redis}");
+            }
+            if let Some(redis) = redis_tls {
+                outln!("redis  rediss://{redis}");
             }
             match &admin {
                 AdminAddress::Tcp(_) => outln!("admin  {admin}, with the token in {}", token.display()),

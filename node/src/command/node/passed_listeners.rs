@@ -6,6 +6,9 @@ use std::net::{SocketAddr, TcpListener};
 use anyhow::Context;
 use listenfd::ListenFd;
 
+/// The names that say what a socket is for.
+const SERVICES: [&str; 4] = ["redis", "redis-tls", "http", "metrics"];
+
 /// The listeners that were passed and not used yet.
 pub(super) struct PassedListeners(Vec<Passed>);
 
@@ -30,11 +33,16 @@ impl PassedListeners {
         Ok(Self(passed))
     }
 
-    /// Returns the listener for a service: the one with its name, or with the port of its option.
+    /// Returns the listener for a service: the one with its name, or with the address or the port of its option. A listener with the
+    /// name of another service is never taken: one that is meant for TLS must not be served without.
     pub(super) fn find(&mut self, service: &str, option: Option<SocketAddr>) -> Option<TcpListener> {
-        let has_port = |passed: &Passed| option.is_some_and(|option| option.port() == passed.address.port());
+        let is_free = |passed: &Passed| !SERVICES.contains(&&*passed.name);
+        let has_address = |passed: &Passed| is_free(passed) && option == Some(passed.address);
+        let has_port =
+            |passed: &Passed| is_free(passed) && option.is_some_and(|option| option.port() == passed.address.port());
         let named = self.0.iter().position(|passed| passed.name == service);
-        let found = named.or_else(|| self.0.iter().position(has_port))?;
+        let found =
+            named.or_else(|| self.0.iter().position(has_address)).or_else(|| self.0.iter().position(has_port))?;
         Some(self.0.swap_remove(found).listener)
     }
 
@@ -42,8 +50,8 @@ impl PassedListeners {
     pub(super) fn check_all_used(&self) -> Result<(), String> {
         match self.0.first() {
             Some(Passed { address, .. }) => Err(format!(
-                "the service manager passes a socket that listens on {address}, but no option has this port: correct --redis, --http \
-                 or --metrics, or name the socket redis, http or metrics (FileDescriptorName=)"
+                "the service manager passes a socket that listens on {address}, but no option has this port: correct --redis, \
+                 --redis-tls, --http or --metrics, or name the socket redis, redis-tls, http or metrics (FileDescriptorName=)"
             )),
             None => Ok(()),
         }

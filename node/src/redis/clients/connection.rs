@@ -1,18 +1,17 @@
 //! The connection of one client: reads its commands, and writes the answers in order.
 
-use std::io::ErrorKind;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
 use super::pacing::{self, SHORT_WEIGHT_MAX};
 use super::session::Session;
+use super::stream::{Stream, WRITE_TIMEOUT};
 use crate::redis::commands::parser::{CommandLimits, Malformed, Parser};
 use crate::redis::commands::reply::Reply;
 use crate::redis::commands::split::Command;
@@ -25,8 +24,6 @@ const LIMITS_OF_STRANGERS: CommandLimits = CommandLimits { arguments_max: 10, by
 /// Most commands that run together, and about how many bytes they have. Further ones wait until their answers were sent.
 const TOGETHER_MAX: usize = 32;
 const TOGETHER_BYTES_MAX: usize = 512 << 10;
-/// How long a client may take none of its answers.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a client may take to close its end as well.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a client may take for the rest of a command that is too long, and how long it may pause. Most clients read no answer before
@@ -50,7 +47,12 @@ pub(super) enum Stage {
 }
 
 /// Serves a client until it goes, or is sent away.
-pub(super) async fn serve(mut stream: TcpStream, session: &mut Session, mut stages: watch::Receiver<Stage>) {
+pub(super) async fn serve(mut stream: impl Stream, session: &mut Session, stages: watch::Receiver<Stage>) {
+    answer_all(&mut stream, session, stages).await;
+    stream.close();
+}
+
+async fn answer_all(stream: &mut impl Stream, session: &mut Session, mut stages: watch::Receiver<Stage>) {
     let (mut parser, mut input, mut output) = (Parser::default(), BytesMut::new(), Vec::new());
     loop {
         let (commands, malformed) = next_commands(&mut parser, &mut input, session);
@@ -74,19 +76,19 @@ pub(super) async fn serve(mut stream: TcpStream, session: &mut Session, mut stag
                 false
             }
             Stage::Announces => false,
-            Stage::ClosesAfterAnswers => has_commands && !expects_more(&stream, &parser, &mut input, session),
+            Stage::ClosesAfterAnswers => has_commands && !expects_more(stream, &parser, &mut input, session),
         };
         let is_over = is_sent_away || session.is_over() || malformed.is_some();
         if is_over {
-            send_with_end(&stream);
+            send_with_end(stream.tcp());
         }
-        if !output.is_empty() && !write(&mut stream, &output).await || is_over && output.is_empty() {
+        if !output.is_empty() && !stream.send(&output).await || is_over && output.is_empty() {
             return;
         }
         if is_over {
             if matches!(malformed, Some(Malformed::Length | Malformed::Count)) && session.is_trusted() {
-                _ = stream.shutdown().await;
-                _ = tokio::time::timeout(REST_TIMEOUT, discard_rest(&mut stream)).await;
+                shut_down(stream).await;
+                _ = tokio::time::timeout(REST_TIMEOUT, discard_rest(stream)).await;
             }
             return end(stream).await;
         }
@@ -122,11 +124,15 @@ async fn wait_until(deadline: Option<Instant>) {
 
 /// Closes a connection. What the client still sends is discarded: otherwise the system would also drop answers that the client has not
 /// read yet.
-async fn end(mut stream: TcpStream) {
-    // An error means that the client has gone.
-    if stream.shutdown().await.is_ok() {
-        _ = tokio::time::timeout(DISCARD_TIMEOUT, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
+pub(super) async fn end(stream: &mut impl Stream) {
+    if shut_down(stream).await {
+        _ = tokio::time::timeout(DISCARD_TIMEOUT, tokio::io::copy(stream, &mut tokio::io::sink())).await;
     }
+}
+
+/// Tells the client that no more answers follow. Returns whether it is still there. TLS has to write for that, and so may wait.
+async fn shut_down(stream: &mut impl Stream) -> bool {
+    matches!(tokio::time::timeout(WRITE_TIMEOUT, stream.shutdown()).await, Ok(Ok(())))
 }
 
 /// Runs commands, and appends their answers.
@@ -145,16 +151,15 @@ async fn answer(session: &mut Session, commands: Vec<Command>, output: &mut Vec<
 }
 
 /// Reads until the client has sent everything.
-async fn discard_rest(stream: &mut TcpStream) {
+async fn discard_rest(stream: &mut impl Stream) {
     let mut rest = vec![0; 64 << 10];
     while let Ok(Ok(1..)) = tokio::time::timeout(REST_PAUSE, stream.read(&mut rest)).await {}
 }
 
 /// Whether the client has sent more than was answered, or is in the middle of a transaction.
-fn expects_more(stream: &TcpStream, parser: &Parser, input: &mut BytesMut, session: &Session) -> bool {
+fn expects_more(stream: &mut impl Stream, parser: &Parser, input: &mut BytesMut, session: &Session) -> bool {
     input.reserve(BUFFER_BYTES);
-    // An error also shows when the answer is written.
-    _ = stream.try_read_buf(input);
+    stream.read_arrived(input);
     parser.is_within_command() || !input.is_empty() || session.is_in_transaction()
 }
 
@@ -179,27 +184,9 @@ fn next_commands(parser: &mut Parser, input: &mut BytesMut, session: &Session) -
     (commands, None)
 }
 
-/// Sends answers. Returns whether the client still takes them.
-async fn write(stream: &mut TcpStream, mut output: &[u8]) -> bool {
-    while !output.is_empty() {
-        // Without a timer, if the client is ready to read.
-        let written = match stream.try_write(output) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                tokio::time::timeout(WRITE_TIMEOUT, stream.write(output)).await
-            }
-            written => Ok(written),
-        };
-        match written {
-            Ok(Ok(count)) if count > 0 => output = &output[count..],
-            _ => return false,
-        }
-    }
-    true
-}
-
 /// Tells a client that it is not served.
-pub(super) async fn refuse(mut stream: TcpStream, why: &str) {
+pub(super) async fn refuse(stream: &mut impl Stream, why: &str) {
     let mut output = Vec::new();
     Reply::error(why).write(false, &mut output);
-    write(&mut stream, &output).await;
+    stream.send(&output).await;
 }
