@@ -56,10 +56,11 @@ pub(in crate::command) struct NodeArgs {
     #[arg(long, env = "SWIMRING_REDIS_TLS", value_name = "IP:PORT", value_parser = address)]
     pub(super) redis_tls: Option<SocketAddr>,
     /// PEM file with the certificate chain for --redis-tls; read again when it changes
-    #[arg(long, env = "SWIMRING_TLS_CERT", value_name = "FILE")]
+    // Here and below, PEM text in place of the path must count as a value: clap would print it as an unknown option.
+    #[arg(long, env = "SWIMRING_TLS_CERT", value_name = "FILE", allow_hyphen_values = true)]
     pub(super) tls_cert: Option<PathBuf>,
     /// PEM file with the private key of --tls-cert, which may be the same file; read again when it changes
-    #[arg(long, env = "SWIMRING_TLS_KEY", value_name = "FILE")]
+    #[arg(long, env = "SWIMRING_TLS_KEY", value_name = "FILE", allow_hyphen_values = true)]
     pub(super) tls_key: Option<PathBuf>,
     /// Password for Redis clients; required unless --redis and --redis-tls are loopback addresses. Better set
     /// SWIMRING_REDIS_PASSWORD: others can see the options of a process
