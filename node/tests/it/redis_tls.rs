@@ -23,13 +23,13 @@ struct Issued {
 
 impl Issued {
     fn new() -> Self {
-        Self::valid_until(4000)
+        Self::valid_for(3_600)
     }
 
-    fn valid_until(year: i32) -> Self {
+    fn valid_for(seconds: i64) -> Self {
         let key = KeyPair::generate().expect("a key can be made");
         let mut params = CertificateParams::new(["localhost".to_owned()]).expect("the name is valid");
-        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        params.not_after = time::OffsetDateTime::now_utc() + time::Duration::seconds(seconds);
         let certificate = params.self_signed(&key).expect("the key can sign");
         Self { der: certificate.der().clone(), pem: certificate.pem(), key: key.serialize_pem() }
     }
@@ -168,11 +168,22 @@ fn a_broken_renewal_keeps_the_old_certificate() {
     }
     new.install(&testbed);
     eventually("the new certificate", TIMEOUT, || Client::connect(&a, &new, &TLS13));
-    Issued::valid_until(2020).install(&testbed);
+    assert!(!a.log().contains(&new.key[60..90]), "{}", a.log());
+}
+
+#[test]
+fn an_expired_certificate_and_a_missing_file_are_logged_once_each() {
+    let (testbed, _) = prepare();
+    Issued::valid_for(-60).install(&testbed);
+    let a = start(&testbed, &[]);
     a.wait_for_log("has expired");
-    let log = a.log();
-    assert_eq!(log.matches("keeps its current certificate").count(), 2, "{log}");
-    assert!(!log.contains(&new.key[60..90]), "{log}");
+    // The node reads the files several times before the next certificate expires.
+    Issued::valid_for(6).install(&testbed);
+    a.wait_for_log("was read again");
+    std::fs::remove_file(testbed.path.join("tls.key")).expect("the file exists");
+    a.wait_for_log("keeps its current certificate");
+    eventually("the second expiry", TIMEOUT, || (a.log().matches("has expired").count() == 2).then_some(()));
+    assert_eq!(a.log().matches("keeps its current certificate").count(), 1, "{}", a.log());
 }
 
 #[test]
