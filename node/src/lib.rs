@@ -55,6 +55,8 @@ pub use swimring_ring as ring;
 #[doc(hidden)]
 pub use self::compat::core;
 pub use self::proto::view::View;
+#[doc(hidden)]
+pub use self::redis::rdb;
 #[cfg(feature = "library")]
 pub use self::{
     api::builder::{Builder, StartError, is_seed},

@@ -49,7 +49,8 @@ const FORBIDDEN: [&str; 13] = [
     "values::store",
 ];
 /// Where the decisions of a node are.
-const DECISIONS: [&str; 3] = ["node/src/proto/", "node/src/values/replica", "node/src/redis/commands"];
+const DECISIONS: [&str; 4] =
+    ["node/src/proto/", "node/src/values/replica", "node/src/redis/commands", "node/src/redis/rdb"];
 
 #[test]
 fn protocol_code_uses_no_clock_randomness_or_socket() {

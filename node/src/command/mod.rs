@@ -25,6 +25,7 @@ mod environment;
 mod local_node;
 mod node;
 mod secrets;
+mod transfer;
 mod values;
 
 use std::fmt::Display;
@@ -277,8 +278,15 @@ enum Command {
         #[command(flatten)]
         at: At,
     },
-    /// Show how many values a node keeps, how much memory they take, and what still moves or lacks copies
-    Data(At),
+    /// Show how many values a node keeps, how much memory they take, and what still moves or lacks copies; or export or import all
+    /// values
+    #[command(args_conflicts_with_subcommands = true)]
+    Data {
+        #[command(subcommand)]
+        transfer: Option<transfer::Transfer>,
+        #[command(flatten)]
+        at: At,
+    },
     /// List the keys whose values a node owns, percent-encoded
     Keys(At),
     /// Change what a running node logs, until it restarts
@@ -460,7 +468,8 @@ pub(crate) fn main() -> ExitCode {
         Command::Uncordon(at) => (at, admin::Request::Uncordon),
         Command::Weigh { weight, at } => (at, admin::Request::Weigh(weight)),
         Command::Log { level, at } => (at, admin::Request::Log(level)),
-        Command::Data(at) => (at, admin::Request::Data),
+        Command::Data { transfer: Some(asked), .. } => return exit(transfer::run(&asked).and_then(check_output)),
+        Command::Data { at, .. } => (at, admin::Request::Data),
         Command::Keys(at) => (at, admin::Request::Keys),
         Command::Leave { wait, at } => (at, admin::Request::Leave { wait }),
     };

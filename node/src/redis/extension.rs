@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::channels::{self, Channels};
 use super::known_scripts::{self, KnownScripts};
 use super::service;
+use super::transfer::{export, import};
 use crate::api::extension::{Extension, Extensions};
 use crate::api::node::Swimring;
 use crate::runtime::service::Entry;
@@ -28,6 +29,8 @@ impl Extension for Redis {
         if let Some(store) = &all.get::<Values>().store {
             services.push((service::SERVICE, service::service(store.clone(), Arc::clone(&self.channels))));
             services.push((service::KEYS_SERVICE, service::keys_service(store.clone())));
+            services.push((export::SERVICE, export::service(store.clone())));
+            services.push((import::SERVICE, import::service(store.clone())));
         }
         services
     }

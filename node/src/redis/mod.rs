@@ -1,6 +1,7 @@
 //! Redis clients: the protocol and its commands (`commands`), connections (`clients`), and what runs at the owners of keys.
 
 pub mod commands;
+pub mod rdb;
 
 #[cfg(feature = "runtime")]
 mod background;
@@ -18,3 +19,5 @@ mod lua;
 mod scripts;
 #[cfg(feature = "runtime")]
 pub(crate) mod service;
+#[cfg(feature = "runtime")]
+pub(crate) mod transfer;

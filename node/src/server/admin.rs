@@ -25,7 +25,7 @@ use super::kv::Store;
 use super::overview::Overviews;
 use super::readiness::{Departure, HealthReport};
 use super::web::{self, WebLimits};
-use super::{dashboard, http};
+use super::{dashboard, http, transfer};
 use crate::api::node::Swimring;
 use crate::transport::certs::random;
 
@@ -216,6 +216,7 @@ impl Admin {
 
     fn router(self) -> Router {
         let kv = http::router(self.node.clone());
+        let transfers = transfer::router(self.node.clone());
         let overviews = Overviews::new(self.node.clone(), self.expect).of_admin();
         Router::new()
             .route("/members", get(members))
@@ -231,6 +232,7 @@ impl Admin {
             .merge(self.metrics.clone().map(metrics_router).unwrap_or_default())
             .with_state(self)
             .merge(kv)
+            .merge(transfers)
             .merge(overviews.clone().router())
             .merge(overviews.explain_router())
             .merge(dashboard::router())

@@ -10,6 +10,8 @@ pub mod kv;
 pub mod local_host;
 pub mod overview;
 pub mod readiness;
+#[doc(hidden)]
+pub mod transfer;
 pub mod web;
 
 pub use crate::redis::clients as redis;

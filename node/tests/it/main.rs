@@ -8,6 +8,7 @@ mod clusters;
 mod cuts;
 mod doors;
 mod example;
+mod export;
 mod firewall;
 mod first_release_paths;
 mod harness;

@@ -1,0 +1,114 @@
+//! Writes the pages of a cluster to a file, which gets its name only once it is complete.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufWriter, IsTerminal, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde::Serialize;
+use swimring::rdb::{KeyParts, Writer};
+use swimring::server::transfer::{Page, Position};
+
+use super::{Endpoint, is_standard_stream};
+use crate::command::{EndSignals, Failure, PROBLEM_FOUND, REFUSED, WRONG_USAGE};
+
+#[derive(Default, Serialize)]
+struct Exported {
+    redis_keys: u64,
+    /// Values of maps and of the key-value service.
+    other_values: u64,
+}
+
+pub(super) async fn run(node: &Endpoint, file: &Path, allow_dead: bool, json: bool) -> Result<ExitCode, Failure> {
+    let cannot_create = |problem| Failure(WRONG_USAGE, format!("cannot create {}: {problem}", file.display()));
+    let is_stream = is_standard_stream(file) || fs::metadata(file).is_ok_and(|held| !held.is_file());
+    let exported = if is_standard_stream(file) {
+        if io::stdout().is_terminal() {
+            return Err(Failure(WRONG_USAGE, "the export is binary: name a file, or redirect standard output".into()));
+        }
+        write(node, allow_dead, io::stdout().lock()).await?
+    } else if is_stream {
+        // A pipe or a device must not be replaced by a file.
+        write(node, allow_dead, OpenOptions::new().write(true).open(file).map_err(cannot_create)?).await?
+    } else {
+        let mut signals = EndSignals::listen()?;
+        let draft = Draft::create(file).map_err(cannot_create)?;
+        let written = tokio::select! {
+            written = write(node, allow_dead, &draft.file) => written,
+            () = signals.received(1) => Err(Failure(PROBLEM_FOUND, "the export was interrupted".into())),
+        };
+        let renamed = written.and_then(|exported| draft.rename().map(|()| exported).map_err(cannot_write));
+        renamed.map_err(|Failure(code, why)| Failure(code, format!("{} was not written: {why}", file.display())))?
+    };
+    let Exported { redis_keys, other_values } = exported;
+    let summary = match json {
+        true => serde_json::json!(exported).to_string(),
+        false => format!("exported {redis_keys} Redis keys, and {other_values} values of maps and the key-value store"),
+    };
+    // The stream may be standard output.
+    if is_stream {
+        errln!("{summary}");
+    } else {
+        outln!("{summary}");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn write(node: &Endpoint, allow_dead: bool, sink: impl Write) -> Result<Exported, Failure> {
+    let unix_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let mut writer = Writer::new(BufWriter::with_capacity(1 << 16, sink), unix_s).map_err(cannot_write)?;
+    let (path, mut exported) = (format!("/data/export?allow_dead={allow_dead}"), Exported::default());
+    let mut from = Some(Position::default());
+    while let Some(position) = from {
+        let Page { records, next } = node.ask(&path, &position).await?;
+        for record in &records {
+            writer.write(record).map_err(cannot_write)?;
+            match KeyParts::of(&record.key.0) {
+                Some(KeyParts::Redis(..)) => exported.redis_keys += 1,
+                _ => exported.other_values += 1,
+            }
+        }
+        from = next;
+    }
+    writer.finish().map_err(cannot_write)?;
+    Ok(exported)
+}
+
+fn cannot_write(problem: io::Error) -> Failure {
+    Failure(REFUSED, format!("cannot write the export: {problem}"))
+}
+
+/// A file beside its destination. It is removed unless it is renamed.
+struct Draft {
+    file: File,
+    path: PathBuf,
+    destination: PathBuf,
+}
+
+impl Draft {
+    fn create(destination: &Path) -> io::Result<Self> {
+        // A symbolic link stays, and the file that it names is replaced.
+        let destination = fs::canonicalize(destination).or_else(|_| std::path::absolute(destination))?;
+        // Not the id of the process: in containers, that of a killed export comes again.
+        let mut path = destination.clone().into_os_string();
+        path.push(format!(".{:08x}.partial", getrandom::u32()?));
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        Ok(Self { file, path: path.into(), destination })
+    }
+
+    fn rename(&self) -> io::Result<()> {
+        self.file.sync_all()?;
+        fs::rename(&self.path, &self.destination)?;
+        // Otherwise a power failure may undo the renaming. Not every file system can do it.
+        _ = self.destination.parent().map(|directory| File::open(directory)?.sync_all());
+        Ok(())
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        _ = fs::remove_file(&self.path);
+    }
+}

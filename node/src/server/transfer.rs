@@ -1,0 +1,52 @@
+//! The requests of `swimring data export` and `swimring data import` at the admin endpoint. Bodies are encoded with
+//! [`codec`], and errors are text.
+
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, Query, State};
+use axum::http::StatusCode;
+use axum::routing::post;
+use bytes::Bytes;
+use serde::Deserialize;
+use swimring_membership::codec;
+
+use crate::api::node::Swimring;
+use crate::redis::rdb::{OWN_VALUE_BYTES_MAX, Record};
+pub use crate::redis::transfer::PATIENCE;
+pub use crate::redis::transfer::export::{Page, Position};
+pub use crate::redis::transfer::import::{BATCH_BYTES_MAX, Verdict};
+use crate::redis::transfer::{export, import};
+use crate::values::encode;
+
+type Answer = Result<Bytes, (StatusCode, String)>;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Options {
+    allow_dead: bool,
+    replace: bool,
+}
+
+pub(super) fn router(node: Swimring) -> Router {
+    let limit = DefaultBodyLimit::max(OWN_VALUE_BYTES_MAX + BATCH_BYTES_MAX);
+    Router::new().route("/data/export", post(page)).route("/data/import", post(batch).layer(limit)).with_state(node)
+}
+
+/// Takes a [`Position`], and returns the [`Page`] that begins there.
+async fn page(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Answer {
+    let from: Position = codec::decode(&body).map_err(malformed)?;
+    Ok(encode(&export::page(&node, &from, options.allow_dead).await.map_err(unavailable)?))
+}
+
+/// Takes a list of records, and returns a [`Verdict`] for each.
+async fn batch(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Answer {
+    let records: Vec<Record> = codec::decode_long(&body).map_err(malformed)?;
+    Ok(encode(&import::batch(&node, &records, options.replace).await.map_err(unavailable)?))
+}
+
+fn malformed(problem: codec::Malformed) -> (StatusCode, String) {
+    (StatusCode::BAD_REQUEST, format!("{problem}\n"))
+}
+
+fn unavailable(problem: String) -> (StatusCode, String) {
+    (StatusCode::SERVICE_UNAVAILABLE, problem + "\n")
+}

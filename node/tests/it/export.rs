@@ -1,0 +1,270 @@
+//! `swimring data export` and `swimring data import` at real nodes.
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use swimring::membership::codec::Blob;
+use swimring::proto::redis::stored_key;
+use swimring::rdb::{Item, Reader, Record, Writer};
+use swimring::server::admin::{Admin, AdminAddress};
+use swimring::server::readiness::Departure;
+use swimring::{Encoding, Store};
+
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, swimring, text, wait_for_agreement};
+use crate::library::Pair;
+use crate::redis::{start, talk};
+
+fn data(admin: &Path, arguments: &[&str]) -> Command {
+    let mut command = swimring();
+    command.arg("data").args(arguments).arg("--admin").arg(admin).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
+fn run(admin: &Path, arguments: &[&str]) -> Output {
+    data(admin, arguments).output().expect("the command runs")
+}
+
+/// The JSON of a command that has to end with this exit code.
+#[track_caller]
+fn report(admin: &Path, arguments: &[&str], code: i32) -> Value {
+    let output = run(admin, &[arguments, &["--json"]].concat());
+    assert_eq!(output.status.code(), Some(code), "{} {}", text(&output.stdout), text(&output.stderr));
+    serde_json::from_slice(&output.stdout).expect("the output is JSON")
+}
+
+#[track_caller]
+fn assert_fails(output: &Output, code: i32, cause: &str) {
+    let message = text(&output.stderr);
+    assert!(output.status.code() == Some(code) && message.contains(cause), "{}: {message}", output.status);
+}
+
+fn cluster<const N: usize>(testbed: &Testbed) -> [Node; N] {
+    let mut nodes: Vec<Node> = Vec::new();
+    for number in 0..N {
+        nodes.push(start(testbed, &format!("n{number}"), &Vec::from_iter(nodes.first())));
+    }
+    wait_for_agreement(&Vec::from_iter(&nodes), N);
+    nodes.try_into().ok().expect("so many were started")
+}
+
+fn text_record(key: &str, value: &[u8]) -> Record {
+    let (key, value) = (Blob(stored_key(0, key.as_bytes())), Blob([&[0], value].concat()));
+    Record { key, value, expires_ms: None, copies: None }
+}
+
+fn file_of(records: &[Record]) -> Vec<u8> {
+    let mut writer = Writer::new(Vec::new(), 0).expect("memory takes everything");
+    records.iter().for_each(|record| writer.write(record).expect("memory takes everything"));
+    writer.finish().expect("memory takes everything")
+}
+
+fn sorted_records(file: &[u8]) -> Vec<Record> {
+    let mut reader = Reader::new(file).expect("the header is valid");
+    let mut records = Vec::new();
+    while let Some(Item::Record(record)) = reader.read().expect("the file is valid") {
+        records.push(record);
+    }
+    records.sort_by(|one, other| one.key.0.cmp(&other.key.0));
+    records
+}
+
+fn drafts(testbed: &Testbed) -> usize {
+    let names = fs::read_dir(&testbed.path).expect("the directory exists").flatten().map(|file| file.file_name());
+    names.filter(|name| name.to_string_lossy().ends_with(".partial")).count()
+}
+
+#[test]
+fn a_cluster_with_another_ca_gets_everything_and_keeps_what_it_has_unless_told_otherwise() {
+    let (old, new) = (Testbed::new(), Testbed::new());
+    let ([a, _b], [c, d]) = (cluster(&old), cluster(&new));
+    let sets: String = (0..100).map(|key| format!("SET k{key} v{key}\n")).collect();
+    talk(&a, &(sets + "SET {u}:s old EX 600\nHSET {u}:h f v\nINCRBY n 41\nDEL k0\nSELECT 15\nRPUSH l a b"));
+    assert!((0..20).all(|key| a.put(&format!("plain{key}"), "value") == 204));
+    let file = old.path_to("backup.rdb");
+    assert_eq!(report(&a.admin, &["export", &file], 0), json!({ "redis_keys": 103, "other_values": 20 }));
+    assert_eq!((fs::metadata(&file).unwrap().permissions().mode() & 0o777, drafts(&old)), (0o600, 0));
+
+    talk(&c, "SET k1 mine");
+    let imported = report(&c.admin, &["import", &file], 0);
+    assert_eq!(imported, json!({ "imported": 122, "kept": 1, "expired": 0, "skipped": 0, "reasons": [] }));
+    let answers = talk(&d, "MGET k0 k1 k99\nHGET {u}:h f\nINCR n\nSELECT 15\nLRANGE l 0 -1");
+    assert_eq!(answers, "*3 $-1 $4 mine $3 v99 $1 v :42 +OK *2 $1 a $1 b");
+    assert!((500..=600).contains(&talk(&d, "TTL {u}:s")[1..].parse().unwrap()));
+    assert_eq!(report(&d.admin, &["import", "--replace", &file], 0)["imported"], 123);
+
+    // The import has waited for the copies.
+    drop(c);
+    d.wait_for_state("n0", "down");
+    assert_eq!(talk(&d, "GET k1\nDBSIZE"), "$2 v1 :102");
+    assert!((0..20).all(|key| d.get(&format!("plain{key}")).as_deref() == Some("value")));
+    assert!(report(&d.admin, &[], 0)["entries"].as_u64() >= Some(123), "`swimring data` still shows the counts");
+}
+
+#[test]
+fn each_value_is_exported_once_from_many_pages_while_keys_move() {
+    let testbed = Testbed::new();
+    let [a, b, _c] = cluster(&testbed);
+    let small = (0..3_000).map(|key| text_record(&format!("k{key}"), &[1; 1_000]));
+    let together = (0..1_500).map(|key| text_record(&format!("{{tag}}{key}"), &[2; 1_000]));
+    let large = (0..4).map(|key| text_record(&format!("large{key}"), &vec![3; 2 << 20]));
+    let file = file_of(&small.chain(together).chain(large).collect::<Vec<_>>());
+    let mut import = data(&a.admin, &["import", "-"]).stdin(Stdio::piped()).spawn().unwrap();
+    import.stdin.take().unwrap().write_all(&file).unwrap();
+    assert_eq!(text(&import.wait_with_output().unwrap().stdout), "imported 4504 values\n");
+    for change in ["/cordon", "/uncordon"] {
+        // The pipe is full after the first page, so the others are read under another ring.
+        let mut export = data(&a.admin, &["export", "-"]).spawn().unwrap();
+        let mut first = [0; 1];
+        std::io::Read::read_exact(export.stdout.as_mut().unwrap(), &mut first).unwrap();
+        let stream = std::os::unix::net::UnixStream::connect(&b.admin).unwrap();
+        assert_eq!(crate::harness::http_request(stream, "POST", change, &[], b"").unwrap().status, 204);
+        let output = export.wait_with_output().unwrap();
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        assert!(sorted_records(&[&first, &*output.stdout].concat()) == sorted_records(&file), "after {change}");
+    }
+}
+
+#[test]
+fn values_of_maps_are_restored_in_both_encodings() {
+    let pairs = [(); 2].map(|()| Pair::new(|builder| builder.store(Store::default())));
+    let sockets = pairs.each_ref().map(|pair| {
+        let socket = pair.testbed.path.join("admin.sock");
+        pair.runtime.block_on(async {
+            let listener = AdminAddress::Socket(socket.clone()).bind().await.unwrap();
+            Admin::new(pair.one.clone(), 2, Departure::default()).serve(listener, Path::new("")).unwrap();
+        });
+        socket
+    });
+    // Each key gets another encoding in the second cluster than in the first.
+    for (pair, number) in pairs.iter().zip(0..) {
+        for key in 0..20 - 10 * number {
+            let encoding = if (key + number) % 2 == 0 { Encoding::Named } else { Encoding::Positional };
+            let map = pair.two.map::<str, u32>("carts").encoding(encoding);
+            pair.runtime.block_on(map.put(&key.to_string(), &(key + 100 * number))).unwrap();
+        }
+    }
+    let (file, new) = (pairs[0].testbed.path_to("maps.rdb"), &pairs[1]);
+    assert_eq!(report(&sockets[0], &["export", &file], 0)["other_values"], 20);
+    let value = |key: u32| new.runtime.block_on(new.two.map::<str, u32>("carts").get(&key.to_string())).unwrap();
+    assert_eq!(report(&sockets[1], &["import", &file], 0)["kept"], 10);
+    assert!((0..20).all(|key| value(key) == Some(if key < 10 { key + 100 } else { key })));
+    assert_eq!(report(&sockets[1], &["import", "--replace", &file], 0)["imported"], 20);
+    assert!((0..20).all(|key| value(key) == Some(key)));
+}
+
+#[test]
+fn a_damaged_file_imports_nothing_and_what_is_left_out_is_named() {
+    let testbed = Testbed::new();
+    testbed.issue("ca", "a", "a", "2");
+    let node = testbed.start_with("a", "a", &[], &["--max-entries", "2"]).unwrap();
+    let file = testbed.path_to("dump.rdb");
+    let whole = file_of(&["a", "b"].map(|key| text_record(key, &vec![0; 1 << 20])));
+    fs::write(&file, [&whole[..whole.len() - 8], b"checksum"].concat()).unwrap();
+    assert_fails(&run(&node.admin, &["import", &file]), 1, "checksum");
+    assert_fails(&run(&node.admin, &["import", &testbed.path_to("missing")]), 2, "missing");
+    assert_eq!(report(&node.admin, &[], 0)["entries"], 0);
+
+    let body = b"\x0f\x06events\0\0\0\0\0\xfd\x01\0\0\0\0\x03old\0\0\x01a\0\0\x01b\0\0\x01c\0";
+    fs::write(&file, [b"REDIS0009", &body[..], b"\xff\0\0\0\0\0\0\0\0"].concat()).unwrap();
+    let imported = report(&node.admin, &["import", &file], 1);
+    assert_eq!(["imported", "expired", "skipped"].map(|field| imported[field].as_u64()), [2, 1, 2].map(Some));
+    let named = |at: usize| json!([imported["reasons"][at]["reason"], imported["reasons"][at]["names"]]);
+    assert_eq!(
+        [0, 1].map(named),
+        [json!(["stream", ["\"events\" in database 0"]]), json!(["full", ["\"c\" in database 0"]])]
+    );
+}
+
+#[test]
+fn an_export_that_fails_or_is_interrupted_leaves_the_last_file() {
+    let testbed = Testbed::new();
+    let [a, b] = cluster(&testbed);
+    let file = testbed.path_to("backup.rdb");
+    fs::write(&file, "last").unwrap();
+    assert_fails(&run(&a.admin, &["export", &testbed.path_to("missing/backup.rdb")]), 2, "missing");
+    b.signal(Signal::STOP);
+    assert_fails(&run(&a.admin, &["export", &file]), 3, "n1");
+    a.wait_for_state("n1", "down");
+    report(&a.admin, &["export", "--allow-dead", &testbed.path_to("rest.rdb")], 0);
+    a.signal(Signal::STOP);
+    let export = data(&a.admin, &["export", &file]).spawn().unwrap();
+    eventually("the export begins", TIMEOUT, || (drafts(&testbed) == 1).then_some(()));
+    kill_process(Pid::from_child(&export), Signal::INT).unwrap();
+    assert_fails(&export.wait_with_output().unwrap(), 1, "interrupted");
+    assert_eq!((&*fs::read_to_string(&file).unwrap(), drafts(&testbed)), ("last", 0));
+}
+
+/// A Redis that keeps `dump.rdb` in a testbed.
+struct Redis(Child, String);
+
+impl Redis {
+    fn start(testbed: &Testbed) -> Self {
+        let (mut command, socket) = (Command::new("redis-server"), testbed.path_to("redis.sock"));
+        command.args(["--port", "0", "--save", "", "--enable-debug-command", "yes", "--unixsocket", &socket]);
+        let redis =
+            Self(command.current_dir(&testbed.path).stdout(Stdio::null()).spawn().expect("Redis starts"), socket);
+        eventually("Redis has loaded its file", TIMEOUT, || (redis.ask(&["PING"]) == "PONG\n").then_some(()));
+        redis
+    }
+
+    fn ask(&self, command: &[&str]) -> String {
+        text(&Command::new("redis-cli").args(["-s", &self.1]).args(command).output().expect("it runs").stdout)
+    }
+}
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+/// Collections that are small enough for packed encodings, and too large for them.
+const FILL: &str = "local values = {'', 'text', 0, -1, 200, -5000, 70000, -9000000, '5000000000', string.rep('ab', 40)}
+    for _, size in ipairs({1, 9, 3000}) do for at = 1, size do
+        local value = values[at % #values + 1]
+        redis.call('SET', 'text' .. at, value, 'PXAT', '4102444800000')
+        redis.call('RPUSH', 'list' .. size, value)
+        redis.call('HSET', 'hash' .. size, at, value)
+        redis.call('SADD', 'set' .. size, 'm' .. at)
+        redis.call('SADD', 'numbers' .. size, at * at * at)
+        redis.call('ZADD', 'sorted' .. size, at == 2 and '-inf' or at / 3, at)
+    end end
+    for length = 16370, 16385 do redis.call('RPUSH', 'long', string.rep('x', length)) end
+    redis.call('SELECT', 15)
+    redis.call('SET', 'other', 'database')";
+
+#[test]
+#[ignore = "needs redis-server and redis-cli, 7.0 or later"]
+fn redis_has_the_same_data_after_a_trip_through_a_cluster() {
+    let (here, there) = (Testbed::new(), Testbed::new());
+    let ([a, b], redis) = (cluster(&here), Redis::start(&here));
+    assert_eq!(redis.ask(&["EVAL", FILL, "0"]).trim(), "");
+    let digest = redis.ask(&["DEBUG", "DIGEST"]);
+    // Earlier releases of Redis refuse some of these.
+    for command in [
+        "XADD events IDMP producer message * f v",
+        "XADD events 9999999999999-1 f v",
+        "XGROUP CREATE events group 0",
+        "XREADGROUP GROUP group consumer STREAMS events >",
+        "XNACK events group FAIL IDS 1 9999999999999-1",
+        "HSETEX fields EX 999 FIELDS 1 f v",
+        &format!("HSETEX long-fields EX 999 FIELDS 1 f {}", "v".repeat(999)),
+        "ARSET array 0 text 1 1.5 a-text-that-is-longer",
+    ] {
+        println!("{}", redis.ask(&Vec::from_iter(command.split(' '))).trim());
+    }
+    assert_eq!(redis.ask(&["SAVE"]), "OK\n");
+    let imported = report(&a.admin, &["import", &here.path_to("dump.rdb")], 1);
+    println!("{imported}");
+    assert_eq!((a.put("not-for-redis", "v"), talk(&b, "HGET hash9 4")), (204, "$3 200".into()));
+    assert_eq!(report(&b.admin, &["export", &there.path_to("dump.rdb")], 0)["redis_keys"], imported["imported"]);
+    let loaded = Redis::start(&there);
+    assert_eq!(loaded.ask(&["DEBUG", "DIGEST"]), digest);
+    let expires: i64 = loaded.ask(&["PEXPIRETIME", "text1"]).trim().parse().unwrap();
+    assert!((expires - 4_102_444_800_000).abs() < 5_000, "{expires}");
+}
