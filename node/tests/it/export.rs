@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,7 +13,7 @@ use swimring::proto::redis::stored_key;
 use swimring::rdb::{Item, Reader, Record, Writer};
 use swimring::server::admin::{Admin, AdminAddress};
 use swimring::server::readiness::Departure;
-use swimring::{Encoding, Store};
+use swimring::{Copies, Encoding, Method, Store, Turn};
 
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, swimring, text, wait_for_agreement};
 use crate::library::Pair;
@@ -129,17 +129,42 @@ fn each_value_is_exported_once_from_many_pages_while_keys_move() {
     }
 }
 
+fn serve_admin(pair: &Pair) -> PathBuf {
+    let socket = pair.testbed.path.join("admin.sock");
+    pair.runtime.block_on(async {
+        let listener = AdminAddress::Socket(socket.clone()).bind().await.expect("the path is free");
+        let admin = Admin::new(pair.one.clone(), 2, Departure::default());
+        admin.serve(listener, Path::new("")).expect("a socket needs no token");
+    });
+    socket
+}
+
+#[test]
+fn a_restored_entity_has_its_timers_and_is_not_merged_with_the_value_that_it_replaces() {
+    /// Counts, sets a timer, and returns the count and how many timers there were.
+    const STEP: Method<u32, (), (u32, usize)> = Method::new("step");
+    let step = |count: &mut u32, (), turn: &mut Turn<u32>| {
+        let timers = turn.timers().count();
+        turn.later(1_000 * TIMEOUT, STEP, ());
+        *count += 1;
+        (*count, timers)
+    };
+    let pair = Pair::new(|builder| builder.store(Store::default()).method(STEP, step).merge("steps", u32::max));
+    let (socket, file, key) = (serve_admin(&pair), pair.testbed.path_to("steps.rdb"), pair.key_owned_by(&pair.two));
+    let map = pair.one.map::<str, u32>("steps").copies(Copies::Before(1));
+    let step = || pair.runtime.block_on(map.call(STEP, &key, &())).unwrap();
+    step();
+    report(&socket, &["export", &file], 0);
+    assert_eq!([step(), step()], [(2, 1), (3, 2)]);
+    report(&socket, &["import", "--replace", &file], 0);
+    pair.runtime.block_on(pair.two.cordon(true));
+    assert_eq!(step(), (2, 1));
+}
+
 #[test]
 fn values_of_maps_are_restored_in_both_encodings() {
     let pairs = [(); 2].map(|()| Pair::new(|builder| builder.store(Store::default())));
-    let sockets = pairs.each_ref().map(|pair| {
-        let socket = pair.testbed.path.join("admin.sock");
-        pair.runtime.block_on(async {
-            let listener = AdminAddress::Socket(socket.clone()).bind().await.unwrap();
-            Admin::new(pair.one.clone(), 2, Departure::default()).serve(listener, Path::new("")).unwrap();
-        });
-        socket
-    });
+    let sockets = pairs.each_ref().map(serve_admin);
     // Each key gets another encoding in the second cluster than in the first.
     for (pair, number) in pairs.iter().zip(0..) {
         for key in 0..20 - 10 * number {

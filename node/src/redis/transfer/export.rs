@@ -122,6 +122,14 @@ impl Listing<'_> {
         let mut left: BinaryHeap<_> = positions.filter(|(position, _)| *position >= from).map(Reverse).collect();
         while let Some(Reverse((position @ (place, key), at))) = left.pop() {
             let entry = &entries[at];
+            if !entry.is_live(now) || replica.access(entry.place()) != Access::Served {
+                continue;
+            }
+            // Saves copying a long value that has to wait for its own page.
+            if self.bytes + entry.content().bytes() as u64 > *bytes_max && position != from {
+                self.part.until = Until::Before(Position(place, key.into()));
+                return;
+            }
             let Some(value) = value_to_export(replica, now, entry) else { continue };
             let record = Record {
                 key: Blob(key.into()),
@@ -143,11 +151,8 @@ impl Listing<'_> {
     }
 }
 
-/// The whole value of an entry, if this node serves it and readers of its key see it.
+/// The whole value of an entry, if readers of its key see it.
 fn value_to_export(replica: &Replica, now: Instant, entry: &Entry) -> Option<Vec<u8>> {
-    if !entry.is_live(now) || replica.access(entry.place()) != Access::Served {
-        return None;
-    }
     let (key, value) = (entry.content().key(), entry.content().value().to_vec());
     let Some(other) = other_encoding(key) else { return Some(value) };
     let rank = |entry: &Entry| (entry.version(), is_entity(entry.content().key()));
