@@ -10,6 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use swimring::membership::codec::Blob;
 use swimring::proto::redis::stored_key;
+use swimring::proto::store::entity::Entity;
 use swimring::rdb::{Item, Reader, Record, Writer};
 use swimring::server::admin::{Admin, AdminAddress};
 use swimring::server::readiness::Departure;
@@ -141,13 +142,12 @@ fn serve_admin(pair: &Pair) -> PathBuf {
 
 #[test]
 fn a_restored_entity_has_its_timers_and_is_not_merged_with_the_value_that_it_replaces() {
-    /// Counts, sets a timer, and returns the count and how many timers there were.
-    const STEP: Method<u32, (), (u32, usize)> = Method::new("step");
+    /// Counts, sets a timer, and returns the count.
+    const STEP: Method<u32, (), u32> = Method::new("step");
     let step = |count: &mut u32, (), turn: &mut Turn<u32>| {
-        let timers = turn.timers().count();
         turn.later(1_000 * TIMEOUT, STEP, ());
         *count += 1;
-        (*count, timers)
+        *count
     };
     let pair = Pair::new(|builder| builder.store(Store::default()).method(STEP, step).merge("steps", u32::max));
     let (socket, file, key) = (serve_admin(&pair), pair.testbed.path_to("steps.rdb"), pair.key_owned_by(&pair.two));
@@ -155,10 +155,12 @@ fn a_restored_entity_has_its_timers_and_is_not_merged_with_the_value_that_it_rep
     let step = || pair.runtime.block_on(map.call(STEP, &key, &())).unwrap();
     step();
     report(&socket, &["export", &file], 0);
-    assert_eq!([step(), step()], [(2, 1), (3, 2)]);
+    assert_eq!([step(), step()], [2, 3]);
     report(&socket, &["import", "--replace", &file], 0);
     pair.runtime.block_on(pair.two.cordon(true));
-    assert_eq!(step(), (2, 1));
+    assert_eq!(step(), 2);
+    let records = sorted_records(&run(&socket, &["export", "-"]).stdout);
+    assert_eq!(Entity::of(&records[0].value.0).notes().timers.len(), 2);
 }
 
 #[test]
@@ -290,6 +292,7 @@ fn redis_has_the_same_data_after_a_trip_through_a_cluster() {
     assert_eq!(report(&b.admin, &["export", &there.path_to("dump.rdb")], 0)["redis_keys"], imported["imported"]);
     let loaded = Redis::start(&there);
     assert_eq!(loaded.ask(&["DEBUG", "DIGEST"]), digest);
-    let expires: i64 = loaded.ask(&["PEXPIRETIME", "text1"]).trim().parse().unwrap();
-    assert!((expires - 4_102_444_800_000).abs() < 5_000, "{expires}");
+    let left: i64 = loaded.ask(&["TTL", "text1"]).trim().parse().unwrap();
+    let expires = time::OffsetDateTime::now_utc().unix_timestamp() + left;
+    assert!((expires - 4_102_444_800).abs() < 5, "{expires}");
 }
