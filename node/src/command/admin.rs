@@ -37,6 +37,7 @@ pub(super) enum Request {
     Weigh(u16),
     Log(String),
     Data,
+    Resume,
     Keys,
     Leave {
         wait: bool,
@@ -86,6 +87,7 @@ async fn ask(admin: &AdminAddress, token: Option<&str>, request: &Request, body:
         Request::Weigh(weight) => (Method::POST, format!("/weigh?weight={weight}")),
         Request::Log(level) => (Method::POST, format!("/log?level={}", encoded(level))),
         Request::Data => (Method::GET, "/data".to_owned()),
+        Request::Resume => (Method::POST, "/data/resume".to_owned()),
         Request::Keys => (Method::GET, "/keys".to_owned()),
         Request::Leave { wait } => (Method::POST, format!("/leave?wait={wait}")),
     };
@@ -178,6 +180,7 @@ fn done(request: &Request) -> serde_json::Value {
         Request::Uncordon => serde_json::json!({ "cordoned": false }),
         Request::Weigh(weight) => serde_json::json!({ "weight": weight }),
         Request::Leave { wait } => serde_json::json!({ "left": wait }),
+        Request::Resume => serde_json::json!({ "resumed": true }),
         Request::Log(level) => serde_json::json!({ "log": level }),
         _ => serde_json::json!({}),
     }

@@ -25,7 +25,7 @@ use super::kv::Store;
 use super::overview::Overviews;
 use super::readiness::{Departure, HealthReport};
 use super::web::{self, WebLimits};
-use super::{dashboard, http};
+use super::{dashboard, http, transfer};
 use crate::api::node::Swimring;
 use crate::transport::certs::random;
 
@@ -216,6 +216,7 @@ impl Admin {
 
     fn router(self) -> Router {
         let kv = http::router(self.node.clone());
+        let transfers = transfer::router(self.node.clone());
         let overviews = Overviews::new(self.node.clone(), self.expect).of_admin();
         Router::new()
             .route("/members", get(members))
@@ -227,10 +228,12 @@ impl Admin {
             .route("/weigh", post(weigh))
             .route("/log", post(log))
             .route("/data", get(data))
+            .route("/data/resume", post(resume))
             .route("/keys", get(keys))
             .merge(self.metrics.clone().map(metrics_router).unwrap_or_default())
             .with_state(self)
             .merge(kv)
+            .merge(transfers)
             .merge(overviews.clone().router())
             .merge(overviews.explain_router())
             .merge(dashboard::router())
@@ -491,6 +494,13 @@ async fn data(State(admin): State<Admin>) -> Response {
     match &admin.store {
         Some(store) => Json(store.data()).into_response(),
         None => (StatusCode::NOT_FOUND, "this node has no store\n").into_response(),
+    }
+}
+
+async fn resume(State(admin): State<Admin>) -> Response {
+    match admin.node.store().is_some_and(Store::resume) {
+        true => StatusCode::NO_CONTENT.into_response(),
+        false => (StatusCode::CONFLICT, "this node waits for no saved values\n").into_response(),
     }
 }
 

@@ -8,7 +8,9 @@ use std::process::{Command, Stdio};
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, swimring, text, wait_for_agreement};
 
 /// The environment variables of all optional options, without their prefix `SWIMRING_`.
-const OPTIONAL: [&str; 26] = [
+const OPTIONAL: [&str; 28] = [
+    "SAVE",
+    "EVICTION",
     "NAME",
     "LISTEN",
     "LISTEN_CALLS",

@@ -40,7 +40,7 @@ fn the_volatile_policies_never_evict_values_without_expiry() {
     for policy in [Eviction::VolatileLru, Eviction::VolatileTtl] {
         test_kit::seeds([1]).run(async |sim| {
             let map = start(&sim, policy).await;
-            let expiring = |seconds| map.clone().ttl(Duration::from_secs(seconds));
+            let expiring = |seconds| map.clone().expires_after(Duration::from_secs(seconds));
             for number in 0..20 {
                 map.put(&format!("session{number}"), &number).await.unwrap();
                 expiring(9_000).put(&format!("late{number}"), &number).await.unwrap();

@@ -113,7 +113,7 @@ fn a_node_that_starts_long_before_the_others_says_not_yet_and_what_expires_meanw
     test_kit::seeds([1]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
         for (key, seconds, left) in [("k1", 60, None), ("k3", 3_600, Some(7))] {
-            cluster.map(0).ttl(seconds * SECOND).put(key, &7).await.unwrap();
+            cluster.map(0).expires_after(seconds * SECOND).put(key, &7).await.unwrap();
             cluster.model.borrow_mut().insert(key.into(), left);
         }
         cluster.power_cut().await;

@@ -334,7 +334,7 @@ mod tests {
                 let edit = [Edit::Put(name, value), Edit::Insert(at, name), Edit::Remove(name), Edit::Cut(at, 2)];
                 let edits = encode_edits([edit[random.index(if step % 4 == 0 { 4 } else { 2 })]]);
                 let before = original.whole_bytes();
-                [&mut original, &mut copy].map(|of| of.apply(&edits));
+                [&mut original, &mut copy].into_iter().for_each(|of| of.apply(&edits));
                 assert!(original.whole_bytes() <= before + growth(&edits).1 + 2);
                 if step % 200 == 0 {
                     let whole = original.encode();

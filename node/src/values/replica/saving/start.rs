@@ -64,7 +64,7 @@ pub(crate) struct Resumption {
 impl Resumption {
     /// Whether files with this mark may have values that were deleted since, and whose deletion is forgotten.
     pub(crate) fn is_outdated(&self, mark: &Mark) -> bool {
-        self.history.covers(mark.complete_until) && mark.complete_until < self.history.forgotten
+        self.history.covers(mark.at) && mark.complete_until < self.history.forgotten
     }
 }
 
@@ -134,7 +134,10 @@ impl Start {
             .chain(serving)
             .for_each(|history| resumption.history.hear(history));
         let current = self.own.iter().filter(|saved| !resumption.is_outdated(&saved.mark));
-        resumption.complete_until = current.map(|saved| saved.mark.complete_until).min().unwrap_or(0);
+        resumption.complete_until = current
+            .map(|saved| saved.mark.complete_until)
+            .min()
+            .unwrap_or(resumption.time_of_others.max(resumption.saved_at));
         Ok(resumption)
     }
 }
