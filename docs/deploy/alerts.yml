@@ -99,12 +99,21 @@ groups:
           runbook: "Restart no node. Run `swimring status`, and check that the other nodes have memory left."
 
       - alert: SwimringStoreFull
-        expr: swimring_entry_bytes > 0.9 * swimring_entry_bytes_limit or swimring_entries > 0.9 * swimring_entries_limit
+        expr: >-
+          (swimring_entry_bytes > 0.9 * swimring_entry_bytes_limit or swimring_entries > 0.9 * swimring_entries_limit)
+          unless swimring_entries_evicted_total > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has almost no room for more values. A full node refuses writes."
           runbook: "Add a node, or raise `--max-memory` or `--max-entries`. `swimring data` shows both."
+
+      - alert: SwimringValuesNotSaved
+        expr: swimring_unsaved_seconds > 60
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot save its values. A stop of all nodes could lose them."
+          runbook: "Run `swimring status`. Free space or repair the disk; the node tries again by itself."
 
       # A new command begins with the count 1, which is no increase.
       - alert: SwimringRedisCommandMissing
