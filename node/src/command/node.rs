@@ -187,7 +187,7 @@ async fn serve(
         }
     };
     tokio::select! {
-        left = leave(&node, &store, ends, Duration::from_secs(args.linger)) => left,
+        left = leave(&node, &store, ends, (Duration::from_secs(args.linger), args.save.is_some())) => left,
         () = end_signals.received(signals_left) => Err(Failure(PROBLEM_FOUND, "a second signal ended the node before it had left the cluster".into())),
     }
 }
@@ -238,7 +238,7 @@ async fn leave(
     node: &Swimring,
     store: &Store,
     (departure, doors): (&Departure, &Doors),
-    linger: Duration,
+    (linger, saves): (Duration, bool),
 ) -> Result<(), Failure> {
     departure.begun.cancel();
     tokio::select! {
@@ -248,24 +248,30 @@ async fn leave(
         }
         () = tokio::time::sleep(linger) => {}
     }
-    hand_over(node, store).await;
+    let is_handed_over = hand_over(node, store).await;
     if tokio::time::timeout(GRACE, doors.close()).await.is_err() {
         tracing::warn!("some clients have not taken their answers in time");
     }
-    node.leave(GRACE).await;
+    if is_handed_over || !saves {
+        node.leave(GRACE).await;
+    } else {
+        // The others then consider it dead, and count on its files.
+        node.close().await;
+    }
     departure.over.cancel();
     departure.servers.close();
     let _ = tokio::time::timeout(GRACE, departure.servers.wait()).await;
     Ok(())
 }
 
-/// Gives up the keys, and waits until other nodes have the values. That may take a while, as long as there is progress.
-async fn hand_over(node: &Swimring, store: &Store) {
+/// Gives up the keys, and waits until other nodes have the values. That may take a while, as long as there is progress. Returns false
+/// if they have not taken all.
+async fn hand_over(node: &Swimring, store: &Store) -> bool {
     let view = node.view();
     let is_other = |member: &Member| member.record.id() != view.me().node && member.state != State::Left;
     // The only node of a cluster keeps its keys, because clients still ask for them.
     if store.is_empty() || !view.members().any(is_other) {
-        return;
+        return true;
     }
     node.cordon(true).await;
     let (mut left, mut since) = (usize::MAX, Instant::now());
@@ -273,7 +279,7 @@ async fn hand_over(node: &Swimring, store: &Store) {
     while since.elapsed() < GRACE {
         let now = store.leftovers();
         if now == 0 {
-            return;
+            return true;
         }
         if now < left {
             (left, since) = (now, Instant::now());
@@ -284,7 +290,11 @@ async fn hand_over(node: &Swimring, store: &Store) {
         }
         tokio::time::sleep(HAND_OVER_LOOK_EVERY).await;
     }
-    tracing::warn!(left, "no other node has taken these values over: they are lost unless others have copies");
+    tracing::warn!(
+        left,
+        "no other node has taken these values over: they are lost unless others have copies, or they are saved"
+    );
+    false
 }
 
 /// The upper ends of the steps in which latencies of calls are counted.

@@ -167,7 +167,9 @@ impl Script {
         is_long: bool,
         databases: &[u8],
     ) -> Result<Result<Reply, Again>, Retry> {
-        let names: Vec<_> = databases.iter().flat_map(|database| self.names(*database)).collect();
+        // Each key once, although a script may be given it twice. Otherwise its edits would be applied twice.
+        let names: BTreeSet<_> = databases.iter().flat_map(|database| self.names(*database)).collect();
+        let names = Vec::from_iter(names);
         let ((start, versions), _) = store.read(request, &names, |replica, now| {
             let keys = names.iter().map(|name| (held(replica, now, request.hash, name), name.clone())).collect();
             let (place, writer, limits) = (request.hash, replica.writer(now), store.limits());

@@ -40,7 +40,7 @@ impl Model {
             let (push, gone) = (["RPUSH", "{t}list", &value], format!("g{}", self.steps - 1));
             let (set, delete) = (["HSET", "{t}hash", &format!("g{}", self.steps), ""], ["HDEL", "{t}hash", &gone]);
             join_all([run(&node, &push), run(&node, &set), run(&node, &delete)]).await;
-            run(&node, &["EVAL", SCRIPT, "2", "{t}hash", "{t}list", &field, &value]).await;
+            run(&node, &["EVAL", SCRIPT, "3", "{t}hash", "{t}list", "{t}list", &field, &value]).await;
             self.list.extend([value.clone(), value.clone()]);
             self.hash.extend([(field, value), (format!("g{}", self.steps), String::new())]);
             self.hash.remove(&gone);

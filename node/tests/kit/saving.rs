@@ -280,3 +280,20 @@ fn the_copies_replace_what_a_torn_or_damaged_file_has_lost() {
         }
     });
 }
+
+#[test]
+fn a_single_node_that_stops_right_after_its_disk_was_repaired_keeps_its_values() {
+    test_kit::seeds([9]).run(async |sim| {
+        sim.start(1, saving).await;
+        let cluster = Cluster { sim: sim.clone(), model: RefCell::default() };
+        cluster.change(0, 1).await;
+        sleep(5 * SECOND).await;
+        sim.fail_disk(0, Some(DiskFault::Full));
+        cluster.change(0, 2).await;
+        sleep(300 * SECOND).await;
+        sim.fail_disk(0, None);
+        sim.leave(0).await;
+        sim.restart(0).await;
+        cluster.assert_right(0).await;
+    });
+}

@@ -26,6 +26,12 @@ pub(super) struct Deaths {
     whole_since: Option<Instant>,
 }
 
+impl Deaths {
+    pub(super) fn has(&self, node: NodeId) -> bool {
+        self.dead.contains_key(&node)
+    }
+}
+
 #[derive(Debug)]
 struct Dead {
     process: Instance,

@@ -373,7 +373,7 @@ impl Entries {
         let position = self.groups[group].position_of(number, &self.hasher);
         if let Some(removed) = position.map(|at| self.groups[group].remove(at, &self.hasher)) {
             self.count(&removed, -1);
-            self.log.remove(&removed);
+            self.log.note_moved(&removed);
         }
     }
 
@@ -465,6 +465,17 @@ impl Entries {
         self.groups[group].entries.iter().for_each(|entry| self.log.put(entry));
     }
 
+    /// Logs the removal of the entries that have moved to other nodes at least `age` ago, and have not come back.
+    pub(super) fn log_moved(&mut self, now: Instant, age: Duration) {
+        while let Some(moved) = self.log.poll_moved(now, age) {
+            for (place, key) in moved {
+                if self.find(place, &key).is_none() {
+                    self.log.remove(place, &key);
+                }
+            }
+        }
+    }
+
     /// Removes and returns all entries of a group, as changes.
     pub(super) fn take_group(&mut self, group: usize) -> Vec<Change> {
         let Group { entries, next_expiry, .. } = std::mem::take(&mut self.groups[group]);
@@ -531,7 +542,7 @@ impl Entries {
             } else {
                 let removed = self.groups[group].remove(at, &self.hasher);
                 self.count(&removed, -1);
-                self.log.remove(&removed);
+                self.log.remove(removed.place, removed.content.key());
             }
         }
         let held = &mut self.groups[group];

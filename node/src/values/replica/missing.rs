@@ -43,8 +43,9 @@ impl Missing {
         self.0.insert(process.node, (process, until));
     }
 
-    pub(super) fn has(&self, node: NodeId) -> bool {
-        self.0.contains_key(&node)
+    /// Whether a member has died, and is not back.
+    pub(super) fn is_down(&self, now: Instant, node: NodeId) -> bool {
+        self.0.get(&node).is_some_and(|(_, until)| *until > deletion_ends(now))
     }
 
     /// Forgets those that are not expected any more.

@@ -131,7 +131,7 @@ impl<W> Replica<W> {
                 let from = counts(time).then_some(sent.peer);
                 self.time.hear(now, time);
                 self.missing.hear(now, missing, |node| node == self.config.me || self.peers.contains_key(&node));
-                self.saving.history.hear(history);
+                self.hear_history(now, history);
                 self.take(now, &sent, from, groups, &items);
             }
             Some(Response::Copied { time, refused, outdated }) => {

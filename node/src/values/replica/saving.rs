@@ -23,6 +23,9 @@ pub(crate) mod start;
 /// About how many bytes a rewrite adds to the log while it holds the store.
 const REWRITE_STEP_BYTES: usize = 128 << 10;
 
+/// How long the files keep what has moved to other nodes. These have it in memory only at first.
+const KEPT_FOR: Duration = Duration::from_secs(3);
+
 /// What a cluster knows of its past. It tells whether saved values may be merged without bringing back deleted ones.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct History {
@@ -42,15 +45,17 @@ impl History {
         }
     }
 
-    /// Whether the cluster with this history ran at a time.
-    fn covers(self, time: u64) -> bool {
-        (1..=time).contains(&self.since)
+    /// Whether the cluster with this history ran when a mark was written.
+    fn covers(self, mark: &Mark) -> bool {
+        (1..=mark.at.max(mark.history.since)).contains(&self.since)
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Saving {
-    pub(super) history: History,
+    history: History,
+    /// When the store gave up a history of its own for an older one. Its deletions until then say nothing about the files of others.
+    replaced_at: u64,
     /// Whether the node has saved values that this store has not taken or rejected yet.
     pub(super) has_files: bool,
     /// Whether another node waits for more saved values, and so do the claims of this one.
@@ -61,6 +66,8 @@ pub(super) struct Saving {
     is_exact: bool,
     /// The next group of a rewrite.
     rewrite: Option<usize>,
+    /// When a rewrite that has logged all groups ends.
+    rewrite_ends: Option<Instant>,
     /// The members whose files a start of the whole cluster needs.
     members: BTreeMap<NodeId, String>,
 }
@@ -69,7 +76,15 @@ impl<W> Replica<W> {
     pub(crate) fn history(&self, now: Instant) -> History {
         // A store with too many deletions forgets some early. The files of nodes that are running must not count as outdated for that.
         let own = self.entries.forgotten().min(self.time(now).saturating_sub(DELETED_FOR.as_nanos() as u64));
+        let own = if own > self.saving.replaced_at { own } else { 0 };
         History { forgotten: self.saving.history.forgotten.max(own), ..self.saving.history }
+    }
+
+    pub(super) fn hear_history(&mut self, now: Instant, other: History) {
+        if (1..self.saving.history.since).contains(&other.since) {
+            self.saving.replaced_at = self.time(now);
+        }
+        self.saving.history.hear(other);
     }
 
     /// The time of the stores. 0 if there is none yet.
@@ -88,12 +103,13 @@ impl<W> Replica<W> {
         self.saving.has_files = true;
     }
 
-    /// Notes that a process starts with saved values from a time. `is_waiting`: it lacks those of other nodes.
-    pub(crate) fn note_starting(&mut self, now: Instant, process: Instance, saved_at: u64, is_waiting: bool) {
+    /// Notes that a process starts with saved values that end with this mark. `is_waiting`: it lacks those of other nodes.
+    pub(crate) fn note_starting(&mut self, now: Instant, process: Instance, mark: &Mark, is_waiting: bool) {
         self.missing.expect(process, deletion_ends(now));
+        self.settled = self.settled.min(mark.complete_until);
         let owners = self.surroundings.as_ref().map_or(0, |seen| seen.ring.members().len());
         // This node has lost its files, and has started before the others. A cluster that serves values of its own goes on.
-        let began_without = !self.saving.history.covers(saved_at) && (owners == 1 || self.entries.is_empty());
+        let began_without = !self.saving.history.covers(mark) && (owners == 1 || self.entries.is_empty());
         let Some(peer) = self.peers.get_mut(&process.node).filter(|_| began_without) else { return };
         self.saving.awaits_files |= is_waiting;
         if !std::mem::replace(&mut peer.has_earlier_values, true) {
@@ -150,7 +166,7 @@ impl<W> Replica<W> {
         self.check_all(now);
     }
 
-    /// Follows the present members, this node included. To be called after [`observe`](Self::observe).
+    /// Follows the present members that have a weight, this node included. To be called after [`observe`](Self::observe).
     pub(crate) fn observe_names(&mut self, present: impl Iterator<Item = (NodeId, String)>) {
         // What a node without keys drops stays in its files. If the whole cluster stops, no value then depends on the disk of the last node.
         let keeps_files = !self.owns_keys();
@@ -158,8 +174,6 @@ impl<W> Replica<W> {
         if keeps_files {
             (self.saving.is_exact, self.saving.rewrite) =
                 (false, self.saving.rewrite.filter(|_| self.entries.log.has_gap));
-        } else {
-            self.saving.members.retain(|node, _| self.missing.has(*node));
         }
         self.saving.members.extend(present);
     }
@@ -178,7 +192,7 @@ impl<W> Replica<W> {
     /// Begins to add all entries to the log. Once they are written, earlier files are not needed.
     pub(crate) fn begin_rewrite(&mut self, now: Instant, time_of_day: Duration) {
         self.begin_log(now, time_of_day);
-        self.saving.rewrite = Some(0);
+        (self.saving.rewrite, self.saving.rewrite_ends) = (Some(0), None);
     }
 
     /// Does a little of a rewrite, unless the log has `bytes_max`. Returns whether it has done something.
@@ -226,19 +240,33 @@ impl<W> Replica<W> {
         if self.saving.is_exact {
             self.saving.complete_until = at;
         }
-        // The files of dead members are needed if some values are nowhere else.
-        let needs_dead =
-            !self.owns_keys() || self.is_restoring() || self.toll(now, copies).is_some_and(|toll| toll.loses_values);
-        let is_needed = |node: &NodeId| needs_dead || *node == self.config.me || self.peers.contains_key(node);
-        let members =
-            self.saving.members.iter().filter(|(node, _)| is_needed(node)).map(|(_, name)| name.clone()).collect();
-        // Other nodes go on without this one, and soon have values that fewer nodes than usual have saved.
-        let has_handed_over =
-            !self.owns_keys() && self.surroundings.as_ref().is_some_and(|seen| !seen.ring.members().is_empty());
-        let (complete_until, history) = (self.saving.complete_until, self.history(now));
-        let mark =
-            Mark { places, at, complete_until, history, copies: if has_handed_over { 0 } else { copies }, members };
-        let rewritten = self.saving.rewrite.map(|group| group == self.config.layout.groups());
+        self.forget_members(now, copies);
+        let (complete_until, mut history) = (self.saving.complete_until, self.history(now));
+        // Files that lag behind must not outdate themselves.
+        history.forgotten = history.forgotten.min(complete_until);
+        let members = self.saving.members.values().cloned().collect();
+        let mut mark = Mark { places, at, complete_until, history, copies, members };
+        if !self.owns_keys() && self.surroundings.as_ref().is_some_and(|seen| !seen.ring.members().is_empty()) {
+            // Other nodes go on without this one. Their marks count, and fewer nodes than usual may have saved their values.
+            (mark.at, mark.copies) = (complete_until, 0);
+        }
+        self.entries.log_moved(now, KEPT_FOR);
+        let rewritten = self.saving.rewrite.and_then(|group| match group == self.config.layout.groups() {
+            true => (self.entries.log.has_gap || *self.saving.rewrite_ends.get_or_insert(now + KEPT_FOR) <= now)
+                .then_some(true),
+            false => Some(false),
+        });
         Some(self.entries.log.take(now, time_of_day, mark, rewritten))
+    }
+
+    /// Forgets the members that are gone, unless some values may be in their files only. A node without keys cannot know.
+    fn forget_members(&mut self, now: Instant, copies: u8) {
+        let may_lack_values = self.is_restoring() || self.toll(now, copies).is_some_and(|toll| toll.loses_values);
+        let (me, owns_keys) = (self.config.me, self.owns_keys());
+        self.saving.members.retain(|node, _| {
+            // A member that has ended without keys and without leaving could not hand over all its values.
+            let is_needed = || self.missing.is_down(now, *node) && (may_lack_values || !self.deaths.has(*node));
+            !owns_keys || *node == me || self.peers.contains_key(node) || is_needed()
+        });
     }
 }

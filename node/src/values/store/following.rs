@@ -87,7 +87,8 @@ impl Store {
         replica.observe_formats(|node| view.member(node).is_some_and(|member| has_collections(&member.record)));
         self.0.has_collections.store(present().all(has_collections), Relaxed);
         if saves {
-            replica.observe_names(present().map(|record| (record.id(), record.profile().name.to_string())));
+            let may_own = present().filter(|record| record.profile().weight > 0);
+            replica.observe_names(may_own.map(|record| (record.id(), record.profile().name.to_string())));
         }
         if is_alone {
             replica.drop_lost(retaken);

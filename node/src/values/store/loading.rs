@@ -56,10 +56,9 @@ pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
             let theirs: Standing =
                 codec::decode_long(&request.body).map_err(|_| "this is not the question of a store")?;
             let Some(store) = store.get() else { return Ok(encode(&Standing::default())) };
-            if let Some(saved_at) = theirs.saved.iter().map(|saved| saved.mark.at).max() {
-                store.change(|replica| {
-                    replica.note_starting(request.received, request.caller, saved_at, theirs.is_waiting)
-                });
+            for Saved { mark, .. } in &theirs.saved {
+                store
+                    .change(|replica| replica.note_starting(request.received, request.caller, mark, theirs.is_waiting));
             }
             Ok::<_, ServiceError>(encode(&store.standing(request.received)))
         };
@@ -93,7 +92,7 @@ impl Store {
         let (time, history) = self.with(|replica| (replica.shared_time(now), replica.history(now))).unwrap_or_default();
         // A store that is just taking its files does not serve yet.
         let history = if saved.is_empty() { history } else { Default::default() };
-        Standing { time, history, saved, is_waiting: self.0.awaits_nodes.load(Relaxed) }
+        Standing { time, history, saved, is_waiting: self.0.awaits_nodes.load(Relaxed), is_earlier: false }
     }
 
     /// Reads the files, before the node joins its cluster. `None` if the store saves nothing.
@@ -250,7 +249,9 @@ async fn ask(node: &Swimring, member: NodeId, question: Bytes) -> Option<Standin
     match node.0.calls.call(options.at(member, Scope::Members).idempotent(true)).await.outcome {
         Outcome::Ok(answer) => codec::decode_long(&answer).ok(),
         // It runs an earlier release, which saves nothing.
-        Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => Some(Standing::default()),
+        Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => {
+            Some(Standing { is_earlier: true, ..Standing::default() })
+        }
         _ => None,
     }
 }

@@ -112,12 +112,14 @@ impl Writer {
     pub(super) async fn run(mut self) {
         loop {
             let is_last = self.saving.closing.is_cancelled();
+            let had_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
             let written = self.write_next(is_last).await;
             let has_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
             let pause = match written {
                 Err(problem) => self.note_failure(&problem, is_last).await,
                 Ok(is_rewriting) if is_rewriting && (has_unsaved || !is_last) => continue,
-                Ok(_) if has_unsaved => continue,
+                // The mark after a rewrite says that the files are complete.
+                Ok(is_rewriting) if has_unsaved || !is_rewriting && had_unsaved => continue,
                 Ok(_) => WRITE_EVERY,
             };
             if is_last {

@@ -1,10 +1,12 @@
 //! The changes of a store that still have to be written, and their form in a file.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
 use swimring_membership::codec::{self, Slice};
+use swimring_ring::KeyHash;
 
 use super::History;
 use crate::values::replica::GROUPS_LOG2;
@@ -50,6 +52,8 @@ pub(crate) struct Mark {
     pub(crate) members: Vec<String>,
 }
 
+type Keys = Vec<(KeyHash, Box<[u8]>)>;
+
 /// Records that wait for the disk.
 #[derive(Debug, Default)]
 pub(in crate::values::replica) struct Log {
@@ -63,6 +67,9 @@ pub(in crate::values::replica) struct Log {
     /// Whether changes were not logged since the last complete rewrite.
     pub(super) has_gap: bool,
     pub(super) omits_removals: bool,
+    /// The places and keys of entries that have moved to other nodes, and whose removal is not logged yet: the latest, and earlier ones by time.
+    moved: Keys,
+    moved_earlier: VecDeque<(Instant, Keys)>,
 }
 
 impl Log {
@@ -84,24 +91,39 @@ impl Log {
 
     pub(in crate::values::replica) fn put(&mut self, entry: &Entry) {
         if let Some(offset) = self.clock_offset_ms {
-            self.push(entry, &Record::Put(item(entry, &entry.whole(), offset)));
+            self.push(entry.place(), &Record::Put(item(entry, &entry.whole(), offset)));
         }
     }
 
     pub(in crate::values::replica) fn edit(&mut self, entry: &Entry, base: Base, edits: &[u8]) {
         if let Some(offset) = self.clock_offset_ms {
-            self.push(entry, &Record::Edit(item(entry, edits, offset), base));
+            self.push(entry.place(), &Record::Edit(item(entry, edits, offset), base));
         }
     }
 
-    pub(in crate::values::replica) fn remove(&mut self, entry: &Entry) {
+    pub(in crate::values::replica) fn remove(&mut self, place: KeyHash, key: &[u8]) {
         if self.is_on() && !self.omits_removals {
-            self.push(entry, &Record::Remove(entry.place().0, Slice(entry.content().key())));
+            self.push(place, &Record::Remove(place.0, Slice(key)));
         }
     }
 
-    fn push(&mut self, of: &Entry, record: &Record<'_>) {
-        let group = of.place().0 >> (64 - GROUPS_LOG2);
+    pub(in crate::values::replica) fn note_moved(&mut self, entry: &Entry) {
+        if self.is_on() && !self.omits_removals {
+            self.moved.push((entry.place(), entry.content().key().into()));
+        }
+    }
+
+    /// Takes keys that have moved at least `age` ago.
+    pub(in crate::values::replica) fn poll_moved(&mut self, now: Instant, age: Duration) -> Option<Keys> {
+        if !self.moved.is_empty() {
+            self.moved_earlier.push_back((now, std::mem::take(&mut self.moved)));
+        }
+        self.moved_earlier.front().filter(|(at, _)| *at + age <= now)?;
+        self.moved_earlier.pop_front().map(|(_, keys)| keys)
+    }
+
+    fn push(&mut self, place: KeyHash, record: &Record<'_>) {
+        let group = place.0 >> (64 - GROUPS_LOG2);
         if std::mem::replace(&mut self.group, group) != group
             && self.len() - self.ends.last().unwrap_or(&0) >= BLOCK_BYTES
         {

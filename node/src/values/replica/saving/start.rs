@@ -34,6 +34,9 @@ pub(crate) struct Standing {
     pub(crate) saved: Vec<Saved>,
     /// Whether it has found that members are missing.
     pub(crate) is_waiting: bool,
+    /// Whether it runs an earlier release, which can say none of this.
+    #[serde(skip)]
+    pub(crate) is_earlier: bool,
 }
 
 /// What a node waits for.
@@ -64,7 +67,7 @@ pub(crate) struct Resumption {
 impl Resumption {
     /// Whether files with this mark may have values that were deleted since, and whose deletion is forgotten.
     pub(crate) fn is_outdated(&self, mark: &Mark) -> bool {
-        self.history.covers(mark.at) && mark.complete_until < self.history.forgotten
+        self.history.covers(mark) && mark.complete_until < self.history.forgotten
     }
 }
 
@@ -104,9 +107,21 @@ impl Start {
             standings().map(|standing| standing.history).filter(|history| history.since > 0).collect();
         // One node that serves other values than the saved ones has probably lost its disk. Several are a cluster that has begun anew.
         let is_living =
-            serving.len() > 1 || serving.iter().any(|history| latest.is_none_or(|mark| history.covers(mark.at)));
+            serving.len() > 1 || serving.iter().any(|history| latest.is_none_or(|mark| history.covers(mark)));
+        let is_living = is_living || files.len() == self.own.len() && standings().any(|standing| standing.is_earlier);
+        let mut resumption = Resumption {
+            time_of_others: standings().map(|standing| standing.time).max().unwrap_or(0),
+            saved_at: latest.map_or(0, |mark| mark.at),
+            ..Resumption::default()
+        };
+        files
+            .iter()
+            .map(|saved| saved.mark.history)
+            .chain(serving)
+            .for_each(|history| resumption.history.hear(history));
         if !is_living && !is_forced {
-            let of_needed = files.iter().filter(|saved| needed.contains(&saved.node));
+            let of_needed =
+                files.iter().filter(|saved| needed.contains(&saved.node) && !resumption.is_outdated(&saved.mark));
             let (copies, with_files) =
                 (of_needed.clone().map(|saved| saved.mark.copies).min(), of_needed.map(|saved| &saved.node));
             let lacking = needed.len() - with_files.collect::<BTreeSet<_>>().len();
@@ -122,17 +137,7 @@ impl Start {
                 return Err(Awaited::Members(self.expected - present.len()));
             }
         }
-        let mut resumption = Resumption {
-            time_of_others: standings().map(|standing| standing.time).max().unwrap_or(0),
-            saved_at: latest.map_or(0, |mark| mark.at),
-            absent_names: if is_living { Vec::new() } else { absent },
-            ..Resumption::default()
-        };
-        files
-            .iter()
-            .map(|saved| saved.mark.history)
-            .chain(serving)
-            .for_each(|history| resumption.history.hear(history));
+        resumption.absent_names = if is_living { Vec::new() } else { absent };
         let current = self.own.iter().filter(|saved| !resumption.is_outdated(&saved.mark));
         resumption.complete_until = current
             .map(|saved| saved.mark.complete_until)
