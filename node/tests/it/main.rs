@@ -24,6 +24,7 @@ mod redis_tls;
 mod refusals;
 mod released;
 mod renewal;
+mod saving;
 mod sentinel;
 mod several;
 mod showing;

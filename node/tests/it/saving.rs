@@ -1,0 +1,247 @@
+//! `swimring node --save` in real processes. `benches/saving.py` does the same under load.
+
+use std::fs;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use rustix::process::Signal;
+
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, text, wait_for_agreement};
+use crate::redis::talk;
+
+/// The command for the node `name`, which saves in `directory`.
+fn command(testbed: &Testbed, name: &str, directory: &str, seeds: &[&Node], more: &[&str]) -> Command {
+    if !testbed.path.join(name).exists() {
+        testbed.issue("ca", name, name, "2");
+    }
+    let seeds: Vec<String> = seeds.iter().map(|seed| seed.gossip.clone()).collect();
+    let saving = ["--save", &testbed.path_to(directory), "--redis", "127.0.0.1:0", "--metrics", "127.0.0.1:0"];
+    testbed.node_command(name, name, &seeds, &[&saving, more].concat())
+}
+
+/// Starts the node `name`, which saves in `name.saved`.
+fn start(testbed: &Testbed, name: &str, seeds: &[&Node]) -> Node {
+    let log = testbed.path.join(format!("{name}.log"));
+    Node::start(command(testbed, name, &format!("{name}.saved"), seeds, &[]), log.clone())
+        .unwrap_or_else(|| panic!("{name} does not start: {:?}", fs::read_to_string(log)))
+}
+
+fn start_all(testbed: &Testbed) -> [Node; 3] {
+    let a = start(testbed, "alpha", &[]);
+    let [b, c] = ["bravo", "charlie"].map(|name| start(testbed, name, &[&a]));
+    [a, b, c]
+}
+
+/// Three nodes with the keys `0` to `49`, each with itself as its value.
+fn filled(testbed: &Testbed) -> [Node; 3] {
+    let nodes = start_all(testbed);
+    wait_for_agreement(&nodes.each_ref(), 3);
+    assert!(admin(&nodes[0], &["check", "--wait", "20"]).status.success());
+    let sets: String = (0..50).map(|key| format!("SET {key} {key}\n")).collect();
+    assert_eq!(served(&nodes[0], &sets), vec!["+OK"; 50].join(" "));
+    nodes
+}
+
+/// The first answers to `commands` that are not `LOADING`.
+fn served(node: &Node, commands: &str) -> String {
+    eventually("the node serves", TIMEOUT, || Some(talk(node, commands)).filter(|answer| !answer.contains("-LOADING")))
+}
+
+#[track_caller]
+fn assert_filled(node: &Node) {
+    let gets: String = (0..50).map(|key| format!("GET {key}\n")).collect();
+    let values: Vec<String> = (0..50).map(|key| format!("${} {key}", key.to_string().len())).collect();
+    assert_eq!(served(node, &gets), values.join(" "), "{}", node.log());
+}
+
+fn admin(node: &Node, arguments: &[&str]) -> Output {
+    run(&[arguments, &["--admin", &node.admin.to_string_lossy()]].concat())
+}
+
+/// Waits until `swimring status` reports the problem `code`, and returns its text for people.
+fn wait_for_problem(node: &Node, code: &str) -> String {
+    eventually(code, TIMEOUT, || has_problem(node, code).then_some(()));
+    text(&admin(node, &["status"]).stdout)
+}
+
+fn has_problem(node: &Node, code: &str) -> bool {
+    text(&admin(node, &["status", "--json"]).stdout).contains(&format!("\"{code}\""))
+}
+
+fn readiness(node: &Node) -> u16 {
+    let stream = TcpStream::connect(node.metrics.as_ref().expect("it serves metrics")).expect("it listens");
+    http_request(stream, "GET", "/readyz", &[], b"").expect("it answers").status
+}
+
+/// Waits until a file of the node `name` contains `value`.
+fn wait_until_saved(testbed: &Testbed, name: &str, value: &str) {
+    eventually(&format!("{name} saves {value}"), TIMEOUT, || {
+        let mut files = fs::read_dir(testbed.path.join(format!("{name}.saved"))).ok()?.flatten();
+        files.any(|file| fs::read(file.path()).is_ok_and(|bytes| text(&bytes).contains(value))).then_some(())
+    });
+}
+
+/// Three filled nodes that were killed with all values on their disks.
+fn fill_and_kill(testbed: &Testbed) {
+    let mut nodes = filled(testbed);
+    assert_eq!(talk(&nodes[0], "SET deleted 1\nDEL deleted"), "+OK :1");
+    // Every node keeps some of these keys, and saves changes in their order.
+    talk(&nodes[0], &(0..50).map(|key| format!("SET last:{key} the-last-write\n")).collect::<String>());
+    ["alpha", "bravo", "charlie"].iter().for_each(|name| wait_until_saved(testbed, name, "the-last-write"));
+    nodes.iter().for_each(|node| node.signal(Signal::STOP));
+    nodes.iter_mut().for_each(Node::kill);
+    // A node without seeds would first look for the members that it remembers, for 20 s.
+    fs::remove_dir_all(testbed.path.join("alpha/state")).expect("the node has a state directory");
+}
+
+fn stop(nodes: &mut [Node]) {
+    nodes.iter().for_each(|node| node.signal(Signal::TERM));
+    nodes.iter_mut().for_each(|node| assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log()));
+}
+
+/// Expects that the node does not start, and that its message has all `parts`.
+#[track_caller]
+fn assert_refused(testbed: &Testbed, command: Command, parts: &[&str]) {
+    let log = testbed.path.join("refused.log");
+    assert!(Node::start(command, log.clone()).is_none(), "the node has started");
+    let message = fs::read_to_string(log).expect("there is a log");
+    assert!(parts.iter().all(|part| message.contains(part)), "{message}");
+}
+
+#[test]
+fn a_stop_of_all_nodes_in_good_order_loses_nothing() {
+    let testbed = Testbed::new();
+    let mut nodes = filled(&testbed);
+    assert_eq!(nodes[1].put("page", "text"), 204);
+    assert_eq!(talk(&nodes[2], "SET deleted 1\nDEL deleted\nSET expired 1 PX 1\nINCR n"), "+OK :1 +OK :1");
+    stop(&mut nodes);
+    let nodes = start_all(&testbed);
+    nodes.iter().for_each(assert_filled);
+    assert_eq!(served(&nodes[0], "GET deleted\nGET expired\nGET n"), "$-1 $-1 $1 1");
+    assert_eq!(nodes[0].get("page").as_deref(), Some("text"));
+}
+
+#[test]
+fn a_killed_cluster_waits_for_its_nodes_and_then_serves_its_values() {
+    let testbed = Testbed::new();
+    fill_and_kill(&testbed);
+    let a = start(&testbed, "alpha", &[]);
+    let status = wait_for_problem(&a, "awaiting_nodes");
+    assert!(["bravo", "charlie", "data resume"].iter().all(|part| status.contains(part)), "{status}");
+    for command in ["GET 1", "SET 1 other", "EXISTS 1", "DBSIZE", "SCAN 0"] {
+        assert!(talk(&a, command).starts_with("-LOADING"), "{command}");
+    }
+    assert!(talk(&a, "INFO persistence").contains("loading:1"));
+    assert_eq!((a.http("GET", "/kv/page", b"").status, a.put("page", "text"), readiness(&a)), (503, 503, 503));
+
+    let others = ["bravo", "charlie"].map(|name| start(&testbed, name, &[&a]));
+    others.iter().chain([&a]).for_each(assert_filled);
+    assert_eq!(served(&a, "GET deleted"), "$-1");
+    eventually("the node is ready", TIMEOUT, || (readiness(&a) == 200).then_some(()));
+}
+
+#[test]
+fn an_operator_resumes_without_the_missing_nodes() {
+    let testbed = Testbed::new();
+    fill_and_kill(&testbed);
+    let a = start(&testbed, "alpha", &[]);
+    wait_for_problem(&a, "awaiting_nodes");
+    assert!(admin(&a, &["data", "resume"]).status.success());
+    let exists: String = (0..50).map(|key| format!("EXISTS {key}\n")).collect();
+    assert!(served(&a, &exists).contains(":1"), "it serves the values that it has");
+    assert!(!admin(&a, &["data", "resume"]).status.success(), "it waits for nothing");
+
+    let _others = ["bravo", "charlie"].map(|name| start(&testbed, name, &[&a]));
+    eventually("the other values return", TIMEOUT, || (served(&a, &exists) == vec![":1"; 50].join(" ")).then_some(()));
+}
+
+#[test]
+fn a_node_whose_disk_fails_serves_on_and_says_so() {
+    let testbed = Testbed::new();
+    let unlimited = command(&testbed, "a", "a.saved", &[], &[]);
+    // With the signal ignored, a write beyond the limit fails as on a full disk. The limit is in blocks of 512 or 1024 bytes.
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "trap '' XFSZ; ulimit -f 256; exec \"$@\"", "sh"]);
+    limited.arg(unlimited.get_program()).args(unlimited.get_args()).env_clear();
+    let mut a = Node::start(limited, testbed.path.join("a.log")).expect("the node starts");
+    assert_eq!(served(&a, "SET before 1"), "+OK");
+    assert_eq!(a.put("large", &"x".repeat(500_000)), 204);
+    let status = wait_for_problem(&a, "not_saved");
+    assert!(status.contains(&testbed.path_to("a.saved")), "{status}");
+    assert_eq!((talk(&a, "SET meanwhile 2\nGET before"), readiness(&a)), ("+OK $1 1".into(), 200));
+
+    assert!(a.http("DELETE", "/kv/large", b"").status < 300);
+    eventually("the node saves again", TIMEOUT, || (!has_problem(&a, "not_saved")).then_some(()));
+    a.kill();
+    let a = start(&testbed, "a", &[]);
+    assert_eq!((served(&a, "MGET before meanwhile"), a.get("large")), ("*2 $1 1 $1 2".into(), None));
+}
+
+#[test]
+fn two_nodes_cannot_share_a_directory() {
+    let testbed = Testbed::new();
+    let a = start(&testbed, "a", &[]);
+    assert_refused(&testbed, command(&testbed, "b", "a.saved", &[&a], &[]), &["a.saved"]);
+    assert_eq!(served(&a, "SET n 1"), "+OK");
+}
+
+#[test]
+fn a_node_refuses_a_file_as_its_directory_and_an_unknown_eviction() {
+    let testbed = Testbed::new();
+    fs::write(testbed.path.join("dump.rdb"), "mine").expect("the file is writable");
+    assert_refused(&testbed, command(&testbed, "a", "dump.rdb", &[], &[]), &["dump.rdb"]);
+    assert_eq!(fs::read(testbed.path.join("dump.rdb")).expect("the file is still there"), b"mine");
+    let unknown = command(&testbed, "a", "a.saved", &[], &["--eviction", "lru"]);
+    assert_refused(&testbed, unknown, &["--eviction", "allkeys-lru"]);
+}
+
+#[test]
+fn a_node_refuses_the_files_of_another_cluster_and_leaves_them_intact() {
+    let testbed = Testbed::new();
+    let a = start(&testbed, "a", &[]);
+    assert_eq!(served(&a, "SET n 1"), "+OK");
+    stop(&mut [a]);
+    testbed.create_authority("other-ca", "other");
+    testbed.issue("other-ca", "a", "stranger", "2");
+    assert_refused(&testbed, command(&testbed, "stranger", "a.saved", &[], &[]), &["a.saved", "cluster.key"]);
+    assert_eq!(served(&start(&testbed, "a", &[]), "GET n"), "$1 1");
+}
+
+/// Copies the files of a directory in `tests/it/golden`, and makes them private: Git does not keep the modes of secret files.
+fn copy_golden(from: &str, to: &Path) {
+    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/it/golden").join(from);
+    fs::create_dir_all(to).expect("the directory can be created");
+    for file in fs::read_dir(from).expect("the directory is part of the repository").flatten() {
+        let target = to.join(file.file_name());
+        fs::copy(file.path(), &target).expect("the file can be copied");
+        fs::set_permissions(target, fs::Permissions::from_mode(0o600)).expect("the mode can be set");
+    }
+}
+
+#[test]
+fn a_node_serves_the_values_that_the_first_format_saved() {
+    let testbed = Testbed::new();
+    copy_golden("1/a", &testbed.path.join("a"));
+    copy_golden("saved-1", &testbed.path.join("a.saved"));
+    let a = start(&testbed, "a", &[]);
+    for (commands, answers) in [
+        ("DBSIZE\nEXISTS deleted expired", ":8 :0"),
+        ("GET text\nINCR counter\nTTL counter", "$5 hello :43 :-1"),
+        ("HLEN small\nHMGET small a b c", ":2 *3 $3 one $-1 $1 3"),
+        ("HLEN large\nHMGET large f0 f1 f2 f299 new", ":300 *5 $6 edited $-1 $2 12 $3 299 $5 field"),
+        ("LRANGE list 0 -1", "*3 $1 z $1 a $1 B"),
+        ("SCARD set\nSMISMEMBER set a b c", ":2 *3 :1 :0 :1"),
+        ("ZRANGE sorted 0 -1 WITHSCORES", "*4 $1 b $2 -2 $1 a $3 2.5"),
+        ("GET empty\nSELECT 3\nGET text", "$0  +OK $5 three"),
+    ] {
+        assert_eq!(served(&a, commands), answers, "{commands}");
+    }
+    // The key expires on 1 January 2100.
+    let ttl: i64 = talk(&a, "TTL text")[1..].parse().expect("a number");
+    let expiry = time::OffsetDateTime::now_utc().unix_timestamp() + ttl;
+    assert!(expiry.abs_diff(4_102_444_800) < 60, "{expiry}");
+    assert_eq!(a.get("page").as_deref(), Some("over HTTP"));
+    assert!(!has_problem(&a, "damaged_files"));
+}
