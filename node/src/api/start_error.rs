@@ -55,7 +55,7 @@ pub enum StartError {
     },
     /// The saved values cannot be read.
     #[error(
-        "cannot use the saved values in {path}: {source}; to start without them, move the files away, or choose another directory with `--save` or `Store::saved_in`"
+        "cannot use the saved values in {path}: {source}; to start without them, choose another directory with `--save` or `Store::saved_in`"
     )]
     Saved {
         /// The directory.

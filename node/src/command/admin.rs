@@ -9,9 +9,9 @@ use anyhow::Context;
 use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use swimring::server::admin::{AdminAddress, Lookup, Members, RingLines};
+use swimring::server::admin::{AdminAddress, DataAnswer, Lookup, Members, RingLines};
 use swimring::server::http::VALUE_BYTES_MAX;
-use swimring::server::kv::{Keys, StoredData};
+use swimring::server::kv::Keys;
 use swimring::server::readiness::{Health, HealthReport};
 
 use super::client::{self, Answer};
@@ -291,9 +291,17 @@ fn show_lookup(lookup: &Lookup) {
     }
 }
 
-fn show_data(data: &StoredData) {
+fn show_data(DataAnswer { stored: data, saving, .. }: &DataAnswer) {
+    if saving.as_ref().is_some_and(|saving| saving.is_loading) {
+        return outln!("the node has not taken its saved values yet; `swimring status` says what it waits for");
+    }
     outln!("values: {} of at most {}", data.entries, data.entries_max);
     outln!("memory: {} of at most {}, for keys and values", readable(data.bytes), readable(data.bytes_max));
+    if let Some(saving) = saving {
+        let problem =
+            saving.problem.as_ref().map(|problem| format!(", but nothing for {} s: {problem}", saving.unsaved_for_s));
+        outln!("saved:  {} in files{}", readable(saving.file_bytes as usize), problem.unwrap_or_default());
+    }
     let rows = [
         (data.claiming, "groups of keys (of 4,096) are new here, and their values still arrive"),
         (data.copying, "values or groups of keys still need copies at other nodes"),

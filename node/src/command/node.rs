@@ -130,6 +130,9 @@ async fn serve(
     // Listen for signals first, so that the node also ends cleanly while it is still starting.
     let mut end_signals = EndSignals::listen()?;
     let hangups = signal(SignalKind::hangup()).map_err(Failure::with(INTERNAL_ERROR))?;
+    // Above a limit for the size of files, a write then fails, instead of ending the process.
+    let _too_large =
+        signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())).map_err(Failure::with(INTERNAL_ERROR))?;
     let render = install_metrics(dropped).map_err(Failure::with(INTERNAL_ERROR))?;
     let limits = StoreLimits { entries_max: args.max_entries, bytes_max: args.max_memory };
     let store = Store::new(limits, args.copies).evicting(args.eviction).expecting(args.expect);
@@ -261,7 +264,9 @@ async fn leave(
     departure.over.cancel();
     departure.servers.close();
     let _ = tokio::time::timeout(GRACE, departure.servers.wait()).await;
-    Ok(())
+    store
+        .save_problem()
+        .map_or(Ok(()), |problem| Err(Failure(PROBLEM_FOUND, format!("the last changes are not saved: {problem}"))))
 }
 
 /// Gives up the keys, and waits until other nodes have the values. That may take a while, as long as there is progress. Returns false

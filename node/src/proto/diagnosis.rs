@@ -395,9 +395,6 @@ impl Situation {
 
     fn joining(&self) -> Vec<Problem> {
         let uptime = |member: &MemberSeen| member.report.as_ref().map_or(0, |report| report.uptime_s);
-        if !self.awaited_nodes().is_empty() {
-            return Vec::new();
-        }
         if let [only] = &*self.members
             && only.phase == Phase::Joining
         {
@@ -413,6 +410,9 @@ impl Situation {
                  start a new node with the same --seed as {name}: the two begin anew"
             );
             return vec![problem(Severity::Error, "joining", [name], text, &advice)];
+        }
+        if !self.awaited_nodes().is_empty() {
+            return Vec::new();
         }
         if self.members.iter().all(|member| member.phase == Phase::Joining) {
             let text = "no member takes keys yet: all of them are still joining".into();

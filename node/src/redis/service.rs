@@ -213,6 +213,7 @@ pub(crate) fn keys_service(store: Store) -> Entry {
         let store = store.clone();
         async move {
             let look = codec::decode_long::<Look<'_>>(&request.body).map_err(|_| "this is not a question")?;
+            store.loaded().await;
             let seen = match look {
                 Look::Keys { database, from, count, pattern, kind } => {
                     keys(&store, database, (from, count), pattern.0, kind).await

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -326,66 +325,6 @@ impl Driver {
             Input::ControlRequest(request) => return self.on_control_request(request),
         }
         true
-    }
-
-    fn on_control_request(&mut self, request: ControlRequest) -> bool {
-        let now = self.clock.now();
-        match request {
-            ControlRequest::Merge(from, record, done) => {
-                if let Err(problem) =
-                    self.control.command(now, |membership| membership.merge_record(now, from, &record))
-                {
-                    metrics::dropped("record");
-                    if self.port.is_news(&from, &problem) {
-                        tracing::warn!(%problem, node = %from, "a node refused a call with an invalid member record as its reason");
-                    }
-                }
-                self.publish_waiters.push(done);
-            }
-            ControlRequest::Publish(done) => self.publish_waiters.push(done),
-            ControlRequest::Unreached(reply) => _ = reply.send(self.control.unreached(now).into_iter().collect()),
-            ControlRequest::Seeds(seeds) => {
-                self.control.command(now, |membership| membership.join(now, &seeds));
-                self.seeds = seeds;
-            }
-            ControlRequest::Drain(done) => {
-                self.draining = true;
-                self.update_phase();
-                self.publish_waiters.push(done);
-            }
-            ControlRequest::Cordon(cordoned, done) => {
-                self.cordoned = cordoned;
-                self.update_phase();
-                self.publish_waiters.push(done);
-            }
-            ControlRequest::ReleaseKeys => self.control.withhold_keys(now, false),
-            ControlRequest::IsJoined(reply) => _ = reply.send(self.control.membership().is_joined()),
-            ControlRequest::Connections(done) => {
-                let _ = done.send(self.conns.values().map(|conn| conn.connection.clone()).collect());
-            }
-            ControlRequest::Profile(change, done) => {
-                // The application's closure may panic. The profile is unchanged then, and the node keeps running.
-                let state = || self.control.command(now, |membership| membership.update_profile(now, change));
-                let _ = done.send(catch_unwind(AssertUnwindSafe(state)));
-            }
-            ControlRequest::Move([gossip, calls], done) => {
-                self.control.move_to(now, gossip, calls);
-                tracing::info!(%gossip, %calls, "this node is now advertised at another address");
-                self.publish_waiters.push(done);
-            }
-            ControlRequest::Leave(done) => {
-                self.control.command(now, |membership| membership.leave(now));
-                self.settle();
-                let _ = done.send(());
-            }
-            ControlRequest::Close => return false,
-        }
-        true
-    }
-
-    /// Updates whether this node takes keys.
-    fn update_phase(&mut self) {
-        self.control.take_keys(self.clock.now(), !self.draining && !self.cordoned);
     }
 
     fn on_accepted(&mut self, established: Established, node: NodeId, place: HandshakePermit) {

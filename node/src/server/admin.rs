@@ -490,9 +490,21 @@ async fn log(State(admin): State<Admin>, Query(Level { level }): Query<Level>) -
     }
 }
 
+/// The response to `data`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DataAnswer {
+    /// What the node keeps.
+    #[serde(flatten)]
+    pub stored: super::kv::StoredData,
+    /// How it saves that. `None`: it does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saving: Option<crate::proto::report::SavingReport>,
+}
+
 async fn data(State(admin): State<Admin>) -> Response {
     match &admin.store {
-        Some(store) => Json(store.data()).into_response(),
+        Some(store) => Json(DataAnswer { stored: store.data(), saving: store.saving_report() }).into_response(),
         None => (StatusCode::NOT_FOUND, "this node has no store\n").into_response(),
     }
 }

@@ -161,9 +161,9 @@ fn an_operator_resumes_without_the_missing_nodes() {
 fn a_node_whose_disk_fails_serves_on_and_says_so() {
     let testbed = Testbed::new();
     let unlimited = command(&testbed, "a", "a.saved", &[], &[]);
-    // With the signal ignored, a write beyond the limit fails as on a full disk. The limit is in blocks of 512 or 1024 bytes.
+    // A write beyond the limit fails as on a full disk. The limit is in blocks of 512 or 1024 bytes.
     let mut limited = Command::new("sh");
-    limited.args(["-c", "trap '' XFSZ; ulimit -f 256; exec \"$@\"", "sh"]);
+    limited.args(["-c", "ulimit -f 256; exec \"$@\"", "sh"]);
     limited.arg(unlimited.get_program()).args(unlimited.get_args()).env_clear();
     let mut a = Node::start(limited, testbed.path.join("a.log")).expect("the node starts");
     assert_eq!(served(&a, "SET before 1"), "+OK");
@@ -244,4 +244,15 @@ fn a_node_serves_the_values_that_the_first_format_saved() {
     assert!(expiry.abs_diff(4_102_444_800) < 60, "{expiry}");
     assert_eq!(a.get("page").as_deref(), Some("over HTTP"));
     assert!(!has_problem(&a, "damaged_files"));
+}
+
+#[test]
+fn the_first_list_of_keys_after_a_start_is_complete() {
+    let testbed = Testbed::new();
+    let mut nodes = filled(&testbed);
+    nodes.iter_mut().for_each(|node| node.signal(rustix::process::Signal::TERM));
+    nodes.iter_mut().for_each(|node| assert_eq!(node.wait_for_exit(), Some(0)));
+    let nodes = start_all(&testbed);
+    let keys = served(&nodes[2], "KEYS *");
+    assert!(keys.starts_with("*50 "), "{keys}");
 }

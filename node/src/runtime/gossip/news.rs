@@ -103,7 +103,7 @@ impl Driver {
             ReachEvent::Reached => {
                 tracing::info!(
                     event = "ready",
-                    "this node takes keys: other members can dial it, or there are no others"
+                    "this node may take keys: other members can dial it, or there are no others"
                 )
             }
             ReachEvent::Lost => {

@@ -1,10 +1,14 @@
 //! What the application and the data plane ask of the gossip thread.
 
 use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quinn::Connection;
 use swimring_membership::{InvalidProfile, NodeId, Peer, Profile};
 use tokio::sync::oneshot;
+
+use super::Driver;
+use crate::telemetry::metrics;
 
 /// A request of the application, or of the data plane.
 pub(crate) enum ControlRequest {
@@ -18,6 +22,8 @@ pub(crate) enum ControlRequest {
     Drain(oneshot::Sender<()>),
     /// Give up the keys while this is true. Answered once the published view says so.
     Cordon(bool, oneshot::Sender<()>),
+    /// Stop waiting for a seed, and begin a cluster. The seeds are still tried afterwards.
+    BeginAlone,
     /// Stop withholding the keys.
     ReleaseKeys,
     /// Return whether the node has joined its cluster, or begun one.
@@ -37,3 +43,68 @@ pub(crate) enum ControlRequest {
 
 /// The result of a profile change, or the panic of the closure that made it.
 pub(crate) type ProfileChanged = std::thread::Result<Result<(), InvalidProfile>>;
+
+impl Driver {
+    pub(super) fn on_control_request(&mut self, request: ControlRequest) -> bool {
+        let now = self.clock.now();
+        match request {
+            ControlRequest::Merge(from, record, done) => {
+                if let Err(problem) =
+                    self.control.command(now, |membership| membership.merge_record(now, from, &record))
+                {
+                    metrics::dropped("record");
+                    if self.port.is_news(&from, &problem) {
+                        tracing::warn!(%problem, node = %from, "a node refused a call with an invalid member record as its reason");
+                    }
+                }
+                self.publish_waiters.push(done);
+            }
+            ControlRequest::Publish(done) => self.publish_waiters.push(done),
+            ControlRequest::Unreached(reply) => _ = reply.send(self.control.unreached(now).into_iter().collect()),
+            ControlRequest::Seeds(seeds) => {
+                self.control.command(now, |membership| membership.join(now, &seeds));
+                self.seeds = seeds;
+            }
+            ControlRequest::Drain(done) => {
+                self.draining = true;
+                self.update_phase();
+                self.publish_waiters.push(done);
+            }
+            ControlRequest::Cordon(cordoned, done) => {
+                self.cordoned = cordoned;
+                self.update_phase();
+                self.publish_waiters.push(done);
+            }
+            ControlRequest::BeginAlone => {
+                self.control.command(now, |of| [&[], &*self.seeds].into_iter().for_each(|seeds| of.join(now, seeds)))
+            }
+            ControlRequest::ReleaseKeys => self.control.withhold_keys(now, false),
+            ControlRequest::IsJoined(reply) => _ = reply.send(self.control.membership().is_joined()),
+            ControlRequest::Connections(done) => {
+                let _ = done.send(self.conns.values().map(|conn| conn.connection.clone()).collect());
+            }
+            ControlRequest::Profile(change, done) => {
+                // The application's closure may panic. The profile is unchanged then, and the node keeps running.
+                let state = || self.control.command(now, |membership| membership.update_profile(now, change));
+                let _ = done.send(catch_unwind(AssertUnwindSafe(state)));
+            }
+            ControlRequest::Move([gossip, calls], done) => {
+                self.control.move_to(now, gossip, calls);
+                tracing::info!(%gossip, %calls, "this node is now advertised at another address");
+                self.publish_waiters.push(done);
+            }
+            ControlRequest::Leave(done) => {
+                self.control.command(now, |membership| membership.leave(now));
+                self.settle();
+                let _ = done.send(());
+            }
+            ControlRequest::Close => return false,
+        }
+        true
+    }
+
+    /// Updates whether this node takes keys.
+    fn update_phase(&mut self) {
+        self.control.take_keys(self.clock.now(), !self.draining && !self.cordoned);
+    }
+}

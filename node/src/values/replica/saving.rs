@@ -15,6 +15,7 @@ use self::start::Resumption;
 use super::Replica;
 use super::entries::{Change, DELETED_FOR, Entries, deletion_ends};
 use super::message::Item;
+use super::writes::EVICTED_FOR;
 
 pub(crate) mod log;
 pub mod reading;
@@ -75,7 +76,8 @@ pub(super) struct Saving {
 impl<W> Replica<W> {
     pub(crate) fn history(&self, now: Instant) -> History {
         // A store with too many deletions forgets some early. The files of nodes that are running must not count as outdated for that.
-        let own = self.entries.forgotten().min(self.time(now).saturating_sub(DELETED_FOR.as_nanos() as u64));
+        let remembered = if self.evictions.count > 0 { EVICTED_FOR } else { DELETED_FOR };
+        let own = self.entries.forgotten().min(self.time(now).saturating_sub(remembered.as_nanos() as u64));
         let own = if own > self.saving.replaced_at { own } else { 0 };
         History { forgotten: self.saving.history.forgotten.max(own), ..self.saving.history }
     }

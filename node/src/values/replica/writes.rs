@@ -10,8 +10,10 @@ use super::entries::{self, Change, Edited, Entry, Eviction, Full, KeyValue, Peer
 use super::peer::VersionRef;
 use super::{Access, FRAME_BYTES, Replica, Terms, entity};
 
-/// How long an eviction is remembered while there are more deletions than the store may have values. Its copies need far less.
-const EVICTED_FOR: Duration = Duration::from_secs(5);
+/// How long an eviction is remembered while deletions take much memory. Its copies need far less.
+pub(super) const EVICTED_FOR: Duration = Duration::from_secs(5);
+/// About how much memory a deletion takes besides its key.
+const DELETION_BYTES: usize = 130;
 
 /// How a store evicts values.
 #[derive(Debug, Default)]
@@ -155,7 +157,8 @@ impl<W> Replica<W> {
                 Victim::OfOthers | Victim::None => return Err(Full),
             };
             freed = (freed.0 + 1, freed.1 + victim.bytes());
-            let ends = if self.entries.deleted() > limits.entries_max {
+            let remembered = self.entries.deleted() * DELETION_BYTES + self.entries.deleted_bytes();
+            let ends = if self.entries.deleted() > limits.entries_max || remembered > limits.bytes_max / 4 {
                 now + EVICTED_FOR
             } else {
                 entries::deletion_ends(now)

@@ -21,8 +21,9 @@ use super::saving::{Saving, Writer};
 use super::{Replica, Store};
 use crate::api::builder::StartError;
 use crate::api::extension::Starting;
-use crate::api::node::Swimring;
+use crate::api::node::{CALL_TIMEOUT, Swimring};
 use crate::runtime::calls::CallOptions;
+use crate::runtime::gossip::ControlRequest;
 use crate::runtime::service::{Entry, Request, ServiceError, handler};
 use crate::transport::system::spawn_blocking;
 use crate::values::encode;
@@ -36,8 +37,10 @@ pub(crate) const SERVICE: &str = "swimring.store.start";
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before a waiting node asks again, for each member and at least.
 const ASK_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
-/// How often a node looks whether it has joined its cluster.
-const JOINED_LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often a node looks whether it has joined its cluster, or taken its values.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Until then, commands wait for a node that has not joined its cluster. Later, they would only wait in vain.
+const JOINED_WITHIN: Duration = CALL_TIMEOUT;
 /// How long to wait for a process that is just ending to release the directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -81,6 +84,18 @@ impl Store {
             state.is_forced = state.report.is_loading;
             state.is_forced
         })
+    }
+
+    /// Why the store cannot save its values just now. After the node has ended: why its last changes are not saved.
+    pub fn save_problem(&self) -> Option<String> {
+        self.saving()?.state().report.problem.clone()
+    }
+
+    /// Waits until the store has taken its saved values, so that a list of its keys is complete.
+    pub(crate) async fn loaded(&self) {
+        while self.saving().is_some_and(|saving| !saving.state().saved.is_empty()) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
     }
 
     pub(super) fn saving(&self) -> Option<Arc<Saving>> {
@@ -155,6 +170,7 @@ impl Store {
                 (state.report.is_loading, state.report.awaited, state.report.awaited_members) = (false, Vec::new(), 0);
             }
             store.0.awaits_nodes.store(false, Relaxed);
+            tracing::info!(event = "loaded", values = store.len(), "this node has its saved values");
             node.release_keys().await;
             Writer::new(store, Arc::clone(&saving), node.0.calls.clock(), (files, places)).run().await;
         }
@@ -163,11 +179,20 @@ impl Store {
     async fn await_members(&self, node: &Swimring, saving: &Saving) -> Resumption {
         let expected = self.settings().expected;
         let mut start = Start::new(node.name().to_string(), saving.state().saved.clone(), expected);
+        let (clock, began) = (node.0.calls.clock(), node.0.calls.clock.now());
         while !node.is_joined().await {
-            tokio::time::sleep(JOINED_LOOK_EVERY).await;
+            if clock.now() >= began + JOINED_WITHIN
+                && let Err(awaited) = start.decide(clock.now(), &[], false)
+            {
+                self.note_awaited(saving, awaited);
+            }
+            if saving.state().is_forced {
+                node.ask(ControlRequest::BeginAlone).await;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
         }
         loop {
-            let (view, clock) = (node.view(), node.0.calls.clock());
+            let view = node.view();
             let (others, question) =
                 (view.members().filter(|member| member.state.is_present()), encode(&self.standing(clock.now())));
             let others = others.map(|member| &member.record).filter(|record| record.id() != node.id());

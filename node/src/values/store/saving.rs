@@ -81,6 +81,7 @@ impl Saving {
         }
         while tokio::time::timeout(WRITE_EVERY, self.closed.cancelled()).await.is_err() {
             if self.state().writing_since.is_some_and(|since| clock.now().since(since) > LAST_WRITE_TIMEOUT) {
+                self.state().report.problem = Some("the disk does not answer".into());
                 return tracing::error!(directory = %self.directory.display(), "the disk does not answer: the last changes are not saved");
             }
         }
