@@ -3,6 +3,7 @@
 use swimring_membership::codec::Slice;
 
 use super::collections::{count, name_of, value_of, wrong_number};
+use super::number::{add, float};
 use super::reply::Reply;
 use super::run::{Answer, Database, integer, syntax_error};
 use crate::values::replica::collection::{Edit, Kind, encode_edits};
@@ -14,6 +15,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
         ("HSCAN", _) => return database.scan((key, Kind::Hash), arguments, |of| [name_of(of), value_of(of)]),
         // Redis looks at the number before the key.
         ("HINCRBY", [_, by]) => _ = integer(by)?,
+        ("HINCRBYFLOAT", [_, by]) => _ = increment(by)?,
         _ => {}
     }
     let hash = database.collection(key, Kind::Hash)?;
@@ -24,6 +26,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
         ("HGET", [field]) => get(field),
         ("HMGET", fields) => Reply::Array(fields.iter().map(get).collect()),
         ("HEXISTS", [field]) => count(hash.get(field).is_some().into()),
+        ("HSTRLEN", [field]) => count(hash.get(field).map_or(0, |field| field.value().len())),
         ("HLEN", []) => count(hash.len()),
         ("HKEYS", []) => Reply::Array(hash.all().map(name_of).collect()),
         ("HVALS", []) => Reply::Array(hash.all().map(value_of).collect()),
@@ -41,6 +44,25 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
             database.edit(key, hash, &put(&[field, sum.to_string().as_bytes()]))?;
             Reply::Integer(sum)
         }
+        ("HINCRBYFLOAT", [field, by]) => {
+            let sum = add_float(hash.get(field).map_or(&b"0"[..], |field| field.value()), by)?;
+            database.edit(key, hash, &put(&[field, sum.as_bytes()]))?;
+            Reply::text(sum)
+        }
         _ => return Err(syntax_error()),
     })
+}
+
+fn increment(text: &[u8]) -> Result<f64, Reply> {
+    let by = float(text).ok_or_else(|| Reply::error("value is not a valid float"))?;
+    if by.is_finite() { Ok(by) } else { Err(Reply::error("value is NaN or Infinity")) }
+}
+
+fn add_float(held: &[u8], by: &[u8]) -> Result<String, Reply> {
+    let sum = float(held).ok_or_else(|| Reply::error("hash value is not a float"))? + increment(by)?;
+    if !sum.is_finite() {
+        return Err(Reply::error("increment would produce NaN or Infinity"));
+    }
+    // Numbers with too many digits for an exact sum are added as binary ones.
+    Ok(add(&String::from_utf8_lossy(held), &String::from_utf8_lossy(by)).unwrap_or_else(|| sum.to_string()))
 }

@@ -13,6 +13,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
         ("LRANGE" | "LTRIM", [first, last]) => _ = (integer(first)?, integer(last)?),
         ("LREM", [most, _]) => _ = integer(most)?,
         ("LPOP" | "RPOP", [most]) => _ = how_many(most)?,
+        ("LINSERT", [side, _, _]) => _ = is_after(side)?,
         ("LPOP" | "RPOP", [_, _, ..]) => return Err(wrong_number(name)),
         _ => {}
     }
@@ -27,8 +28,14 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
         ("LRANGE", [first, last]) => {
             Reply::Array(list.range(positions(length, integer(first)?, integer(last)?)).map(value_of).collect())
         }
-        ("LPUSH" | "RPUSH", new) => {
-            let at = |end: usize| if name == "LPUSH" { 0 } else { end };
+        ("LPUSHX" | "RPUSHX" | "LINSERT", _) if length == 0 => count(0),
+        ("LINSERT", [side, pivot, value]) => {
+            let Some(at) = find(&list, pivot, 1).pop() else { return Ok(Reply::Integer(-1)) };
+            let edit = Edit::Insert(at + usize::from(is_after(side)?), Slice(value));
+            count(database.edit(key, list, &encode_edits([edit]))?)
+        }
+        ("LPUSH" | "RPUSH" | "LPUSHX" | "RPUSHX", new) => {
+            let at = |end: usize| if name.starts_with('L') { 0 } else { end };
             let edits = new.iter().zip(length..).map(|(value, end)| Edit::Insert(at(end), Slice(value)));
             count(database.edit(key, list, &encode_edits(edits))?)
         }
@@ -57,6 +64,11 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
         }
         _ => return Err(syntax_error()),
     })
+}
+
+fn is_after(side: &[u8]) -> Result<bool, Reply> {
+    let is_after = side.eq_ignore_ascii_case(b"AFTER");
+    if is_after || side.eq_ignore_ascii_case(b"BEFORE") { Ok(is_after) } else { Err(syntax_error()) }
 }
 
 fn pop<W>(

@@ -58,7 +58,7 @@ pub(super) fn float(text: &[u8]) -> Option<f64> {
 }
 
 /// Writes a score as Redis 7.2 does: with the fewest digits that read as the same number.
-pub(super) fn shortest(number: f64) -> String {
+pub(crate) fn shortest(number: f64) -> String {
     if !number.is_finite() {
         return general(number, 17);
     }

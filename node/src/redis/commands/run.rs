@@ -589,7 +589,21 @@ mod tests {
             0 LSET l -1 z => +OK
             0 RPOP l 2 => *2 $1 z $1 b
             0 LPOP l => $1 a
-            0 LPOP l 1 => *-1",
+            0 LPOP l 1 => *-1
+            0 LPUSHX l a => :0
+            0 RPUSH l a => :1
+            0 RPUSHX l c => :2
+            0 LINSERT l AFTER a b => :3
+            0 LINSERT l BEFORE x b => :-1
+            0 LRANGE l 0 -1 => *3 $1 a $1 b $1 c
+            0 HINCRBYFLOAT h f 0.1 => $3 0.1
+            0 HINCRBYFLOAT h f 0.2 => $3 0.3
+            0 HSTRLEN h f => :3
+            0 ZADD n 0 a 0 b 0 c => :3
+            0 ZRANGEBYLEX n (a + => *2 $1 b $1 c
+            0 ZREVRANGEBYLEX n + - LIMIT 0 1 => *1 $1 c
+            0 ZREMRANGEBYLEX n - [a => :1
+            0 ZLEXCOUNT n - + => :2",
         );
     }
 

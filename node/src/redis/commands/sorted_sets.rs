@@ -32,11 +32,16 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
             database.scan((key, Kind::SortedSet), arguments, |of| [name_of(of), Reply::text(shortest(of.score()))])
         }
         ("ZPOPMIN" | "ZPOPMAX", _) => pop(database, key, arguments, name == "ZPOPMAX"),
-        ("ZCOUNT" | "ZREMRANGEBYSCORE" | "ZREMRANGEBYRANK", [min, max]) => {
-            let bounds = Bounds::parse(if name == "ZREMRANGEBYRANK" { By::Rank } else { By::Score }, min, max)?;
+        ("ZCOUNT" | "ZLEXCOUNT" | "ZREMRANGEBYSCORE" | "ZREMRANGEBYRANK" | "ZREMRANGEBYLEX", [min, max]) => {
+            let by = match name {
+                "ZREMRANGEBYRANK" => By::Rank,
+                "ZLEXCOUNT" | "ZREMRANGEBYLEX" => By::Name,
+                _ => By::Score,
+            };
+            let bounds = Bounds::parse(by, min, max)?;
             let set = database.collection(key, Kind::SortedSet)?;
             let found = bounds.positions(&set, false);
-            if name != "ZCOUNT" {
+            if name.starts_with("ZREM") {
                 database.cut(key, set, found.clone())?;
             }
             Ok(count(found.len()))
@@ -164,6 +169,8 @@ fn range<W>(
         "ZREVRANGE" => (Some(By::Rank), Some(true)),
         "ZRANGEBYSCORE" => (Some(By::Score), Some(false)),
         "ZREVRANGEBYSCORE" => (Some(By::Score), Some(true)),
+        "ZRANGEBYLEX" => (Some(By::Name), Some(false)),
+        "ZREVRANGEBYLEX" => (Some(By::Name), Some(true)),
         _ => return Err(syntax_error()),
     };
     let (mut with_scores, mut offset, mut limit) = (false, 0, -1);

@@ -56,7 +56,9 @@ impl Spec {
                 | "SINTER"
                 | "SDIFF"
         );
-        is_on_sets || self.name.starts_with('Z') || matches!(self.name, "HSCAN" | "LPOP" | "RPOP" | "LREM" | "LSET")
+        let is_on_hashes = matches!(self.name, "HSCAN" | "HSTRLEN" | "HINCRBYFLOAT");
+        let is_on_lists = matches!(self.name, "LPOP" | "RPOP" | "LREM" | "LSET" | "LINSERT" | "LPUSHX" | "RPUSHX");
+        is_on_sets || is_on_hashes || is_on_lists || self.name.starts_with('Z')
     }
 
     /// The answer to such a command while there are such nodes.
@@ -81,7 +83,7 @@ const READ: bool = true;
 const WRITE: bool = false;
 
 /// All commands, by name.
-pub const COMMANDS: [Spec; 122] = [
+pub const COMMANDS: [Spec; 131] = [
     Spec::new("APPEND", 3, Keys::One, WRITE),
     Spec::new("AUTH", -2, Keys::None, READ),
     Spec::new("CLIENT", -2, Keys::None, READ),
@@ -114,6 +116,7 @@ pub const COMMANDS: [Spec; 122] = [
     Spec::new("HGET", 3, Keys::One, READ),
     Spec::new("HGETALL", 2, Keys::One, READ),
     Spec::new("HINCRBY", 4, Keys::One, WRITE),
+    Spec::new("HINCRBYFLOAT", 4, Keys::One, WRITE),
     Spec::new("HKEYS", 2, Keys::One, READ),
     Spec::new("HLEN", 2, Keys::One, READ),
     Spec::new("HMGET", -3, Keys::One, READ),
@@ -121,6 +124,7 @@ pub const COMMANDS: [Spec; 122] = [
     Spec::new("HSCAN", -3, Keys::One, READ),
     Spec::new("HSET", -4, Keys::One, WRITE),
     Spec::new("HSETNX", 4, Keys::One, WRITE),
+    Spec::new("HSTRLEN", 3, Keys::One, READ),
     Spec::new("HVALS", 2, Keys::One, READ),
     Spec::new("INCR", 2, Keys::One, WRITE),
     Spec::new("INCRBY", 3, Keys::One, WRITE),
@@ -128,9 +132,11 @@ pub const COMMANDS: [Spec; 122] = [
     Spec::new("INFO", -1, Keys::None, READ),
     Spec::new("KEYS", 2, Keys::Nodes, READ),
     Spec::new("LINDEX", 3, Keys::One, READ),
+    Spec::new("LINSERT", 5, Keys::One, WRITE),
     Spec::new("LLEN", 2, Keys::One, READ),
     Spec::new("LPOP", -2, Keys::One, WRITE),
     Spec::new("LPUSH", -3, Keys::One, WRITE),
+    Spec::new("LPUSHX", -3, Keys::One, WRITE),
     Spec::new("LRANGE", 4, Keys::One, READ),
     Spec::new("LREM", 4, Keys::One, WRITE),
     Spec::new("LSET", 4, Keys::One, WRITE),
@@ -154,6 +160,7 @@ pub const COMMANDS: [Spec; 122] = [
     Spec::new("RESET", 1, Keys::None, READ),
     Spec::new("RPOP", -2, Keys::One, WRITE),
     Spec::new("RPUSH", -3, Keys::One, WRITE),
+    Spec::new("RPUSHX", -3, Keys::One, WRITE),
     Spec::new("SADD", -3, Keys::One, WRITE),
     Spec::new("SCAN", -2, Keys::Nodes, READ),
     Spec::new("SCARD", 2, Keys::One, READ),
@@ -190,16 +197,20 @@ pub const COMMANDS: [Spec; 122] = [
     Spec::new("ZCARD", 2, Keys::One, READ),
     Spec::new("ZCOUNT", 4, Keys::One, READ),
     Spec::new("ZINCRBY", 4, Keys::One, WRITE),
+    Spec::new("ZLEXCOUNT", 4, Keys::One, READ),
     Spec::new("ZMSCORE", -3, Keys::One, READ),
     Spec::new("ZPOPMAX", -2, Keys::One, WRITE),
     Spec::new("ZPOPMIN", -2, Keys::One, WRITE),
     Spec::new("ZRANGE", -4, Keys::One, READ),
+    Spec::new("ZRANGEBYLEX", -4, Keys::One, READ),
     Spec::new("ZRANGEBYSCORE", -4, Keys::One, READ),
     Spec::new("ZRANK", -3, Keys::One, READ),
     Spec::new("ZREM", -3, Keys::One, WRITE),
+    Spec::new("ZREMRANGEBYLEX", 4, Keys::One, WRITE),
     Spec::new("ZREMRANGEBYRANK", 4, Keys::One, WRITE),
     Spec::new("ZREMRANGEBYSCORE", 4, Keys::One, WRITE),
     Spec::new("ZREVRANGE", -4, Keys::One, READ),
+    Spec::new("ZREVRANGEBYLEX", -4, Keys::One, READ),
     Spec::new("ZREVRANGEBYSCORE", -4, Keys::One, READ),
     Spec::new("ZREVRANK", -3, Keys::One, READ),
     Spec::new("ZSCAN", -3, Keys::One, READ),
