@@ -17,7 +17,9 @@ fn eval(script: &str) -> Reply {
 fn scripts_have_keys_arguments_and_commands() {
     let texts = |texts: &[&str]| Reply::Array(texts.iter().map(|text| Reply::text(*text)).collect());
     assert_eq!(eval("return redis.call('GET', KEYS[1], ARGV[2], 5)"), texts(&["GET", "k", "7", "5"]));
-    assert_eq!(eval("return redis.call('GET', 0.1, 1e20)"), texts(&["GET", "0.10000000000000001", "1e+20"]));
+    assert_eq!(eval("return redis.call('GET', 0.1, 1e20)"), texts(&["GET", "0.1", "1e+20"]));
+    assert_eq!(eval("return redis.call('GET', 1e17, -0.0)"), texts(&["GET", "100000000000000000", "0"]));
+    assert_eq!(eval("return {{double = 14}, {double = 0.1}}"), texts(&["14", "0.1"]));
     assert_eq!(eval("return tonumber(ARGV[2]) + 1.5"), Reply::Integer(8));
     assert_eq!(eval("return { 1e20, -3.99 }"), Reply::Array(vec![Reply::Integer(i64::MIN), Reply::Integer(-3)]));
     assert_eq!(eval("return { 1, 'b', nil, 'c' }"), Reply::Array(vec![Reply::Integer(1), Reply::text("b")]));

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use mlua::{Error, Lua, LuaString, Table, Value};
 
 use super::Timer;
-use crate::redis::commands::number::general;
+use crate::redis::commands::number::shortest;
 use crate::redis::commands::reply::Reply;
 
 /// How deep tables may be nested in an answer.
 const DEPTH_MAX: usize = 32;
-/// Larger integers are written with an exponent.
-const INTEGERS_END: i64 = 100_000_000_000_000_000;
+/// Larger integers are written like scores.
+const INTEGERS_PLAIN_MAX: u64 = 1 << 62;
 
 const INTEGERS_MAX: f64 = 9_223_372_036_854_775_808.0;
 
@@ -18,9 +18,10 @@ const INTEGERS_MAX: f64 = 9_223_372_036_854_775_808.0;
 pub(super) fn argument(value: &Value) -> Result<Bytes, Reply> {
     match value {
         Value::String(text) => Ok(Bytes::copy_from_slice(&text.as_bytes())),
-        Value::Integer(number) if number.abs() < INTEGERS_END => Ok(number.to_string().into()),
-        Value::Integer(number) => Ok(general(*number as f64, 17).into()),
-        Value::Number(number) => Ok(general(*number, 17).into()),
+        Value::Integer(number) if number.unsigned_abs() <= INTEGERS_PLAIN_MAX => Ok(number.to_string().into()),
+        Value::Integer(number) => Ok(shortest(*number as f64).into()),
+        // Adding zero turns -0 into 0.
+        Value::Number(number) => Ok(shortest(*number + 0.0).into()),
         _ => Err(Reply::error("Lua redis lib command arguments must be strings or integers")),
     }
 }
@@ -99,8 +100,11 @@ fn from_table(timer: &Timer, table: &Table, depth: usize) -> mlua::Result<Reply>
     if let Some(status) = text("ok")? {
         return Ok(Reply::Status(status));
     }
-    if let Some(number) = table.raw_get::<Value>("double")?.as_f64() {
-        return Ok(Reply::text(general(number, 17)));
+    // A text, because the client's node may be of a release that cannot decode `Reply::Double`.
+    match table.raw_get("double")? {
+        Value::Integer(number) => return Ok(Reply::score_text(number as f64)),
+        Value::Number(number) => return Ok(Reply::score_text(number)),
+        _ => {}
     }
     if let Some(number) = text("big_number")? {
         return Ok(Reply::text(number));
