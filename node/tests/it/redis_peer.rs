@@ -3,194 +3,162 @@
 //! `cargo test --release -p swimring --test it -- --ignored --nocapture redis_peer`. It runs `redis-server`, or what `REDIS_SERVER` names.
 //! `COMMANDS` and `SEED` change how many commands there are, and which. Valkey 9 words some errors differently.
 
-use std::fmt::Write as _;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::process::{Command, Stdio};
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::Signal;
 
-use crate::harness::{TIMEOUT, Testbed, eventually, wait_for_agreement};
+use self::client::{Answer, Client};
+use self::grammar::Grammar;
+use crate::harness::{Testbed, wait_for_agreement};
 use crate::redis::start;
 
-/// A client that sends one command at a time.
-struct Client(BufReader<TcpStream>);
+mod client;
+mod grammar;
 
-impl Client {
-    fn connect(address: &str) -> Self {
-        let stream = eventually("the server listens", TIMEOUT, || TcpStream::connect(address).ok());
-        stream.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
-        stream.set_nodelay(true).expect("small commands are sent at once");
-        Self(BufReader::new(stream))
-    }
+/// The server with the right answers. It ends with this value.
+struct Peer(Child);
 
-    fn ask(&mut self, command: &[String]) -> Vec<String> {
-        let mut sent = format!("*{}\r\n", command.len());
-        command
-            .iter()
-            .for_each(|argument| write!(sent, "${}\r\n{argument}\r\n", argument.len()).expect("it is memory"));
-        self.0.get_mut().write_all(sent.as_bytes()).expect("the command is sent");
-        self.answer()
-    }
-
-    /// The parts of an answer, the parts of its parts included.
-    fn answer(&mut self) -> Vec<String> {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("there is an answer");
-        let line = line.trim_end();
-        let count = line[1..].parse::<i64>().unwrap_or(-1);
-        match &line[..1] {
-            "*" if count >= 0 => std::iter::once(line.into()).chain((0..count).flat_map(|_| self.answer())).collect(),
-            "$" if count >= 0 => {
-                let mut text = vec![0; count as usize + 2];
-                self.0.read_exact(&mut text).expect("the text is whole");
-                vec![format!("${}", text[..count as usize].escape_ascii())]
-            }
-            _ => vec![line.into()],
-        }
+impl Peer {
+    fn start() -> (Self, Client) {
+        let program = std::env::var("REDIS_SERVER").unwrap_or_else(|_| "redis-server".into());
+        let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port is free");
+        let server = Command::new(&program)
+            .args(["--port", &free.port().to_string(), "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
+            .stdout(Stdio::null())
+            .spawn();
+        (Self(server.unwrap_or_else(|problem| panic!("{program}: {problem}"))), Client::connect(&free.to_string()))
     }
 }
 
-/// Random numbers from a seed.
-struct Random(u64);
+impl Drop for Peer {
+    fn drop(&mut self) {
+        _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
 
-impl Random {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % end
+/// Sends each command to a node and to the peer.
+struct Comparison {
+    nodes: [Client; 2],
+    peer: Client,
+    /// Redis 7.0 writes scores with 17 digits, and lacks `ZRANK WITHSCORE`.
+    is_peer_old: bool,
+    /// The node that gets the next command.
+    at: usize,
+    /// The names of the commands in the open transaction.
+    queued: Option<Vec<String>>,
+}
+
+impl Comparison {
+    fn can_compare(&self, command: &[String]) -> bool {
+        match &*command[0] {
+            "ZRANK" | "ZREVRANK" => !self.is_peer_old || command.len() <= 3,
+            // These need further commands to be checked.
+            "SPOP" | "SRANDMEMBER" | "HSCAN" | "SSCAN" | "ZSCAN" => self.queued.is_none(),
+            _ => true,
+        }
     }
 
-    fn one<'a>(&mut self, of: &[&'a str]) -> &'a str {
-        of[self.below(of.len())]
-    }
-
-    /// One of [`COMMANDS`], with `K` for a key, `V` for a value, `T` for a time, `F` for a field, `N` for a small number, and `O` for
-    /// options of `SET`.
-    fn command(&mut self) -> Vec<String> {
-        let template = self.one(COMMANDS);
-        let mut command = Vec::new();
-        for word in template.split(' ') {
-            match word {
-                "K" => command.push(self.one(&["a", "b", "c", "{t}1", "{t}2", "{t}3"]).into()),
-                "V" => command.push(self.one(VALUES).into()),
-                "T" => command.push(self.one(&["5000", "9000", "0", "-1", "x", "9999999999999999"]).into()),
-                "F" => command.push(self.one(&["f", "g", "h"]).into()),
-                "N" => command.push((self.below(10) as i64 - 5).to_string()),
-                "O" => {
-                    for _ in 0..self.below(3) {
-                        let option = self.one(&["NX", "xx", "GET", "KEEPTTL", "EX 7000", "px 90000", "EX 0", "zz"]);
-                        command.extend(option.split(' ').map(str::to_owned));
-                    }
+    /// Describes the difference, if there is one.
+    fn run(&mut self, command: &[String], is_in_script: bool) -> Result<(), String> {
+        // A transaction belongs to its connection.
+        if self.queued.is_none() {
+            self.at = (self.at + 1) % self.nodes.len();
+        }
+        let name = &*command[0];
+        let [ours, theirs] = match name {
+            "SPOP" | "SRANDMEMBER" => return self.draw(command, is_in_script),
+            "HSCAN" | "SSCAN" | "ZSCAN" => {
+                [&mut self.nodes[self.at], &mut self.peer].map(|at| at.scan(is_in_script, command))
+            }
+            _ => [&mut self.nodes[self.at], &mut self.peer].map(|at| at.ask_in(is_in_script, command)),
+        };
+        match (name, &mut self.queued) {
+            ("MULTI", None) => self.queued = Some(Vec::new()),
+            ("EXEC" | "DISCARD", queued) => {
+                if let (Some(names), Answer::Array(ours), Answer::Array(theirs)) = (queued.take(), &ours, &theirs)
+                    && ours.len() == theirs.len()
+                {
+                    let mut parts = names.iter().zip(ours.iter().zip(theirs));
+                    return parts.try_for_each(|(name, (ours, theirs))| self.compare(name, ours, theirs));
                 }
-                "SCRIPT" => command.push(self.one(SCRIPTS).into()),
-                word => command.push(word.into()),
             }
+            (_, Some(names)) if !theirs.is_error() => names.push(name.into()),
+            _ => {}
         }
-        command
+        self.compare(name, &ours, &theirs)
+    }
+
+    fn compare(&self, name: &str, ours: &Answer, theirs: &Answer) -> Result<(), String> {
+        let [ours, theirs] = [ours, theirs].map(|answer| answer.clone().comparable(name, self.is_peer_old));
+        let seconds = ours.number().zip(theirs.number()).filter(|_| name == "TTL");
+        let is_close = seconds.is_some_and(|(ours, theirs)| ours.min(theirs) > 40 && (ours - theirs).abs() <= 1);
+        if ours == theirs || is_close { Ok(()) } else { Err(format!("{name}: {ours:?} instead of {theirs:?}")) }
+    }
+
+    /// A draw has as many members as the peer's, all from the set. They repeat only after a negative count.
+    fn draw(&mut self, command: &[String], is_in_script: bool) -> Result<(), String> {
+        let (name, key) = (&*command[0], &*command[1]);
+        let members = self.peer.ask(&["SMEMBERS", key]).texts();
+        let ours = self.nodes[self.at].ask_in(is_in_script, command);
+        // The peer draws from a copy, and then loses what the node has lost.
+        self.peer.ask(&["COPY", key, "copy"]);
+        let theirs = self.peer.ask_in(is_in_script, &[&[name.into(), "copy".into()], &command[2..]].concat());
+        self.peer.ask(&["DEL", "copy"]);
+        let drawn = ours.texts();
+        if name == "SPOP" && !drawn.is_empty() {
+            self.peer.ask(&[&["SREM".into(), key.into()], &drawn[..]].concat());
+        }
+        let may_repeat = command.get(2).is_some_and(|count| count.starts_with('-'));
+        let is_possible = !drawn.is_empty()
+            && std::mem::discriminant(&ours) == std::mem::discriminant(&theirs)
+            && drawn.len() == theirs.texts().len()
+            && drawn.iter().all(|member| members.contains(member))
+            && (may_repeat || drawn.iter().collect::<BTreeSet<_>>().len() == drawn.len());
+        if is_possible { Ok(()) } else { self.compare(name, &ours, &theirs) }
+    }
+
+    /// After a difference, later answers would differ as well.
+    fn begin_again(&mut self) {
+        self.queued = None;
+        for at in [&mut self.nodes[self.at], &mut self.peer] {
+            at.ask(&["DISCARD"]);
+            at.ask(&["FLUSHDB"]);
+        }
+    }
+
+    /// Runs so many commands, and returns the differences.
+    fn run_all(&mut self, mut grammar: Grammar, commands: usize) -> Vec<String> {
+        let (mut history, mut differences) = (Vec::<Vec<String>>::new(), Vec::new());
+        while history.len() < commands {
+            let command = grammar.command();
+            if !self.can_compare(&command) {
+                continue;
+            }
+            let name = &*command[0];
+            let is_on_one_collection = name.starts_with(['H', 'L', 'R', 'S', 'Z'])
+                && !["SELECT", "SUNION", "SINTER", "SDIFF", "RENAME", "RENAMENX"].contains(&name);
+            if let Err(difference) = self.run(&command, is_on_one_collection && grammar.below(6) == 0) {
+                let is_related = |earlier: &&Vec<String>| command.len() == 1 || earlier.contains(&command[1]);
+                let before: Vec<_> = history.iter().rev().filter(is_related).take(9).map(|of| of.join(" ")).collect();
+                differences.push(format!("{command:?}: {difference}, after, the last one first, {before:#?}"));
+                self.begin_again();
+            }
+            history.push(command);
+        }
+        differences
     }
 }
 
-const VALUES: &[&str] =
-    &["1", "5", "-3", "007", "x", "hello world", "3.5", "", " 7", "9223372036854775807", "1e3", "+1"];
+/// Ends the restarts, also if the comparison panics.
+struct SetOnDrop<'a>(&'a AtomicBool);
 
-const SCRIPTS: &[&str] = &[
-    "return redis.call('set', KEYS[1], ARGV[1])",
-    "return {1.7, 'a', false, 'b', true, {ok = 'x'}}",
-    "return redis.call('get', KEYS[1])",
-    "if redis.call('exists', KEYS[1]) == 1 then return redis.call('del', KEYS[1]) else return 0 end",
-];
-
-const COMMANDS: &[&str] = &[
-    "SET K V O",
-    "SET K V O",
-    "SET K V",
-    "GET K",
-    "get K",
-    "GETDEL K",
-    "GETEX K",
-    "GETEX K PERSIST",
-    "GETEX K EX T",
-    "GETSET K V",
-    "SETNX K V",
-    "SETEX K T V",
-    "PSETEX K 70000 V",
-    "APPEND K V",
-    "STRLEN K",
-    "GETRANGE K N N",
-    "INCR K",
-    "DECR K",
-    "INCRBY K V",
-    "DECRBY K V",
-    "INCRBYFLOAT n 0.5",
-    "DEL K",
-    "DEL K K K",
-    "DEL",
-    "EXISTS K K",
-    "UNLINK K",
-    "TYPE K",
-    "PERSIST K",
-    "TTL K",
-    "EXPIRE K T",
-    "EXPIRE K T NX",
-    "EXPIRE K T XX",
-    "EXPIRE K T zz",
-    "PEXPIRE K 90000",
-    "EXPIREAT K 5",
-    "EXPIREAT K 9999999999",
-    "MGET K K K",
-    "MSET K V K V",
-    "MSET K",
-    "HSET K F V F V",
-    "HMSET K F V",
-    "HGET K F",
-    "HMGET K F F",
-    "HGETALL K",
-    "HDEL K F",
-    "HINCRBY K F V",
-    "HEXISTS K F",
-    "HLEN K",
-    "HKEYS K",
-    "HVALS K",
-    "HSETNX K F V",
-    "HSET K F",
-    "LPUSH K V V",
-    "RPUSH K V",
-    "LINDEX K N",
-    "LTRIM K N N",
-    "LRANGE K N N",
-    "LLEN K",
-    "PING",
-    "PING x",
-    "ECHO V",
-    "SELECT 0",
-    "SELECT 16",
-    "SELECT x",
-    "NOPE K",
-    "GET",
-    "EVAL SCRIPT 1 K V",
-    "TOUCH K",
-    "MULTI",
-    "EXEC",
-    "DISCARD",
-    "FLUSHDB",
-];
-
-/// What can be compared of an answer: hashes have no order.
-fn comparable(command: &[String], mut answer: Vec<String>) -> Vec<String> {
-    match &*command[0] {
-        "HGETALL" => {
-            let mut pairs: Vec<_> = answer.drain(1..).collect::<Vec<_>>().chunks(2).map(<[String]>::to_vec).collect();
-            pairs.sort();
-            answer.extend(pairs.into_iter().flatten());
-        }
-        "HKEYS" | "HVALS" => answer.sort(),
-        _ => {}
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
     }
-    // The end of a script's error names the place in the script.
-    for part in answer.iter_mut().filter(|part| part.starts_with('-')) {
-        part.truncate(part.find(" script:").unwrap_or(part.len()));
-    }
-    answer
 }
 
 #[test]
@@ -198,29 +166,22 @@ fn comparable(command: &[String], mut answer: Vec<String>) -> Vec<String> {
 fn random_commands_have_the_same_answers_at_redis_while_nodes_restart() {
     let setting = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<usize>().ok());
     let (commands, seed) = (setting("COMMANDS").unwrap_or(10_000), setting("SEED").unwrap_or(1));
-    let program = std::env::var("REDIS_SERVER").unwrap_or_else(|_| "redis-server".into());
-    let port =
-        TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port is free").port().to_string();
-    let mut server = Command::new(&program)
-        .args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap_or_else(|problem| panic!("{program}: {problem}"));
-    let mut peer = Client::connect(&format!("127.0.0.1:{port}"));
+    let (_server, mut peer) = Peer::start();
+    let is_peer_old = peer.ask(&["ZRANK", "key", "member", "WITHSCORE"]).is_error();
 
     let testbed = Testbed::new();
     let a = start(&testbed, "a", &[]);
     let b = start(&testbed, "b", &[&a]);
     wait_for_agreement(&[&a, &b], 2);
-    let mut clients = [&a, &b].map(|node| Client::connect(node.redis.as_deref().expect("it serves Redis clients")));
-    let (mut random, mut differences, mut in_transaction) = (Random(seed as u64), Vec::new(), None);
-    let mut history = Vec::new();
-    let is_over = std::sync::atomic::AtomicBool::new(false);
-    let moves = std::thread::scope(|scope| {
+    let nodes = [&a, &b].map(|node| Client::connect(node.redis.as_deref().expect("it serves Redis clients")));
+    let mut comparison = Comparison { nodes, peer, is_peer_old, at: 0, queued: None };
+    let is_over = AtomicBool::new(false);
+    let (differences, moves) = std::thread::scope(|scope| {
         let third = scope.spawn(|| {
             let mut moves = 0;
-            while !is_over.load(std::sync::atomic::Ordering::Relaxed) {
-                let mut node = start(&testbed, "c", &[&a]);
+            while !is_over.load(Ordering::Relaxed) {
+                // Each name takes other keys.
+                let mut node = start(&testbed, ["c", "d", "e", "f"][moves / 2 % 4], &[&a]);
                 wait_for_agreement(&[&a, &b, &node], 3);
                 node.signal(Signal::TERM);
                 assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log());
@@ -228,43 +189,11 @@ fn random_commands_have_the_same_answers_at_redis_while_nodes_restart() {
             }
             moves
         });
-        for number in 0..commands {
-            let command = random.command();
-            // A transaction belongs to its connection.
-            let client = in_transaction.unwrap_or(number % clients.len());
-            let (ours, theirs) = (clients[client].ask(&command), peer.ask(&command));
-            match &*command[0] {
-                "MULTI" => in_transaction = Some(client),
-                "EXEC" | "DISCARD" => in_transaction = None,
-                _ => {}
-            }
-            let (ours, theirs) = (comparable(&command, ours), comparable(&command, theirs));
-            let seconds = |part: &str| part.strip_prefix(':').and_then(|number| number.parse::<i64>().ok());
-            let is_close = |(ours, theirs): (&String, &String)| {
-                let both = seconds(ours).zip(seconds(theirs));
-                ours == theirs || both.is_some_and(|(ours, theirs)| ours.min(theirs) > 40 && (ours - theirs).abs() <= 1)
-            };
-            history.push(format!("{command:?} at {client}: {ours:?}"));
-            let is_timed = ["TTL", "EXEC"].contains(&&*command[0]) && ours.len() == theirs.len();
-            let is_close = is_timed && ours.iter().zip(&theirs).all(is_close);
-            if ours != theirs && !is_close {
-                let is_before =
-                    |of: &&String| of.contains("FLUSHDB") || command[1..].iter().any(|part| of.contains(part));
-                let before: Vec<_> = history.iter().rev().filter(is_before).take(9).cloned().collect();
-                differences.push(format!(
-                    "{command:?}: {ours:?} instead of {theirs:?}, after, the last one first, {before:#?}"
-                ));
-                // Later answers would differ as well.
-                if in_transaction.take().is_some() {
-                    [&mut clients[client], &mut peer].into_iter().for_each(|at| _ = at.ask(&["DISCARD".into()]));
-                }
-                [&mut clients[0], &mut peer].into_iter().for_each(|at| _ = at.ask(&["FLUSHDB".into()]));
-            }
-        }
-        is_over.store(true, std::sync::atomic::Ordering::Relaxed);
-        third.join().expect("the third node has restarted")
+        let running = SetOnDrop(&is_over);
+        let differences = comparison.run_all(Grammar::new(seed as u64), commands);
+        drop(running);
+        (differences, third.join().expect("the third node has restarted"))
     });
-    server.kill().and_then(|()| server.wait()).expect("the server ends");
     println!("{commands} commands with seed {seed}, {moves} joins and leaves, {} differences", differences.len());
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
