@@ -15,6 +15,9 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
         return match name {
             RESTORE => restore(database, key, arguments),
             DUMP => Ok(Reply::Null),
+            "COPY" if arguments.first() == Some(&key) => {
+                Err(Reply::error("source and destination objects are the same"))
+            }
             "COPY" => Ok(Reply::Integer(0)),
             _ => Err(no_such_key()),
         };

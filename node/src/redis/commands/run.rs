@@ -714,6 +714,7 @@ mod tests {
             0 HGET n a => $1 1
             0 TTL n => :-1
             0 RENAMENX n m => :1
+            0 COPY missing missing => -ERR source and destination objects are the same
             0 COPY m m => -ERR source and destination objects are the same
             0 COPY m n => :1
             0 COPY m n => :0
