@@ -37,7 +37,8 @@ impl Answer {
         match self {
             // The end of a script's error names the place in the script.
             Self::Line(line) => Self::Line(line.split(" script:").next().unwrap_or_default().into()),
-            Self::Text(text) if has_long_scores && name.starts_with('Z') => {
+            // Redis 7.2 still writes 17 digits when it scans a large sorted set.
+            Self::Text(text) if name == "ZSCAN" || has_long_scores && name.starts_with('Z') => {
                 Self::Text(text.parse::<f64>().map_or(text, |score| score.to_string()))
             }
             Self::Text(_) => self,
