@@ -104,7 +104,7 @@ impl Driver {
     }
 
     /// Updates whether this node takes keys.
-    fn update_phase(&mut self) {
+    pub(super) fn update_phase(&mut self) {
         self.control.take_keys(self.clock.now(), !self.draining && !self.cordoned);
     }
 }
