@@ -30,6 +30,8 @@
 
 #[doc(hidden)]
 pub mod compat;
+#[cfg(feature = "front")]
+pub mod front;
 pub mod proto;
 mod redis;
 mod values;
@@ -72,7 +74,7 @@ pub use self::{
     runtime::streaming,
     runtime::streaming::LongStream,
     telemetry::journal::Journal,
-    telemetry::metrics,
+    telemetry::{metrics, trace},
     transport::stream_limits::{DUPLEX_MAX, LANES, LONG_STREAMS_MAX},
     transport::{certs, system},
     values::map::{

@@ -67,8 +67,8 @@ fn protocol_code_uses_no_clock_randomness_or_socket() {
 }
 
 /// The folders of `node/src`, from the top layer to the bottom. A folder may import only from those after it.
-const LAYERS: [&str; 10] =
-    ["test_kit", "command", "server", "redis", "values", "api", "runtime", "transport", "telemetry", "proto"];
+const LAYERS: [&str; 11] =
+    ["test_kit", "command", "front", "server", "redis", "values", "api", "runtime", "transport", "telemetry", "proto"];
 
 #[test]
 fn folders_of_the_node_import_only_from_lower_layers() {
@@ -84,6 +84,20 @@ fn folders_of_the_node_import_only_from_lower_layers() {
                 assert_eq!(upper, None, "{}: {line}", path.display());
             }
         }
+    }
+}
+
+/// If the front door needs something of the library, others need it too.
+#[test]
+fn the_front_door_uses_only_what_the_library_exports() {
+    let (folder, private) =
+        (root().join("node/src/front"), ["redis", "values", "api", "runtime", "transport", "telemetry"]);
+    let files: Vec<PathBuf> = sources().into_iter().filter(|path| path.starts_with(&folder)).collect();
+    assert!(!files.is_empty());
+    for path in files {
+        let text = std::fs::read_to_string(&path).expect("sources can be read");
+        let uses = |layer: &&&str| text.contains(&format!("crate::{layer}::"));
+        assert_eq!((private.iter().find(uses), text.contains("node.0.")), (None, false), "{}", path.display());
     }
 }
 

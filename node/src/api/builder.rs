@@ -423,11 +423,23 @@ impl Builder {
             admission: Admission::new(me, self.limits),
             rng: rng.fork(2),
         });
-        let (cluster, name) = (identity.cluster.clone(), identity.name.clone());
+        let (cluster, name, secret) = (identity.cluster.clone(), identity.name.clone(), identity.secret);
         let renewal = Renewal::new(self.identity, identity, tls, calls.clock.clone());
         let (journal, started, probe_period) = (self.journal, calls.clock.now(), self.settings.probe_period);
-        let extensions = self.extensions;
-        let parts = Parts { cluster, name, gossip, calls, renewal, extensions, journal, started, probe_period };
+        let (extensions, reporters) = (self.extensions, report::Reporters::default());
+        let parts = Parts {
+            cluster,
+            name,
+            gossip,
+            calls,
+            renewal,
+            extensions,
+            journal,
+            reporters,
+            secret,
+            started,
+            probe_period,
+        };
         let node = Swimring(Arc::new(parts));
         answering.set(Arc::downgrade(&node.0)).expect("it is set once");
         node.0.extensions.iter().for_each(|extension| extension.start(&node));

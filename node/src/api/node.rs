@@ -22,6 +22,7 @@ use super::arcs::ArcEvents;
 use super::builder::Builder;
 use super::extension::Extensions;
 use super::renewal::Renewal;
+use super::report::Reporters;
 use crate::proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
 use crate::proto::view::View;
 pub use crate::runtime::calls::CALL_TIMEOUT_MAX;
@@ -63,6 +64,9 @@ pub(crate) struct Parts {
     pub(crate) extensions: Extensions,
     /// What it has logged, for other members that ask.
     pub(crate) journal: Journal,
+    pub(crate) reporters: Reporters,
+    /// The secret of the cluster.
+    pub(super) secret: [u8; 32],
     pub(crate) started: Instant,
     pub(crate) probe_period: Duration,
 }
@@ -214,6 +218,12 @@ impl Swimring {
     /// The key's position on the ring.
     pub fn hash(&self, key: &[u8]) -> KeyHash {
         self.0.calls.hash(key)
+    }
+
+    /// A secret key for one purpose. All nodes of the cluster get the same one, and it reveals neither the cluster's secret nor any other key.
+    pub fn derive_key(&self, purpose: &str) -> [u8; 32] {
+        *blake3::keyed_hash(&blake3::derive_key("swimring keys of applications", &self.0.secret), purpose.as_bytes())
+            .as_bytes()
     }
 
     /// The owner of `key` in this node's view.

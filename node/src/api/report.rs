@@ -1,7 +1,7 @@
 //! What this node says of itself, and what all members say when it asks them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -50,7 +50,25 @@ pub(crate) fn service(node: Answering) -> service::Entry {
     service::Entry::new(handler(answer)).everywhere()
 }
 
+type Reporter = Box<dyn Fn(&Question, &mut Report) + Send + Sync>;
+
+/// The functions that add to the reports of a node.
+#[derive(Default)]
+pub(crate) struct Reporters(RwLock<Vec<Reporter>>);
+
+impl Reporters {
+    fn add_to(&self, question: &Question, report: &mut Report) {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).iter().for_each(|reporter| reporter(question, report));
+    }
+}
+
 impl Swimring {
+    /// Lets a function add to what this node says of itself when `swimring status` or the dashboard ask. It can add a
+    /// [`Finding`](crate::proto::report::Finding), for example. It must not block.
+    pub fn on_report(&self, reporter: impl Fn(&Question, &mut Report) + Send + Sync + 'static) {
+        self.0.reporters.0.write().unwrap_or_else(PoisonError::into_inner).push(Box::new(reporter));
+    }
+
     /// The time of day, in milliseconds since 1970.
     fn unix_ms(&self) -> u64 {
         self.0.calls.clock.time_of_day().as_millis() as u64
@@ -95,6 +113,7 @@ impl Swimring {
         if let Some(key) = &question.key {
             report.key = Some(self.look_at(key));
         }
+        self.0.reporters.add_to(question, &mut report);
         let (answers, late) = self.ask_members(survey::ask_first(&view, question, self.0.probe_period)).await;
         report.add(&view, question, answers);
         report.note_late(&view, &late);
@@ -111,6 +130,7 @@ impl Swimring {
             owner: owner.map(|member| member.record.profile().name.to_string()),
             values: found.0,
             bytes: found.1,
+            front: None,
         }
     }
 
@@ -207,7 +227,9 @@ impl Swimring {
     /// What each member says of a key. Members of earlier releases say nothing.
     pub(crate) async fn ask_about_key(&self, key: &str) -> Vec<(String, KeyReport)> {
         let question = Question { key: Some(key.into()), ..Question::default() };
-        let mut said = vec![(self.name().to_string(), self.look_at(key))];
+        let mut own = Report { key: Some(self.look_at(key)), ..Report::default() };
+        self.0.reporters.add_to(&question, &mut own);
+        let mut said = vec![(self.name().to_string(), own.key.unwrap_or_default())];
         let view = self.view();
         for (id, report) in self.ask_everybody(&question).await {
             let name = view.member(id).map(|member| member.record.profile().name.to_string());

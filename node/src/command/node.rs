@@ -2,6 +2,7 @@
 
 mod alone;
 mod args;
+mod front;
 mod journal;
 mod listeners;
 mod passed_listeners;
@@ -21,12 +22,13 @@ use ::metrics::{counter, describe_counter};
 use anyhow::Context;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use swimring::front::{Door, Front};
 use swimring::membership::State;
 use swimring::proto::store::entries::StoreLimits;
 use swimring::server::admin::{ChangeLog, Render};
 use swimring::server::kv::{self, Store};
 use swimring::server::readiness::Departure;
-use swimring::{Journal, Member, Preset, StartError, Swimring, handler, metrics};
+use swimring::{Builder, Journal, Member, Preset, StartError, Swimring, handler, metrics};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder};
 use tracing_subscriber::filter::LevelFilter;
@@ -161,12 +163,15 @@ async fn serve(
         tracing::warn!(%address, "other machines can reach the --http address, and read and change all keys without a password: let a \
             firewall or a proxy protect it, or listen on 127.0.0.1");
     }
-    let node = start(&args, store.clone(), (&state, journal), (address, ports)).await.map_err(start_failure)?;
+    let (builder, front) =
+        Front::attach(builder(&args, store.clone(), (&state, journal), (address, ports)), args.front.settings());
+    let node = builder.start().await.map_err(start_failure)?;
+    let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
     alone::warn_if_unintended(&args, unused);
     if let Some(place) = args.advertise.clone() {
         tokio::spawn(follow_name(node.clone(), place, args.listen));
     }
-    let (departure, doors) = (Departure::default(), Doors::default());
+    let (departure, doors) = (Departure::default(), Doors::new(door));
     let ends = (&departure, &doors);
     if let Err(problem) = announce(&args, (&node, store.clone()), listeners, &state, ends, (&render, change_log)).await
     {
@@ -190,7 +195,7 @@ async fn serve(
         }
     };
     tokio::select! {
-        left = leave(&node, &store, ends, (Duration::from_secs(args.linger), args.save.is_some())) => left,
+        left = leave(&node, &store, ends, &args) => left,
         () = end_signals.received(signals_left) => Err(Failure(PROBLEM_FOUND, "a second signal ended the node before it had left the cluster".into())),
     }
 }
@@ -236,26 +241,33 @@ async fn wait_for_failure(node: &Swimring) -> Failure {
     }
 }
 
-/// Keeps serving for `linger` and while the values move to other nodes. Then sends the clients away, and leaves the cluster.
+/// Keeps serving for `--linger`, while the application finishes its requests, and while the values move to other nodes. Then sends the clients away, and leaves the cluster.
 async fn leave(
     node: &Swimring,
     store: &Store,
     (departure, doors): (&Departure, &Doors),
-    (linger, saves): (Duration, bool),
+    args: &NodeArgs,
 ) -> Result<(), Failure> {
     departure.begun.cancel();
+    let lingering = async {
+        doors.front.iter().for_each(Door::dismiss_clients);
+        tokio::time::sleep(Duration::from_secs(args.linger)).await;
+        if let Some(door) = &doors.front {
+            front::drain(door, args.front.app.is_some()).await;
+        }
+    };
     tokio::select! {
         failure = wait_for_failure(node) => {
             node.close().await;
             return Err(failure);
         }
-        () = tokio::time::sleep(linger) => {}
+        () = lingering => {}
     }
     let is_handed_over = hand_over(node, store).await;
-    if tokio::time::timeout(GRACE, doors.close()).await.is_err() {
+    if !doors.close(GRACE).await {
         tracing::warn!("some clients have not taken their answers in time");
     }
-    if is_handed_over || !saves {
+    if is_handed_over || args.save.is_none() {
         node.leave(GRACE).await;
     } else {
         // The others then consider it dead, and count on its files.
@@ -328,12 +340,12 @@ fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
     }))
 }
 
-async fn start(
+fn builder(
     args: &NodeArgs,
     store: Store,
     (state, journal): (&Path, Journal),
     (address, ports): (Option<IpAddr>, Option<(u16, u16)>),
-) -> Result<Swimring, StartError> {
+) -> Builder {
     let preset = match args.preset {
         PresetArg::Lan => Preset::Lan,
         PresetArg::Wan => Preset::Wan,
@@ -370,7 +382,7 @@ async fn start(
     for seed in args.seeds() {
         builder = builder.seed(seed);
     }
-    builder.start().await
+    builder
 }
 
 async fn stdin_closed(watch: bool) {

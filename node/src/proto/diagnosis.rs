@@ -7,6 +7,7 @@ use swimring_membership::{Phase, State};
 
 use super::report::{ConnectionCounts, DataCounts, FILES, Report};
 
+mod applications;
 mod values;
 
 /// A clock that differs from most others by more than this is reported.
@@ -153,6 +154,7 @@ impl Situation {
             Self::deaths,
             Self::unsaved_values,
             Self::silence,
+            Self::ill_applications,
             Self::disk_and_log,
             Self::authorities,
             Self::broken_paths,

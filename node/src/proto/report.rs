@@ -55,6 +55,9 @@ pub struct Report {
     pub calls: CallCounts,
     /// Its values. `None` if it keeps none.
     pub data: Option<DataCounts>,
+    /// Its front door and its application. `None` if it has neither.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub front: Option<FrontReport>,
     /// When its certificate expires, as text.
     pub certificate_expires: String,
     /// The same, in seconds since 1970.
@@ -97,6 +100,30 @@ pub struct KeyReport {
     pub values: usize,
     /// Their bytes.
     pub bytes: usize,
+    /// Where its front door sends requests with this key or pin, as a sentence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub front: Option<String>,
+}
+
+/// The front door of a member, and the application beside it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FrontReport {
+    /// `well`, `ill` or `leaving`. `None`: it has no application.
+    pub app: Option<String>,
+    /// Why the application is ill.
+    pub problem: Option<String>,
+    /// The requests that the application runs for this member's clients, and the connections that other members have to it.
+    pub running: usize,
+    /// The requests of its clients since its start that an instance has answered.
+    pub answered: u64,
+    /// Those that were at fault themselves.
+    pub refused: u64,
+    /// Those that no instance has taken.
+    pub not_executed: u64,
+    /// Those that may have run, and have got no answer.
+    pub unknown: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it")]

@@ -17,6 +17,10 @@ use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+pub use self::stream_io::StreamIo;
+
+mod stream_io;
+
 /// Most bytes in one chunk between two processes. [`BodyWriter::write`] splits longer ones.
 const CHUNK_BYTES_MAX: usize = LANE_BODY_BYTES_MAX;
 /// Most chunks between a writer and its reader within one process.

@@ -15,6 +15,7 @@ pub mod transfer;
 pub mod web;
 
 pub use crate::redis::clients as redis;
+pub use crate::telemetry::client_places;
 #[doc(hidden)]
 pub use crate::transport::client_tcp;
-pub use crate::transport::client_tls::{CertificateError, ServerCertificate};
+pub use crate::transport::client_tls::{Acceptor, CertificateError, HandshakeError, ServerCertificate};

@@ -381,7 +381,9 @@ async fn explain(State(overviews): State<Overviews>, RawQuery(query): RawQuery) 
     let held = said.iter().find(|(name, _)| Some(name) == owner.as_ref()).map(|(_, held)| held.clone());
     let copies = said.iter().filter(|(name, held)| Some(name) != owner.as_ref() && held.values > 0);
     let copies: Vec<String> = copies.map(|(name, _)| name.clone()).collect();
-    let text = sentences(&said, (owner.as_deref(), next_owner.as_deref()), held.as_ref(), &copies);
+    let mut text = sentences(&said, (owner.as_deref(), next_owner.as_deref()), held.as_ref(), &copies);
+    let routes: BTreeSet<&String> = said.iter().filter_map(|(_, held)| held.front.as_ref()).collect();
+    text.splice(0..0, routes.into_iter().cloned());
     let is_known = held.is_some();
     let held = held.unwrap_or_default();
     Json(Explanation {

@@ -19,8 +19,8 @@ struct Places {
 /// The listeners of this process. They are gone once their places are.
 static LISTENERS: Mutex<Vec<Places>> = Mutex::new(Vec::new());
 
-/// Makes the places for the clients of a listener: each connection takes one.
-pub(crate) fn open(clients: &'static str, max: usize) -> Arc<Semaphore> {
+/// Makes the places for the clients of a listener: each connection takes one. `swimring status` says when they run out.
+pub fn open(clients: &'static str, max: usize) -> Arc<Semaphore> {
     let max = max.min(Semaphore::MAX_PERMITS);
     let free = Arc::new(Semaphore::new(max));
     let mut listeners = LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);

@@ -2,22 +2,29 @@
 //! to the owner of the key.
 
 #[cfg(feature = "otlp")]
-pub(crate) use self::spans::{CallSpan, of_caller, of_owner};
+pub(crate) use self::spans::of_owner;
+#[cfg(feature = "otlp")]
+pub use self::spans::{CallSpan, of_caller};
 #[cfg(not(feature = "otlp"))]
-pub(crate) use self::without::{CallSpan, of_caller, of_owner};
+pub(crate) use self::without::of_owner;
+#[cfg(not(feature = "otlp"))]
+pub use self::without::{CallSpan, of_caller};
 
 #[cfg(not(feature = "otlp"))]
 mod without {
     use bytes::Bytes;
 
     /// Nothing, in this build.
-    pub(crate) struct CallSpan;
+    #[derive(Debug)]
+    pub struct CallSpan;
 
     impl CallSpan {
-        pub(crate) fn describe(&mut self, _name: &'static str, _value: impl FnOnce() -> String) {}
+        /// Would add an attribute.
+        pub fn describe(&mut self, _name: &'static str, _value: impl FnOnce() -> String) {}
     }
 
-    pub(crate) fn of_caller(_service: &str, _context: &mut Bytes) -> CallSpan {
+    /// Would begin the span of a call that this node makes.
+    pub fn of_caller(_service: &str, _context: &mut Bytes) -> CallSpan {
         CallSpan
     }
 
@@ -34,11 +41,12 @@ mod spans {
     use opentelemetry::{Context, KeyValue};
 
     /// The span of a call that belongs to a trace. It ends when it is dropped.
-    pub(crate) struct CallSpan(Option<BoxedSpan>);
+    #[derive(Debug)]
+    pub struct CallSpan(Option<BoxedSpan>);
 
     impl CallSpan {
         /// Adds an attribute.
-        pub(crate) fn describe(&mut self, name: &'static str, value: impl FnOnce() -> String) {
+        pub fn describe(&mut self, name: &'static str, value: impl FnOnce() -> String) {
             if let Some(span) = &mut self.0 {
                 span.set_attribute(KeyValue::new(name, value()));
             }
@@ -46,7 +54,7 @@ mod spans {
     }
 
     /// The span of a call that this node makes. It becomes the parent of the owner's.
-    pub(crate) fn of_caller(service: &str, context: &mut Bytes) -> CallSpan {
+    pub fn of_caller(service: &str, context: &mut Bytes) -> CallSpan {
         let span = begin(service, context, SpanKind::Client);
         if let Some(own) = span.0.as_ref().map(BoxedSpan::span_context).filter(|own| own.is_valid()) {
             let flags = own.trace_flags().to_u8();

@@ -22,15 +22,18 @@ pub(crate) type TlsStream = tokio_rustls::server::TlsStream<TcpStream>;
 
 /// Why a connection has no TLS.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum HandshakeError {
+#[non_exhaustive]
+pub enum HandshakeError {
     /// Health checks do that.
     #[error("the client has closed the connection without sending anything")]
     Unused,
     /// Nothing was read from the connection, so the caller can answer in the client's protocol.
     #[error("the client does not use TLS")]
     Plain(TcpStream),
+    /// The client is too slow.
     #[error("the client has not completed the handshake within {HANDSHAKE_TIMEOUT:?}")]
     TimedOut,
+    /// The connection or the handshake has failed.
     #[error("{0}{hint}", hint = hint(.0))]
     Failed(#[from] io::Error),
 }
@@ -47,7 +50,8 @@ fn hint(problem: &io::Error) -> &'static str {
 }
 
 /// Runs the handshakes of one listener.
-pub(crate) struct Acceptor {
+#[derive(Debug)]
+pub struct Acceptor {
     config: Arc<ServerConfig>,
     /// Limits the handshakes that compute at the same time to half of the processors.
     signers: Arc<Semaphore>,
@@ -55,7 +59,7 @@ pub(crate) struct Acceptor {
 
 impl Acceptor {
     /// `alpn`: the protocols that the listener speaks, the preferred one first. If it is empty, a client's list is ignored.
-    pub(crate) fn new(certificate: &ServerCertificate, alpn: &[&[u8]]) -> Self {
+    pub fn new(certificate: &ServerCertificate, alpn: &[&[u8]]) -> Self {
         let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_protocol_versions(&[&TLS13, &TLS12])
             .expect("ring has cipher suites for both versions")
@@ -67,7 +71,10 @@ impl Acceptor {
     }
 
     /// Runs the handshake of a connection, with a time limit.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<TlsStream, HandshakeError> {
+    ///
+    /// # Errors
+    /// Why the connection has no TLS.
+    pub async fn accept(&self, stream: TcpStream) -> Result<TlsStream, HandshakeError> {
         tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream)).await.unwrap_or(Err(HandshakeError::TimedOut))
     }
 

@@ -8,7 +8,17 @@ use std::process::{Command, Stdio};
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, swimring, text, wait_for_agreement};
 
 /// The environment variables of all optional options, without their prefix `SWIMRING_`.
-const OPTIONAL: [&str; 28] = [
+const OPTIONAL: [&str; 38] = [
+    "APP",
+    "APP_HEALTH",
+    "APP_MAX_REQUESTS",
+    "APP_TIMEOUT",
+    "FRONT",
+    "FRONT_TLS",
+    "SESSION_COOKIE",
+    "KEY",
+    "TRUST_PROXY",
+    "DRAIN",
     "SAVE",
     "EVICTION",
     "NAME",

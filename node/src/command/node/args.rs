@@ -11,6 +11,7 @@ use swimring::{Eviction, Name, is_seed};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::filter::{ParseError, Targets};
 
+use super::front::FrontArgs;
 use crate::command::environment::seeds_in;
 use crate::command::values::{seconds, size, whole};
 
@@ -57,7 +58,7 @@ pub(in crate::command) struct NodeArgs {
     /// Address to serve Redis clients on, with TLS (rediss://); needs --tls-cert and --tls-key; by default, none
     #[arg(long, env = "SWIMRING_REDIS_TLS", value_name = "IP:PORT", value_parser = address)]
     pub(super) redis_tls: Option<SocketAddr>,
-    /// PEM file with the certificate chain for --redis-tls; read again when it changes
+    /// PEM file with the certificate chain for --redis-tls and --front-tls; read again when it changes
     // Here and below, PEM text in place of the path must count as a value: clap would print it as an unknown option.
     #[arg(long, env = "SWIMRING_TLS_CERT", value_name = "FILE", allow_hyphen_values = true)]
     pub(super) tls_cert: Option<PathBuf>,
@@ -123,6 +124,8 @@ pub(in crate::command) struct NodeArgs {
     /// End when standard input closes
     #[arg(long, hide = true)]
     pub(super) until_stdin_closes: bool,
+    #[command(flatten)]
+    pub(super) front: FrontArgs,
 }
 
 #[derive(Copy, Clone, ValueEnum)]
@@ -156,7 +159,7 @@ fn password(text: &str) -> Result<String, String> {
 }
 
 /// Parses an address. Kubernetes writes those of IPv6 without brackets, so `$(POD_IP):7946` has none.
-fn address(text: &str) -> Result<SocketAddr, String> {
+pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
     let text = text.trim();
     let without_brackets = || {
         let (ip, port) = text.rsplit_once(':')?;

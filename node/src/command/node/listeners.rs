@@ -4,6 +4,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use axum::Router;
@@ -12,6 +13,7 @@ use axum::middleware::map_response;
 use axum::response::Response;
 use axum::serve::ListenerExt;
 use swimring::Swimring;
+use swimring::front::{Door, FrontListener};
 use swimring::server::admin::{Admin, AdminAddress, AdminListener, ChangeLog, Render, metrics_router};
 use swimring::server::kv::Store;
 use swimring::server::overview::Overviews;
@@ -38,6 +40,8 @@ pub(super) struct Listeners {
     metrics: Option<TcpListener>,
     redis: Option<TcpListener>,
     redis_tls: Option<TcpListener>,
+    front: Option<TcpListener>,
+    front_tls: Option<TcpListener>,
     /// From `--tls-cert` and `--tls-key`.
     certificate: Option<ServerCertificate>,
     /// `None` if `--admin` was not given.
@@ -63,13 +67,14 @@ impl Listeners {
         };
         let (http, metrics) = (tcp("http", args.http).await?, tcp("metrics", args.metrics).await?);
         let (redis_tls, redis) = (tcp("redis-tls", args.redis_tls).await?, tcp("redis", args.redis).await?);
+        let (front_tls, front) = (tcp("front-tls", args.front.front_tls).await?, tcp("front", args.front.front).await?);
         let files = args.tls_cert.as_ref().zip(args.tls_key.as_ref());
         let certificate = files.map(|(chain, key)| ServerCertificate::watch(chain, key)).transpose()?;
         let admin = match &args.admin {
             Some(address) => Some(listen_admin(address).await?),
             None => None,
         };
-        Ok(Self { http, metrics, redis, redis_tls, certificate, admin })
+        Ok(Self { http, metrics, redis, redis_tls, front, front_tls, certificate, admin })
     }
 
     /// The address of the key-value service, if other machines can connect.
@@ -80,12 +85,21 @@ impl Listeners {
 
     /// Checks that the options fit the listeners. Some of those may come from the service manager, without an option.
     pub(super) fn check(&self, args: &NodeArgs) -> Result<(), String> {
-        if self.redis_tls.is_some() && self.certificate.is_none() {
-            return Err("--redis-tls needs both --tls-cert and --tls-key; if one file holds both, give it twice".into());
+        let mut with_tls = [("--redis-tls", &self.redis_tls), ("--front-tls", &self.front_tls)]
+            .into_iter()
+            .filter(|(_, is)| is.is_some());
+        match with_tls.next() {
+            Some((option, _)) if self.certificate.is_none() => {
+                return Err(format!(
+                    "{option} needs both --tls-cert and --tls-key; if one file holds both, give it twice"
+                ));
+            }
+            None if args.tls_cert.is_some() || args.tls_key.is_some() => {
+                return Err("--tls-cert and --tls-key have no effect without --redis-tls or --front-tls; --redis and --front never use TLS".into());
+            }
+            _ => {}
         }
-        if self.redis_tls.is_none() && (args.tls_cert.is_some() || args.tls_key.is_some()) {
-            return Err("--tls-cert and --tls-key have no effect without --redis-tls; --redis never uses TLS".into());
-        }
+        args.front.check(self.has_front())?;
         for (option, listener) in [("--redis", &self.redis), ("--redis-tls", &self.redis_tls)] {
             let is_reachable =
                 listener.as_ref().is_some_and(|listener| listener.local_addr().is_ok_and(needs_password));
@@ -98,12 +112,48 @@ impl Listeners {
         Ok(())
     }
 
+    pub(super) fn has_front(&self) -> bool {
+        self.front.is_some() || self.front_tls.is_some()
+    }
+
+    /// Takes the listeners of the front door.
+    fn take_front(&mut self) -> Vec<FrontListener> {
+        let tls = self.front_tls.take().zip(self.certificate.as_ref());
+        let tls = tls.map(|(socket, certificate)| FrontListener::tls(socket, certificate));
+        self.front.take().map(FrontListener::plain).into_iter().chain(tls).collect()
+    }
+
+    /// The addresses of those for clients.
+    fn addresses(&self) -> std::io::Result<Addresses> {
+        let all = [&self.http, &self.metrics, &self.redis, &self.redis_tls, &self.front, &self.front_tls];
+        let [http, metrics, redis, redis_tls, front, front_tls] =
+            all.map(|listener| listener.as_ref().map(TcpListener::local_addr).transpose());
+        Ok(Addresses {
+            http: http?,
+            metrics: metrics?,
+            redis: redis?,
+            redis_tls: redis_tls?,
+            front: front?,
+            front_tls: front_tls?,
+        })
+    }
+
     /// Takes the listeners for Redis clients.
     fn take_redis(&mut self) -> Vec<RedisListener> {
         let tls = self.redis_tls.take().zip(self.certificate.as_ref());
         let tls = tls.map(|(socket, certificate)| RedisListener::tls(socket, certificate));
         self.redis.take().map(RedisListener::plain).into_iter().chain(tls).collect()
     }
+}
+
+/// Where a node serves clients.
+struct Addresses {
+    http: Option<SocketAddr>,
+    metrics: Option<SocketAddr>,
+    redis: Option<SocketAddr>,
+    redis_tls: Option<SocketAddr>,
+    front: Option<SocketAddr>,
+    front_tls: Option<SocketAddr>,
 }
 
 /// Whether this machine has IPv6.
@@ -121,14 +171,23 @@ async fn listen_admin(address: &AdminAddress) -> anyhow::Result<AdminListener> {
 pub(super) struct Doors {
     closing: CancellationToken,
     servers: TaskTracker,
+    /// Set if the node has a front door or an application.
+    pub(super) front: Option<Door>,
+    /// That door has a time limit of its own.
+    front_server: TaskTracker,
 }
 
 impl Doors {
-    /// Takes no more connections, and waits until those that there are have ended.
-    pub(super) async fn close(&self) {
+    pub(super) fn new(front: Option<Door>) -> Self {
+        Self { front, ..Self::default() }
+    }
+
+    /// Takes no more connections, and waits until those that there are have ended. Returns false if that takes longer than `grace`.
+    pub(super) async fn close(&self, grace: Duration) -> bool {
         self.closing.cancel();
         self.servers.close();
-        self.servers.wait().await;
+        self.front_server.close();
+        tokio::join!(tokio::time::timeout(grace, self.servers.wait()), self.front_server.wait()).0.is_ok()
     }
 }
 
@@ -161,10 +220,10 @@ pub(super) async fn announce(
     (render, change_log): (&Arc<Render>, Arc<ChangeLog>),
 ) -> anyhow::Result<()> {
     let readiness = || readiness::router(node.clone(), departure.clone());
-    let address = |listener: &Option<TcpListener>| listener.as_ref().map(TcpListener::local_addr).transpose();
-    let (http, metrics) = (address(&listeners.http)?, address(&listeners.metrics)?);
-    let (redis, redis_tls) = (address(&listeners.redis)?, address(&listeners.redis_tls)?);
-    let for_redis = listeners.take_redis();
+    let (addresses, for_redis, for_front) = (listeners.addresses()?, listeners.take_redis(), listeners.take_front());
+    if let Some(door) = doors.front.clone() {
+        doors.front_server.spawn(door.serve(for_front, doors.closing.clone()));
+    }
     if let Some(listener) = listeners.http {
         let router = local_host::guard(http::router(node.clone()), listener.local_addr()?).merge(readiness());
         doors.servers.spawn(serve_web(listener, router, departure, doors.closing.clone()));
@@ -187,8 +246,14 @@ pub(super) async fn announce(
     let admin = Admin::new(node.clone(), args.expect, departure.clone()).metrics(Arc::clone(render)).store(store);
     let admin = admin.log(change_log);
     let admin = admin.serve(listener, &token).with_context(|| token.display().to_string())?;
+    print_addresses(args.log_format, node, &addresses, (&admin, &token));
+    Ok(())
+}
+
+fn print_addresses(format: LogFormat, node: &Swimring, addresses: &Addresses, (admin, token): (&AdminAddress, &Path)) {
     let (gossip, calls) = (node.gossip_address(), node.calls_address());
-    match args.log_format {
+    let Addresses { http, metrics, redis, redis_tls, front, front_tls } = *addresses;
+    match format {
         LogFormat::Json => {
             let line = serde_json::json!({
                 "event": "listening",
@@ -198,6 +263,8 @@ pub(super) async fn announce(
                 "metrics": metrics.map(|metrics| metrics.to_string()),
                 "redis": redis.map(|redis| redis.to_string()),
                 "redis_tls": redis_tls.map(|redis| redis.to_string()),
+                "front": front.map(|front| front.to_string()),
+                "front_tls": front_tls.map(|front| front.to_string()),
                 "admin": admin.to_string(),
             });
             outln!("{line}");
@@ -217,13 +284,14 @@ pub(super) async fn announce(
             if let Some(redis) = redis_tls {
                 outln!("redis  rediss://{redis}");
             }
-            match &admin {
+            front.iter().for_each(|front| outln!("front  http://{front}/"));
+            front_tls.iter().for_each(|front| outln!("front  https://{front}/"));
+            match admin {
                 AdminAddress::Tcp(_) => outln!("admin  {admin}, with the token in {}", token.display()),
                 AdminAddress::Socket(_) => outln!("admin  {admin}"),
             }
         }
     }
-    Ok(())
 }
 
 fn default_admin(node: &Swimring, state: &Path) -> AdminAddress {

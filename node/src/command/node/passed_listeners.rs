@@ -51,7 +51,7 @@ impl PassedListeners {
         match self.0.first() {
             Some(Passed { address, .. }) => Err(format!(
                 "the service manager passes a socket that listens on {address}, but no option has this port: correct --redis, \
-                 --redis-tls, --http or --metrics, or name the socket redis, redis-tls, http or metrics (FileDescriptorName=)"
+                 --redis-tls, --front, --front-tls, --http or --metrics, or name the socket as the option, without dashes in front (FileDescriptorName=)"
             )),
             None => Ok(()),
         }

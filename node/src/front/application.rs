@@ -1,0 +1,240 @@
+//! The application beside this node: whether it is well, how busy it is, and its end.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Empty;
+use hyper::Request;
+use hyper::header::{CONNECTION, HOST, USER_AGENT};
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::counts;
+use super::settings::{AppAddress, FrontSettings, HealthPath};
+use crate::Swimring;
+
+/// The tag with which a member tells the others of its application. Its value is the [name](Health::name) of the health.
+pub(super) const TAG: &str = "swimring.app";
+/// How often a well application is checked, and an ill one.
+const CHECK_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(200));
+/// How long a check or a connection may take.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// After so many failed checks in a row, an application is ill. One may be a pause of its garbage collector.
+const FAILURES_MAX: u32 = 2;
+/// How often a node that leaves looks whether the application has finished.
+const DRAIN_LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// Whether an instance takes requests.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum Health {
+    Well,
+    Ill,
+    Leaving,
+}
+
+impl Health {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Well => "well",
+            Self::Ill => "ill",
+            Self::Leaving => "leaving",
+        }
+    }
+
+    /// A name of a later release counts as ill.
+    pub(super) fn of(name: &str) -> Self {
+        [Self::Well, Self::Leaving].into_iter().find(|health| health.name() == name).unwrap_or(Self::Ill)
+    }
+}
+
+/// Why a request cannot be given to an instance. It has not run there.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum Unavailable {
+    /// It is ill or leaves, so its keys and sessions go elsewhere.
+    Refuses,
+    /// It is full, or cannot be reached just now. It keeps its keys and sessions.
+    Busy,
+}
+
+#[derive(Debug)]
+pub(super) struct Application {
+    pub(super) address: AppAddress,
+    path: Option<HealthPath>,
+    /// With the reason why it is ill.
+    health: watch::Sender<(Health, String)>,
+    /// The requests of this node's clients, and the connections of other nodes.
+    running: AtomicUsize,
+    running_max: usize,
+}
+
+/// Counts as running until it is dropped.
+#[derive(Debug)]
+pub(super) struct Admitted(Arc<Application>);
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        self.0.running.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Application {
+    pub(super) fn new(address: AppAddress, settings: &FrontSettings) -> Self {
+        let health = watch::Sender::new((Health::Ill, String::new()));
+        Self {
+            address,
+            path: settings.health.clone(),
+            health,
+            running: AtomicUsize::new(0),
+            running_max: settings.requests_max,
+        }
+    }
+
+    pub(super) fn health(&self) -> Health {
+        self.health.borrow().0
+    }
+
+    /// Why it is ill.
+    pub(super) fn problem(&self) -> Option<String> {
+        Some(self.health.borrow().1.clone()).filter(|problem| !problem.is_empty())
+    }
+
+    pub(super) fn running(&self) -> usize {
+        self.running.load(Relaxed)
+    }
+
+    /// Takes one more request, or connection of another node.
+    pub(super) fn admit(self: &Arc<Self>) -> Result<Admitted, Unavailable> {
+        // Counted first, so that a drain that begins now waits for it.
+        let (before, admitted) = (self.running.fetch_add(1, Relaxed), Admitted(Arc::clone(self)));
+        match &*self.health.borrow() {
+            (Health::Well, _) if before < self.running_max => Ok(admitted),
+            (Health::Well, _) => Err(Unavailable::Busy),
+            // The first check is not over, and the sessions of this instance may well be there.
+            (Health::Ill, why) if why.is_empty() => Err(Unavailable::Busy),
+            _ => Err(Unavailable::Refuses),
+        }
+    }
+
+    /// Opens a connection. If it is refused, the application is ill at once.
+    pub(super) async fn connect(&self) -> Result<TcpStream, Unavailable> {
+        self.open().await.map_err(|problem| {
+            if problem.kind() != ErrorKind::ConnectionRefused {
+                return Unavailable::Busy;
+            }
+            self.note(Err(format!("{} refuses connections", self.address)));
+            Unavailable::Refuses
+        })
+    }
+
+    async fn open(&self) -> std::io::Result<TcpStream> {
+        let stream = timeout(TIMEOUT, TcpStream::connect(self.address.0.as_str())).await??;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+
+    fn note(&self, checked: Result<(), String>) {
+        let new = checked.map_or_else(|problem| (Health::Ill, problem), |()| (Health::Well, String::new()));
+        self.health.send_if_modified(|held| {
+            let changes = held.0 != Health::Leaving && *held != new;
+            if changes {
+                *held = new;
+            }
+            changes
+        });
+    }
+
+    /// Checks the application, and tells the other members of each change, until the node ends.
+    pub(super) async fn watch(self: Arc<Self>, node: Swimring) {
+        let checking = async {
+            let mut failures = 0;
+            loop {
+                let checked = timeout(TIMEOUT, self.check()).await;
+                let checked =
+                    checked.unwrap_or_else(|_| Err(format!("{} does not answer within {TIMEOUT:?}", self.address)));
+                failures = if checked.is_ok() { 0 } else { failures + 1 };
+                if checked.is_ok() || failures >= FAILURES_MAX || self.health() == Health::Ill {
+                    self.note(checked);
+                }
+                sleep(if failures == 0 { CHECK_EVERY.0 } else { CHECK_EVERY.1 }).await;
+            }
+        };
+        tokio::select! {
+            () = node.ended() => {}
+            () = self.publish(&node) => {}
+            () = checking => {}
+        }
+    }
+
+    async fn publish(&self, node: &Swimring) {
+        let (mut changes, mut logged) = (self.health.subscribe(), None);
+        changes.mark_changed();
+        while changes.changed().await.is_ok() {
+            let (health, problem) = changes.borrow_and_update().clone();
+            counts::note_health(health);
+            if (health != Health::Ill || !problem.is_empty()) && logged.replace(health) != Some(health) {
+                match health {
+                    Health::Well => {
+                        tracing::info!(event = "app_well", app = %self.address, "the application takes requests")
+                    }
+                    Health::Ill => tracing::info!(
+                        event = "app_ill",
+                        problem,
+                        "the application is ill: requests go to other instances"
+                    ),
+                    Health::Leaving => tracing::info!(event = "app_leaving", "the application gets no more requests"),
+                }
+            }
+            let set = node.update_profile(move |profile| {
+                profile
+                    .tags
+                    .iter_mut()
+                    .filter(|(key, _)| key == TAG)
+                    .for_each(|(_, value)| *value = health.name().into());
+            });
+            if let Err(problem) = set.await {
+                tracing::warn!(%problem, "cannot tell the other members how the application is");
+            }
+        }
+    }
+
+    async fn check(&self) -> Result<(), String> {
+        let stream = self.open().await.map_err(|problem| match problem.kind() {
+            ErrorKind::ConnectionRefused => {
+                let why = format!("{} refuses connections", self.address);
+                self.note(Err(why.clone()));
+                why
+            }
+            _ => format!("cannot connect to {}: {problem}", self.address),
+        })?;
+        let Some(HealthPath(path)) = &self.path else { return Ok(()) };
+        let failed =
+            |problem: &dyn std::fmt::Display| format!("GET {} at {} fails: {problem}", path.path(), self.address);
+        let request = Request::get(path.as_str())
+            .header(HOST, self.address.0.as_str())
+            .header(USER_AGENT, "swimring")
+            .header(CONNECTION, "close");
+        let request = request.body(Empty::<Bytes>::new()).map_err(|problem| failed(&problem))?;
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|problem| failed(&problem))?;
+        let asking = async move { sender.send_request(request).await.map(|response| response.status()) };
+        match tokio::join!(asking, connection).0.map_err(|problem| failed(&problem))? {
+            status if status.is_success() || status.is_redirection() => Ok(()),
+            status => Err(failed(&status)),
+        }
+    }
+
+    /// Takes no more requests, and waits until those that run have ended. Returns how many have not.
+    pub(super) async fn drain(&self, patience: Duration) -> usize {
+        self.health.send_replace((Health::Leaving, String::new()));
+        let end = Instant::now() + patience;
+        while self.running() > 0 && Instant::now() < end {
+            sleep(DRAIN_LOOK_EVERY).await;
+        }
+        self.running()
+    }
+}

@@ -1,0 +1,126 @@
+//! What operators see of the door: its metrics, and its part in the node's report.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use metrics::{Counter, counter, describe_counter, describe_gauge, gauge};
+
+use super::Shared;
+use super::application::Health;
+use super::pages::Problem;
+use super::routing::Affinity;
+use crate::proto::report::{FrontReport, Question, Report};
+
+const REQUESTS: &str = "swimring_front_requests_total";
+const ROUTED: &str = "swimring_front_routed_total";
+const RETRIES: &str = "swimring_front_retries_total";
+const TURNED_AWAY: &str = "swimring_front_connections_refused_total";
+const APP_WELL: &str = "swimring_app_well";
+
+/// The values of the label `outcome`.
+const OUTCOMES: [&str; 4] = ["answered", "refused", "not_executed", "unknown"];
+
+pub(super) struct Counts {
+    outcomes: [(Counter, AtomicU64); 4],
+    /// To other instances, and to the near one.
+    routed: [Counter; 2],
+    retries: Counter,
+    turned_away: Counter,
+}
+
+impl Counts {
+    pub(super) fn new() -> Self {
+        describe_counter!(
+            REQUESTS,
+            "requests of clients at the front door, by outcome; `refused`: the request was at fault"
+        );
+        describe_counter!(
+            ROUTED,
+            "answered requests, by whether their instance is beside this node (`near`) or another (`far`)"
+        );
+        describe_counter!(RETRIES, "requests that were sent again because their connection to an instance had failed");
+        describe_counter!(TURNED_AWAY, "connections that the front door has refused because too many were open");
+        describe_gauge!(APP_WELL, "whether the application beside this node takes requests");
+        Self {
+            outcomes: OUTCOMES.map(|outcome| (counter!(REQUESTS, "outcome" => outcome), AtomicU64::new(0))),
+            routed: ["far", "near"].map(|instance| counter!(ROUTED, "instance" => instance)),
+            retries: counter!(RETRIES),
+            turned_away: counter!(TURNED_AWAY),
+        }
+    }
+
+    /// Counts a request. `None`: an instance has answered it.
+    pub(super) fn note_outcome(&self, problem: Option<Problem>) {
+        let (metric, count) = &self.outcomes[match problem {
+            None => 0,
+            Some(problem) if problem.is_of_client() => 1,
+            Some(problem) => 2 + usize::from(problem.may_have_run()),
+        }];
+        metric.increment(1);
+        count.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn note_route(&self, is_near: bool) {
+        self.routed[usize::from(is_near)].increment(1);
+    }
+
+    pub(super) fn note_retry(&self) {
+        self.retries.increment(1);
+    }
+
+    pub(super) fn note_turned_away(&self) {
+        self.turned_away.increment(1);
+    }
+}
+
+pub(super) fn note_health(health: Health) {
+    gauge!(APP_WELL).set(u8::from(health == Health::Well));
+}
+
+impl Shared {
+    pub(super) fn report(&self, question: &Question, report: &mut Report) {
+        let [answered, refused, not_executed, unknown] =
+            self.counts.outcomes.each_ref().map(|(_, count)| count.load(Relaxed));
+        let application = self.application.as_deref();
+        report.front = Some(FrontReport {
+            app: application.map(|application| application.health().name().into()),
+            problem: application.and_then(|application| application.problem()),
+            running: application.map_or(0, |application| application.running()),
+            answered,
+            refused,
+            not_executed,
+            unknown,
+        });
+        if let Some((key, about)) = question.key.as_ref().zip(report.key.as_mut()) {
+            about.front = self.explain(key);
+        }
+    }
+
+    /// Where requests with this key or pin go.
+    fn explain(&self, key: &str) -> Option<String> {
+        let instances = self.instances();
+        let name = |id| instances.view.member(id).map(|member| member.record.profile().name.to_string());
+        let value = key.rsplit('=').next().unwrap_or(key).trim();
+        if let Some(pinned) = self.pins.as_ref().and_then(|pins| pins.read(value.as_bytes())) {
+            return Some(match name(pinned) {
+                Some(name) if instances.is_well(pinned) => {
+                    format!("it is a pin: its requests go to the application at {name}")
+                }
+                Some(name) => format!(
+                    "it is a pin for the application at {name}, which takes no requests: they go to any other instance"
+                ),
+                None => "it is a pin for an instance that is gone: its requests go to any other one".into(),
+            });
+        }
+        self.settings.keys.first()?;
+        let hash = self.node.hash(key.as_bytes());
+        let Some((route, _)) = instances.choose(Affinity::Key(hash), &[]) else {
+            return Some("requests with this key get 503: no owner has an application that is well".into());
+        };
+        let why = if instances.view.ring().owner(hash) == Ok(route.to) {
+            ""
+        } else {
+            ", because the owner has none that is well"
+        };
+        Some(format!("requests with this key go to the application at {}{why}", name(route.to)?))
+    }
+}

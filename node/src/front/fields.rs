@@ -1,0 +1,240 @@
+//! The heads of requests and answers: what a proxy has to check, remove and add (RFC 9110, section 7.6).
+
+use std::net::IpAddr;
+
+use hyper::header::{
+    self, CONNECTION, COOKIE, FORWARDED, HOST, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE, VIA,
+};
+use hyper::http::request::Parts;
+use hyper::http::uri::Authority;
+use hyper::{HeaderMap, Method, Uri, Version};
+
+use super::pages::Problem;
+
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
+/// What the requests of a connection say of their client.
+#[derive(Debug)]
+pub(super) struct Client {
+    address: HeaderValue,
+    scheme: &'static str,
+    /// The beginning of its element of `Forwarded`.
+    forwarded: String,
+    /// Whether it is a proxy whose fields count.
+    is_trusted: bool,
+}
+
+impl Client {
+    pub(super) fn new(address: IpAddr, has_tls: bool, is_trusted: bool) -> Self {
+        let scheme = if has_tls { "https" } else { "http" };
+        let node = if address.is_ipv6() { format!("\"[{address}]\"") } else { address.to_string() };
+        let address = HeaderValue::try_from(address.to_string()).expect("an address is printable");
+        Self { address, scheme, forwarded: format!("for={node};proto={scheme};host=\""), is_trusted }
+    }
+}
+
+/// How this node names itself in `Via`. The name tells strangers nothing.
+pub(super) struct Via {
+    name: String,
+    value: HeaderValue,
+}
+
+impl Via {
+    pub(super) fn new(number: u64) -> Self {
+        let name = format!("swimring-{:08x}", number as u32);
+        Self { value: HeaderValue::try_from(format!("1.1 {name}")).expect("it is printable"), name }
+    }
+
+    fn is_in(&self, headers: &HeaderMap) -> bool {
+        elements(headers, &VIA).any(|hop| hop.ends_with(self.name.as_bytes()))
+    }
+}
+
+/// The elements of a field that is a list.
+fn elements<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    headers
+        .get_all(name)
+        .into_iter()
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
+        .map(<[u8]>::trim_ascii)
+}
+
+pub(super) fn has_element(headers: &HeaderMap, name: &HeaderName, wanted: &str) -> bool {
+    elements(headers, name).any(|element| element.eq_ignore_ascii_case(wanted.as_bytes()))
+}
+
+/// Whether the type of the body begins like this.
+pub(super) fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
+    let held = headers.get(header::CONTENT_TYPE).and_then(|held| held.as_bytes().get(..wanted.len()));
+    held.is_some_and(|held| held.eq_ignore_ascii_case(wanted.as_bytes()))
+}
+
+/// How a request is sent to its instance.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum Protocol {
+    Http,
+    WebSocket,
+    /// It needs HTTP/2.
+    Grpc,
+}
+
+impl Protocol {
+    pub(super) fn of(head: &Parts, has_body: bool) -> Self {
+        let upgrades =
+            || has_element(&head.headers, &UPGRADE, "websocket") && has_element(&head.headers, &CONNECTION, "upgrade");
+        match head.version {
+            Version::HTTP_2
+                if has_type(&head.headers, "application/grpc") && !has_type(&head.headers, "application/grpc-web") =>
+            {
+                Self::Grpc
+            }
+            Version::HTTP_11 if head.method == Method::GET && !has_body && upgrades() => Self::WebSocket,
+            _ => Self::Http,
+        }
+    }
+}
+
+/// Removes the fields that concern one connection only, and those for which `is_unwanted` holds.
+fn remove_own(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let connection: Vec<&[u8]> =
+        elements(headers, &CONNECTION).filter(|name| !name.eq_ignore_ascii_case(b"keep-alive")).collect();
+    let goes = |name: &&HeaderName| {
+        let name = name.as_str();
+        matches!(
+            name,
+            "connection"
+                | "keep-alive"
+                | "te"
+                | "transfer-encoding"
+                | "upgrade"
+                | "proxy-connection"
+                | "proxy-authenticate"
+                | "proxy-authorization"
+        ) || is_unwanted(name)
+            || connection.iter().any(|named| named.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    for name in headers.keys().filter(goes).cloned().collect::<smallvec::SmallVec<[_; 4]>>() {
+        headers.remove(name);
+    }
+}
+
+/// Whether an application may take a field for what a proxy says of the client. CGI and WSGI read `_` as `-`.
+pub(super) fn tells_of_client(name: &str) -> bool {
+    let begins = |start: &str| {
+        name.len() >= start.len()
+            && name.bytes().zip(start.bytes()).all(|(held, wanted)| held == wanted || (held, wanted) == (b'_', b'-'))
+    };
+    name == "forwarded" || begins("x-forwarded") || begins("x-real-ip")
+}
+
+/// The one host that a request is for.
+fn host_of(head: &Parts) -> Result<HeaderValue, Problem> {
+    let mut fields = head.headers.get_all(HOST).into_iter();
+    let (field, second) = (fields.next(), fields.next());
+    let is_valid =
+        |host: &HeaderValue| !host.as_bytes().contains(&b'@') && Authority::try_from(host.as_bytes()).is_ok();
+    let host = match (head.uri.authority(), field) {
+        _ if second.is_some() || field.is_none() && head.version == Version::HTTP_11 => None,
+        (Some(authority), _) => HeaderValue::from_str(authority.as_str()).ok(),
+        (None, Some(field)) => Some(field.clone()),
+        (None, None) => Some(HeaderValue::from_static("localhost")).filter(|_| head.version == Version::HTTP_10),
+    };
+    host.filter(is_valid).ok_or(Problem::Host)
+}
+
+/// Makes the head that the instance gets. `has_body`: a body follows.
+pub(super) fn prepare_request(
+    head: &mut Parts,
+    (protocol, has_body): (Protocol, bool),
+    client: &Client,
+    via: &Via,
+) -> Result<(), Problem> {
+    if head.method == Method::CONNECT {
+        return Err(Problem::Method);
+    }
+    let (host, headers) = (host_of(head)?, &mut head.headers);
+    let path = head
+        .uri
+        .path_and_query()
+        .filter(|path| path.path().starts_with('/') || *path == "*" && head.method == Method::OPTIONS);
+    let path = path.ok_or(Problem::Target)?.clone();
+    if via.is_in(headers) {
+        return Err(Problem::Loop);
+    }
+    let takes_trailers = has_element(headers, &TE, "trailers");
+    // First, so that a client cannot name the fields below for removal. Some programs take `Proxy` for their own proxy.
+    remove_own(headers, |name| {
+        name.starts_with("x-swimring-") || name == "proxy" || !client.is_trusted && tells_of_client(name)
+    });
+    headers.reserve(8);
+    if head.version == Version::HTTP_2 {
+        append(headers, COOKIE, "; ", None);
+    }
+    let forwarded = HeaderValue::from_bytes(&[client.forwarded.as_bytes(), host.as_bytes(), b"\""].concat())
+        .map_err(|_| Problem::Host)?;
+    append(headers, FORWARDED, ", ", Some(forwarded));
+    append(headers, FORWARDED_FOR, ", ", Some(client.address.clone()));
+    headers.entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static(client.scheme));
+    headers.entry(FORWARDED_HOST).or_insert_with(|| host.clone());
+    headers.append(VIA, via.value.clone());
+    if takes_trailers {
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+    }
+    if protocol == Protocol::Grpc {
+        headers.remove(HOST);
+        head.uri = Uri::builder()
+            .scheme("http")
+            .authority(host.as_bytes())
+            .path_and_query(path)
+            .build()
+            .map_err(|_| Problem::Target)?;
+        return Ok(());
+    }
+    headers.insert(HOST, host);
+    if has_body && !headers.contains_key(header::CONTENT_LENGTH) {
+        headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+    if protocol == Protocol::WebSocket {
+        add_upgrade(headers);
+    }
+    (head.uri, head.version) = (path.into(), Version::HTTP_11);
+    Ok(())
+}
+
+/// Joins all values of a field, and a new one, into one line. Many applications read only one.
+fn append(headers: &mut HeaderMap, name: HeaderName, separator: &str, new: Option<HeaderValue>) {
+    let held: Vec<&[u8]> = headers.get_all(&name).into_iter().map(HeaderValue::as_bytes).collect();
+    let joined = match held.is_empty() {
+        true => new,
+        false => HeaderValue::from_bytes(
+            &held
+                .into_iter()
+                .chain(new.as_ref().map(HeaderValue::as_bytes))
+                .collect::<Vec<_>>()
+                .join(separator.as_bytes()),
+        )
+        .ok(),
+    };
+    joined.into_iter().for_each(|joined| _ = headers.insert(&name, joined));
+}
+
+pub(super) fn add_upgrade(headers: &mut HeaderMap) {
+    headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+}
+
+/// Makes the fields that the client gets of an answer.
+pub(super) fn prepare_answer(headers: &mut HeaderMap, via: &Via) -> Result<(), Problem> {
+    if headers.contains_key(TRANSFER_ENCODING) {
+        // hyper decodes chunks only. The client would get any other coding without its name.
+        if !elements(headers, &TRANSFER_ENCODING).all(|coding| coding.eq_ignore_ascii_case(b"chunked")) {
+            return Err(Problem::NoAnswer);
+        }
+        headers.remove(header::CONTENT_LENGTH);
+    }
+    remove_own(headers, |_| false);
+    headers.append(VIA, via.value.clone());
+    Ok(())
+}

@@ -1,0 +1,187 @@
+//! Follows the HTTP/1 requests of a connection, and finds those that servers disagree about. Such a request could smuggle another one
+//! past a proxy in front of this one.
+//!
+//! hyper parses the requests. It accepts some of these, and does not show their bytes afterwards.
+
+/// The longest head of a request, in bytes.
+pub const HEAD_BYTES_MAX: usize = 64 << 10;
+/// How much of a line is kept. The lines that say where a body ends are shorter.
+const KEPT_BYTES: usize = 64;
+
+/// What is wrong with a request.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub enum Flaw {
+    /// Its head has more than [`HEAD_BYTES_MAX`].
+    LongHead,
+    /// A line ends without a carriage return.
+    BareLineFeed,
+    /// Its fields do not say in exactly one way where its body ends.
+    UnclearLength,
+}
+
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+enum Part {
+    #[default]
+    RequestLine,
+    Fields,
+    /// So many bytes of the body are left.
+    Body(u64),
+    ChunkSize,
+    /// So many bytes of a chunk are left, with its line end.
+    Chunk(u64),
+    Trailers,
+}
+
+/// Where a connection is in its requests.
+#[derive(Debug, Default)]
+pub struct Framing {
+    part: Part,
+    /// The beginning of the present line, its length, and its last byte.
+    line: Vec<u8>,
+    line_bytes: usize,
+    last: u8,
+    head_bytes: usize,
+    /// What the fields so far say of the body.
+    body: Option<Part>,
+    /// How many requests have ended.
+    requests: u64,
+    flaw: Option<Flaw>,
+}
+
+impl Framing {
+    /// The first request with a flaw, counted from 0. Nothing after it can be trusted.
+    pub fn flaw(&self) -> Option<(u64, Flaw)> {
+        self.flaw.map(|flaw| (self.requests, flaw))
+    }
+
+    /// Whether a head has arrived in part.
+    pub fn is_within_head(&self) -> bool {
+        self.flaw.is_none() && self.head_bytes > 0 && matches!(self.part, Part::RequestLine | Part::Fields)
+    }
+
+    /// Follows the next bytes of the connection.
+    pub fn follow(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() && self.flaw.is_none() {
+            let taken = match self.part {
+                Part::Body(left) | Part::Chunk(left) => self.skip(left, bytes.len()),
+                _ => self.read_line(bytes),
+            };
+            bytes = &bytes[taken..];
+        }
+    }
+
+    fn skip(&mut self, left: u64, arrived: usize) -> usize {
+        let taken = left.min(arrived as u64);
+        match (self.part, left - taken) {
+            (Part::Body(_), 0) => self.end_request(),
+            (Part::Body(_), left) => self.part = Part::Body(left),
+            (_, 0) => self.part = Part::ChunkSize,
+            (_, left) => self.part = Part::Chunk(left),
+        }
+        taken as usize
+    }
+
+    fn read_line(&mut self, bytes: &[u8]) -> usize {
+        let end = bytes.iter().position(|byte| *byte == b'\n');
+        let (text, taken) = end.map_or((bytes, bytes.len()), |end| (&bytes[..end], end + 1));
+        self.line.extend_from_slice(&text[..text.len().min(KEPT_BYTES - self.line.len())]);
+        (self.line_bytes, self.last) = (self.line_bytes + text.len(), text.last().copied().unwrap_or(self.last));
+        if matches!(self.part, Part::RequestLine | Part::Fields) {
+            self.head_bytes += taken;
+        }
+        if self.head_bytes > HEAD_BYTES_MAX {
+            self.flaw = Some(Flaw::LongHead);
+        } else if end.is_some() {
+            self.flaw = self.end_line().err();
+            self.line.clear();
+            (self.line_bytes, self.last) = (0, 0);
+        }
+        taken
+    }
+
+    fn end_line(&mut self) -> Result<(), Flaw> {
+        if self.last != b'\r' {
+            return Err(Flaw::BareLineFeed);
+        }
+        match (self.part, self.line_bytes == 1) {
+            // Some clients send an empty line after a body.
+            (Part::RequestLine, true) => self.head_bytes = 0,
+            (Part::RequestLine, false) => self.part = Part::Fields,
+            (Part::Fields, false) => self.read_field()?,
+            (Part::Fields, true) => match self.body.take() {
+                None | Some(Part::Body(0)) => self.end_request(),
+                Some(body) => self.part = body,
+            },
+            (Part::ChunkSize, _) => {
+                let digits =
+                    self.line.split(|byte| !byte.is_ascii_hexdigit()).next().filter(|digits| digits.len() < KEPT_BYTES);
+                let size = digits.and_then(|digits| number(digits, 16)).ok_or(Flaw::UnclearLength)?;
+                self.part = if size == 0 { Part::Trailers } else { Part::Chunk(size.saturating_add(2)) };
+            }
+            (Part::Trailers, true) => self.end_request(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn read_field(&mut self) -> Result<(), Flaw> {
+        let value = |name: &[u8]| {
+            let (held, value) = self.line.split_at_checked(name.len())?;
+            held.eq_ignore_ascii_case(name).then(|| value.trim_ascii())
+        };
+        let said = match (value(b"content-length:"), value(b"transfer-encoding:")) {
+            (Some(length), _) => number(length, 10).map(Part::Body),
+            (_, Some(coding)) => coding.eq_ignore_ascii_case(b"chunked").then_some(Part::ChunkSize),
+            (None, None) => return Ok(()),
+        };
+        let is_clear = said.is_some() && self.line_bytes <= KEPT_BYTES && self.body.is_none();
+        self.body = said;
+        if is_clear { Ok(()) } else { Err(Flaw::UnclearLength) }
+    }
+
+    fn end_request(&mut self) {
+        (self.part, self.head_bytes) = (Part::RequestLine, 0);
+        self.requests += 1;
+    }
+}
+
+fn number(digits: &[u8], radix: u32) -> Option<u64> {
+    u64::from_str_radix(std::str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?, radix).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Three requests whose bodies look like flawed heads.
+    const GOOD: &str = "POST / HTTP/1.1\r\nCONTENT-length:  5 \r\n\r\na\nb\n\n\r\nGET / HTTP/1.1\r\nx-content-length: x\r\n\r\n\
+        PUT / HTTP/1.1\r\nTransfer-Encoding: Chunked\r\n\r\nA;a=b\r\n0\r\n\r\n\n\n\n\n\n\r\n0\r\nContent-Length: 1\r\n\r\n";
+
+    #[test]
+    fn a_flaw_is_found_in_its_request_however_the_bytes_arrive() {
+        let (long, padded) =
+            (format!("x: {}\r\n", "x".repeat(HEAD_BYTES_MAX)), format!("Content-Length: {}5\r\n", "0".repeat(60)));
+        for (fields, flaw) in [
+            ("Host: a\r\n", None),
+            ("Host: a\n", Some(Flaw::BareLineFeed)),
+            (&*long, Some(Flaw::LongHead)),
+            (&*padded, Some(Flaw::UnclearLength)),
+            ("Content-Length: 1\r\nTransfer-Encoding: chunked\r\n", Some(Flaw::UnclearLength)),
+            ("Transfer-Encoding: chunked\r\nContent-Length: 0\r\n", Some(Flaw::UnclearLength)),
+            ("Content-Length: 1\r\nContent-Length: 1\r\n", Some(Flaw::UnclearLength)),
+            ("Content-Length: +1\r\n", Some(Flaw::UnclearLength)),
+            ("Transfer-Encoding: gzip, chunked\r\n", Some(Flaw::UnclearLength)),
+        ] {
+            let all = format!("{GOOD}POST / HTTP/1.1\r\n{fields}\r\n");
+            for size in [1, 2, 7, all.len()] {
+                let mut framing = Framing::default();
+                all.as_bytes().chunks(size).for_each(|bytes| framing.follow(bytes));
+                assert_eq!(
+                    (framing.flaw(), framing.is_within_head()),
+                    (flaw.map(|flaw| (3, flaw)), false),
+                    "{fields:.40}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The instances of the application that this node knows, kept in step with its view.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use super::Shared;
+use super::application::{Application, Health, TAG};
+use super::connections::{IDLE_MAX, Instance};
+use super::routing::{Affinity, Route, Routes, Standing};
+use crate::membership::{Phase, State};
+use crate::{NodeId, Swimring, View};
+
+/// The instances under one view.
+pub(super) struct Instances {
+    pub(super) view: Arc<View>,
+    pub(super) routes: Routes,
+    all: BTreeMap<NodeId, Arc<Instance>>,
+    /// Rises with each choice, so that instances that are equally busy take turns.
+    turn: AtomicU64,
+}
+
+impl Instances {
+    /// Those of the node's present view. They keep the connections that they had `before`.
+    pub(super) fn of(node: &Swimring, near: Option<&Arc<Application>>, before: Option<&Self>) -> Self {
+        let (view, mut members, mut all) = (node.view(), BTreeMap::new(), BTreeMap::new());
+        for member in view.members().filter(|member| member.state.is_present()) {
+            let Some((_, health)) = member.record.profile().tags.iter().find(|(key, _)| key == TAG) else { continue };
+            let (process, is_cordoned) = (member.record.instance(), member.record.phase() == Phase::Draining);
+            members.insert(
+                process.node,
+                Standing { health: Health::of(health), is_cordoned, is_suspect: member.state == State::Suspect },
+            );
+            let known =
+                before.and_then(|before| before.all.get(&process.node)).filter(|known| known.process == process);
+            let new = || Arc::new(Instance::new(process, near.filter(|_| process.node == node.id()).cloned()));
+            all.insert(process.node, known.map_or_else(new, Arc::clone));
+        }
+        Self { view, routes: Routes { me: node.id(), members }, all, turn: AtomicU64::new(0) }
+    }
+
+    pub(super) fn choose(&self, affinity: Affinity, passed: &[NodeId]) -> Option<(Route, &Arc<Instance>)> {
+        let load = |id: NodeId| {
+            // Any order that differs from one choice to the next will do.
+            let shuffled = (id.to_u128() as u64).wrapping_mul(2 * self.turn.fetch_add(1, Relaxed) + 1);
+            (self.all.get(&id).map_or(0, |instance| instance.running()), shuffled)
+        };
+        let route = self.routes.choose(self.view.ring(), affinity, passed, load)?;
+        Some((route, self.all.get(&route.to)?))
+    }
+
+    pub(super) fn is_well(&self, id: NodeId) -> bool {
+        self.routes.members.get(&id).is_some_and(|standing| standing.health == Health::Well)
+    }
+
+    /// Closes connections that are not needed. With `all`, every idle one.
+    pub(super) fn close_idle(&self, all: bool) {
+        self.all.iter().for_each(|(id, instance)| instance.close_idle(all || !self.is_well(*id)));
+    }
+}
+
+/// Follows the view, and closes idle connections, until the node ends.
+pub(super) async fn follow(shared: Arc<Shared>) {
+    let (mut changes, mut ticks) = (shared.node.changes(), tokio::time::interval(IDLE_MAX / 2));
+    changes.mark_changed();
+    loop {
+        tokio::select! {
+            () = shared.node.ended() => return,
+            Ok(()) = changes.changed() => {
+                let next = Instances::of(&shared.node, shared.application.as_ref(), Some(&shared.instances()));
+                shared.instances.send_replace(Arc::new(next));
+            }
+            _ = ticks.tick() => {}
+        }
+        shared.instances().close_idle(false);
+    }
+}
+
+impl Shared {
+    pub(super) fn instances(&self) -> Arc<Instances> {
+        Arc::clone(&self.instances.borrow())
+    }
+
+    /// Waits until a stream has to end: its key has moved, its instance leaves, or this door closes.
+    pub(super) fn ending(&self, affinity: Affinity, at: NodeId) -> impl Future<Output = ()> + Send + Sync + use<> {
+        let (mut instances, closing) = (self.instances.subscribe(), self.closing.clone());
+        async move {
+            let moved = async {
+                _ = instances.wait_for(|now| !now.routes.keeps(now.view.ring(), affinity, at)).await;
+            };
+            closing.run_until_cancelled(moved).await;
+        }
+    }
+}

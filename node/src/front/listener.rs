@@ -1,0 +1,200 @@
+//! Accepts the connections of clients, limits them, and closes them when they are idle or the node stops.
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use tokio_io_timeout::TimeoutStream;
+use tokio_util::sync::CancellationToken;
+
+use super::fields::Client;
+use super::framing::HEAD_BYTES_MAX;
+use super::guarded::{Guarded, Progress};
+use super::{Shared, proxy};
+use crate::server::{Acceptor, HandshakeError, ServerCertificate, client_places, client_tcp};
+
+/// Most connections of clients, WebSockets included. An idle one takes about 20 KiB.
+const CONNECTIONS_MAX: usize = 32_768;
+/// A connection is closed once no request has begun or run for one to two times this long. Balancers in front usually close theirs after 60 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// How long a client may read nothing of what is sent to it.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long an idle connection stays open when the node stops. Its client may be about to send a request.
+const LAST_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long to wait after accepting a connection has failed: too many files may be open.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Most requests at once on a connection with HTTP/2, and how many bytes of one body and of all may be in flight there.
+const HTTP2_STREAMS_MAX: u32 = 100;
+const HTTP2_WINDOWS: (u32, u32) = (256 << 10, 1 << 20);
+
+const TOO_MANY: &[u8] =
+    b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 1\r\nx-swimring-outcome: not_executed\r\ncontent-length: 0\r\n\r\n";
+const NEEDS_TLS: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 22\r\n\r\nthis port needs HTTPS\n";
+
+/// Where a [`Door`](super::Door) takes requests.
+pub struct FrontListener {
+    socket: TcpListener,
+    tls: Option<Arc<Acceptor>>,
+}
+
+impl std::fmt::Debug for FrontListener {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FrontListener").field("socket", &self.socket).field("has_tls", &self.tls.is_some()).finish()
+    }
+}
+
+impl FrontListener {
+    /// For HTTP/1.1, and HTTP/2 with prior knowledge.
+    pub fn plain(socket: TcpListener) -> Self {
+        Self { socket, tls: None }
+    }
+
+    /// For HTTPS, with HTTP/2 or 1.1.
+    pub fn tls(socket: TcpListener, certificate: &ServerCertificate) -> Self {
+        Self { socket, tls: Some(Arc::new(Acceptor::new(certificate, &[b"h2", b"http/1.1"]))) }
+    }
+
+    async fn accept(self, shared: &Arc<Shared>, places: &Arc<Semaphore>) {
+        loop {
+            let Ok((stream, address)) = self.socket.accept().await else {
+                sleep(RETRY_AFTER).await;
+                continue;
+            };
+            let Ok(place) = Arc::clone(places).try_acquire_owned() else {
+                shared.counts.note_turned_away();
+                // A new connection has room for it. A client with TLS could not read it.
+                _ = stream
+                    .into_std()
+                    .map(|mut stream| self.tls.is_none().then(|| std::io::Write::write(&mut stream, TOO_MANY)));
+                continue;
+            };
+            client_tcp::prepare(&stream);
+            let progress = Progress::new(place);
+            shared.clients.spawn(begin(
+                Arc::clone(shared),
+                (stream, address.ip().to_canonical()),
+                self.tls.clone(),
+                progress,
+            ));
+        }
+    }
+}
+
+pub(super) async fn serve(shared: Arc<Shared>, listeners: Vec<FrontListener>, closing: CancellationToken) {
+    let places = client_places::open("front", CONNECTIONS_MAX);
+    closing
+        .run_until_cancelled(join_all(listeners.into_iter().map(|listener| listener.accept(&shared, &places))))
+        .await;
+    shared.leaving.cancel();
+    shared.closing.cancel();
+    shared.clients.close();
+    if timeout(shared.settings.drain + LAST_REQUEST_TIMEOUT, shared.clients.wait()).await.is_err() {
+        tracing::warn!(
+            connections = shared.clients.len(),
+            "the time to drain is over: the node cuts off the requests of some clients"
+        );
+    }
+    shared.instances().close_idle(true);
+}
+
+/// Waits until the node stops, and a client has had time for a last request.
+async fn closed(shared: &Shared) {
+    shared.closing.cancelled().await;
+    sleep(LAST_REQUEST_TIMEOUT).await;
+}
+
+/// Serves a connection from its first byte on. Until then it takes no buffers.
+async fn begin(
+    shared: Arc<Shared>,
+    (stream, address): (TcpStream, IpAddr),
+    tls: Option<Arc<Acceptor>>,
+    progress: Arc<Progress>,
+) {
+    tokio::select! {
+        _ = stream.readable() => {}
+        () = sleep(IDLE_TIMEOUT) => return,
+        () = closed(&shared) => return,
+    }
+    let is_trusted = shared.settings.trusted_proxies.iter().any(|network| network.0.contains(&address));
+    let client = Client::new(address, tls.is_some(), is_trusted);
+    let Some(tls) = tls else { return Box::pin(converse(shared, stream, client, progress)).await };
+    match Box::pin(tls.accept(stream)).await {
+        Ok(stream) => Box::pin(converse(shared, stream, client, progress)).await,
+        Err(HandshakeError::Plain(stream)) => {
+            let mut stream = Box::new(Guarded::new(stream, progress));
+            _ = stream.write_all(NEEDS_TLS).await;
+            _ = stream.shutdown().await;
+        }
+        // Not a warning: strangers cause these all day.
+        Err(problem) => tracing::debug!(%problem, client = %address, "a TLS handshake has failed"),
+    }
+}
+
+async fn converse(
+    shared: Arc<Shared>,
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    client: Client,
+    progress: Arc<Progress>,
+) {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    // Longer than a head may be, so that the door explains what is wrong with one that is a little too long.
+    builder.http1().max_buf_size(2 * HEAD_BYTES_MAX).header_read_timeout(None);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(HTTP2_STREAMS_MAX)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .initial_stream_window_size(HTTP2_WINDOWS.0)
+        .initial_connection_window_size(HTTP2_WINDOWS.1)
+        .max_send_buf_size(HEAD_BYTES_MAX);
+    let mut stream = TimeoutStream::new(stream);
+    stream.set_write_timeout(Some(WRITE_TIMEOUT));
+    let stream = TokioIo::new(Guarded::new(Box::pin(stream), Arc::clone(&progress)));
+    let (for_requests, connection) = (Arc::clone(&shared), Arc::new((client, Arc::clone(&progress))));
+    let service = service_fn(move |request| {
+        proxy::answer(Arc::clone(&for_requests), Arc::clone(&connection), request).map(Ok::<_, Infallible>)
+    });
+    let mut serving = pin!(builder.serve_connection_with_upgrades(stream, service));
+    // In a task of its own, so that no request has to poll these timers.
+    let (to_watch, watched) = (Arc::clone(&shared), Arc::clone(&progress));
+    let mut ends = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
+        tokio::select! {
+            () = idle(&watched) => {}
+            () = closed(&to_watch) => {}
+        }
+    }));
+    // An error concerns only this client, which has seen it.
+    tokio::select! {
+        biased;
+        _ = &mut serving => return,
+        _ = &mut ends => serving.as_mut().graceful_shutdown(),
+    }
+    tokio::select! {
+        _ = serving => {}
+        () = idle(&progress) => {}
+    }
+}
+
+/// Waits until no request has begun or run for a while.
+async fn idle(progress: &Progress) {
+    loop {
+        let before = (progress.begun.load(Relaxed), progress.running.load(Relaxed));
+        sleep(IDLE_TIMEOUT).await;
+        if before == (progress.begun.load(Relaxed), 0) {
+            return;
+        }
+    }
+}

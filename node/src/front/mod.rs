@@ -1,0 +1,156 @@
+//! The front door: any node takes HTTP requests and WebSockets, and brings them to the right instance of an application.
+//!
+//! ```no_run
+//! use swimring::Swimring;
+//! use swimring::front::{Front, FrontListener, FrontSettings};
+//! use tokio_util::sync::CancellationToken;
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let mut settings = FrontSettings::default();
+//! settings.app = Some("127.0.0.1:3000".parse()?);
+//! settings.keys = vec!["path:2".parse()?];
+//! let (builder, front) = Front::attach(Swimring::builder("a"), settings);
+//! let node = builder.start().await?;
+//! let (door, closing) = (front.start(&node), CancellationToken::new());
+//! let listener = FrontListener::plain(tokio::net::TcpListener::bind("0.0.0.0:80").await?);
+//! let serving = tokio::spawn(door.clone().serve(vec![listener], closing.clone()));
+//! // To stop:
+//! door.drain().await;
+//! closing.cancel();
+//! serving.await?;
+//! node.leave(std::time::Duration::from_secs(5)).await;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The node that a client reaches speaks HTTP with the instance. The node beside that instance only passes bytes on. This module uses
+//! nothing but the public functions of the library.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::application::Application;
+use self::counts::Counts;
+use self::instances::Instances;
+pub use self::listener::FrontListener;
+use self::pins::Pins;
+pub use self::settings::{AppAddress, CookieName, FrontSettings, HealthPath, InvalidSetting, KeyRule, Network};
+use crate::{Builder, Swimring};
+
+mod application;
+mod bodies;
+mod connections;
+mod counts;
+mod fields;
+#[doc(hidden)]
+pub mod framing;
+mod guarded;
+mod instances;
+mod listener;
+mod pages;
+mod pins;
+mod proxy;
+mod routing;
+mod settings;
+mod tunnel;
+mod websocket;
+
+/// The front door of a node that has not started yet.
+#[derive(Debug)]
+pub struct Front {
+    settings: FrontSettings,
+    application: Option<Arc<Application>>,
+}
+
+impl Front {
+    /// Lets the node offer the application beside it to the other members, if `settings` name one. That takes the tag `swimring.app`.
+    pub fn attach(mut builder: Builder, settings: FrontSettings) -> (Builder, Self) {
+        let application = settings.app.clone().map(|address| Arc::new(Application::new(address, &settings)));
+        if let Some(application) = application.clone() {
+            builder = builder.tag(application::TAG, application.health().name());
+            builder = builder.stream_service_everywhere(tunnel::SERVICE, move |stream| {
+                tunnel::serve(Arc::clone(&application), stream)
+            });
+        }
+        (builder, Self { settings, application })
+    }
+
+    /// Begins to watch the application and the members, until the node ends.
+    pub fn start(self, node: &Swimring) -> Door {
+        let Self { settings, application } = self;
+        let shared = Arc::new(Shared {
+            instances: watch::Sender::new(Arc::new(Instances::of(node, application.as_ref(), None))),
+            pins: settings
+                .session_cookie
+                .as_ref()
+                .map(|cookie| Pins::new(cookie, node.derive_key("swimring front door pins"))),
+            via: fields::Via::new(node.hash(&node.id().to_bytes()).0),
+            node: node.clone(),
+            counts: Counts::new(),
+            leaving: CancellationToken::new(),
+            closing: CancellationToken::new(),
+            clients: TaskTracker::new(),
+            settings,
+            application,
+        });
+        shared.application.iter().for_each(|application| _ = tokio::spawn(Arc::clone(application).watch(node.clone())));
+        tokio::spawn(instances::follow(Arc::clone(&shared)));
+        let reporting = Arc::downgrade(&shared);
+        node.on_report(move |question, report| {
+            reporting.upgrade().iter().for_each(|shared| shared.report(question, report))
+        });
+        Door(shared)
+    }
+}
+
+/// The front door of a running node. Clones are the same door.
+#[derive(Clone)]
+pub struct Door(Arc<Shared>);
+
+impl std::fmt::Debug for Door {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Door").field(&self.0.settings).finish()
+    }
+}
+
+struct Shared {
+    node: Swimring,
+    settings: FrontSettings,
+    /// The one beside this node.
+    application: Option<Arc<Application>>,
+    instances: watch::Sender<Arc<Instances>>,
+    pins: Option<Pins>,
+    via: fields::Via,
+    counts: Counts,
+    /// Cancelled when clients should open their next connection elsewhere, and when this node takes no more.
+    leaving: CancellationToken,
+    closing: CancellationToken,
+    /// The connections of clients, WebSockets included.
+    clients: TaskTracker,
+}
+
+impl Door {
+    /// Serves clients until `closing` is cancelled. Then ends their WebSockets and event streams, and waits for their other requests, at most
+    /// for [`FrontSettings::drain`].
+    pub async fn serve(self, listeners: Vec<FrontListener>, closing: CancellationToken) {
+        listener::serve(self.0, listeners, closing).await;
+    }
+
+    /// Asks clients not to keep their connections to this node. [`drain`](Self::drain) does that as well.
+    pub fn dismiss_clients(&self) {
+        self.0.leaving.cancel();
+    }
+
+    /// Lets new requests go to other instances, and waits until the application beside this node has finished those that it has, at most for
+    /// [`FrontSettings::drain`]. It may end then. Returns how many were still running.
+    pub async fn drain(&self) -> usize {
+        self.dismiss_clients();
+        match &self.0.application {
+            Some(application) => application.drain(self.0.settings.drain).await,
+            None => 0,
+        }
+    }
+}

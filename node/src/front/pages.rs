@@ -1,0 +1,137 @@
+//! What a client gets when no instance has answered: a page for people, or JSON for programs. Each says whether the request may have run.
+
+use hyper::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
+use hyper::{HeaderMap, Response, StatusCode};
+
+use super::bodies::Answer;
+use super::fields::Protocol;
+use super::framing::Flaw;
+
+const OUTCOME: HeaderName = HeaderName::from_static("x-swimring-outcome");
+
+/// Why the door answers itself.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum Problem {
+    Flawed(Flaw),
+    Host,
+    Target,
+    Method,
+    Loop,
+    NoInstance,
+    Busy,
+    /// After these, the request may have run.
+    BrokenBody,
+    SlowBody,
+    NoAnswer,
+    LateAnswer,
+}
+
+impl Problem {
+    pub(super) fn may_have_run(self) -> bool {
+        matches!(self, Self::BrokenBody | Self::SlowBody | Self::NoAnswer | Self::LateAnswer)
+    }
+
+    /// Whether the request is at fault. The rest of its connection cannot be trusted then.
+    pub(super) fn is_of_client(self) -> bool {
+        self.described().0.is_client_error() || self == Self::Method
+    }
+
+    /// The status, a word for programs, and a sentence for people.
+    fn described(self) -> (StatusCode, &'static str, &'static str) {
+        let bad = StatusCode::BAD_REQUEST;
+        match self {
+            Self::Flawed(Flaw::LongHead) => (
+                StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+                "head_too_long",
+                "The head of the request has more than 64 KiB. Deleting the cookies of this site may help.",
+            ),
+            Self::Flawed(Flaw::BareLineFeed) => (bad, "line_end", "A line of the request does not end with CR LF."),
+            Self::Flawed(Flaw::UnclearLength) => {
+                (bad, "body_length", "A request may have one Content-Length, or Transfer-Encoding: chunked.")
+            }
+            Self::Host => (bad, "host", "The request needs exactly one valid Host."),
+            Self::Target => (bad, "target", "The target of the request is not a path."),
+            Self::Method => (StatusCode::NOT_IMPLEMENTED, "method", "This server does not take CONNECT."),
+            Self::Loop => {
+                (StatusCode::LOOP_DETECTED, "loop", "The request has come back to a server that it had passed already.")
+            }
+            Self::NoInstance => {
+                (StatusCode::SERVICE_UNAVAILABLE, "no_instance", "The application is not available at the moment.")
+            }
+            Self::Busy => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "busy",
+                "The application is too busy, or cannot be reached at the moment.",
+            ),
+            Self::BrokenBody => (bad, "body_broken", "The body of the request is incomplete or not valid."),
+            Self::SlowBody => {
+                (StatusCode::REQUEST_TIMEOUT, "body_too_slow", "The body of the request has stopped arriving.")
+            }
+            Self::NoAnswer => (StatusCode::BAD_GATEWAY, "no_answer", "The application has given no valid answer."),
+            Self::LateAnswer => {
+                (StatusCode::GATEWAY_TIMEOUT, "answer_too_late", "The application has not answered in time.")
+            }
+        }
+    }
+
+    /// The answer. It repeats nothing that the client has sent.
+    pub(super) fn answer(self, form: Form) -> Response<Answer> {
+        let (status, kind, sentence) = self.described();
+        let (outcome, advice) = match self.may_have_run() {
+            true => ("unknown", "Your request may have been carried out. Check that before you send it again."),
+            false if status == StatusCode::SERVICE_UNAVAILABLE => {
+                ("not_executed", "Your request was not carried out. Please try again in a moment.")
+            }
+            false => ("not_executed", "Your request was not carried out."),
+        };
+        let (code, title) = (status.as_u16(), status.canonical_reason().unwrap_or_default());
+        let (content_type, body) = match form {
+            Form::Page => {
+                let page = include_str!("page.html").replace("{title}", &format!("{code} {title}"));
+                ("text/html; charset=utf-8", page.replace("{sentence}", sentence).replace("{advice}", advice))
+            }
+            Form::Json => {
+                let problem = serde_json::json!({ "status": code, "title": title, "detail": sentence, "kind": kind, "outcome": outcome });
+                ("application/problem+json", format!("{problem}\n"))
+            }
+            Form::Grpc => ("application/grpc", String::new()),
+        };
+        let mut response = Response::new(Answer::own(body.into()));
+        let mut set = |name, value| _ = response.headers_mut().insert(name, HeaderValue::from_static(value));
+        [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "no-store"), (OUTCOME, outcome)]
+            .into_iter()
+            .for_each(|(name, value)| set(name, value));
+        if status == StatusCode::SERVICE_UNAVAILABLE {
+            set(RETRY_AFTER, "1");
+        }
+        if form == Form::Grpc {
+            // UNKNOWN and UNAVAILABLE. Clients would take a 502 for the latter, which they may repeat.
+            set(HeaderName::from_static("grpc-status"), if self.may_have_run() { "2" } else { "14" });
+            set(HeaderName::from_static("grpc-message"), sentence);
+        } else {
+            *response.status_mut() = status;
+        }
+        response
+    }
+}
+
+/// What a client can read.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum Form {
+    Page,
+    /// As in RFC 9457.
+    Json,
+    Grpc,
+}
+
+impl Form {
+    pub(super) fn of(protocol: Protocol, headers: &HeaderMap) -> Self {
+        let is_html =
+            |accepted: &HeaderValue| accepted.as_bytes().windows(9).any(|part| part.eq_ignore_ascii_case(b"text/html"));
+        match protocol {
+            Protocol::Grpc => Self::Grpc,
+            _ if headers.get(ACCEPT).is_some_and(is_html) => Self::Page,
+            _ => Self::Json,
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! The way of one request: finds its instance, tries another where that is safe, and passes the answer on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::body::{Body, Incoming};
+use hyper::header::{CONNECTION, CONTENT_ENCODING, HeaderValue};
+use hyper::upgrade::OnUpgrade;
+use hyper::{Request, Response, StatusCode, Version};
+use hyper_util::rt::TokioIo;
+use smallvec::SmallVec;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::application::Unavailable;
+use super::bodies::{Answer, Ending, Upload, Uploaded};
+use super::connections::{Lease, Wanted};
+use super::fields::{self, Client, Protocol};
+use super::guarded::Progress;
+use super::pages::{Form, Problem};
+use super::routing::Affinity;
+use super::{Shared, websocket};
+use crate::{NodeId, trace};
+
+/// How long a request waits while no instance takes it. One may be starting.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// How long it waits for the instance with its key or session. That is enough to find out that a node has died.
+const BOUND_PATIENCE: Duration = Duration::from_secs(10);
+/// The pause before it tries again.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// Where a request has been, and for how long it has looked for an instance.
+struct Search {
+    affinity: Affinity,
+    wanted: Wanted,
+    since: Instant,
+    passed: SmallVec<[NodeId; 2]>,
+}
+
+/// Answers a request of a client.
+pub(super) async fn answer(
+    shared: Arc<Shared>,
+    connection: Arc<(Client, Arc<Progress>)>,
+    request: Request<Incoming>,
+) -> Response<Answer> {
+    let ((client, progress), (mut head, body)) = (&*connection, request.into_parts());
+    let ((running, flaw), is_http1) = (progress.begin(), head.version < Version::HTTP_2);
+    if !is_http1 {
+        progress.note_other_protocol();
+    }
+    let protocol = Protocol::of(&head, !body.is_end_stream());
+    let form = Form::of(protocol, &head.headers);
+    let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| protocol == Protocol::WebSocket);
+    let mut span = begin_span(&mut head.headers);
+    let answered = async {
+        flaw.filter(|_| is_http1).map_or(Ok(()), |flaw| Err(Problem::Flawed(flaw)))?;
+        fields::prepare_request(&mut head, (protocol, !body.is_end_stream()), client, &shared.via)?;
+        let pin = shared.pins.as_ref().and_then(|pins| pins.take(&mut head.headers));
+        let key = shared.settings.keys.iter().find_map(|rule| rule.find(&head.uri, &head.headers));
+        let affinity =
+            key.map(|key| Affinity::Key(shared.node.hash(&key))).or(pin.map(Affinity::Pin)).unwrap_or(Affinity::None);
+        let (response, lease) =
+            forward(&shared, Request::from_parts(head, Upload::default()), body, (affinity, protocol)).await?;
+        span.iter_mut().for_each(|span| span.describe("swimring.instance", || lease.instance.process.node.to_string()));
+        pass_on(&shared, (response, lease), affinity, upgrade)
+    };
+    let answered = answered.await;
+    let problem = answered.as_ref().err().copied();
+    shared.counts.note_outcome(problem);
+    let mut response = answered.unwrap_or_else(|problem| problem.answer(form));
+    span.iter_mut().for_each(|span| span.describe("http.response.status_code", || response.status().as_str().into()));
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        progress.note_other_protocol();
+    } else if is_http1 && (problem.is_some_and(Problem::is_of_client) || shared.leaving.is_cancelled()) {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    response.body_mut().running = Some(running);
+    response
+}
+
+/// The span of a request that belongs to a trace. It becomes the parent of the application's.
+fn begin_span(headers: &mut hyper::HeaderMap) -> Option<trace::CallSpan> {
+    let parent = headers.get_mut("traceparent")?;
+    let mut context = Bytes::copy_from_slice(parent.as_bytes());
+    let span = trace::of_caller("swimring.front", &mut context);
+    HeaderValue::from_maybe_shared(context).into_iter().for_each(|own| *parent = own);
+    Some(span)
+}
+
+/// Sends a request until an instance answers, or it may have run and must not run again.
+async fn forward(
+    shared: &Shared,
+    mut request: Request<Upload>,
+    body: Incoming,
+    (affinity, protocol): (Affinity, Protocol),
+) -> Result<(Response<Incoming>, Lease), Problem> {
+    let is_grpc = protocol == Protocol::Grpc;
+    let uploaded = (!body.is_end_stream()).then(|| Upload::attach(&mut request, body, is_grpc));
+    // A request that may run twice is sent once more if its instance fails, but only if it has no body: that is not kept.
+    let mut spare = (uploaded.is_none() && request.method().is_idempotent())
+        .then(|| (request.method().clone(), request.uri().clone(), request.headers().clone()));
+    let wanted = if is_grpc { Wanted::Http2 } else { Wanted::Any };
+    let (mut search, mut may_have_run) =
+        (Search { affinity, wanted, since: Instant::now(), passed: SmallVec::new() }, false);
+    loop {
+        let mut lease =
+            search.next(shared).await.map_err(|problem| if may_have_run { Problem::NoAnswer } else { problem })?;
+        let mut failed = match in_time(shared, uploaded.as_deref(), lease.send(request)).await? {
+            Ok(response) => return Ok((response, lease)),
+            Err(failed) => failed,
+        };
+        request = match failed.take_message() {
+            Some(_) if search.since.elapsed() > BOUND_PATIENCE => {
+                return Err(if may_have_run { Problem::NoAnswer } else { Problem::Busy });
+            }
+            Some(unsent) => unsent,
+            None => {
+                let Some((method, uri, headers)) = spare.take().filter(|_| !is_grpc) else {
+                    tracing::debug!(problem = %failed.error(), instance = %lease.instance.process.node, "an instance has not answered");
+                    return Err(uploaded
+                        .and_then(|uploaded| uploaded.problem.get().copied())
+                        .unwrap_or(Problem::NoAnswer));
+                };
+                let mut again = Request::new(Upload::default());
+                (*again.method_mut(), *again.uri_mut(), *again.headers_mut()) = (method, uri, headers);
+                (may_have_run, search.since) = (true, Instant::now());
+                again
+            }
+        };
+        shared.counts.note_retry();
+        // The other connections to that instance may be as broken.
+        lease.instance.close_idle(true);
+        if !is_grpc {
+            search.wanted = Wanted::New;
+        }
+    }
+}
+
+/// Waits for an answer. The time counts from the last piece of the request.
+async fn in_time<T>(
+    shared: &Shared,
+    uploaded: Option<&Uploaded>,
+    answer: impl Future<Output = T>,
+) -> Result<T, Problem> {
+    let (mut answer, mut since) = (std::pin::pin!(answer), Instant::now());
+    loop {
+        match timeout_at(since + shared.settings.answer_timeout, &mut answer).await {
+            Ok(answer) => return Ok(answer),
+            Err(_) => {
+                since =
+                    uploaded.and_then(Uploaded::last_piece).filter(|last| *last > since).ok_or(Problem::LateAnswer)?
+            }
+        }
+    }
+}
+
+impl Search {
+    /// A connection to the best instance that takes the request.
+    async fn next(&mut self, shared: &Shared) -> Result<Lease, Problem> {
+        let mut problem = Problem::NoInstance;
+        loop {
+            let instances = shared.instances();
+            // A node that is still joining does not know where sessions are, and others would not know its pins.
+            let knows_members = instances.view.has_joined() || shared.pins.is_none();
+            let mut patience = PATIENCE;
+            if let Some((route, instance)) = instances.choose(self.affinity, &self.passed).filter(|_| knows_members) {
+                let wanted =
+                    if self.wanted == Wanted::Any && !instances.is_well(route.to) { Wanted::New } else { self.wanted };
+                let why = match instance.lease(&shared.node, wanted).await {
+                    Ok(lease) => return Ok(lease),
+                    Err(why) => why,
+                };
+                if why == Unavailable::Busy {
+                    (problem, patience) = (Problem::Busy, BOUND_PATIENCE);
+                }
+                if (why == Unavailable::Refuses || !route.is_bound) && self.since.elapsed() < BOUND_PATIENCE {
+                    self.passed.push(route.to);
+                    continue;
+                }
+            }
+            if self.since.elapsed() >= patience {
+                return Err(problem);
+            }
+            self.passed.clear();
+            Box::pin(sleep(RETRY_AFTER)).await;
+        }
+    }
+}
+
+/// Makes the answer of an instance the answer to the client. `upgrade`: the connection of a client that has asked for a WebSocket.
+fn pass_on(
+    shared: &Shared,
+    (response, lease): (Response<Incoming>, Lease),
+    affinity: Affinity,
+    upgrade: Option<OnUpgrade>,
+) -> Result<Response<Answer>, Problem> {
+    let ((mut head, body), at, drain) = (response.into_parts(), lease.instance.process.node, shared.settings.drain);
+    let is_websocket = fields::has_element(&head.headers, &hyper::header::UPGRADE, "websocket");
+    fields::prepare_answer(&mut head.headers, &shared.via)?;
+    shared.pins.iter().for_each(|pins| pins.add(&mut head.headers, at));
+    shared.counts.note_route(lease.instance.is_near());
+    // The client's connection does not end because the application speaks HTTP/1.0.
+    head.version = Version::HTTP_11;
+    if head.status == StatusCode::SWITCHING_PROTOCOLS {
+        let (client, application) =
+            upgrade.filter(|_| is_websocket).zip(head.extensions.remove::<OnUpgrade>()).ok_or(Problem::NoAnswer)?;
+        fields::add_upgrade(&mut head.headers);
+        let ending = shared.ending(affinity, at);
+        shared.clients.spawn(async move {
+            let _running = lease;
+            if let (Ok(client), Ok(application)) = tokio::join!(client, application) {
+                websocket::pass_on(TokioIo::new(client), TokioIo::new(application), ending, drain).await;
+            }
+        });
+        return Ok(Response::from_parts(head, Answer::default()));
+    }
+    // In a compressed stream, the door cannot see where events end. It must not end in the middle, either.
+    let is_event_stream =
+        || fields::has_type(&head.headers, "text/event-stream") && !head.headers.contains_key(CONTENT_ENCODING);
+    let ending =
+        body.size_hint().exact().is_none().then(|| Ending::new(shared.ending(affinity, at), drain, is_event_stream()));
+    Ok(Response::from_parts(head, Answer::passed(body, lease, ending)))
+}

@@ -1,0 +1,208 @@
+//! The settings of a front door, and how each is read from text.
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+use std::str::FromStr;
+use std::time::Duration;
+
+use hyper::header::HeaderName;
+use hyper::http::uri::{Authority, PathAndQuery};
+use hyper::{HeaderMap, Uri};
+use ipnet::IpNet;
+use percent_encoding::percent_decode;
+
+/// What a front door does. Give all nodes the same `keys` and `session_cookie`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct FrontSettings {
+    /// The application beside this node. Default: none, so all requests go to other nodes.
+    pub app: Option<AppAddress>,
+    /// The application is well while it answers `GET` for this path with 2xx or 3xx. Default: while it accepts connections.
+    pub health: Option<HealthPath>,
+    /// Where requests have their key. The first rule that finds one counts. Default: nowhere.
+    pub keys: Vec<KeyRule>,
+    /// The cookie of the application's sessions. A request without a key goes to the instance that has set it. Default: none.
+    pub session_cookie: Option<CookieName>,
+    /// The proxies whose `Forwarded` and `X-Forwarded-*` fields are passed on. Default: none.
+    pub trusted_proxies: Vec<Network>,
+    /// How long requests may go on once their instance or this node leaves, or their key has moved. A shorter time cuts off long requests, a
+    /// longer one slows deploys. Default: 30 s.
+    pub drain: Duration,
+    /// How long an instance may take to begin its answer, once it has the whole request. Default: 5 min, for long polls.
+    pub answer_timeout: Duration,
+    /// With so many requests and WebSockets, the application beside this node is full. Default: 8,192.
+    pub requests_max: usize,
+}
+
+impl Default for FrontSettings {
+    fn default() -> Self {
+        let (app, health, keys, session_cookie, trusted_proxies) = Default::default();
+        let (drain, answer_timeout) = (Duration::from_secs(30), Duration::from_secs(300));
+        Self { app, health, keys, session_cookie, trusted_proxies, drain, answer_timeout, requests_max: 8_192 }
+    }
+}
+
+/// A text is not a valid setting. The message says what would be.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidSetting(&'static str);
+
+/// Where an application listens for plain HTTP: `HOST:PORT`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AppAddress(pub(super) Authority);
+
+impl FromStr for AppAddress {
+    type Err = InvalidSetting;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSetting> {
+        let text = text.trim().to_ascii_lowercase();
+        let address = text.strip_prefix("http://").unwrap_or(&text).trim_end_matches('/').parse::<Authority>().ok();
+        let is_valid =
+            |address: &Authority| address.port_u16() > Some(0) && !address.host().is_empty() && !text.contains('@');
+        address
+            .filter(is_valid)
+            .map(Self)
+            .ok_or(InvalidSetting("an application is reached over plain HTTP at HOST:PORT, such as 127.0.0.1:3000"))
+    }
+}
+
+impl std::fmt::Display for AppAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The path of a health check, such as `/healthz`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HealthPath(pub(super) PathAndQuery);
+
+impl FromStr for HealthPath {
+    type Err = InvalidSetting;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSetting> {
+        let path = Some(text.trim()).filter(|path| path.starts_with('/')).and_then(|path| path.parse().ok());
+        path.map(Self).ok_or(InvalidSetting("a health check is a path that begins with /, such as /healthz"))
+    }
+}
+
+/// The name of a cookie. Its letter case counts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CookieName(pub(super) String);
+
+impl FromStr for CookieName {
+    type Err = InvalidSetting;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSetting> {
+        // The names of cookies and of fields have the same letters.
+        let name = HeaderName::from_bytes(text.trim().as_bytes()).map(|_| Self(text.trim().into()));
+        name.map_err(|_| InvalidSetting("give the name of the cookie alone, such as connect.sid"))
+    }
+}
+
+/// An IP address, or a network such as `10.0.0.0/8`.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub struct Network(pub(super) IpNet);
+
+impl FromStr for Network {
+    type Err = InvalidSetting;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSetting> {
+        let network = text.trim().parse().or_else(|_| text.trim().parse::<IpAddr>().map(IpNet::from));
+        network.map(Self).map_err(|_| InvalidSetting("a proxy is an IP address, or a network such as 10.0.0.0/8"))
+    }
+}
+
+/// Where a request has its key: `header:NAME`, `path:N` for the Nth segment of the path, or `query:NAME`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeyRule(Source);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Source {
+    Header(HeaderName),
+    /// From 0.
+    Segment(usize),
+    Query(String),
+}
+
+impl FromStr for KeyRule {
+    type Err = InvalidSetting;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSetting> {
+        let (kind, name) = text.split_once(':').map_or((text, ""), |(kind, name)| (kind, name.trim()));
+        let source = match &*kind.trim().to_ascii_lowercase() {
+            "header" => name.parse().ok().map(Source::Header),
+            "path" => name.parse::<usize>().ok().and_then(|number| number.checked_sub(1)).map(Source::Segment),
+            "query" => (!name.is_empty()).then(|| Source::Query(name.into())),
+            "cookie" => {
+                return Err(InvalidSetting(
+                    "a cookie cannot be a key: the instance that makes it does not know which one owns its value, so most sessions would be \
+                     lost; use --session-cookie NAME",
+                ));
+            }
+            _ => None,
+        };
+        source.map(Self).ok_or(InvalidSetting(
+            "a key is header:NAME, query:NAME, or path:N for the Nth segment of the path, from 1 on",
+        ))
+    }
+}
+
+impl KeyRule {
+    /// The key of a request. Different ways to escape it give the same key.
+    pub(super) fn find<'a>(&self, uri: &'a Uri, headers: &'a HeaderMap) -> Option<Cow<'a, [u8]>> {
+        let form = |text: &str| percent_decode(text.replace('+', " ").as_bytes()).collect::<Vec<u8>>();
+        let key: Cow<'a, [u8]> = match &self.0 {
+            Source::Header(name) => headers.get(name)?.as_bytes().into(),
+            Source::Segment(at) => {
+                percent_decode(uri.path().split('/').filter(|part| !part.is_empty()).nth(*at)?.as_bytes()).into()
+            }
+            Source::Query(name) => {
+                let mut pairs = uri.query()?.split('&').filter_map(|pair| pair.split_once('='));
+                form(pairs.find(|(held, _)| form(held) == name.as_bytes())?.1).into()
+            }
+        };
+        Some(key).filter(|key| !key.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_the_same_however_it_is_escaped() {
+        let headers = HeaderMap::from_iter([("x-room".parse().unwrap(), "a b".parse().unwrap())]);
+        for (rule, uri, expected) in [
+            (" Path: 2", "/rooms/a%20b/ws?x=1", Some("a b")),
+            ("path:2", "//rooms//%61%20b", Some("a b")),
+            ("path:2", "/rooms/", None),
+            ("query:room", "/?broom=x&r%6Fom=a+b&room=c", Some("a b")),
+            ("query:room", "/?room=", None),
+            ("header:X-Room", "/", Some("a b")),
+        ] {
+            let uri = uri.parse().unwrap();
+            assert_eq!(
+                rule.parse::<KeyRule>().unwrap().find(&uri, &headers).as_deref(),
+                expected.map(str::as_bytes),
+                "{uri}"
+            );
+        }
+        assert!(
+            ["path:0", "path", "query:", "header:a b", "cookie:sid", ""]
+                .iter()
+                .all(|rule| rule.parse::<KeyRule>().is_err())
+        );
+    }
+
+    #[test]
+    fn an_application_may_be_given_as_a_url() {
+        for text in ["localhost:3000", " HTTP://LocalHost:3000/ "] {
+            assert_eq!(text.parse::<AppAddress>().unwrap().to_string(), "localhost:3000");
+        }
+        assert!(
+            ["3000", ":3000", "a", "https://a:1", "a:1/path", "u@a:1"]
+                .iter()
+                .all(|text| text.parse::<AppAddress>().is_err())
+        );
+    }
+}

@@ -1,0 +1,129 @@
+//! Passes the bytes of a WebSocket on, and closes it in good order when it has to move.
+
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink, split};
+use tokio::time::{sleep, timeout};
+
+/// A close frame with the code 1012, "service restart": the client may connect again.
+const CLOSE: [u8; 4] = [0x88, 2, 0x03, 0xf4];
+/// How long one end may take to close after the other has.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+const BUFFER_BYTES: usize = 8 << 10;
+
+/// Where the frames of the application begin and end (RFC 6455, section 5.2). Their content stays unread.
+#[derive(Debug, Default)]
+struct Frames {
+    /// What has arrived of the head of a frame.
+    head: Vec<u8>,
+    /// The bytes of its content that have not.
+    left: u64,
+    has_closed: bool,
+}
+
+impl Frames {
+    fn is_between(&self) -> bool {
+        self.head.is_empty() && self.left == 0
+    }
+
+    /// Follows bytes, and returns how many. With `stops`, only up to the end of the present frame.
+    fn follow(&mut self, bytes: &[u8], stops: bool) -> usize {
+        let mut at = 0;
+        while at < bytes.len() && !(stops && self.is_between()) {
+            let skipped = self.left.min((bytes.len() - at) as u64);
+            if skipped == 0 {
+                self.head.push(bytes[at]);
+                self.end_head();
+            }
+            self.left -= skipped;
+            at += skipped.max(1) as usize;
+        }
+        at
+    }
+
+    fn end_head(&mut self) {
+        let [first, second, rest @ ..] = &self.head[..] else { return };
+        let length = match (second & 0x7f, rest) {
+            (126, [_, _]) | (127, [_, _, _, _, _, _, _, _]) => {
+                rest.iter().fold(0, |length, byte| length << 8 | u64::from(*byte))
+            }
+            (126 | 127, _) => return,
+            (length, _) => length.into(),
+        };
+        self.has_closed |= first & 0x0f == 8;
+        // A server does not mask its frames. If it does, the key counts as content.
+        self.left = length.saturating_add(if second & 0x80 == 0 { 0 } else { 4 });
+        self.head.clear();
+    }
+}
+
+/// Runs until one end has closed. After `ending`, the client gets a close frame as soon as the present frame is complete, or is cut off
+/// after `drain`. Its answer to that frame tells the application.
+pub(super) async fn pass_on(
+    client: impl AsyncRead + AsyncWrite,
+    application: impl AsyncRead + AsyncWrite,
+    ending: impl Future<Output = ()>,
+    drain: Duration,
+) {
+    let ((mut from_client, mut to_client), (mut from_app, mut to_app)) = (split(client), split(application));
+    let has_to_end = tokio_util::sync::CancellationToken::new();
+    let downwards = async {
+        let (mut frames, mut buffer) = (Frames::default(), vec![0; BUFFER_BYTES]);
+        while !(has_to_end.is_cancelled() && frames.is_between()) {
+            let count = tokio::select! {
+                count = from_app.read(&mut buffer) => count.ok().filter(|count| *count > 0)?,
+                () = has_to_end.cancelled(), if frames.is_between() => break,
+            };
+            to_client.write_all(&buffer[..frames.follow(&buffer[..count], has_to_end.is_cancelled())]).await.ok()?;
+            to_client.flush().await.ok()?;
+        }
+        if !frames.has_closed {
+            to_client.write_all(&CLOSE).await.ok()?;
+            to_client.flush().await.ok()?;
+        }
+        timeout(CLOSE_TIMEOUT, copy(&mut from_app, &mut sink())).await.ok()?.ok()
+    };
+    let upwards = async {
+        _ = copy(&mut from_client, &mut to_app).await;
+        // The application may have sent its last frames already.
+        _ = to_app.shutdown().await;
+        sleep(CLOSE_TIMEOUT).await;
+    };
+    let overdue = async {
+        ending.await;
+        has_to_end.cancel();
+        sleep(drain.max(CLOSE_TIMEOUT)).await;
+    };
+    tokio::select! {
+        _ = downwards => {}
+        () = upwards => {}
+        () = overdue => {}
+    }
+    drop((from_app, to_app));
+    _ = timeout(CLOSE_TIMEOUT, to_client.shutdown()).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_each_frame_is_found_however_the_bytes_arrive() {
+        let frames = [
+            vec![0x89, 0],
+            [&[0x01, 3][..], b"\x88\x7f\x7e"].concat(),
+            [&[0x80, 126, 1, 0][..], &[0x88; 256]].concat(),
+            [&[0x82, 127, 0, 0, 0, 0, 0, 1, 0, 0][..], &[0x88; 65_536]].concat(),
+            CLOSE.to_vec(),
+        ];
+        for size in [1, 3, 100_000] {
+            let mut followed = Frames::default();
+            for frame in &frames {
+                assert!(!followed.has_closed && followed.follow(&frame[..1], false) == 1);
+                let rest = [&frame[1..], &CLOSE].concat();
+                assert_eq!(rest.chunks(size).map(|bytes| followed.follow(bytes, true)).sum::<usize>(), frame.len() - 1);
+            }
+            assert!(followed.has_closed && followed.is_between());
+        }
+    }
+}
