@@ -250,7 +250,7 @@ fn a_node_serves_the_values_that_the_first_format_saved() {
 fn the_first_list_of_keys_after_a_start_is_complete() {
     let testbed = Testbed::new();
     let mut nodes = filled(&testbed);
-    nodes.iter_mut().for_each(|node| node.signal(rustix::process::Signal::TERM));
+    nodes.iter_mut().for_each(|node| node.signal(Signal::TERM));
     nodes.iter_mut().for_each(|node| assert_eq!(node.wait_for_exit(), Some(0)));
     let nodes = start_all(&testbed);
     let keys = served(&nodes[2], "KEYS *");
