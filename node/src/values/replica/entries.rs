@@ -416,9 +416,8 @@ impl Entries {
     /// can cause, all nodes take the same one.
     pub fn compare(&self, place: KeyHash, key: &[u8], theirs: (u64, bool, &[u8])) -> Merged {
         let held = self.find(place, key);
-        match held.map(|held| {
-            (held.version, held.is_deleted).cmp(&(theirs.0, theirs.1)).then_with(|| (*held.whole()).cmp(theirs.2))
-        }) {
+        let by_version = |held: &Entry| (held.version, held.is_deleted).cmp(&(theirs.0, theirs.1));
+        match held.map(|held| by_version(held).then_with(|| (*held.whole()).cmp(theirs.2))) {
             Some(Ordering::Equal) => Merged::Same,
             Some(Ordering::Greater) => Merged::Older,
             Some(Ordering::Less) | None => Merged::Newer,

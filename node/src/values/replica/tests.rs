@@ -10,6 +10,7 @@ use super::*;
 
 mod cases;
 mod deaths;
+mod edits;
 
 const NODES: usize = 6;
 const PLACEMENT: Placement = Placement { arcs_log2: 8 };
