@@ -379,13 +379,8 @@ impl Builder {
         let keys = |class| TransportKeys::of(class, &secret, &fingerprint);
         let clock = Clock::new(Arc::clone(&system));
         let relay = Relay::new(&fingerprint, clock.clone(), calls_socket.local_addr());
-        let start = Start {
-            cluster: identity.cluster.clone(),
-            profile,
-            boot: state.boot(),
-            process_id: system.seed(),
-            seed: system.seed(),
-        };
+        let (cluster, process_id, seed) = (identity.cluster.clone(), system.seed(), system.seed());
+        let start = Start { cluster, profile, boot: state.boot(), process_id, seed };
         let mut control = Control::new(clock.now(), config, PeersConfig::default(), start, fingerprint)?;
         control.command(clock.now(), |membership| {
             membership.remember_contacts(state.contacts());
@@ -442,13 +437,7 @@ impl Builder {
         };
         let node = Swimring(Arc::new(parts));
         answering.set(Arc::downgrade(&node.0)).expect("it is set once");
-        node.0.extensions.iter().for_each(|extension| extension.start(&node));
-        tokio::spawn(follow(node.clone()));
-        tokio::spawn(keep_identity(node.clone()));
-        if local.ip().is_unspecified() {
-            tokio::spawn(follow_address(node.clone()));
-        }
-        tokio::spawn(discover(node.clone(), local, self.seeds, remembered));
+        start_tasks(&node, local, self.seeds, remembered);
         Ok(node)
     }
 
@@ -487,6 +476,17 @@ impl Builder {
         let address = SocketAddr::new(self.advertise.unwrap_or(local.ip()), port);
         if address.ip().is_unspecified() || port == 0 { Err(StartError::Unspecified(address)) } else { Ok(address) }
     }
+}
+
+/// Starts the extensions of a node, and the tasks that follow its view, identity, address and seeds.
+fn start_tasks(node: &Swimring, local: SocketAddr, seeds: Vec<String>, remembered: Vec<SocketAddr>) {
+    node.0.extensions.iter().for_each(|extension| extension.start(node));
+    tokio::spawn(follow(node.clone()));
+    tokio::spawn(keep_identity(node.clone()));
+    if local.ip().is_unspecified() {
+        tokio::spawn(follow_address(node.clone()));
+    }
+    tokio::spawn(discover(node.clone(), local, seeds, remembered));
 }
 
 impl Debug for Builder {
