@@ -115,6 +115,26 @@ groups:
           summary: "{{ $labels.instance }} cannot save its values. A stop of all nodes could lose them."
           runbook: "Run `swimring status`. Free space or repair the disk; the node tries again by itself."
 
+      # The gauge is also 0 while an application starts or leaves. Raise `for` if that takes longer, as with a long `--drain`.
+      - alert: SwimringAppIll
+        expr: swimring_app_well == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The application beside {{ $labels.instance }} has taken no requests for 5 minutes."
+          runbook: "Run `swimring status`, which says why. Look at the application's log, and check `--app` and `--app-health`."
+
+      # Refused requests are the fault of their clients, and must not hide failures or raise the alert.
+      - alert: SwimringRequestsFail
+        expr: >-
+          sum by (job, instance) (rate(swimring_front_requests_total{outcome=~"not_executed|unknown"}[3m]))
+          > 0.01 * sum by (job, instance) (rate(swimring_front_requests_total{outcome!="refused"}[3m]))
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }}: more than 1 % of the requests at the front door get no answer from the application."
+          runbook: "Run `swimring top`. Not executed: no instance was well or had room. Unknown: an instance gave no valid answer in time, and the request may have run."
+
       # A new command begins with the count 1, which is no increase.
       - alert: SwimringRedisCommandMissing
         expr: >-

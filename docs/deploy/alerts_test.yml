@@ -143,3 +143,60 @@ tests:
         exp_samples:
           - { labels: '{alertname="SwimringRedisCommandMissing", command="BLPOP"}', value: 1 }
       - { expr: 'ALERTS', eval_time: 100m }
+
+  - name: a disk that stays behind
+    interval: 30s
+    input_series:
+      # At a, the disk is slow for a moment. At b, it is full for five minutes.
+      - { series: 'swimring_unsaved_seconds{job="swimring", instance="a"}', values: "0 0 15 45 0x20" }
+      - { series: 'swimring_unsaved_seconds{job="swimring", instance="b"}', values: "0+30x10 0x13" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 1m }
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 90s
+        exp_samples:
+          - { labels: '{alertname="SwimringValuesNotSaved", instance="b"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 6m }
+
+  - name: an application that stays ill
+    interval: 30s
+    input_series:
+      # At a, it restarts. At b, it is ill for ten minutes.
+      - { series: 'swimring_app_well{job="swimring", instance="a"}', values: "1x3 0x3 1x30" }
+      - { series: 'swimring_app_well{job="swimring", instance="b"}', values: "1x3 0x19 1x14" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 210s }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 6m }
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{alertname="SwimringAppIll", instance="b"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 13m }
+
+  - name: requests at the front door that keep failing
+    interval: 30s
+    input_series:
+      # At a, no instance takes some requests, among many bad ones. At b, some get no answer.
+      - { series: 'swimring_front_requests_total{job="swimring", instance="a", outcome="answered"}', values: "0+100x40" }
+      - { series: 'swimring_front_requests_total{job="swimring", instance="a", outcome="refused"}', values: "0+1000x40" }
+      - { series: 'swimring_front_requests_total{job="swimring", instance="a", outcome="not_executed"}', values: "0+2x40" }
+      - { series: 'swimring_front_requests_total{job="swimring", instance="b", outcome="answered"}', values: "0+100x40" }
+      - { series: 'swimring_front_requests_total{job="swimring", instance="b", outcome="unknown"}', values: "0+2x40" }
+      # At c, clients send bad requests, and an instance crashes once. At d, there are no requests.
+      - { series: 'swimring_front_requests_total{job="swimring", instance="c", outcome="answered"}', values: "0+100x40" }
+      - { series: 'swimring_front_requests_total{job="swimring", instance="c", outcome="refused"}', values: "0+100x40" }
+      - { series: 'swimring_front_requests_total{job="swimring", instance="c", outcome="unknown"}', values: "0x9 200x30" }
+      - { series: 'swimring_front_requests_total{job="swimring", instance="d", outcome="answered"}', values: "0x40" }
+      - { series: 'swimring_front_requests_total{job="swimring", instance="d", outcome="unknown"}', values: "0x40" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 4m }
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="SwimringRequestsFail", instance="a"}', value: 1 }
+          - { labels: '{alertname="SwimringRequestsFail", instance="b"}', value: 1 }
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="SwimringRequestsFail", instance="a"}', value: 1 }
+          - { labels: '{alertname="SwimringRequestsFail", instance="b"}', value: 1 }
