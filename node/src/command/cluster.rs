@@ -1,5 +1,7 @@
 //! Commands about the whole cluster: they ask one node, which asks all others. Those about one node are in `admin.rs`.
 
+mod front;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -157,6 +159,7 @@ impl Endpoint<'_> {
             outln!("");
             outln!("cluster {}, as {} sees it at {}", overview.cluster, overview.own, overview.at);
             show_members(&overview.members, &BTreeMap::new());
+            show_doors(&overview.members, &front::Rates::new());
         }
         Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
     }
@@ -282,6 +285,10 @@ impl Endpoint<'_> {
                 clear();
                 outln!("{}", plain(&overview.summary));
                 show_members(&overview.members, &rates);
+                let requests = before.as_ref().map(|(at, before)| {
+                    front::rates(&front::doors(&before.members), &front::doors(&overview.members), now - *at)
+                });
+                show_doors(&overview.members, &requests.unwrap_or_default());
             }
             if super::is_output_closed() {
                 return Ok(ExitCode::SUCCESS);
@@ -382,6 +389,10 @@ fn show_members(members: &[MemberOverview], rates: &BTreeMap<String, f64>) {
     if picked.len() < members.len() {
         outln!("and {} more, which `swimring members` lists", members.len() - picked.len());
     }
+}
+
+fn show_doors(members: &[MemberOverview], rates: &front::Rates) {
+    front::table(front::doors(members), rates).iter().for_each(|line| outln!("{line}"));
 }
 
 /// Microseconds in at most seven characters.
