@@ -208,8 +208,7 @@ async fn events(State(overviews): State<Overviews>, Query(After { after }): Quer
     let mut entries = overviews.node.entries(after.saturating_sub(NOTICED_WITHIN_MS)).await;
     entries.sort_by_key(|(_, entry)| entry.at_ms);
     let next = entries.last().map_or(after, |(_, entry)| entry.at_ms.max(after));
-    // These only say that a problem is over.
-    entries.retain(|(_, entry)| !["state_stored", "identity_usable", "seed_known"].contains(&&*entry.event));
+    entries.retain(|(_, entry)| entry.is_problem || !HARMLESS.contains(&&*entry.event));
     drop_repeated(&mut entries);
     entries.retain(|(_, entry)| entry.at_ms > after);
     let events = entries.split_off(entries.len().saturating_sub(EVENTS_MAX));
@@ -235,6 +234,10 @@ fn drop_repeated(entries: &mut Vec<(String, Entry)>) {
         entry.event.is_empty() || is_new
     });
 }
+
+/// The events that only say that a problem is over, or that a start or a stop goes as planned. They would be listed as problems.
+const HARMLESS: [&str; 7] =
+    ["state_stored", "identity_usable", "seed_known", "loaded", "app_well", "app_leaving", "app_drained"];
 
 /// The events that are about members. All others are problems.
 const ABOUT_MEMBERS: [&str; 5] = ["joined", "ready", "draining", "left", "down"];
