@@ -11,7 +11,7 @@ export const TOKEN = '5d1f0c0de5d1f0c0de5d1f0c0de5d1f0';
 export const POLICY =
   "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; img-src data:; " +
   "base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-export const SITUATIONS = ['well', 'dead', 'cut_off', 'calls_blocked', 'views_differ', 'moving', 'hostile', 'sparse'];
+export const SITUATIONS = ['well', 'dead', 'cut_off', 'calls_blocked', 'views_differ', 'moving', 'front', 'hostile', 'sparse'];
 
 /** Names that a page must show as they are. Each would set `window.broken` if it ran. */
 export const HOSTILE = [
@@ -21,6 +21,8 @@ export const HOSTILE = [
   '\u202Egnp.exe',
   'a-name-without-any-place-to-break-it-that-goes-on-and-on-and-on-and-on-and-on-and-on-and-on-and-on-and-on',
 ];
+
+const ILLNESS = '/health answers 500';
 
 const digest = text => {
   let hash = 0x811c9dc5;
@@ -171,6 +173,16 @@ export class Cluster {
             advice: `look whether ${victim} and ${self} can reach each other in both directions`,
           },
         ];
+      case 'front':
+        return [
+          {
+            severity: 'warning',
+            kind: 'app_ill',
+            members: [victim],
+            text: `the application at ${victim} is ill, and its requests go to other instances: ${ILLNESS}`,
+            advice: "look at the application's log, and check --app and --app-health",
+          },
+        ];
       case 'hostile':
         return [
           {
@@ -184,6 +196,32 @@ export class Cluster {
       default:
         return [];
     }
+  }
+
+  /** The second member's application leaves, the fourth member has none, and the fifth has no door either. */
+  front(name, index) {
+    if (this.situation === 'hostile') return { app: index === 2 ? HOSTILE[0] : 'ill', problem: HOSTILE[index % HOSTILE.length] };
+    if (this.situation !== 'front' || (index === 4 && name !== this.victim)) return undefined;
+    const app = name === this.victim ? 'ill' : index === 1 ? 'leaving' : index === 3 ? null : 'well';
+    const since = pace => Math.round(pace * this.elapsed());
+    return {
+      app,
+      problem: app === 'ill' ? ILLNESS : null,
+      running: app === 'well' ? 17 : 0,
+      answered: 50_000 + since(200),
+      refused: 4 + since(index === 0 ? 30 : 0),
+      not_executed: since(index === 0 ? 20 : 0),
+      unknown: 2 + since(index === 0 ? 10 : 0),
+    };
+  }
+
+  /** The second member cannot write, and the fourth waits for the saved values of another node. */
+  saving(index) {
+    const well = { is_loading: false, awaited: [], awaited_members: 0, file_bytes: 3 << 20, unsaved_for_s: 0, problem: null, damaged_bytes: 0 };
+    if (this.situation === 'hostile') return { ...well, awaited: [HOSTILE[0]], problem: HOSTILE[1] };
+    if (this.situation !== 'front') return null;
+    if (index === 1) return { ...well, unsaved_for_s: 90, problem: 'No space left on device', damaged_bytes: 4_096 };
+    return index === 3 ? { ...well, is_loading: true, awaited: ['old-1'] } : well;
   }
 
   report(name, index) {
@@ -219,7 +257,8 @@ export class Cluster {
         p50_us: 90 + Math.round(chance(`p50 ${name}`) * 80),
         p99_us: Math.round((700 + chance(`p99 ${name}`) * 600) * (hit ? 4 : 1)),
       },
-      data: { entries, bytes: entries * 870, entries_max: 1_000_000, bytes_max: 1 << 30, ...moving },
+      data: { entries, bytes: entries * 870, entries_max: 1_000_000, bytes_max: 1 << 30, ...moving, saving: this.saving(index) },
+      front: this.front(name, index),
       certificate_expires: new Date(
         this.started + (name === names.at(-1) && situation === 'dead' ? 5 : 300 + (index % 60)) * 86_400_000,
       ).toISOString(),
@@ -362,7 +401,11 @@ export class Cluster {
       bytes: 120,
       expires_s: 1_740,
       believed: Object.fromEntries(owners.map(name => [name, this.situation === 'views_differ' && name === this.victim ? name : owner])),
-      text: [`${owner} owns it, and has a value of 120 bytes`, `${copy} has the copy, and would take over if ${owner} died`],
+      text: [
+        ...(this.situation === 'front' ? [`requests with this key go to the application at ${owner}`] : []),
+        `${owner} owns it, and has a value of 120 bytes`,
+        `${copy} has the copy, and would take over if ${owner} died`,
+      ],
     };
   }
 }

@@ -249,6 +249,7 @@ if (!real) {
     calls_blocked: /c cannot be reached for calls/,
     views_differ: /c believes that a is dead/,
     moving: /^All well/,
+    front: /the application at c is ill/,
     hostile: /<img src=x/,
     sparse: /did not answer/,
   };
@@ -289,6 +290,64 @@ if (!real) {
     }),
   );
 
+  await visit({ members: 3, situation: 'well' }, page =>
+    check('a cluster without a front door or saved values shows neither', async () => {
+      await page.locator('.open').first().click();
+      assert.doesNotMatch(await text(page, 'body'), /front door|application|requests|saving|on disk/i);
+    }),
+  );
+  await visit({ members: 6, situation: 'front', hash: `#token=${TOKEN}` }, async (page, { mock }) => {
+    const column = async place => (await page.locator(`#front tbody tr > :nth-child(${place})`).allInnerTexts()).map(one => one.trim());
+    const rates = async () => (await page.locator('#front tbody tr:first-child td').allInnerTexts()).slice(1, 5).map(Number);
+    await check('the front door shows each application, and why one is ill', async () => {
+      assert.deepEqual(await column(1), ['a', 'b', 'c', 'd', 'f', 'All 5']);
+      assert.deepEqual(await column(2), ['well', 'leaving', 'well', 'none', 'ill', '']);
+      assert.match(await text(page, '#front'), /at f is ill: \/health answers 500/);
+      assert.match(await text(page, '#figures'), /Applications well\s+2 of 4/);
+    });
+    await check('requests a second are shown by outcome', async () => {
+      await until('no rates', rates, shown => [200, 30, 20, 10].every((pace, i) => Math.abs(shown[i] - pace) <= 2));
+      assert.equal(await page.locator('#front tbody tr:first-child .tone.error').count(), 2);
+    });
+    await check('the details of a member show its application, and how it saves', async () => {
+      for (const [member, wanted] of Object.entries({
+        a: /the disk keeps up.*3\.0\sMiB.*Application\s+well.*answered, \d+ refused/s,
+        b: /not on disk for 1\smin 30\ss.*No space left on device.*Damaged at its start\s+4\.0\sKiB/s,
+        d: /has not loaded.*Waits for the values of\s+old-1/s,
+        f: /Application\s+ill\s*: \/health answers 500/,
+      })) {
+        const button = page.locator('.open', { hasText: member });
+        await button.click();
+        assert.match(await text(page, '#members .facts'), wanted);
+        await button.click();
+      }
+    });
+    await check('the search for keys says where requests go', async () => {
+      await page.fill('#key', 'room-7');
+      await page.press('#key', 'Enter');
+      assert.match(await text(page, '#found li:first-child'), /^requests with this key go to the application at/);
+    });
+    await check('a phone shows the failed requests without scrolling', async () => {
+      await page.setViewportSize({ width: 360, height: 700 });
+      assert(await page.locator('#front .scroll').evaluate(table => table.scrollWidth <= table.clientWidth));
+    });
+    await check('the front door disappears with the last member that has one', async () => {
+      mock.cluster.situation = 'well';
+      await page.locator('#front-panel').waitFor({ state: 'hidden' });
+    });
+  });
+  for (const [scheme, width] of Object.entries({ light: 320, dark: 1280 })) {
+    await visit({ members: 300, situation: 'front', scheme, width }, page =>
+      check(`300 front doors: the ill application comes first, and axe finds nothing serious at ${width} pixels`, async () => {
+        assert.equal(await text(page, '#front tbody tr:first-child th'), 'web-017');
+        assert.equal(await page.locator('#front tbody tr').count(), 9);
+        await page.locator('.open').first().click();
+        assert(!(await isWide(page)), 'the page is too wide');
+        assert.deepEqual(await violations(page), []);
+      }),
+    );
+  }
+
   for (const width of [1280, 360]) {
     await visit({ members: 6, situation: 'hostile', width, hash: `#token=${TOKEN}` }, page =>
       check(`hostile text stays text, at ${width} pixels`, async () => {
@@ -298,6 +357,7 @@ if (!real) {
         await page.locator('#found dl').waitFor();
         const shown = await page.locator('#members tbody tr:not(.more) bdi').allTextContents();
         for (const name of HOSTILE) assert(shown.includes(name.replace('\u202E', '\\u202e')), `${name} is not shown as it is`);
+        for (const part of ['#front', '#members .facts']) assert((await text(page, part)).includes(HOSTILE[1]), `${part} lacks the reason`);
         assert.equal(await page.evaluate(() => globalThis.broken), undefined);
         assert.equal(await page.locator('img, iframe, object, a, body script ~ script').count(), 0);
         assert(!(await isWide(page)), 'the page is too wide');
