@@ -85,7 +85,7 @@ mod tests {
         pins.add(&mut answer, instance);
         let set: Vec<&str> = answer.get_all(SET_COOKIE).iter().map(|cookie| cookie.to_str().unwrap()).collect();
         // Browsers keep pins through upgrades, so this never changes.
-        let pin = "sid.swimring=000000000000000000000000000000ab-PINSIGNATURE";
+        let pin = "sid.swimring=000000000000000000000000000000ab-6ceadfc6d983f5971c54055e3842b870";
         assert_eq!(set[2..], [format!("{pin}; Path=/app; Max-Age=0; HttpOnly")]);
 
         let forged = pin.replace("ab-", "ac-");
