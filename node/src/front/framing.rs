@@ -106,6 +106,10 @@ impl Framing {
         match (self.part, self.line_bytes == 1) {
             // Some clients send an empty line after a body.
             (Part::RequestLine, true) => self.head_bytes = 0,
+            // HTTP/2 begins like this. Its frames are no heads, and they never end.
+            (Part::RequestLine, false) if self.requests == 0 && self.line == b"PRI * HTTP/2.0\r" => {
+                self.part = Part::Body(u64::MAX);
+            }
             (Part::RequestLine, false) => self.part = Part::Fields,
             (Part::Fields, false) => self.read_field()?,
             (Part::Fields, true) => match self.body.take() {

@@ -79,7 +79,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Guarded<S> {
     /// Whether the client has taken too long for a head that the node waits for.
     fn poll_too_slow(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let begun = self.progress.begun.load(Relaxed);
-        if !self.framing.is_within_head() || self.progress.running.load(Relaxed) > 0 {
+        // After a flaw, the end of a head cannot be found any more.
+        let is_waiting = self.framing.is_within_head() || self.framing.flaw().is_some();
+        if !is_waiting || self.progress.running.load(Relaxed) > 0 {
             self.head_timer = None;
             return Poll::Pending;
         }
