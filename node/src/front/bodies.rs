@@ -59,6 +59,7 @@ struct Uploading {
     /// Reading the body would tell the client to send it.
     held_back: Option<Wait>,
     may_pause: bool,
+    is_http2: bool,
     /// Runs while the client sends nothing.
     silence: Option<Pin<Box<Sleep>>>,
     uploaded: Arc<Uploaded>,
@@ -66,7 +67,12 @@ struct Uploading {
 
 impl Upload {
     /// Gives a request the body of its client. `may_pause`: the body is a stream of messages.
-    pub(super) fn attach(request: &mut Request<Self>, body: Incoming, may_pause: bool) -> Arc<Uploaded> {
+    pub(super) fn attach(
+        request: &mut Request<Self>,
+        body: Incoming,
+        may_pause: bool,
+        is_http2: bool,
+    ) -> Arc<Uploaded> {
         let held_back = request.headers().contains_key(hyper::header::EXPECT).then(|| {
             let continues = Arc::new(Notify::new());
             let wanted = Arc::clone(&continues);
@@ -78,8 +84,14 @@ impl Upload {
             Box::pin(async move { _ = timeout(CONTINUE_TIMEOUT, wanted.notified()).await }) as Wait
         });
         let uploaded = Arc::new(Uploaded::default());
-        request.body_mut().0 =
-            Some(Box::new(Uploading { body, held_back, may_pause, silence: None, uploaded: Arc::clone(&uploaded) }));
+        request.body_mut().0 = Some(Box::new(Uploading {
+            body,
+            held_back,
+            may_pause,
+            is_http2,
+            silence: None,
+            uploaded: Arc::clone(&uploaded),
+        }));
         uploaded
     }
 }
@@ -111,6 +123,10 @@ impl Body for Upload {
         upload.silence = None;
         upload.uploaded.last.lock().iter_mut().for_each(|last| **last = Some(Instant::now()));
         let Ok(mut piece) = piece.transpose() else { return upload.fail(Problem::BrokenBody) };
+        // hyper takes a reset with the code NO_ERROR for the end of the body.
+        if piece.is_none() && upload.is_http2 && !upload.body.is_end_stream() {
+            return upload.fail(Problem::BrokenBody);
+        }
         // Some servers add trailers to the fields of the head.
         if let Some(trailers) = piece.as_mut().and_then(Frame::trailers_mut) {
             trailers

@@ -60,7 +60,8 @@ pub(super) async fn answer(
         let affinity =
             key.map(|key| Affinity::Key(shared.node.hash(&key))).or(pin.map(Affinity::Pin)).unwrap_or(Affinity::None);
         let (response, lease) =
-            forward(&shared, Request::from_parts(head, Upload::default()), body, (affinity, protocol)).await?;
+            forward(&shared, Request::from_parts(head, Upload::default()), (body, !is_http1), (affinity, protocol))
+                .await?;
         span.iter_mut().for_each(|span| span.describe("swimring.instance", || lease.instance.process.node.to_string()));
         pass_on(&shared, (response, lease), affinity, upgrade)
     };
@@ -91,11 +92,11 @@ fn begin_span(headers: &mut hyper::HeaderMap) -> Option<trace::CallSpan> {
 async fn forward(
     shared: &Shared,
     mut request: Request<Upload>,
-    body: Incoming,
+    (body, is_http2): (Incoming, bool),
     (affinity, protocol): (Affinity, Protocol),
 ) -> Result<(Response<Incoming>, Lease), Problem> {
     let is_grpc = protocol == Protocol::Grpc;
-    let uploaded = (!body.is_end_stream()).then(|| Upload::attach(&mut request, body, is_grpc));
+    let uploaded = (!body.is_end_stream()).then(|| Upload::attach(&mut request, body, is_grpc, is_http2));
     // A request that may run twice is sent once more if its instance fails, but only if it has no body: that is not kept.
     let mut spare = (uploaded.is_none() && request.method().is_idempotent())
         .then(|| (request.method().clone(), request.uri().clone(), request.headers().clone()));
