@@ -161,6 +161,9 @@ pub(crate) struct Node {
     pub(crate) redis: Option<String>,
     /// The address of `--redis-tls`.
     pub(crate) redis_tls: Option<String>,
+    /// The addresses of `--front` and `--front-tls`.
+    pub(crate) front: Option<String>,
+    pub(crate) front_tls: Option<String>,
     /// The address of `--metrics`.
     pub(crate) metrics: Option<String>,
     log: PathBuf,
@@ -216,6 +219,8 @@ impl Node {
             http: field("http"),
             redis: field("redis"),
             redis_tls: field("redis_tls"),
+            front: field("front"),
+            front_tls: field("front_tls"),
             metrics: field("metrics"),
             log,
             process,

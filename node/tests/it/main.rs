@@ -11,6 +11,7 @@ mod example;
 mod export;
 mod firewall;
 mod first_release_paths;
+mod front;
 mod harness;
 mod hostile;
 mod identities;

@@ -1,0 +1,118 @@
+//! An instance of a small application. It echoes bodies, says its name in `x-instance`, and adds the fields that a request has in `x-add`.
+
+use std::io::Write;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex};
+
+use tokio::net::TcpSocket;
+
+use super::wire::{Message, Wire};
+use crate::harness::TIMEOUT;
+
+/// The test itself answers a request with this field.
+pub(super) const HOLD: &str = "x-hold: yes";
+/// An answer for such a request.
+pub(super) const DONE: &str = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 4\r\n\r\ndone";
+
+/// The head of a request that the test answers, and the application's end of its connection.
+pub(super) struct Held {
+    pub(super) request: Message,
+    pub(super) wire: Wire,
+}
+
+struct State {
+    name: &'static str,
+    is_well: AtomicBool,
+    /// The heads of all requests but health checks.
+    seen: Mutex<Vec<Message>>,
+    held: Sender<Held>,
+}
+
+pub(super) struct App {
+    pub(super) address: SocketAddr,
+    /// Keeps other tests off the port while the application does not listen.
+    _reserved: TcpSocket,
+    listener: Option<Arc<TcpListener>>,
+    state: Arc<State>,
+    held: Receiver<Held>,
+}
+
+impl Drop for App {
+    fn drop(&mut self) {
+        self.stop_listening();
+    }
+}
+
+impl App {
+    pub(super) fn start(name: &'static str) -> Self {
+        let reserved = TcpSocket::new_v4().expect("a socket can be made");
+        reserved.set_reuseaddr(true).expect("the option exists");
+        reserved.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a port is free");
+        let (address, (sender, held)) = (reserved.local_addr().expect("it is bound"), channel());
+        let state = Arc::new(State { name, is_well: AtomicBool::new(true), seen: Mutex::default(), held: sender });
+        let mut app = Self { address, _reserved: reserved, listener: None, state, held };
+        app.listen();
+        app
+    }
+
+    pub(super) fn listen(&mut self) {
+        let listener = Arc::new(TcpListener::bind(self.address).expect("the port is reserved"));
+        self.listener = Some(Arc::clone(&listener));
+        let state = Arc::clone(&self.state);
+        std::thread::spawn(move || {
+            for stream in listener.incoming().map_while(Result::ok) {
+                let state = Arc::clone(&state);
+                std::thread::spawn(move || state.serve(Wire::new(stream)));
+            }
+        });
+    }
+
+    /// New connections are refused from now on.
+    pub(super) fn stop_listening(&mut self) {
+        if let Some(listener) = self.listener.take() {
+            _ = rustix::net::shutdown(&*listener, rustix::net::Shutdown::Both);
+        }
+    }
+
+    /// Sets what `/healthz` says.
+    pub(super) fn set_well(&self, is_well: bool) {
+        self.state.is_well.store(is_well, Relaxed);
+    }
+
+    pub(super) fn seen(&self) -> Vec<Message> {
+        self.state.seen.lock().expect("no thread has panicked").clone()
+    }
+
+    pub(super) fn last_seen(&self) -> Message {
+        self.seen().pop().expect("a request has arrived")
+    }
+
+    /// Waits for the next request with [`HOLD`].
+    #[track_caller]
+    pub(super) fn held(&self) -> Held {
+        self.held.recv_timeout(TIMEOUT).expect("the request reaches this instance")
+    }
+}
+
+impl State {
+    fn serve(&self, mut wire: Wire) -> Option<()> {
+        loop {
+            let request = wire.head()?;
+            if request.line.starts_with("GET /healthz ") {
+                let status = if self.is_well.load(Relaxed) { "204 No Content" } else { "500 Ill" };
+                return wire.stream().write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).ok();
+            }
+            self.seen.lock().ok()?.push(request.clone());
+            if request.field("x-hold").is_some() {
+                return self.held.send(Held { request, wire }).ok();
+            }
+            let request = wire.complete(request)?;
+            let added: String = request.all("x-add").iter().map(|field| format!("{field}\r\n")).collect();
+            let (name, length) = (self.name, request.body.len());
+            let head = format!("HTTP/1.1 200 OK\r\nx-instance: {name}\r\n{added}content-length: {length}\r\n\r\n");
+            wire.stream().write_all(&[head.as_bytes(), &request.body].concat()).ok()?;
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! What operators see of the door: its options, `status`, `explain` and the metrics.
+
+use super::routing::log_in;
+use super::{Site, ask};
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, text};
+
+fn admin(node: &Node, command: &[&str]) -> String {
+    text(&run(&[command, &["--admin", &node.admin.to_string_lossy()]].concat()).stdout)
+}
+
+#[test]
+fn a_node_with_wrong_options_exits_and_says_why() {
+    let testbed = Testbed::new();
+    testbed.issue("ca", "a", "a", "2");
+    for (options, reason) in [
+        ("--front 127.0.0.1:0 --key cookie:sid", "use --session-cookie"),
+        ("--front 127.0.0.1:0 --key path:0", "from 1 on"),
+        ("--front 127.0.0.1:0 --key path:1 --session-cookie sid", "cannot be used with"),
+        ("--front 127.0.0.1:0 --session-cookie sid=1", "name of the cookie"),
+        ("--front 127.0.0.1:0 --trust-proxy everybody", "an IP address"),
+        ("--front 127.0.0.1:0 --app-health /healthz", "--app <"),
+        ("--app 3000", "HOST:PORT"),
+        ("--key path:1", "without --front"),
+        ("--front-tls 127.0.0.1:0", "--tls-cert"),
+    ] {
+        let mut command = testbed.node_command("a", "a", &[], &options.split(' ').collect::<Vec<_>>());
+        // A node that starts after all ends at once.
+        let output = command.arg("--until-stdin-closes").output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{options}");
+        assert!(text(&output.stderr).contains(reason), "{options}: {}", text(&output.stderr));
+    }
+}
+
+#[test]
+fn status_explain_and_the_metrics_show_requests_and_an_ill_application() {
+    let mut site = Site::new(2, &["--key", "path:1"]);
+    let (key, door) = (site.key_of("b"), &site.nodes[0]);
+    for line in ["GET /", &format!("GET /{key}"), &format!("GET /{key}")] {
+        ask(door, line, &[]).instance();
+    }
+    ask(door, "GET /", &["host: second.test"]);
+    let requests = |outcome| door.metric("swimring_front_requests_total", &[("outcome", outcome)]);
+    assert_eq!(["answered", "refused", "not_executed", "unknown"].map(requests), [3, 1, 0, 0]);
+    assert_eq!(["near", "far"].map(|at| door.metric("swimring_front_routed_total", &[("instance", at)])), [1, 2]);
+    assert_eq!(site.nodes[1].metric("swimring_app_well", &[]), 1);
+    assert!(admin(door, &["explain", &key]).contains("go to the application at b"));
+    assert!(!admin(door, &["status", "--json"]).contains("app_ill"));
+
+    site.apps[1].stop_listening();
+    site.wait_for_health("b", "ill");
+    let door = &site.nodes[0];
+    assert_eq!(site.nodes[1].metric("swimring_app_well", &[]), 0);
+    assert!(admin(door, &["explain", &key]).contains("go to the application at a, because"));
+    eventually("status names the application", TIMEOUT, || {
+        let status = admin(door, &["status"]);
+        (status.contains("application at b is ill") && status.contains("refuses connections")).then_some(())
+    });
+}
+
+#[test]
+fn explain_says_where_a_pin_leads() {
+    let site = Site::new(2, &["--session-cookie", "sid"]);
+    let session = log_in(&site.nodes[1]);
+    let explained = admin(&site.nodes[0], &["explain", session.split_once("; ").unwrap().1]);
+    assert!(explained.contains("it is a pin: its requests go to the application at b"), "{explained}");
+}

@@ -1,0 +1,218 @@
+//! WebSockets, event streams and large bodies, and how they end when their key moves or a node leaves.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+
+use rustix::process::Signal;
+
+use super::app::{App, DONE, Held};
+use super::wire::Wire;
+use super::{Site, ask, head, hold, send};
+use crate::harness::{Node, TIMEOUT, eventually, run};
+
+const UPGRADE: [&str; 3] = ["connection: keep-alive, Upgrade", "upgrade: WebSocket", "sec-websocket-key: a2V5"];
+/// A close frame with the code 1012.
+const RESTART: [u8; 4] = [0x88, 2, 0x03, 0xf4];
+
+/// The client's end of a stream, and the application's.
+type Ends = (Wire, Wire);
+
+fn open_websocket(door: &Node, app: &App, line: &str) -> Ends {
+    let (mut client, Held { request, mut wire }) = hold(door, app, line, &UPGRADE);
+    assert_eq!((request.field("upgrade"), request.field("sec-websocket-key")), (Some("websocket"), Some("a2V5")));
+    // The first frame arrives together with the head.
+    let fields = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-accept: b2s=";
+    wire.send([format!("HTTP/1.1 101 Switching Protocols\r\n{fields}\r\n\r\n").as_bytes(), b"\x81\x02hi"].concat());
+    let answer = client.head().expect("the door answers");
+    assert_eq!((answer.status(), answer.field("sec-websocket-accept")), (101, Some("b2s=")));
+    assert_eq!((answer.field("connection"), answer.field("upgrade")), (Some("upgrade"), Some("websocket")));
+    assert_eq!(client.bytes(4), Some(b"\x81\x02hi".into()));
+    (client, wire)
+}
+
+fn open_events(door: &Node, app: &App, line: &str) -> Ends {
+    let (mut client, Held { mut wire, .. }) = hold(door, app, line, &[]);
+    wire.send("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n");
+    assert_eq!(client.head().map(|answer| answer.status()), Some(200));
+    (client, wire)
+}
+
+#[track_caller]
+fn pass_event((client, app): &mut Ends, event: &str) {
+    app.send_chunk(event);
+    assert_eq!(client.chunk(), Some(event.into()));
+}
+
+/// The client is told to connect again, and its answer tells the application.
+#[track_caller]
+fn expect_restart((mut client, mut app): Ends) {
+    assert_eq!(client.bytes(4), Some(RESTART.into()));
+    let reply = [0x88, 0x82, 0, 0, 0, 0, 0x03, 0xf4];
+    client.send(reply);
+    assert_eq!(app.bytes(reply.len()), Some(reply.into()));
+    app.send(RESTART);
+    drop(app);
+    assert!(client.ends());
+}
+
+#[track_caller]
+fn expect_clean_end((mut client, mut app): Ends) {
+    assert_eq!(client.chunk(), Some(Vec::new()));
+    assert!(app.ends());
+}
+
+/// Bytes in which a shift or a lost piece shows.
+fn pattern(count: usize) -> Vec<u8> {
+    let mut bytes = (0..251).collect::<Vec<u8>>().repeat(count / 251 + 1);
+    bytes.truncate(count);
+    bytes
+}
+
+#[test]
+fn the_bytes_of_a_websocket_pass_unchanged_until_either_end_closes() {
+    let (site, frame) = (Site::near_and_far(&[]), [&[0x82, 126, 0x80, 0][..], &pattern(0x8000)].concat());
+    for door in &site.nodes {
+        let (mut client, mut app) = open_websocket(door, &site.apps[0], "GET /");
+        for _ in 0..4 {
+            client.send(&frame);
+            assert!(app.bytes(frame.len()).unwrap() == frame);
+            app.send(&frame);
+            assert!(client.bytes(frame.len()).unwrap() == frame);
+        }
+        client.send("last");
+        drop(client);
+        assert_eq!(app.rest(), "last");
+
+        let (mut client, mut app) = open_websocket(door, &site.apps[0], "GET /");
+        app.send("last");
+        drop(app);
+        assert_eq!(client.rest(), "last");
+    }
+}
+
+#[test]
+fn a_connection_stays_http_unless_client_and_application_agree_on_a_websocket() {
+    let site = Site::near_and_far(&[]);
+    for door in &site.nodes {
+        let mut client = send(door, head("GET /", &UPGRADE) + &head("GET /next", &["x-real-ip: 192.0.2.7"]));
+        assert_eq!((client.message().instance(), client.message().instance()), ("a", "a"));
+        assert_eq!(site.apps[0].last_seen().field("x-real-ip"), None);
+
+        let (mut client, mut held) = hold(door, &site.apps[0], "GET /", &[]);
+        held.wire.send("HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n");
+        assert_eq!(client.message().outcome(), (502, "unknown"));
+    }
+}
+
+#[test]
+fn events_arrive_one_by_one() {
+    let site = Site::near_and_far(&[]);
+    for door in &site.nodes {
+        let mut ends = open_events(door, &site.apps[0], "GET /");
+        (0..100).for_each(|number| pass_event(&mut ends, &format!("data: {number}\n\n")));
+        ends.1.send_chunk("");
+        assert_eq!(ends.0.chunk(), Some(Vec::new()));
+    }
+}
+
+#[test]
+fn a_large_body_goes_up_and_down() {
+    let (site, body) = (Site::near_and_far(&[]), pattern(16 << 20));
+    for door in &site.nodes {
+        let mut client = send(door, head("POST /", &[&format!("content-length: {}", body.len())]));
+        client.send(&body);
+        assert!(client.message().body == body);
+    }
+}
+
+#[test]
+fn when_a_key_moves_its_streams_end_after_the_present_frame_or_event_and_others_go_on() {
+    let site = Site::new(2, &["--key", "path:1"]);
+    let (line, app) = (format!("GET /{}", site.key_of("b")), &site.apps[1]);
+    let mut unmoved = open_events(&site.nodes[1], &site.apps[0], &format!("GET /{}", site.key_of("a")));
+    let open = |door| {
+        let (mut socket, mut events) = (open_websocket(door, app, &line), open_events(door, app, &line));
+        socket.1.send(b"\x81\x04ha");
+        assert_eq!(socket.0.bytes(4).unwrap(), b"\x81\x04ha");
+        pass_event(&mut events, "data: ha");
+        (open_websocket(door, app, &line), open_events(door, app, &line), socket, events)
+    };
+    let streams: Vec<_> = site.nodes.iter().map(open).collect();
+
+    assert!(run(&["cordon", "--admin", &site.nodes[1].admin.to_string_lossy()]).status.success());
+    for (idle_socket, idle_events, mut socket, mut events) in streams {
+        expect_restart(idle_socket);
+        expect_clean_end(idle_events);
+        socket.1.send(b"lf\x81\x04late");
+        assert_eq!(socket.0.bytes(2).unwrap(), b"lf");
+        expect_restart(socket);
+        pass_event(&mut events, "lf\n\n");
+        expect_clean_end(events);
+    }
+    site.nodes.iter().for_each(|door| assert_eq!(ask(door, &line, &[]).instance(), "a"));
+    pass_event(&mut unmoved, "data: still here\n\n");
+}
+
+#[test]
+fn streams_end_in_good_order_when_their_door_or_their_instance_leaves() {
+    for leaving in [0, 1] {
+        let mut site = Site::near_and_far(&[]);
+        let (door, app) = (&site.nodes[1], &site.apps[0]);
+        let (socket, events) = (open_websocket(door, app, "GET /"), open_events(door, app, "GET /"));
+        site.nodes[leaving].signal(Signal::TERM);
+        expect_restart(socket);
+        expect_clean_end(events);
+        assert_eq!(site.nodes[leaving].wait_for_exit(), Some(0));
+    }
+}
+
+#[test]
+fn a_node_that_leaves_under_load_costs_no_error_and_says_when_its_application_may_end() {
+    let mut site = Site::new(2, &["--key", "path:1"]);
+    let (line, door) = (format!("POST /{}", site.key_of("b")), site.nodes[0].front.clone().unwrap());
+    let running: Vec<_> = site.nodes.iter().map(|door| hold(door, &site.apps[1], &line, &[])).collect();
+    let (is_over, answered) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let load = || {
+        let (mut client, begun) = (Wire::connect(&door), std::time::Instant::now());
+        while !is_over.load(Relaxed) && begun.elapsed() < TIMEOUT {
+            client.send(head(&line, &["content-length: 4"]) + "milk");
+            assert_eq!(client.message().outcome(), (200, ""));
+            answered.fetch_add(1, Relaxed);
+        }
+    };
+    let wait_for_load = || {
+        let before = answered.load(Relaxed);
+        eventually("more answers", TIMEOUT, || (answered.load(Relaxed) > before + 50).then_some(()));
+    };
+    std::thread::scope(|scope| {
+        (0..4).for_each(|_| _ = scope.spawn(load));
+        wait_for_load();
+        site.nodes[1].signal(Signal::TERM);
+        site.wait_for_health("b", "leaving");
+        for ((mut client, mut held), connection) in running.into_iter().zip([None, Some("close")]) {
+            wait_for_load();
+            assert!(!site.nodes[1].log().contains("app_drained"));
+            held.wire.send(DONE);
+            let answer = client.message();
+            assert_eq!((&answer.body[..], answer.field("connection")), (&b"done"[..], connection));
+        }
+        site.nodes[1].wait_for_log("has finished its requests, and may end");
+        let seen_by_b = site.apps[1].seen().len();
+        assert_eq!(site.nodes[1].wait_for_exit(), Some(0));
+        wait_for_load();
+        is_over.store(true, Relaxed);
+        assert_eq!(site.apps[1].seen().len(), seen_by_b);
+    });
+    assert_eq!(site.apps[0].seen().len() + site.apps[1].seen().len(), answered.into_inner() + 2, "none has run twice");
+}
+
+#[test]
+fn a_request_that_never_ends_keeps_a_node_only_for_the_time_to_drain() {
+    let mut site = Site::new(1, &["--drain", "1"]);
+    let (mut client, mut held) = hold(&site.nodes[0], &site.apps[0], "GET /", &[]);
+    held.wire.send("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n");
+    let answer = client.head().unwrap();
+    site.nodes[0].signal(Signal::TERM);
+    assert!(client.complete(answer).is_none());
+    assert_eq!(site.nodes[0].wait_for_exit(), Some(0));
+    assert!(site.nodes[0].log().contains("app_drained"));
+}

@@ -1,0 +1,154 @@
+//! One end of an HTTP/1 connection, for clients and applications. It sends exactly the bytes that a test gives it.
+
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{Shutdown, TcpStream};
+
+use crate::harness::{TIMEOUT, text};
+
+/// A request or an answer.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Message {
+    pub(super) line: String,
+    /// With names in lower case.
+    pub(super) fields: Vec<(String, String)>,
+    pub(super) body: Vec<u8>,
+    pub(super) trailers: Vec<(String, String)>,
+}
+
+impl Message {
+    pub(super) fn status(&self) -> u16 {
+        self.line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("it is an answer")
+    }
+
+    pub(super) fn all(&self, name: &str) -> Vec<&str> {
+        self.fields.iter().filter(|(held, _)| held == name).map(|(_, value)| value.as_str()).collect()
+    }
+
+    pub(super) fn field(&self, name: &str) -> Option<&str> {
+        self.all(name).first().copied()
+    }
+
+    /// The name of the instance that has answered.
+    #[track_caller]
+    pub(super) fn instance(&self) -> &str {
+        assert_eq!(self.status(), 200, "{}", text(&self.body));
+        self.field("x-instance").expect("an instance has answered")
+    }
+
+    /// The status, and what the door says of whether the request has run.
+    pub(super) fn outcome(&self) -> (u16, &str) {
+        (self.status(), self.field("x-swimring-outcome").unwrap_or_default())
+    }
+}
+
+pub(super) struct Wire(BufReader<TcpStream>);
+
+impl Drop for Wire {
+    fn drop(&mut self) {
+        _ = self.stream().shutdown(Shutdown::Both);
+    }
+}
+
+impl Wire {
+    pub(super) fn new(stream: TcpStream) -> Self {
+        _ = stream.set_nodelay(true);
+        _ = stream.set_read_timeout(Some(TIMEOUT));
+        _ = stream.set_write_timeout(Some(TIMEOUT));
+        Self(BufReader::new(stream))
+    }
+
+    pub(super) fn connect(address: &str) -> Self {
+        Self::new(TcpStream::connect(address).expect("the door accepts connections"))
+    }
+
+    pub(super) fn stream(&self) -> &TcpStream {
+        self.0.get_ref()
+    }
+
+    #[track_caller]
+    pub(super) fn send(&mut self, bytes: impl AsRef<[u8]>) {
+        self.stream().write_all(bytes.as_ref()).expect("the other end takes the bytes");
+    }
+
+    #[track_caller]
+    pub(super) fn send_chunk(&mut self, chunk: &str) {
+        self.send(format!("{:x}\r\n{chunk}\r\n", chunk.len()));
+    }
+
+    /// The next bytes. `None` if the connection ends before them.
+    #[track_caller]
+    pub(super) fn bytes(&mut self, count: usize) -> Option<Vec<u8>> {
+        let mut bytes = vec![0; count];
+        unless_ended(self.0.read_exact(&mut bytes)).map(|()| bytes)
+    }
+
+    /// Waits for the next byte, and says whether the connection has ended instead.
+    #[track_caller]
+    pub(super) fn ends(&mut self) -> bool {
+        unless_ended(self.0.fill_buf()).is_none_or(<[u8]>::is_empty)
+    }
+
+    /// All bytes until the connection ends.
+    #[track_caller]
+    pub(super) fn rest(&mut self) -> String {
+        let mut rest = Vec::new();
+        unless_ended(self.0.read_to_end(&mut rest));
+        text(&rest)
+    }
+
+    #[track_caller]
+    fn line(&mut self) -> Option<String> {
+        let mut line = Vec::new();
+        unless_ended(self.0.read_until(b'\n', &mut line))?;
+        line.strip_suffix(b"\r\n").map(text)
+    }
+
+    fn fields(&mut self) -> Option<Vec<(String, String)>> {
+        let mut fields = Vec::new();
+        while let Some((name, value)) = self.line()?.split_once(':') {
+            fields.push((name.to_lowercase(), value.trim().to_owned()));
+        }
+        Some(fields)
+    }
+
+    /// The next message without its body. `None` if the connection ends first.
+    #[track_caller]
+    pub(super) fn head(&mut self) -> Option<Message> {
+        Some(Message { line: self.line()?, fields: self.fields()?, ..Message::default() })
+    }
+
+    /// The next chunk of a body. The last one is empty, and trailers follow it. `None` if the body is cut off.
+    #[track_caller]
+    pub(super) fn chunk(&mut self) -> Option<Vec<u8>> {
+        let size = usize::from_str_radix(&self.line()?, 16).expect("a chunk begins with its size");
+        let chunk = self.bytes(size)?;
+        (size == 0 || self.line()?.is_empty()).then_some(chunk)
+    }
+
+    /// Adds its body to a head. `None` if the body is cut off.
+    #[track_caller]
+    pub(super) fn complete(&mut self, mut message: Message) -> Option<Message> {
+        if message.field("transfer-encoding").is_none() {
+            let length = message.field("content-length").map_or(0, |length| length.parse().expect("it is a number"));
+            return Some(Message { body: self.bytes(length)?, ..message });
+        }
+        while let Some(chunk) = Some(self.chunk()?).filter(|chunk| !chunk.is_empty()) {
+            message.body.extend(chunk);
+        }
+        Some(Message { trailers: self.fields()?, ..message })
+    }
+
+    #[track_caller]
+    pub(super) fn message(&mut self) -> Message {
+        let head = self.head().expect("a message arrives");
+        self.complete(head).expect("its body is complete")
+    }
+}
+
+/// `None` if the connection has ended. Silence must not pass for an end.
+#[track_caller]
+fn unless_ended<T>(read: std::io::Result<T>) -> Option<T> {
+    let is_silent = read.as_ref().is_err_and(|problem| problem.kind() == ErrorKind::WouldBlock);
+    assert!(!is_silent, "nothing has arrived for {TIMEOUT:?}");
+    read.ok()
+}
