@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, CONTENT_ENCODING, HeaderValue};
 use hyper::upgrade::OnUpgrade;
-use hyper::{Request, Response, StatusCode, Version};
+use hyper::{Method, Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use smallvec::SmallVec;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -49,7 +49,7 @@ pub(super) async fn answer(
         progress.note_other_protocol();
     }
     let protocol = Protocol::of(&head, !body.is_end_stream());
-    let form = Form::of(protocol, &head.headers);
+    let (form, is_get) = (Form::of(protocol, &head.headers), head.method == Method::GET);
     let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| protocol == Protocol::WebSocket);
     let mut span = begin_span(&mut head.headers);
     let answered = async {
@@ -63,7 +63,7 @@ pub(super) async fn answer(
             forward(&shared, Request::from_parts(head, Upload::default()), (body, !is_http1), (affinity, protocol))
                 .await?;
         span.iter_mut().for_each(|span| span.describe("swimring.instance", || lease.instance.process.node.to_string()));
-        pass_on(&shared, (response, lease), affinity, upgrade)
+        pass_on(&shared, (response, lease), (affinity, is_get), upgrade)
     };
     let answered = answered.await;
     let problem = answered.as_ref().err().copied();
@@ -192,7 +192,7 @@ impl Search {
 fn pass_on(
     shared: &Shared,
     (response, lease): (Response<Incoming>, Lease),
-    affinity: Affinity,
+    (affinity, is_get): (Affinity, bool),
     upgrade: Option<OnUpgrade>,
 ) -> Result<Response<Answer>, Problem> {
     let ((mut head, body), at, drain) = (response.into_parts(), lease.instance.process.node, shared.settings.drain);
@@ -215,9 +215,11 @@ fn pass_on(
         });
         return Ok(Response::from_parts(head, Answer::default()));
     }
-    // In a compressed stream, the door cannot see where events end. It must not end in the middle, either.
-    let is_event_stream =
-        || fields::has_type(&head.headers, "text/event-stream") && !head.headers.contains_key(CONTENT_ENCODING);
+    // In a compressed stream, the door cannot see where events end. It must not end in the middle, either. Nor must the answer to a
+    // `POST`: its client does not connect again, and would take a part for the whole.
+    let is_event_stream = || {
+        is_get && fields::has_type(&head.headers, "text/event-stream") && !head.headers.contains_key(CONTENT_ENCODING)
+    };
     let ending =
         body.size_hint().exact().is_none().then(|| Ending::new(shared.ending(affinity, at), drain, is_event_stream()));
     Ok(Response::from_parts(head, Answer::passed(body, lease, ending)))

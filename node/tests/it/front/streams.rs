@@ -90,6 +90,16 @@ fn the_bytes_of_a_websocket_pass_unchanged_until_either_end_closes() {
 }
 
 #[test]
+fn hundreds_of_websockets_cross_one_hop_at_once() {
+    let site = Site::near_and_far(&[]);
+    let sockets: Vec<Ends> = (0..200).map(|_| open_websocket(&site.nodes[1], &site.apps[0], "GET /")).collect();
+    for (number, (mut client, mut app)) in (0..).zip(sockets) {
+        client.send([number]);
+        assert_eq!(app.bytes(1).unwrap(), [number]);
+    }
+}
+
+#[test]
 fn a_connection_stays_http_unless_client_and_application_agree_on_a_websocket() {
     let site = Site::near_and_far(&[]);
     for door in &site.nodes {
@@ -163,6 +173,17 @@ fn streams_end_in_good_order_when_their_door_or_their_instance_leaves() {
         expect_clean_end(events);
         assert_eq!(site.nodes[leaving].wait_for_exit(), Some(0));
     }
+}
+
+#[test]
+fn events_that_answer_a_post_may_finish_when_their_instance_leaves() {
+    let site = Site::new(1, &[]);
+    let (door, app) = (&site.nodes[0], &site.apps[0]);
+    let (mut result, subscription) = (open_events(door, app, "POST /"), open_events(door, app, "GET /"));
+    door.signal(Signal::TERM);
+    expect_clean_end(subscription);
+    pass_event(&mut result, "data: the rest\n\n");
+    pass_event(&mut result, "data: the end\n\n");
 }
 
 #[test]
