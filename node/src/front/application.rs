@@ -1,8 +1,9 @@
 //! The application beside this node: whether it is well, how busy it is, and its end.
 
 use std::io::ErrorKind;
-use std::sync::Arc;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_io_timeout::TimeoutStream;
 
 use super::counts;
 use super::settings::{AppAddress, FrontSettings, HealthPath};
@@ -26,6 +28,8 @@ const CHECK_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// After so many failed checks in a row, an application is ill. One may be a pause of its garbage collector.
 const FAILURES_MAX: u32 = 2;
+/// How long an ill application still gets the requests of its sessions, if it accepts connections. Elsewhere, they would end.
+const SESSIONS_STAY_FOR: Duration = Duration::from_secs(30);
 /// How often a node that leaves looks whether the application has finished.
 const DRAIN_LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -70,6 +74,10 @@ pub(super) struct Application {
     /// The requests of this node's clients, and the connections of other nodes.
     running: AtomicUsize,
     running_max: usize,
+    /// When it last passed a check.
+    last_well: Mutex<Option<Instant>>,
+    /// How long it may read nothing of a request.
+    write_timeout: Duration,
 }
 
 /// Counts as running until it is dropped.
@@ -91,6 +99,8 @@ impl Application {
             health,
             running: AtomicUsize::new(0),
             running_max: settings.requests_max,
+            last_well: Mutex::default(),
+            write_timeout: settings.answer_timeout,
         }
     }
 
@@ -108,21 +118,31 @@ impl Application {
     }
 
     /// Takes one more request, or connection of another node.
-    pub(super) fn admit(self: &Arc<Self>) -> Result<Admitted, Unavailable> {
+    pub(super) fn admit(self: &Arc<Self>, has_session: bool) -> Result<Admitted, Unavailable> {
         // Counted first, so that a drain that begins now waits for it.
         let (before, admitted) = (self.running.fetch_add(1, Relaxed), Admitted(Arc::clone(self)));
         match &*self.health.borrow() {
             (Health::Well, _) if before < self.running_max => Ok(admitted),
             (Health::Well, _) => Err(Unavailable::Busy),
+            (Health::Ill, _) if has_session && before < self.running_max && self.was_well_lately() => Ok(admitted),
             // The first check is not over, and the sessions of this instance may well be there.
             (Health::Ill, why) if why.is_empty() => Err(Unavailable::Busy),
             _ => Err(Unavailable::Refuses),
         }
     }
 
+    fn was_well_lately(&self) -> bool {
+        self.last_well.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < SESSIONS_STAY_FOR)
+    }
+
     /// Opens a connection. If it is refused, the application is ill at once.
-    pub(super) async fn connect(&self) -> Result<TcpStream, Unavailable> {
-        self.open().await.map_err(|problem| {
+    pub(super) async fn connect(&self) -> Result<Pin<Box<TimeoutStream<TcpStream>>>, Unavailable> {
+        let limited = |stream| {
+            let mut stream = TimeoutStream::new(stream);
+            stream.set_write_timeout(Some(self.write_timeout));
+            Box::pin(stream)
+        };
+        self.open().await.map(limited).map_err(|problem| {
             if problem.kind() != ErrorKind::ConnectionRefused {
                 return Unavailable::Busy;
             }
@@ -138,6 +158,9 @@ impl Application {
     }
 
     fn note(&self, checked: Result<(), String>) {
+        if checked.is_ok() {
+            *self.last_well.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        }
         let new = checked.map_or_else(|problem| (Health::Ill, problem), |()| (Health::Well, String::new()));
         self.health.send_if_modified(|held| {
             let changes = held.0 != Health::Leaving && *held != new;

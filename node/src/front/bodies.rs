@@ -16,8 +16,9 @@ use super::fields::tells_of_client;
 use super::guarded::Running;
 use super::pages::Problem;
 
-/// How long a client may send nothing of its body.
+/// How long a client may send nothing of its body. Each byte gives it some of that time back, so it has to send 250 bytes a second.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+const TIME_PER_BYTE: Duration = Duration::from_millis(4);
 /// How long the body of a request with `Expect` waits for the instance to ask for it. Some never do.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -60,6 +61,8 @@ struct Uploading {
     held_back: Option<Wait>,
     may_pause: bool,
     is_http2: bool,
+    /// How long the client may still be silent.
+    patience: Duration,
     /// Runs while the client sends nothing.
     silence: Option<Pin<Box<Sleep>>>,
     uploaded: Arc<Uploaded>,
@@ -89,6 +92,7 @@ impl Upload {
             held_back,
             may_pause,
             is_http2,
+            patience: BODY_TIMEOUT,
             silence: None,
             uploaded: Arc::clone(&uploaded),
         }));
@@ -117,21 +121,25 @@ impl Body for Upload {
             if upload.may_pause {
                 return Poll::Pending;
             }
-            ready!(upload.silence.get_or_insert_with(|| Box::pin(sleep(BODY_TIMEOUT))).as_mut().poll(context));
+            ready!(upload.silence.get_or_insert_with(|| Box::pin(sleep(upload.patience))).as_mut().poll(context));
             return upload.fail(Problem::SlowBody);
         };
-        upload.silence = None;
+        if let Some(silence) = upload.silence.take() {
+            upload.patience = silence.deadline().saturating_duration_since(Instant::now());
+        }
         upload.uploaded.last.lock().iter_mut().for_each(|last| **last = Some(Instant::now()));
         let Ok(mut piece) = piece.transpose() else { return upload.fail(Problem::BrokenBody) };
         // hyper takes a reset with the code NO_ERROR for the end of the body.
         if piece.is_none() && upload.is_http2 && !upload.body.is_end_stream() {
             return upload.fail(Problem::BrokenBody);
         }
+        let bytes = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
+        upload.patience = (upload.patience + TIME_PER_BYTE * bytes as u32).min(BODY_TIMEOUT);
         // Some servers add trailers to the fields of the head.
         if let Some(trailers) = piece.as_mut().and_then(Frame::trailers_mut) {
             trailers
                 .keys()
-                .filter(|name| tells_of_client(name.as_str()))
+                .filter(|name| tells_of_client(name.as_str()) || name.as_str().starts_with("x-swimring-"))
                 .cloned()
                 .collect::<Vec<_>>()
                 .iter()
@@ -241,7 +249,27 @@ impl Body for Answer {
     type Error = Cut;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Piece> {
-        let Self { own, passed, ending, .. } = self.get_mut();
+        let answer = self.get_mut();
+        let piece = answer.poll_piece(context);
+        answer.running.iter_mut().for_each(|running| running.note_waits_for_client(piece.is_ready()));
+        piece
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.own.is_none() && self.passed.is_none()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.passed {
+            Some((body, _)) => body.size_hint(),
+            None => SizeHint::with_exact(self.own.as_ref().map_or(0, Bytes::len) as u64),
+        }
+    }
+}
+
+impl Answer {
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Piece> {
+        let Self { own, passed, ending, .. } = self;
         let Some((body, _)) = passed else { return Poll::Ready(own.take().map(|body| Ok(Frame::data(body)))) };
         if let Some(Poll::Ready(end)) = ending.as_mut().map(|ending| ending.poll(context)) {
             *passed = None;
@@ -257,16 +285,5 @@ impl Body for Answer {
             passed.take().into_iter().for_each(|(_, lease)| lease.give_back());
         }
         Poll::Ready(piece.map(Ok))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.own.is_none() && self.passed.is_none()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &self.passed {
-            Some((body, _)) => body.size_hint(),
-            None => SizeHint::with_exact(self.own.as_ref().map_or(0, Bytes::len) as u64),
-        }
     }
 }

@@ -24,11 +24,15 @@ const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// How many bytes of an answer may be in flight over HTTP/2, and of all answers of a connection.
 const HTTP2_WINDOWS: (u32, u32) = (128 << 10, 64 << 20);
 
+/// Most requests that share a connection with HTTP/2. Usual servers run at least 100, and further ones would wait.
+const HTTP2_REQUESTS_MAX: usize = 64;
+
 /// Sends the requests of one connection.
 #[derive(Debug)]
 enum Sender {
     Http1(http1::SendRequest<Upload>),
-    Http2(http2::SendRequest<Upload>),
+    /// Each request has a reference.
+    Http2(Arc<http2::SendRequest<Upload>>),
 }
 
 /// What a request needs of its connection.
@@ -44,8 +48,8 @@ pub(super) enum Wanted {
 struct Idle {
     /// With the time since when. The last one is the latest.
     http1: Vec<(http1::SendRequest<Upload>, Instant)>,
-    /// All requests that need HTTP/2 share it. With the time of the last one.
-    http2: Option<(http2::SendRequest<Upload>, Instant)>,
+    /// The next requests that need HTTP/2 share it. With the time of the last one.
+    http2: Option<(Arc<http2::SendRequest<Upload>>, Instant)>,
 }
 
 /// One instance of the application.
@@ -86,12 +90,17 @@ impl Instance {
     }
 
     /// Takes an idle connection, or opens one.
-    pub(super) async fn lease(self: &Arc<Self>, node: &Swimring, wanted: Wanted) -> Result<Lease, Unavailable> {
-        let admitted = self.near.as_ref().map(Application::admit).transpose()?;
+    pub(super) async fn lease(
+        self: &Arc<Self>,
+        node: &Swimring,
+        wanted: Wanted,
+        has_session: bool,
+    ) -> Result<Lease, Unavailable> {
+        let admitted = self.near.as_ref().map(|near| near.admit(has_session)).transpose()?;
         self.running.fetch_add(1, Relaxed);
         let mut lease = Lease { instance: Arc::clone(self), sender: self.take_idle(wanted), _admitted: admitted };
         if lease.sender.is_none() {
-            lease.sender = Some(Box::pin(self.open(node, wanted)).await?);
+            lease.sender = Some(Box::pin(self.open(node, wanted, has_session)).await?);
         }
         Ok(lease)
     }
@@ -105,21 +114,24 @@ impl Instance {
             }
             Wanted::New => None,
             Wanted::Http2 => {
-                let (sender, used) = idle.http2.as_mut().filter(|(sender, _)| sender.is_ready())?;
+                let (sender, used) = idle
+                    .http2
+                    .as_mut()
+                    .filter(|(sender, _)| sender.is_ready() && Arc::strong_count(sender) <= HTTP2_REQUESTS_MAX)?;
                 *used = now;
-                Some(Sender::Http2(sender.clone()))
+                Some(Sender::Http2(Arc::clone(sender)))
             }
         }
     }
 
-    async fn open(&self, node: &Swimring, wanted: Wanted) -> Result<Sender, Unavailable> {
+    async fn open(&self, node: &Swimring, wanted: Wanted, has_session: bool) -> Result<Sender, Unavailable> {
         let sender = match &self.near {
             Some(application) => handshake(application.connect().await?, wanted).await,
-            None => handshake(tunnel::open(node, self.process.node).await?, wanted).await,
+            None => handshake(tunnel::open(node, self.process.node, has_session).await?, wanted).await,
         };
         let sender = sender.map_err(|_| Unavailable::Busy)?;
         if let Sender::Http2(shared) = &sender {
-            self.idle().http2 = Some((shared.clone(), Instant::now()));
+            self.idle().http2 = Some((Arc::clone(shared), Instant::now()));
         }
         Ok(sender)
     }
@@ -142,7 +154,7 @@ async fn handshake(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, wan
             .max_send_buf_size(BUFFER_BYTES_MAX);
         let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
         tokio::spawn(connection);
-        return Ok(Sender::Http2(sender));
+        return Ok(Sender::Http2(Arc::new(sender)));
     }
     let (sender, connection) = http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).handshake(TokioIo::new(io)).await?;
     tokio::spawn(connection.with_upgrades());
@@ -157,7 +169,7 @@ impl Lease {
     ) -> Result<Response<Incoming>, TrySendError<Request<Upload>>> {
         match self.sender.as_mut().expect("a lease has its connection until it ends") {
             Sender::Http1(sender) => sender.try_send_request(request).await,
-            Sender::Http2(sender) => Box::pin(sender.try_send_request(request)).await,
+            Sender::Http2(sender) => Box::pin(http2::SendRequest::clone(sender).try_send_request(request)).await,
         }
     }
 

@@ -42,7 +42,7 @@ impl Counts {
         describe_gauge!(APP_WELL, "whether the application beside this node takes requests");
         Self {
             outcomes: OUTCOMES.map(|outcome| (counter!(REQUESTS, "outcome" => outcome), AtomicU64::new(0))),
-            routed: ["far", "near"].map(|instance| counter!(ROUTED, "instance" => instance)),
+            routed: ["far", "near"].map(|route| counter!(ROUTED, "route" => route)),
             retries: counter!(RETRIES),
             turned_away: counter!(TURNED_AWAY),
         }

@@ -234,7 +234,8 @@ pub(super) fn prepare_answer(headers: &mut HeaderMap, via: &Via) -> Result<(), P
         }
         headers.remove(header::CONTENT_LENGTH);
     }
-    remove_own(headers, |_| false);
+    // The application may pass on what another door has told it. That says nothing of this request.
+    remove_own(headers, |name| name == "x-swimring-outcome");
     headers.append(VIA, via.value.clone());
     Ok(())
 }

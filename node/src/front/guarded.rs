@@ -32,23 +32,32 @@ pub(super) struct Progress {
     /// How many requests have begun, and how many of them are not answered completely.
     pub(super) begun: AtomicU64,
     pub(super) running: AtomicUsize,
+    /// How many answers wait for the client to take a piece, by whether they began to in an even or an odd round of [`has_stalled`](Self::has_stalled).
+    waiting: [AtomicUsize; 2],
+    round: AtomicUsize,
 }
 
 /// A request runs until this is dropped.
 #[derive(Debug)]
-pub(super) struct Running(Arc<Progress>);
+pub(super) struct Running(Arc<Progress>, Option<usize>);
 
 impl Progress {
     pub(super) fn new(place: OwnedSemaphorePermit) -> Arc<Self> {
-        let (flaw, is_other_protocol, begun, running) = Default::default();
-        Arc::new(Self { _place: place, flaw, is_other_protocol, begun, running })
+        let (flaw, is_other_protocol, begun, running, waiting, round) = Default::default();
+        Arc::new(Self { _place: place, flaw, is_other_protocol, begun, running, waiting, round })
     }
 
     /// Counts the next request. Also says what is wrong with its framing.
     pub(super) fn begin(self: &Arc<Self>) -> (Running, Option<Flaw>) {
         let number = self.begun.fetch_add(1, Relaxed);
         self.running.fetch_add(1, Relaxed);
-        (Running(Arc::clone(self)), self.flaw.get().filter(|(first, _)| *first <= number).map(|(_, flaw)| *flaw))
+        (Running(Arc::clone(self), None), self.flaw.get().filter(|(first, _)| *first <= number).map(|(_, flaw)| *flaw))
+    }
+
+    /// Whether an answer has waited for the client since before the last call. Over HTTP/2, a client can do that without blocking its socket.
+    pub(super) fn has_stalled(&self) -> bool {
+        let earlier = (self.round.fetch_add(1, Relaxed) + 1) % 2;
+        self.is_other_protocol.load(Relaxed) && self.waiting[earlier].load(Relaxed) > 0
     }
 
     pub(super) fn note_other_protocol(&self) {
@@ -56,8 +65,20 @@ impl Progress {
     }
 }
 
+impl Running {
+    /// Notes whether a piece of the answer waits for the client, or the answer for its instance.
+    pub(super) fn note_waits_for_client(&mut self, waits: bool) {
+        let Self(progress, since) = self;
+        since.take().into_iter().for_each(|round| _ = progress.waiting[round].fetch_sub(1, Relaxed));
+        *since = waits
+            .then(|| progress.round.load(Relaxed) % 2)
+            .inspect(|round| _ = progress.waiting[*round].fetch_add(1, Relaxed));
+    }
+}
+
 impl Drop for Running {
     fn drop(&mut self) {
+        self.note_waits_for_client(false);
         self.0.running.fetch_sub(1, Relaxed);
     }
 }
@@ -149,5 +170,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
             }
         }
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[test]
+    fn a_connection_has_stalled_once_an_answer_has_waited_for_its_client_through_a_whole_round() {
+        let progress = Progress::new(Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap());
+        progress.note_other_protocol();
+        let (mut slow, mut idle, mut stalled) = (progress.begin().0, progress.begin().0, progress.begin().0);
+        idle.note_waits_for_client(true);
+        idle.note_waits_for_client(false);
+        for _ in 0..3 {
+            slow.note_waits_for_client(true);
+            assert!(!progress.has_stalled());
+        }
+        drop(slow);
+        stalled.note_waits_for_client(true);
+        assert_eq!([progress.has_stalled(), progress.has_stalled()], [false, true]);
     }
 }

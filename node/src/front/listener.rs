@@ -27,8 +27,8 @@ use crate::server::{Acceptor, HandshakeError, ServerCertificate, client_places, 
 
 /// Most connections of clients, WebSockets included. An idle one takes about 20 KiB.
 const CONNECTIONS_MAX: usize = 32_768;
-/// A connection is closed once no request has begun or run for one to two times this long. Balancers in front usually close theirs after 60 s.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// A connection is closed once no request has begun or run for this long, or up to 30 s longer. Balancers in front usually close theirs after 60 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long a client may read nothing of what is sent to it.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an idle connection stays open when the node stops. Its client may be about to send a request.
@@ -172,29 +172,42 @@ async fn converse(
     let (to_watch, watched) = (Arc::clone(&shared), Arc::clone(&progress));
     let mut ends = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
         tokio::select! {
-            () = idle(&watched) => {}
-            () = closed(&to_watch) => {}
+            why = unused(&watched) => why,
+            () = closed(&to_watch) => Unused::Idle,
         }
     }));
     // An error concerns only this client, which has seen it.
     tokio::select! {
         biased;
         _ = &mut serving => return,
-        _ = &mut ends => serving.as_mut().graceful_shutdown(),
+        why = &mut ends => match why {
+            Ok(Unused::Idle) => serving.as_mut().graceful_shutdown(),
+            Ok(Unused::Stalled) | Err(_) => return,
+        },
     }
     tokio::select! {
         _ = serving => {}
-        () = idle(&progress) => {}
+        _ = unused(&progress) => {}
     }
 }
 
-/// Waits until no request has begun or run for a while.
-async fn idle(progress: &Progress) {
-    loop {
+/// Why a connection has to end.
+enum Unused {
+    /// No request has begun or run for a while.
+    Idle,
+    /// The client takes nothing of an answer.
+    Stalled,
+}
+
+async fn unused(progress: &Progress) -> Unused {
+    let mut quiet = Duration::ZERO;
+    while quiet < IDLE_TIMEOUT {
         let before = (progress.begun.load(Relaxed), progress.running.load(Relaxed));
-        sleep(IDLE_TIMEOUT).await;
-        if before == (progress.begun.load(Relaxed), 0) {
-            return;
+        sleep(WRITE_TIMEOUT).await;
+        if progress.has_stalled() {
+            return Unused::Stalled;
         }
+        quiet = if before == (progress.begun.load(Relaxed), 0) { quiet + WRITE_TIMEOUT } else { Duration::ZERO };
     }
+    Unused::Idle
 }

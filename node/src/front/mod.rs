@@ -28,7 +28,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -57,6 +57,9 @@ mod routing;
 mod settings;
 mod tunnel;
 mod websocket;
+
+/// Most requests that wait for an instance. Further ones get 503 at once.
+const WAITING_MAX: usize = 2_048;
 
 /// The front door of a node that has not started yet.
 #[derive(Debug)]
@@ -90,6 +93,7 @@ impl Front {
             via: fields::Via::new(node.hash(&node.id().to_bytes()).0),
             node: node.clone(),
             counts: Counts::new(),
+            waiting: Semaphore::new(WAITING_MAX),
             leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
             clients: TaskTracker::new(),
@@ -125,6 +129,8 @@ struct Shared {
     pins: Option<Pins>,
     via: fields::Via,
     counts: Counts,
+    /// For the requests that wait for an instance.
+    waiting: Semaphore,
     /// Cancelled when clients should open their next connection elsewhere, and when this node takes no more.
     leaving: CancellationToken,
     closing: CancellationToken,

@@ -44,7 +44,7 @@ pub(super) async fn answer(
     request: Request<Incoming>,
 ) -> Response<Answer> {
     let ((client, progress), (mut head, body)) = (&*connection, request.into_parts());
-    let ((running, flaw), is_http1) = (progress.begin(), head.version < Version::HTTP_2);
+    let ((mut running, flaw), is_http1) = (progress.begin(), head.version < Version::HTTP_2);
     if !is_http1 {
         progress.note_other_protocol();
     }
@@ -75,6 +75,7 @@ pub(super) async fn answer(
     } else if is_http1 && (problem.is_some_and(Problem::is_of_client) || shared.leaving.is_cancelled()) {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
+    running.note_waits_for_client(true);
     response.body_mut().running = Some(running);
     response
 }
@@ -167,7 +168,7 @@ impl Search {
             if let Some((route, instance)) = instances.choose(self.affinity, &self.passed).filter(|_| knows_members) {
                 let wanted =
                     if self.wanted == Wanted::Any && !instances.is_well(route.to) { Wanted::New } else { self.wanted };
-                let why = match instance.lease(&shared.node, wanted).await {
+                let why = match instance.lease(&shared.node, wanted, self.affinity == Affinity::Pin(route.to)).await {
                     Ok(lease) => return Ok(lease),
                     Err(why) => why,
                 };
@@ -183,6 +184,7 @@ impl Search {
                 return Err(problem);
             }
             self.passed.clear();
+            let _waiting = shared.waiting.try_acquire().map_err(|_| problem)?;
             Box::pin(sleep(RETRY_AFTER)).await;
         }
     }

@@ -15,6 +15,9 @@ use crate::{LongStream, NodeId, StreamRequest, Swimring, Why};
 
 pub(super) const SERVICE: &str = "front.tunnel";
 
+/// The key of a stream for a request with a pin. Other streams have any other key.
+const HAS_SESSION: &str = "session";
+
 /// The first byte. Any other one means that the application is busy.
 const CONNECTED: u8 = 0;
 const REFUSES: u8 = 1;
@@ -26,9 +29,12 @@ const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_s
 const READ_BYTES: (usize, usize) = (4 << 10, 64 << 10);
 
 /// Connects to the application beside a member.
-pub(super) async fn open(node: &Swimring, member: NodeId) -> Result<StreamIo, Unavailable> {
+pub(super) async fn open(node: &Swimring, member: NodeId, has_session: bool) -> Result<StreamIo, Unavailable> {
     // The door decides when its requests end. A stream also ends when one of the two nodes does.
-    let request = StreamRequest::new(SERVICE, "app").at(member).timeout(TIMEOUTS.0).idle_timeout(Duration::MAX);
+    let request = StreamRequest::new(SERVICE, if has_session { HAS_SESSION } else { "any" })
+        .at(member)
+        .timeout(TIMEOUTS.0)
+        .idle_timeout(Duration::MAX);
     let stream = node.open_stream(request).await.map_err(|why| match why {
         Why::Gone | Why::Refused(Refusal::NoService) => Unavailable::Refuses,
         _ => Unavailable::Busy,
@@ -42,12 +48,13 @@ pub(super) async fn open(node: &Swimring, member: NodeId) -> Result<StreamIo, Un
 }
 
 /// Passes bytes between another node and the application, until that node ends the stream.
-pub(super) async fn serve(application: Arc<Application>, LongStream { mut reader, mut writer, .. }: LongStream) {
-    let connected = async { Ok::<_, Unavailable>((application.admit()?, application.connect().await?)) }.await;
+pub(super) async fn serve(application: Arc<Application>, LongStream { key, mut reader, mut writer, .. }: LongStream) {
+    let connected =
+        async { Ok::<_, Unavailable>((application.admit(key == HAS_SESSION)?, application.connect().await?)) }.await;
     let verdict =
         connected.as_ref().map_or_else(|why| if *why == Unavailable::Refuses { REFUSES } else { BUSY }, |_| CONNECTED);
-    let (Ok(()), Ok((_admitted, mut connection))) = (writer.write(vec![verdict]).await, connected) else { return };
-    let (mut from_app, mut to_app) = connection.split();
+    let (Ok(()), Ok((_admitted, connection))) = (writer.write(vec![verdict]).await, connected) else { return };
+    let (mut from_app, mut to_app) = tokio::io::split(connection);
     let requests = async {
         let mut is_read = true;
         while let Some(Ok(bytes)) = reader.read().await {

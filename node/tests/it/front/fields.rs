@@ -19,10 +19,13 @@ fn fields_of_one_connection_stop_at_the_door_in_both_directions() {
     let kept = ["x-kept", "x-forwarded-for", "host"].map(|name| held.request.field(name));
     assert_eq!(kept, ["1", "127.0.0.1", "shop.test"].map(Some), "a client cannot have the door's fields removed");
 
-    let more = "connection: x-secret\r\nset-cookie: a=1\r\nset-cookie: b=2\r\ncontent-length: 0";
+    let more = "connection: x-secret\r\nx-swimring-outcome: not_executed\r\nset-cookie: a=1\r\nset-cookie: b=2\r\ncontent-length: 0";
     held.wire.send(format!("HTTP/1.1 200 OK\r\n{}\r\n{more}\r\n\r\n", own.join("\r\n")));
     let answer = client.message();
-    names(&own).into_iter().chain(["connection"]).for_each(|name| assert_eq!(answer.field(name), None, "{name}"));
+    names(&own)
+        .into_iter()
+        .chain(["connection", "x-swimring-outcome"])
+        .for_each(|name| assert_eq!(answer.field(name), None, "{name}"));
     assert_eq!(answer.all("set-cookie"), ["a=1", "b=2"]);
 }
 

@@ -41,7 +41,7 @@ fn status_explain_and_the_metrics_show_requests_and_an_ill_application() {
     ask(door, "GET /", &["host: second.test"]);
     let requests = |outcome| door.metric("swimring_front_requests_total", &[("outcome", outcome)]);
     assert_eq!(["answered", "refused", "not_executed", "unknown"].map(requests), [3, 1, 0, 0]);
-    assert_eq!(["near", "far"].map(|at| door.metric("swimring_front_routed_total", &[("instance", at)])), [1, 2]);
+    assert_eq!(["near", "far"].map(|at| door.metric("swimring_front_routed_total", &[("route", at)])), [1, 2]);
     assert_eq!(site.nodes[1].metric("swimring_app_well", &[]), 1);
     assert!(admin(door, &["explain", &key]).contains("go to the application at b"));
     assert!(!admin(door, &["status", "--json"]).contains("app_ill"));

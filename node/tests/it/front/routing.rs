@@ -121,3 +121,14 @@ fn a_full_instance_keeps_its_keys_and_other_requests_go_elsewhere() {
         assert_eq!([first.message().body, waiting.message().body], [b"done"; 2]);
     }
 }
+
+#[test]
+fn a_session_outlasts_a_short_illness_of_its_instance() {
+    let site = Site::new(2, &[&SESSIONS[..], &["--app-health", "/healthz"]].concat());
+    let session = log_in(&site.nodes[1]);
+    site.apps[1].set_well(false);
+    site.wait_for_health("b", "ill");
+    for door in &site.nodes {
+        assert_eq!((ask(door, "GET /", &[&session]).instance(), ask(door, "GET /", &[]).instance()), ("b", "a"));
+    }
+}
