@@ -4,7 +4,7 @@
     cargo build --release && node/benches/front.py target/release/swimring [--rounds N] [--only speed strain idle]
 
 Needs Linux; `speed` also needs wrk, nginx and haproxy. Each round measures all in turn; the figures are medians.
-`strain` takes a little over a minute. `idle` takes six, and runs only if it is named.
+`strain` takes a minute and a half. `idle` takes six, and runs only if it is named.
 """
 import argparse
 import contextlib
@@ -73,7 +73,7 @@ def connect(port, first=b""):
 
 def wait_for(port):
     for _ in range(200):
-        with contextlib.suppress(ConnectionError), connect(port, b"GET / HTTP/1.0\r\n\r\n") as client:
+        with contextlib.suppress(ConnectionError), connect(port, b"GET / HTTP/1.1\r\nhost: a\r\n\r\n") as client:
             if b" 200 " in client.recv(4096):
                 return port
         time.sleep(0.05)
@@ -108,12 +108,15 @@ class Site(contextlib.ExitStack):
         process = self.start("haproxy", "-db", "-f", self.write("haproxy.cfg", HAPROXY.format(port=port, app=app)))
         return wait_for(port), [process]
 
+    def certs(self, line):
+        subprocess.run([self.arguments.program, "certs", *line.split()], cwd=self.directory, check=True, capture_output=True)
+
     def nodes(self, app):
         """Two nodes. Only `near` has the application, so the requests at `hop` cross the cluster."""
         program, doors, nodes, more = self.arguments.program, {}, [], f"--app 127.0.0.1:{app}"
-        self.start(program, *"certs ca --cluster bench --out ca".split()).communicate()
+        self.certs("ca --cluster bench --out ca")
         for name in ["near", "hop"]:
-            self.start(program, *f"certs issue --ca ca --name {name} --out {name}".split()).communicate()
+            self.certs(f"issue --ca ca --name {name} --out {name}")
             line = f"node --identity {name} --admin ./{name}.sock --listen 127.0.0.1:0 --front 127.0.0.1:0 --drain 0 {more}"
             nodes.append(self.start(program, *line.split(), "--log-format", "json", "--log", "error"))
             listening = json.loads(nodes[-1].stdout.readline())
@@ -198,7 +201,8 @@ def answer_of(client, since):
 def slow_readers(port):
     """64 clients ask for an endless answer, and read none of it."""
     since, clients = time.monotonic(), [connect(port, b"GET /endless HTTP/1.1\r\nhost: a\r\n\r\n") for _ in range(CONNECTIONS)]
-    time.sleep(35)
+    # The node's 30 s begin once all buffers are full.
+    time.sleep(50)
     # If the node has given up, the buffers of the system hold a few MiB, and then the answer ends.
     with contextlib.suppress(ConnectionError):
         if all(clients[0].recv(1 << 16) for _ in range(2_000)):

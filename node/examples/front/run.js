@@ -52,7 +52,9 @@ class User {
         return { status, outcome: answer.headers["x-swimring-outcome"], ...(status === 200 && JSON.parse(body)) };
       } catch (error) {
         // Browsers try the next address if one refuses, and repeat a GET if an idle connection was closed under it.
-        if (error.code !== "ECONNREFUSED" && !(error.isReused && method === "GET")) return { status: error.code };
+        if (error.code !== "ECONNREFUSED" && !(error.isReused && method === "GET")) {
+          return { status: `${error.code}${error.isReused ? " on a kept connection" : ""}` };
+        }
       }
     }
   }
@@ -132,7 +134,8 @@ async function sessions() {
 async function deploy() {
   for (const [name, balancer] of [["Swimring"], ...balancers.plain]) {
     console.log(`Sessions behind the Redis door: ${name}${balancer ? ", reloaded before and after each restart" : ""}`);
-    const site = await Site.start({ balancer, hasRedis: true });
+    // While a node lingers, each answer closes its connection. So the node does not have to close one just as a POST is sent on it.
+    const site = await Site.start({ balancer, hasRedis: true, options: balancer ? [] : ["--linger", "3"] });
     const { line, lost, failed } = await during(await logIn(site), async () => {
       for (const instance of site.instances) await site.restart(instance);
     });

@@ -1,0 +1,132 @@
+# Three pods, each with an instance of the application and a node. docs/front.md explains the order of stopping. Needs Kubernetes 1.30,
+# and the secrets swimring-0 to swimring-2 of docs/deploying.md. It takes the place of the files in ../kubernetes, except for
+# disruption-budget.yaml.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: swimring
+spec:
+  serviceName: swimring
+  replicas: 3
+  # A node is ready once it has found another one, so the first nodes must start together.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: { app: swimring }
+  template:
+    metadata:
+      labels: { app: swimring }
+    spec:
+      # SWIMRING_LINGER, twice SWIMRING_DRAIN, time to hand over the values, and a margin. A pod ends as soon as it is done.
+      terminationGracePeriodSeconds: 300
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: { type: RuntimeDefault }
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app: swimring }
+      # The application is the native sidecar, not the node: Kubernetes stops sidecars last, after the node has drained them. It has
+      # no startup probe, because the node would start only after that, and the application may need the node's Redis door.
+      initContainers:
+        - name: app
+          restartPolicy: Always
+          image: registry.example.com/app:1.0.0
+          env:
+            - { name: PORT, value: "3000" }
+            - { name: NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+          # The node's /readyz does not count the application. This keeps a rollout from going on past a broken release. The probe
+          # runs in the container because the application listens on 127.0.0.1.
+          readinessProbe:
+            exec:
+              command: [node, -e, "fetch('http://127.0.0.1:3000/healthz').then((answer) => process.exit(answer.ok ? 0 : 1))"]
+            periodSeconds: 5
+            timeoutSeconds: 3
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+      containers:
+        - name: swimring
+          image: registry.example.com/swimring:0.1.0
+          env:
+            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
+            - { name: SWIMRING_IDENTITY, value: /identities/$(POD_NAME) }
+            - { name: SWIMRING_STATE, value: /state }
+            - { name: SWIMRING_LISTEN, value: "$(POD_IP):7946" }
+            - { name: SWIMRING_SEED, value: "swimring-0.swimring:7946,swimring-1.swimring:7946,swimring-2.swimring:7946" }
+            - { name: SWIMRING_EXPECT, value: "3" }
+            - { name: SWIMRING_METRICS, value: "[::]:7948" }
+            # For an application that keeps its sessions at redis://127.0.0.1:6379. It needs no SWIMRING_SESSION_COOKIE then.
+            - { name: SWIMRING_REDIS, value: "127.0.0.1:6379" }
+            - { name: SWIMRING_SESSION_COOKIE, value: sid }
+            - { name: SWIMRING_APP, value: "127.0.0.1:3000" }
+            - { name: SWIMRING_APP_HEALTH, value: /healthz }
+            # The service maps port 80 to this one, so the node needs no privilege.
+            - { name: SWIMRING_FRONT, value: "[::]:8000" }
+            # As long as Kubernetes may still send new clients here.
+            - { name: SWIMRING_LINGER, value: "10" }
+            - { name: SWIMRING_DRAIN, value: "30" }
+          ports:
+            - { name: gossip, containerPort: 7946, protocol: UDP }
+            - { name: calls, containerPort: 7947, protocol: UDP }
+            - { name: front, containerPort: 8000 }
+            - { name: metrics, containerPort: 7948 }
+          readinessProbe:
+            httpGet: { path: /readyz, port: metrics }
+            periodSeconds: 2
+            failureThreshold: 2
+          livenessProbe:
+            httpGet: { path: /livez, port: metrics }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 3
+          resources:
+            requests: { cpu: 250m, memory: 2Gi }
+            limits: { memory: 2Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: state, mountPath: /state }
+            - { name: identity-0, mountPath: /identities/swimring-0, readOnly: true }
+            - { name: identity-1, mountPath: /identities/swimring-1, readOnly: true }
+            - { name: identity-2, mountPath: /identities/swimring-2, readOnly: true }
+      volumes:
+        - { name: state, emptyDir: {} }
+        - { name: identity-0, secret: { secretName: swimring-0, defaultMode: 0440 } }
+        - { name: identity-1, secret: { secretName: swimring-1, defaultMode: 0440 } }
+        - { name: identity-2, secret: { secretName: swimring-2, defaultMode: 0440 } }
+---
+# The names of the nodes. They must exist before the nodes are ready, so that the nodes find each other.
+apiVersion: v1
+kind: Service
+metadata:
+  name: swimring
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { app: swimring }
+  ports:
+    - { name: gossip, port: 7946, protocol: UDP }
+    - { name: calls, port: 7947, protocol: UDP }
+---
+# For browsers: any node that is ready. It needs no session affinity.
+apiVersion: v1
+kind: Service
+metadata:
+  name: swimring-front
+spec:
+  type: LoadBalancer
+  # Keeps the address of the client, for X-Forwarded-For.
+  externalTrafficPolicy: Local
+  selector: { app: swimring }
+  ports:
+    - { name: http, port: 80, targetPort: front }
