@@ -2,7 +2,7 @@
 //
 //   cargo build --release && cd node/examples/front && npm install && npm start [-- sessions deploy streams]
 //
-// Needs Linux. SWIMRING, NGINX and HAPROXY name the programs. Exits with 1 if Swimring breaks a promise.
+// Needs Linux. SWIMRING, NGINX_BIN and HAPROXY_BIN name the programs. Exits with 1 if Swimring breaks a promise.
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import http from "node:http";

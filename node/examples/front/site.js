@@ -8,7 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 
 const beside = (path) => fileURLToPath(new URL(path, import.meta.url));
-const { SWIMRING = beside("../../../target/release/swimring"), NGINX = "nginx", HAPROXY = "haproxy" } = process.env;
+const { SWIMRING = beside("../../../target/release/swimring"), NGINX_BIN = "nginx", HAPROXY_BIN = "haproxy" } = process.env;
 const root = mkdtempSync(join(tmpdir(), "swimring-front-"));
 const children = new Set();
 process.on("exit", () => {
@@ -54,7 +54,7 @@ async function freePort() {
 
 // `route` sets its cookie only beside the session cookie, as Swimring does. That is not built in, so it takes two maps.
 const nginx = (sticky) => ({
-  command: NGINX,
+  command: NGINX_BIN,
   args: (file) => ["-e", "stderr", "-p", root, "-c", file],
   reload: "SIGHUP",
   config: (door, instances, file) => `
@@ -79,7 +79,7 @@ const nginx = (sticky) => ({
 });
 
 const haproxy = (cookie) => ({
-  command: HAPROXY,
+  command: HAPROXY_BIN,
   args: (file) => ["-W", "-db", "-f", file],
   reload: "SIGUSR2",
   config: (door, instances) => `
@@ -101,10 +101,10 @@ const haproxy = (cookie) => ({
       ${instances.map(({ name, port }) => `server ${name} 127.0.0.1:${port} cookie ${name} check inter 1s fall 2 rise 1`).join("\n")}\n`,
 });
 
-const hasNginx = /nginx\/1\.(29\.([6-9]|\d\d)|[3-9]\d)/.test(spawnSync(NGINX, ["-v"]).stderr ?? "");
-const hasHaproxy = spawnSync(HAPROXY, ["-v"]).status === 0;
-if (!hasNginx) console.log("Skipping nginx: set NGINX to one with `sticky`, which is 1.29.6 or later.");
-if (!hasHaproxy) console.log("Skipping HAProxy: install it, or set HAPROXY.");
+const hasNginx = /nginx\/1\.(29\.([6-9]|\d\d)|[3-9]\d)/.test(spawnSync(NGINX_BIN, ["-v"]).stderr ?? "");
+const hasHaproxy = spawnSync(HAPROXY_BIN, ["-v"]).status === 0;
+if (!hasNginx) console.log("Skipping nginx: set NGINX_BIN to one with `sticky`, which is 1.29.6 or later.");
+if (!hasHaproxy) console.log("Skipping HAProxy: install it, or set HAPROXY_BIN.");
 const installed = (ofNginx, ofHaproxy) => Object.entries({ ...(hasNginx && ofNginx), ...(hasHaproxy && ofHaproxy) });
 
 /** The other doors, by name: with their best settings for sessions, with their usual ones, and without any. */
