@@ -63,6 +63,10 @@ impl Counter {
     /// Adds a number. Returns the new one, or `None` if it would overflow.
     pub fn add(&mut self, writer: Writer, by: i64) -> Option<i64> {
         let new = self.value().checked_add(by)?;
+        // What one writer has added can overflow although the counter does not.
+        if self.sums.iter().any(|(id, _, sum)| *id == writer.id && sum.checked_add(by).is_none()) {
+            self.shorten(writer.time - 1);
+        }
         let at = self.sums.binary_search_by_key(&writer.id, |(id, ..)| *id).unwrap_or_else(|at| {
             self.sums.insert(at, (writer.id, 0, 0));
             at
@@ -150,6 +154,18 @@ mod tests {
             let [a, b, c] = held;
             prop_assert_eq!(a.join(b).unwrap().join(c).unwrap().value(), sum);
         }
+    }
+
+    #[test]
+    fn one_writer_takes_a_counter_from_one_end_of_the_range_to_the_other() {
+        let mut counter = Counter::new(0, i64::MAX);
+        let writer = |time| Writer { id: 1, time, settled: 0 };
+        assert_eq!(counter.add(writer(1), -i64::MAX), Some(0));
+        let copy = counter.clone();
+        assert_eq!(counter.add(writer(2), -3), Some(-3));
+        assert_eq!(counter.add(writer(3), i64::MIN + 3), Some(i64::MIN));
+        assert_eq!(counter.add(writer(4), -1), None);
+        assert_eq!(copy.join(counter).unwrap().value(), i64::MIN);
     }
 
     #[test]
