@@ -32,7 +32,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long a client may read nothing of what is sent to it.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an idle connection stays open when the node stops. Its client may be about to send a request.
-const LAST_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
+const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait after accepting a connection has failed: too many files may be open.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Most requests at once on a connection with HTTP/2, and how many bytes of one body and of all may be in flight there.

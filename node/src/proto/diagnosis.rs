@@ -553,10 +553,10 @@ impl Situation {
                 reasons.push(format!("{name} still moves or copies values ({} steps left)", data.pending()));
             }
         }
-        // After a restart, a member has to connect to the others again.
+        // After a restart, a member has to connect to the others again, and its application has to start.
         let problems = self.problems().into_iter().filter(|problem| {
             problem.severity == Severity::Error && !["missing", "silent"].contains(&&*problem.kind)
-                || problem.kind == "path_broken"
+                || ["path_broken", "app_ill"].contains(&&*problem.kind)
         });
         reasons.extend(problems.map(|problem| problem.text));
         if self.members.len() < 2 {
@@ -773,6 +773,21 @@ mod tests {
         let problems = late.problems();
         assert!(late.summary(&problems).starts_with("all well"), "{problems:?}");
         assert_eq!(late.restart_blockers(), ["c answers too late to say whether values move"]);
+    }
+
+    #[test]
+    fn no_member_is_restarted_while_the_application_of_another_one_is_ill() {
+        let mut seen = situation();
+        let front = |app: &str, problem: Option<&str>| crate::proto::report::FrontReport {
+            app: Some(app.into()),
+            problem: problem.map(Into::into),
+            ..Default::default()
+        };
+        report(&mut seen, 0).front = Some(front("well", None));
+        assert_eq!(seen.restart_blockers(), [""; 0]);
+        report(&mut seen, 1).front = Some(front("ill", Some("connection refused")));
+        let blockers = seen.restart_blockers();
+        assert!(matches!(&blockers[..], [text] if text.starts_with("the application at b is ill")), "{blockers:?}");
     }
 
     #[test]
