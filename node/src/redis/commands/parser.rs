@@ -118,7 +118,7 @@ impl Parser {
     }
 }
 
-/// Takes a line with a `mark` and a small number up to `max`, as nearly all lines are. Leaves any other line to [`line`], which costs more.
+/// Takes a line with a `mark` and a small number up to `max`, as nearly all lines are. Leaves any other line to [`line()`], which costs more.
 fn take_number(input: &mut BytesMut, mark: u8, max: usize) -> Option<usize> {
     let [first, digits @ ..] = &input[..] else { return None };
     let count = digits.iter().take(6).take_while(|byte| byte.is_ascii_digit()).count();

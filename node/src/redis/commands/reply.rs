@@ -33,7 +33,7 @@ pub enum Reply {
     Double(f64),
     /// The members of a set. Clients of the second version get an array.
     Set(Vec<Self>),
-    /// Members with their scores: an array of pairs, or for clients of the second version [one array](Self::flat).
+    /// Members with their scores: an array of pairs, or for clients of the second version one flat array.
     Scored(Vec<(Blob, f64)>),
 }
 
