@@ -209,7 +209,7 @@ fn a_script_sends_its_messages_and_selects_a_database() {
     }
     let script = "redis.call('set', KEYS[1], 0) redis.call('select', 3) return redis.call('set', KEYS[1], 3)";
     assert_eq!(talk(&a, &format!("EVAL \"{script}\" 1 k\nGET k\nSELECT 3\nGET k")), "+OK $1 0 +OK $1 3");
-    let script = "redis.call('set', KEYS[1], 1) return redis.call('zadd', KEYS[1], 1, 1)";
+    let script = "redis.call('set', KEYS[1], 1) return redis.call('xadd', KEYS[1], '*', 'f', 1)";
     assert_eq!(
         talk(&a, &format!("EVAL \"{script}\" 1 k\nGET k")),
         "-ERR Unknown Redis command called from script $1 0",
