@@ -312,7 +312,12 @@ impl<W> Replica<W> {
                 }
                 // Until the later version has its copies, the earlier one is not dropped.
                 Ok(Merged::Older) if !is_mine || self.is_copied(place, item.key.0) => outdated.push(number),
-                Ok(Merged::Older) | Err(_) => refused.push(number),
+                Ok(Merged::Older) => {
+                    // The sender tries again until those copies exist.
+                    self.checks.add(now, self.group(place));
+                    refused.push(number);
+                }
+                Err(_) => refused.push(number),
             }
         }
         message::encode(&Response::Copied { time: self.time(now), refused, outdated })
