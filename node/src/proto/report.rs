@@ -205,10 +205,13 @@ pub struct DataCounts {
     /// What the last deaths of members have cost. `None`: it knows of none.
     pub toll: Option<Toll>,
     /// Whether it evicts values when it is full.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub evicts: bool,
     /// How many it has evicted.
+    #[serde(skip_serializing_if = "is_zero")]
     pub evicted: u64,
     /// How it saves its values. `None`: it does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub saving: Option<SavingReport>,
 }
 
