@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
-use hashbrown::HashTable;
 use smallvec::SmallVec;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
@@ -20,6 +19,7 @@ pub use self::content::KeyValue;
 pub use self::eviction::Eviction;
 use self::eviction::Uses;
 pub(crate) use self::eviction::Victim;
+use self::group::Group;
 pub(crate) use self::open::{Base, Edited, Lacked};
 use super::cells::Layout;
 use super::entity;
@@ -27,6 +27,7 @@ use super::saving::log::Log;
 
 mod content;
 mod eviction;
+mod group;
 mod open;
 
 /// The expiry time of an entry that does not expire.
@@ -188,71 +189,6 @@ pub enum Merged {
     Same,
     /// It is older.
     Older,
-}
-
-/// Neighbouring entries.
-#[derive(Debug)]
-struct Group {
-    /// Positions in `entries`, found by the hash of the key.
-    index: HashTable<u32>,
-    entries: Vec<Entry>,
-    /// No entry expires before this time.
-    next_expiry: Instant,
-}
-
-impl Default for Group {
-    fn default() -> Self {
-        Self { index: HashTable::new(), entries: Vec::new(), next_expiry: NEVER }
-    }
-}
-
-impl Group {
-    /// The position of a key with this `hash`.
-    fn position(&self, hash: u64, key: &[u8]) -> Option<usize> {
-        let is_it = |at: &u32| self.entries[*at as usize].content.key() == key;
-        self.index.find(hash, is_it).map(|at| *at as usize)
-    }
-
-    /// The position of the key with this number, see [`Entries::key_number`].
-    fn position_of(&self, number: u64, hasher: &FixedState) -> Option<usize> {
-        let is_it = |at: &u32| hasher.hash_one(self.entries[*at as usize].content.key()) == number;
-        self.index.find(number, is_it).map(|at| *at as usize)
-    }
-
-    fn push(&mut self, entry: Entry, hasher: &FixedState) {
-        if self.entries.len() == self.entries.capacity() {
-            // By a quarter, not double: free room costs memory in every group.
-            self.entries.reserve_exact((self.entries.len() / 4).max(4));
-        }
-        let (hash, at) = (hasher.hash_one(entry.content.key()), self.entries.len() as u32);
-        self.next_expiry = self.next_expiry.min(entry.expires);
-        self.entries.push(entry);
-        let entries = &self.entries;
-        self.index.insert_unique(hash, at, |at| hasher.hash_one(entries[*at as usize].content.key()));
-    }
-
-    /// Removes the entry at a position. The last entry takes its place.
-    fn remove(&mut self, at: usize, hasher: &FixedState) -> Entry {
-        let hash = |at: usize| hasher.hash_one(self.entries[at].content.key());
-        let last = self.entries.len() - 1;
-        let (removed, moved) = (hash(at), hash(last));
-        if let Ok(slot) = self.index.find_entry(removed, |held| *held as usize == at) {
-            slot.remove();
-        }
-        if let Some(held) = self.index.find_mut(moved, |held| *held as usize == last) {
-            *held = at as u32;
-        }
-        self.entries.swap_remove(at)
-    }
-
-    /// Gives memory back once most entries are gone.
-    fn shrink(&mut self, hasher: &FixedState) {
-        if self.entries.capacity() > self.entries.len() * 2 {
-            self.entries.shrink_to_fit();
-            let entries = &self.entries;
-            self.index.shrink_to_fit(|at| hasher.hash_one(entries[*at as usize].content.key()));
-        }
-    }
 }
 
 /// All entries of a node.
