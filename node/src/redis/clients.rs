@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::connection::Stage;
-use self::list::Clients;
+use self::list::{Clients, Stage};
 use self::session::Session;
 use self::stream::Stream;
 use crate::api::node::Swimring;
@@ -31,6 +30,7 @@ mod pacing;
 mod renames;
 mod scripts;
 mod session;
+pub(super) mod sharing;
 mod stream;
 
 /// Most clients that are connected at the same time.
@@ -112,6 +112,18 @@ struct Shared {
     places: Arc<Semaphore>,
     /// Whether clients have asked to be told when the node stops.
     has_listeners: AtomicBool,
+    /// Cancelled when handshakes have to end, because all connections are closed.
+    closing: CancellationToken,
+}
+
+/// Closes all connections when it is dropped, also if the caller of [`serve_all`] stops waiting.
+struct CloseOnDrop<'a>(&'a Shared);
+
+impl Drop for CloseOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.clients.set_stage(Stage::ClosesAll);
+        self.0.closing.cancel();
+    }
 }
 
 /// Serves clients until `ending` is cancelled. Then each connection is closed right after an answer, and those that stay idle last. The
@@ -130,62 +142,58 @@ pub async fn serve_all(
     let (clients, commands) = (Clients::default(), telemetry::metrics::redis_commands());
     let places = telemetry::client_places::open("Redis", CLIENTS_MAX);
     let has_listeners = AtomicBool::new(false);
-    let (failed_logins, log_dedup) = (Mutex::default(), Once::default());
-    let shared =
-        Arc::new(Shared { node, settings, clients, commands, failed_logins, log_dedup, places, has_listeners });
-    let (connections, stages) = (TaskTracker::new(), watch::Sender::new(Stage::Serves));
-    let accepting = listeners.into_iter().map(|listener| accept(listener, &shared, &connections, &stages));
+    let (failed_logins, log_dedup, closing) = (Mutex::default(), Once::default(), CancellationToken::new());
+    let shared = Arc::new(Shared {
+        node,
+        settings,
+        clients,
+        commands,
+        failed_logins,
+        log_dedup,
+        places,
+        has_listeners,
+        closing,
+    });
+    let (connections, close_all) = (TaskTracker::new(), CloseOnDrop(&shared));
+    let accepting = listeners.into_iter().map(|listener| accept(listener, &shared, &connections));
     ending.run_until_cancelled(join_all(accepting)).await;
     connections.close();
     let move_time = Duration::from_secs(if shared.has_listeners.load(Ordering::Relaxed) { MOVE_SECONDS } else { 0 });
-    for (stage, time) in [
-        (Stage::Announces, move_time.saturating_sub(IDLE_TIMEOUT)),
-        (Stage::ClosesAfterAnswers, IDLE_TIMEOUT),
-        (Stage::ClosesAll, Duration::MAX),
-    ] {
-        stages.send_replace(stage);
-        if tokio::time::timeout(time, connections.wait()).await.is_ok() {
-            return;
-        }
+    for (stage, time) in
+        [(Stage::Announces, move_time.saturating_sub(IDLE_TIMEOUT)), (Stage::ClosesAfterAnswers, IDLE_TIMEOUT)]
+    {
+        shared.clients.set_stage(stage);
+        _ = tokio::time::timeout(time, connections.wait()).await;
     }
+    drop(close_all);
+    connections.wait().await;
 }
 
 /// Starts a task for each client of a listener. Never returns.
-async fn accept(
-    listener: RedisListener,
-    shared: &Arc<Shared>,
-    connections: &TaskTracker,
-    stages: &watch::Sender<Stage>,
-) {
+async fn accept(listener: RedisListener, shared: &Arc<Shared>, connections: &TaskTracker) {
     loop {
         let Ok((stream, address)) = listener.socket.accept().await else {
             tokio::time::sleep(RETRY_AFTER).await;
             continue;
         };
         client_tcp::prepare(&stream);
-        let (shared, stages) = (Arc::clone(shared), stages.subscribe());
+        let shared = Arc::clone(shared);
         match &listener.tls {
-            Some(tls) => connections.spawn(admit_tls(stream, address, Arc::clone(tls), shared, stages)),
-            None => connections.spawn(admit_plain(stream, shared, stages)),
+            Some(tls) => connections.spawn(admit_tls(stream, address, Arc::clone(tls), shared)),
+            None => connections.spawn(admit_plain(stream, shared)),
         };
     }
 }
 
-async fn admit_plain(mut stream: TcpStream, shared: Arc<Shared>, stages: watch::Receiver<Stage>) {
+async fn admit_plain(mut stream: TcpStream, shared: Arc<Shared>) {
     let Ok(_place) = shared.places.try_acquire() else {
         telemetry::metrics::redis_client_refused();
         return connection::refuse(&mut stream, "max number of clients reached").await;
     };
-    serve_client(stream, &shared, stages).await;
+    serve_client(stream, &shared).await;
 }
 
-async fn admit_tls(
-    stream: TcpStream,
-    address: SocketAddr,
-    tls: Arc<Tls>,
-    shared: Arc<Shared>,
-    mut stages: watch::Receiver<Stage>,
-) {
+async fn admit_tls(stream: TcpStream, address: SocketAddr, tls: Arc<Tls>, shared: Arc<Shared>) {
     let warn = |problem: &str| {
         let client = address.ip();
         if tls.log_dedup.is_new(shared.node.0.calls.clock.now(), format!("{client} {problem}")) {
@@ -200,10 +208,10 @@ async fn admit_tls(
     let accepted = tokio::select! {
         // On the heap, so that the task does not keep this memory after the handshake.
         accepted = Box::pin(tls.acceptor.accept(stream)) => accepted,
-        _ = stages.wait_for(|stage| *stage == Stage::ClosesAll) => return,
+        () = shared.closing.cancelled() => return,
     };
     match accepted {
-        Ok(stream) => serve_client(stream, &shared, stages).await,
+        Ok(stream) => serve_client(stream, &shared).await,
         Err(HandshakeError::Unused) => {}
         Err(problem) => {
             warn(&problem.to_string());
@@ -215,11 +223,11 @@ async fn admit_tls(
     }
 }
 
-async fn serve_client(stream: impl Stream, shared: &Arc<Shared>, stages: watch::Receiver<Stage>) {
+async fn serve_client(stream: impl Stream, shared: &Arc<Shared>) {
     let client = shared.clients.add(stream.tcp());
     let id = client.id;
     let mut session = Session::new(Arc::clone(shared), client);
-    connection::serve(stream, &mut session, stages).await;
+    connection::serve(stream, &mut session).await;
     session.end().await;
     shared.clients.remove(id);
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::channels::{self, Channels};
+use super::clients::sharing::Sharing;
 use super::known_scripts::{self, KnownScripts};
 use super::service;
 use super::transfer::{export, import};
@@ -18,6 +19,8 @@ pub(crate) struct Redis {
     pub(super) channels: Arc<Channels>,
     /// The scripts that they have sent.
     pub(super) scripts: Arc<KnownScripts>,
+    /// The commands that wait for a call to their owner.
+    pub(super) sharing: Sharing,
 }
 
 impl Extension for Redis {

@@ -42,7 +42,7 @@ pub(crate) struct Batch<'a> {
     pub(crate) watched: Vec<(Slice<'a>, u64)>,
     /// Each command with its arguments. The first argument is a key.
     #[serde(borrow)]
-    pub(crate) commands: Vec<Vec<Slice<'a>>>,
+    pub(crate) commands: Vec<SmallVec<[Slice<'a>; 5]>>,
 }
 
 impl<'a> Batch<'a> {
@@ -52,17 +52,61 @@ impl<'a> Batch<'a> {
         encode(&(self, Some(unix_ms())))
     }
 
-    /// Decodes it, with the time of day at the node that the client has asked.
-    fn decode(bytes: &'a [u8]) -> Result<(Self, i64), ServiceError> {
+    /// Decodes it, with the time of day at the node that the client has asked, and whether it is a [`SharedBatch`].
+    fn decode(bytes: &'a [u8]) -> Result<(Self, i64, bool), ServiceError> {
         let (batch, mut rest) = codec::decode_long_prefix(bytes).map_err(|_| "these are not commands")?;
-        Ok((batch, codec::decode_appended::<Option<i64>>(&mut rest).unwrap_or_else(unix_ms)))
+        let unix_ms = codec::decode_appended::<Option<i64>>(&mut rest).unwrap_or_else(unix_ms);
+        Ok((batch, unix_ms, codec::decode_appended(&mut rest)))
+    }
+}
+
+/// A [`Batch`] with the commands of several clients, which are encoded as they come.
+///
+/// No client may suffer from the commands of another. So the owner runs only what it can at once, and an answer that is too long fails by itself.
+/// Earlier releases treat it as any batch.
+pub(crate) struct SharedBatch {
+    database: u8,
+    commands: Vec<u8>,
+    count: usize,
+}
+
+impl SharedBatch {
+    pub(crate) fn new(database: u8) -> Self {
+        Self { database, commands: Vec::with_capacity(2 << 10), count: 0 }
+    }
+
+    pub(crate) fn push(&mut self, command: &Command) {
+        codec::encode(&command.len(), &mut self.commands);
+        command.iter().for_each(|argument| codec::encode(&Slice(argument), &mut self.commands));
+        self.count += 1;
+    }
+
+    /// The number of commands.
+    pub(crate) fn len(&self) -> usize {
+        self.count
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.commands.len()
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        self.encode_at(unix_ms())
+    }
+
+    fn encode_at(&self, unix_ms: i64) -> Bytes {
+        let (mut body, watched) = (Vec::with_capacity(self.commands.len() + 32), 0_usize);
+        codec::encode(&(self.database, watched, self.count), &mut body);
+        body.extend_from_slice(&self.commands);
+        codec::encode(&(Some(unix_ms), true), &mut body);
+        body.into()
     }
 }
 
 /// The answers to a [`Batch`]. `None`: nothing has run, because a watched key has changed.
 ///
-/// The first command has an answer. Others have none, and have not run, if their keys are at another node by now, or if the
-/// answers before them are long.
+/// Commands have none, and have not run, if this node does not serve their keys, or if the answers before them are long. The first command always
+/// has one, except in a [`SharedBatch`].
 pub(crate) type Answers = Option<Vec<Option<Reply>>>;
 
 /// Once so many commands have run, their answers have so many bytes, or they have read and written so many bytes of values, only commands
@@ -112,37 +156,14 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
     let answer = move |request: Request| {
         let (store, channels) = (store.clone(), Arc::clone(&channels));
         async move {
-            let (batch, unix_ms) = Batch::decode(&request.body)?;
-            let number = batch.database;
+            let (batch, unix_ms, is_shared) = Batch::decode(&request.body)?;
             if let Some(script) = Script::of(&batch, unix_ms, &request.body) {
                 return match Box::pin(script.run(&store, &channels, &request)).await {
                     Step::Done(answer) => Ok(encode(&Some(vec![Some(answer)]))),
                     Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
                 };
             }
-            if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
-                return Err("there is no key".into());
-            }
-            let place =
-                |tag| if tag == &*request.key { request.hash } else { store.place(tag).unwrap_or(request.hash) };
-            let places: Few<_> = batch.commands.iter().map(|command| place(tag(command[1].0))).collect();
-            let keys = batch.commands.iter().flat_map(|command| command[1..].iter().take(count_keys(command[0].0)));
-            let mut stored_keys = SmallVec::<[_; 1]>::with_capacity(places.len());
-            stored_keys.extend(keys.map(|key| inline_key(number, key.0)));
-            let run = |replica: &mut Replica, now| {
-                let (place, copies) = (request.hash, store.copies());
-                let (writer, worked) = (None, Cell::default());
-                if places.len() > 1 {
-                    replica.entries().prefetch(places.iter().copied().zip(stored_keys.iter().map(|key| &**key)));
-                }
-                let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer, worked };
-                if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
-                    return encode(&Answers::None);
-                }
-                let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
-                encode(&Some(run_all(&mut database, places.iter().copied().zip(commands))))
-            };
-            match store.run(&request, &stored_keys, Mode::Normal, run).await {
+            match run_batch(&store, &request, &batch, unix_ms, is_shared).await? {
                 Step::Done(answers) => Ok(answers),
                 Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
             }
@@ -151,17 +172,77 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
     Entry::new(handler(answer)).quick()
 }
 
+/// Runs commands. Returns their encoded [`Answers`] once the copies exist.
+async fn run_batch(
+    store: &Store,
+    request: &Request,
+    batch: &Batch<'_>,
+    unix_ms: i64,
+    is_shared: bool,
+) -> Result<Step<Bytes>, ServiceError> {
+    if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
+        return Err("there is no key".into());
+    }
+    let (number, calls) = (batch.database, store.calls().ok_or("the node has ended")?);
+    let places: Few<_> = batch.commands.iter().map(|command| calls.hash(tag(command[1].0))).collect();
+    let (mode, bytes_max) = if is_shared { (Mode::Anywhere, calls.body_bytes_max) } else { (Mode::Normal, usize::MAX) };
+    drop(calls);
+    let keys = batch.commands.iter().flat_map(|command| command[1..].iter().take(count_keys(command[0].0)));
+    let mut stored_keys = SmallVec::<[_; 1]>::with_capacity(places.len());
+    stored_keys.extend(keys.map(|key| inline_key(number, key.0)));
+    let run = |replica: &mut Replica, now| {
+        if places.len() > 1 {
+            replica.entries().prefetch(places.iter().copied().zip(stored_keys.iter().map(|key| &**key)));
+        }
+        let (place, copies) = (request.hash, store.copies());
+        let mut database =
+            Database { store: replica, now, unix_ms, place, number, copies, writer: None, worked: Cell::default() };
+        if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
+            return encode(&Answers::None);
+        }
+        let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
+        encode_within(run_all(&mut database, places.iter().copied().zip(commands)), bytes_max)
+    };
+    Ok(store.run(request, &stored_keys, mode, run).await)
+}
+
+/// Encodes answers. Those that do not fit into so many bytes become errors.
+fn encode_within(mut replies: Vec<Option<Reply>>, bytes_max: usize) -> Bytes {
+    let body = encode(&Some(&replies));
+    if body.len() <= bytes_max {
+        return body;
+    }
+    let too_long = Some(Reply::error("the answer is too long"));
+    let least = encode(&Some([&too_long].as_slice())).len();
+    let mut left = bytes_max.saturating_sub(replies.len() * least);
+    for reply in &mut replies {
+        match left.checked_sub(encode(reply).len().saturating_sub(least)) {
+            Some(rest) => left = rest,
+            None => reply.clone_from(&too_long),
+        }
+    }
+    encode(&Some(replies))
+}
+
 /// Runs commands for keys that this node serves, without a call. The answers have to wait for what stands beside them.
 pub(crate) fn run_now(store: &Store, number: u8, commands: &[(KeyHash, &Command)]) -> (Vec<Option<Reply>>, Copied) {
     let (unix_ms, copies, now) = (unix_ms(), store.copies(), store.now().unwrap_or_default());
     store.change(|replica| {
-        let (place, writer, worked) = (KeyHash(0), None, Cell::default());
         if commands.len() > 1 {
             let keys: Vec<_> =
                 commands.iter().map(|(place, command)| (*place, inline_key(number, &command[1]))).collect();
             replica.entries().prefetch(keys.iter().map(|(place, key)| (*place, &**key)));
         }
-        let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer, worked };
+        let mut database = Database {
+            store: replica,
+            now,
+            unix_ms,
+            place: KeyHash(0),
+            number,
+            copies,
+            writer: None,
+            worked: Cell::default(),
+        };
         let split =
             commands.iter().map(|(place, command)| (*place, command.iter().map(|argument| &**argument).collect()));
         let replies = run_all(&mut database, split);
@@ -309,7 +390,7 @@ mod tests {
     /// Nodes of all later releases have to read these.
     #[test]
     fn the_bytes_of_each_message_stay_the_same() {
-        let commands = vec![vec![Slice(b"SET"), Slice(b"k"), Slice(b"v")]];
+        let commands = vec![smallvec::smallvec![Slice(b"SET"), Slice(b"k"), Slice(b"v")]];
         let look = Look::Keys { database: 1, from: 2, count: 3, pattern: Slice(b"*"), kind: "" };
         let replies = vec![
             Reply::Null,
@@ -331,6 +412,32 @@ mod tests {
         ];
         let hex = |bytes: &Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         assert_eq!(bytes.each_ref().map(hex), GOLDEN);
+    }
+
+    #[test]
+    fn a_shared_batch_is_a_batch_with_one_more_field() {
+        let mut shared = SharedBatch::new(1);
+        shared.push(&["SET", "k", "v"].map(Bytes::from).into());
+        let commands = vec![smallvec::smallvec![Slice(b"SET"), Slice(b"k"), Slice(b"v")]];
+        let batch = Batch { database: 1, watched: Vec::new(), commands };
+        let (plain, shared) = (encode(&(&batch, Some(1_000_i64))), shared.encode_at(1_000));
+        assert_eq!(shared, [&*plain, &[1]].concat());
+        assert_eq!(Batch::decode(&shared).unwrap(), (Batch::decode(&plain).unwrap().0, 1_000, true));
+        assert!(!Batch::decode(&plain).unwrap().2);
+    }
+
+    #[test]
+    fn an_answer_that_does_not_fit_fails_without_the_others() {
+        let (text, too_long) =
+            (|bytes| Some(Reply::text(vec![0; bytes])), Some(Reply::error("the answer is too long")));
+        let replies = vec![text(500), Some(Reply::ok()), text(600), Some(Reply::Integer(7)), None];
+        let within = |bytes_max| {
+            let body = encode_within(replies.clone(), bytes_max);
+            assert!(body.len() <= bytes_max);
+            codec::decode_long::<Answers>(&body).unwrap().unwrap()
+        };
+        assert_eq!(within(1_200), replies);
+        assert_eq!(within(1_000), [text(500), Some(Reply::ok()), too_long, Some(Reply::Integer(7)), None]);
     }
 
     const GOLDEN: [&str; 6] = [

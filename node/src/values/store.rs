@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use memmap2::MmapOptions;
+use smallvec::SmallVec;
 use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::Instant;
@@ -39,7 +40,15 @@ const RETRY_AFTER: Duration = Duration::from_millis(5);
 /// MiB.
 const OWN_PAGES_FROM: usize = 128 * 1_024;
 
-type Caller = oneshot::Sender<()>;
+/// What waits for a replica. It goes on once all its clones are dropped, so an answer that waits for many copies is woken once.
+pub(crate) type Caller = Arc<oneshot::Sender<()>>;
+
+/// A caller, and what completes when it may go on.
+pub(crate) fn caller() -> (Caller, oneshot::Receiver<()>) {
+    let (sender, released) = oneshot::channel();
+    (Arc::new(sender), released)
+}
+
 /// The entries of a node, and what they are waiting for.
 pub(crate) type Replica = crate::values::replica::Replica<Caller>;
 
@@ -195,7 +204,7 @@ impl Store {
 
     /// Waits until this node serves those keys of a group that it owns.
     pub(crate) async fn claimed(&self, group: usize) {
-        let (caller, served) = oneshot::channel();
+        let (caller, served) = caller();
         self.change(|replica| replica.await_claim(KeyHash((group as u64) << (64 - GROUPS_LOG2)), caller));
         _ = served.await;
     }
@@ -218,7 +227,7 @@ impl Store {
     /// Wakes the callers that can go on, and the tasks that have something to do. Called after every change.
     fn release(&self, now: Instant, mut held: MutexGuard<'_, Held>) {
         let Held { replica: Some(replica), planned, is_sending, .. } = &mut *held else { return };
-        let released: Vec<Caller> = std::iter::from_fn(|| replica.poll_released()).collect();
+        let released: SmallVec<[Caller; 32]> = std::iter::from_fn(|| replica.poll_released()).collect();
         self.0.awaits_files.store(replica.awaits_files(), Relaxed);
         let sends = replica.has_requests() && !std::mem::replace(is_sending, true);
         if replica.is_due_before(now, *planned) {
@@ -226,7 +235,7 @@ impl Store {
             self.0.timers.notify_one();
         }
         drop(held);
-        released.into_iter().rev().for_each(|caller| _ = caller.send(()));
+        released.into_iter().rev().for_each(drop);
         if sends {
             self.0.requests.notify_one();
         }

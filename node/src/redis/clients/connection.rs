@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
+use super::list::Stage;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
-use super::session::Session;
+use super::session::{Event, Session};
 use super::stream::{Stream, WRITE_TIMEOUT};
 use crate::redis::commands::parser::{CommandLimits, Malformed, Parser};
 use crate::redis::commands::reply::Reply;
@@ -33,32 +33,26 @@ const REST_PAUSE: Duration = Duration::from_secs(1);
 /// The buffers of an idle client.
 const BUFFER_BYTES: usize = 4 << 10;
 
-/// How far a node is that sends its clients away because it stops.
-#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Debug)]
-pub(super) enum Stage {
-    /// It does not stop.
-    Serves,
-    /// Clients that have asked for it are told to connect to another node.
-    Announces,
-    /// A connection is closed right after an answer: the client has no other command under way then.
-    ClosesAfterAnswers,
-    /// All connections are closed, also idle ones.
-    ClosesAll,
-}
-
 /// Serves a client until it goes, or is sent away.
-pub(super) async fn serve(mut stream: impl Stream, session: &mut Session, stages: watch::Receiver<Stage>) {
-    answer_all(&mut stream, session, stages).await;
+pub(super) async fn serve(mut stream: impl Stream, session: &mut Session) {
+    answer_all(&mut stream, session).await;
     stream.close();
 }
 
-async fn answer_all(stream: &mut impl Stream, session: &mut Session, mut stages: watch::Receiver<Stage>) {
-    let (mut parser, mut input, mut output) = (Parser::default(), BytesMut::new(), Vec::new());
+async fn answer_all(stream: &mut impl Stream, session: &mut Session) {
+    let (mut parser, mut input, mut commands, mut output) =
+        (Parser::default(), BytesMut::new(), Vec::new(), Vec::new());
     loop {
-        let (commands, malformed) = next_commands(&mut parser, &mut input, session);
+        let malformed = take_commands(&mut parser, &mut input, session, &mut commands);
         let has_commands = !commands.is_empty();
-        if has_commands {
-            answer(session, commands, &mut output).await;
+        if let [command] = &*commands
+            && let Some(reply) = session.run_single(command).await
+        {
+            reply.write(session.is_third(), &mut output);
+            commands.clear();
+        } else if has_commands {
+            // On the heap, so that the memory that a client needs for single commands is small, and stays in the processor's cache.
+            Box::pin(answer(session, std::mem::take(&mut commands), &mut output)).await;
         } else if parser.is_within_command() {
             // Reading a long command must not keep other clients waiting.
             yield_now().await;
@@ -66,7 +60,7 @@ async fn answer_all(stream: &mut impl Stream, session: &mut Session, mut stages:
         if let Some(malformed) = malformed {
             Reply::error(malformed).write(false, &mut output);
         }
-        let stage = *stages.borrow_and_update();
+        let stage = session.stage();
         let is_sent_away = match stage {
             Stage::Serves => false,
             Stage::ClosesAll => true,
@@ -94,8 +88,7 @@ async fn answer_all(stream: &mut impl Stream, session: &mut Session, mut stages:
         }
         output.clear();
         output.shrink_to(BUFFER_BYTES);
-        if has_commands {
-            // There may be more in the buffer.
+        if has_commands && !input.is_empty() {
             continue;
         }
         input.reserve(BUFFER_BYTES);
@@ -105,11 +98,11 @@ async fn answer_all(stream: &mut impl Stream, session: &mut Session, mut stages:
                 Ok(count) if count > 0 => {}
                 _ => return,
             },
-            message = session.next_message() => match message {
-                Some(message) => message.write(session.is_third(), &mut output),
-                None => return,
+            event = session.next_event(stage) => match event {
+                Event::Message(message) => message.write(session.is_third(), &mut output),
+                Event::Stage => {}
+                Event::End => return,
             },
-            changed = stages.changed() => if changed.is_err() { return },
             () = wait_until(login_deadline) => return,
         }
     }
@@ -163,9 +156,14 @@ fn expects_more(stream: &mut impl Stream, parser: &Parser, input: &mut BytesMut,
     parser.is_within_command() || !input.is_empty() || session.is_in_transaction()
 }
 
-/// Takes the next commands that have arrived completely, as many as run together. If what follows them is no command, also says why.
-fn next_commands(parser: &mut Parser, input: &mut BytesMut, session: &Session) -> (Vec<Command>, Option<Malformed>) {
-    let (mut commands, mut bytes) = (Vec::new(), 0);
+/// Takes the next commands that have arrived completely, as many as run together. If what follows them is no command, returns why.
+fn take_commands(
+    parser: &mut Parser,
+    input: &mut BytesMut,
+    session: &Session,
+    commands: &mut Vec<Command>,
+) -> Option<Malformed> {
+    let mut bytes = 0;
     while commands.len() < TOGETHER_MAX && bytes <= TOGETHER_BYTES_MAX {
         let limits = if session.is_trusted() { LIMITS } else { LIMITS_OF_STRANGERS };
         match parser.next(input, limits) {
@@ -178,10 +176,10 @@ fn next_commands(parser: &mut Parser, input: &mut BytesMut, session: &Session) -
                 }
             }
             Ok(None) => break,
-            Err(malformed) => return (commands, Some(malformed)),
+            Err(malformed) => return Some(malformed),
         }
     }
-    (commands, None)
+    None
 }
 
 /// Tells a client that it is not served.

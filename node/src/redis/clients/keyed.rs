@@ -5,16 +5,18 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use smallvec::SmallVec;
 use swimring_forwarder::{Outcome, Unknown, Why};
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
 use swimring_ring::{KEY_BYTES_MAX, KeyHash};
 
 use super::pacing::{self, SHORT_WEIGHT_MAX};
+use super::sharing::{self, Route};
 use crate::api::node::{CALL_TIMEOUT, CallRequest, Swimring};
 use crate::redis::commands::reply::Reply;
 use crate::redis::commands::split::{Command, Join, split};
-use crate::redis::commands::table::{Spec, count_keys};
+use crate::redis::commands::table::{Keys, Spec, count_keys};
 use crate::redis::commands::tag;
 use crate::redis::service::{Answers, Batch, COMMANDS_MAX, SERVICE, run_now};
 use crate::values::store::Copied;
@@ -24,13 +26,16 @@ pub(super) struct Keyed {
     is_read: bool,
     join: Join,
     /// A command for each key.
-    parts: Vec<Command>,
+    parts: SmallVec<[Command; 1]>,
 }
 
 impl Keyed {
     pub(super) fn new(spec: &'static Spec, command: Command) -> Self {
+        if spec.keys == Keys::One {
+            return Self { is_read: spec.is_read, join: Join::Only, parts: SmallVec::from_buf([command]) };
+        }
         let (join, parts) = split(spec, command);
-        Self { is_read: spec.is_read, join, parts }
+        Self { is_read: spec.is_read, join, parts: parts.into() }
     }
 
     /// Takes the answers to its parts, and joins them.
@@ -75,7 +80,7 @@ struct Progress<'a> {
     answer_bytes: usize,
     /// The parts that have to be sent, or sent again.
     left: Vec<Part<'a>>,
-    /// Whether all parts were tried once. Keys that this node does not serve yet then wait in a call.
+    /// Whether all parts were tried once. Keys that their owner does not serve yet then wait in a call of their own.
     is_retry: bool,
     /// The changes at this node that still lack copies.
     copied: Vec<Copied>,
@@ -83,11 +88,6 @@ struct Progress<'a> {
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
 pub(super) async fn run(node: &Swimring, database: u8, commands: &[Keyed]) -> Vec<Reply> {
-    if let [Keyed { is_read, join: Join::Only, parts }] = commands
-        && let Some(reply) = run_single(node, database, &parts[0], *is_read).await
-    {
-        return vec![reply];
-    }
     let parts = commands.iter().flat_map(|of| of.parts.iter().map(|part| (part, of.is_read)));
     let (mut answers, mut left) = (Vec::with_capacity(commands.len()), Vec::with_capacity(commands.len()));
     for (answer, (command, is_read)) in parts.enumerate() {
@@ -112,20 +112,21 @@ fn has_valid_keys(command: &Command) -> bool {
 }
 
 /// Runs one short command, as most clients send them, without splitting and joining. `None`: it has not run.
-async fn run_single(node: &Swimring, database: u8, command: &Command, is_read: bool) -> Option<Reply> {
-    if !has_valid_keys(command) || pacing::weight([command]) > SHORT_WEIGHT_MAX {
+pub(super) async fn run_single(node: &Swimring, database: u8, command: &Command, is_read: bool) -> Option<Reply> {
+    if !has_valid_keys(command) || pacing::weight([command]) > sharing::WEIGHT_MAX {
         return None;
     }
-    let (view, tag) = (node.view(), tag(&command[1]));
-    let place = node.hash(tag);
-    if view.ring().owner(place) != Ok(view.me().node) {
-        return ask(node, (database, tag), &[], [command].into_iter(), is_read)
-            .await
-            .map_or_else(Some, |replies| replies?.pop()?);
+    let (view, place) = (node.view(), node.hash(tag(&command[1])));
+    let owner = view.ring().owner(place).ok()?;
+    // Writes for this node share a call as well: their copies then leave in the packets of the other calls.
+    if owner != view.me().node || !is_read {
+        drop(view);
+        let replies = sharing::ask(node, Route { owner, database, is_read }, [command].into_iter()).await;
+        return replies.map_or_else(Some, |mut replies| replies.pop()?);
     }
     let store = node.store().filter(|_| node.0.calls.is_confirmed_now(&view))?;
     let (mut replies, copied) = run_now(store, database, &[(place, command)]);
-    wait(node, [copied]).await.err().or(replies.pop()?)
+    if copied.exist() { replies.pop()? } else { Box::pin(wait(node, vec![copied])).await.err().or(replies.pop()?) }
 }
 
 impl<'a> Progress<'a> {
@@ -172,25 +173,30 @@ impl<'a> Progress<'a> {
                 // Many keys must not starve other tasks.
                 tokio::task::coop::consume_budget().await;
             } else {
-                elsewhere.push(parts);
+                elsewhere.push((owner, parts));
             }
         }
-        let asked = elsewhere.into_iter().map(|parts| async {
+        let is_retry = self.is_retry;
+        let asked = elsewhere.into_iter().map(|(owner, parts)| async move {
             let is_read = parts.iter().all(|part| part.is_read);
             let commands = parts.iter().map(|part| part.command);
-            (ask(node, (database, tag(&parts[0].command[1])), &[], commands, is_read).await, parts)
+            let is_shared = !is_retry && pacing::weight(commands.clone()) <= sharing::WEIGHT_MAX;
+            let replies = match owner.filter(|_| is_shared) {
+                Some(owner) => sharing::ask(node, Route { owner, database, is_read }, commands).await,
+                None => Box::pin(ask(node, (database, tag(&parts[0].command[1])), &[], commands, is_read))
+                    .await
+                    .map(|answers| answers.unwrap_or_default().into()),
+            };
+            (replies, parts)
         });
         for (replies, parts) in join_all(asked).await {
-            let replies = match replies {
-                Ok(replies) => replies.unwrap_or_default(),
-                Err(error) => vec![Some(error); parts.len()],
-            };
+            let replies = replies.unwrap_or_else(|error| smallvec::smallvec![Some(error); parts.len()]);
             self.take_answers(parts, replies);
         }
     }
 
     /// Takes the answers to commands, and keeps the commands without one.
-    fn take_answers(&mut self, parts: Vec<Part<'a>>, replies: Vec<Option<Reply>>) {
+    fn take_answers(&mut self, parts: Vec<Part<'a>>, replies: impl IntoIterator<Item = Option<Reply>>) {
         let mut replies = replies.into_iter();
         for part in parts {
             match replies.next().flatten() {
@@ -205,8 +211,8 @@ impl<'a> Progress<'a> {
 }
 
 /// Waits until changes have their copies.
-async fn wait(node: &Swimring, copied: impl AsRef<[Copied]> + IntoIterator<Item = Copied>) -> Result<(), Reply> {
-    if copied.as_ref().iter().all(Copied::exist) {
+async fn wait(node: &Swimring, copied: Vec<Copied>) -> Result<(), Reply> {
+    if copied.iter().all(Copied::exist) {
         return Ok(());
     }
     let all = async {
@@ -281,13 +287,18 @@ pub(super) async fn ask<'a>(
 ) -> Result<Answers, Reply> {
     let watched = watched.iter().map(|(key, version)| (Slice(key), *version)).collect();
     let commands = commands.map(|command| command.iter().map(|argument| Slice(argument)).collect()).collect();
-    let call = CallRequest::new(SERVICE, tag.to_vec(), Batch { database, watched, commands }.encode());
-    let call = if is_read { call.idempotent() } else { call };
-    let body = result(node.call(call).await.outcome)?;
-    let answers: Answers = codec::decode_long(&body).map_err(|_| other_release())?;
+    let answers =
+        call(node, Bytes::copy_from_slice(tag), Batch { database, watched, commands }.encode(), is_read).await?;
     // Without the first answer, asking again could go on for ever.
     let is_valid = answers.as_ref().is_none_or(|answers| answers.first().is_some_and(Option::is_some));
     if is_valid { Ok(answers) } else { Err(other_release()) }
+}
+
+/// Sends an encoded [`Batch`] to the owner of `tag`.
+pub(super) async fn call(node: &Swimring, tag: Bytes, batch: Bytes, is_read: bool) -> Result<Answers, Reply> {
+    let call = CallRequest::new(SERVICE, tag, batch);
+    let call = if is_read { call.idempotent() } else { call };
+    codec::decode_long(&result(node.call(call).await.outcome)?).map_err(|_| other_release())
 }
 
 pub(super) fn other_release() -> Reply {

@@ -2,21 +2,37 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
 use std::time::Instant;
 
 use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 use tokio::net::TcpStream;
-use tokio_util::sync::CancellationToken;
 
 use crate::redis::commands::parser::number;
 use crate::redis::commands::reply::Reply;
+
+/// How far a node is that sends its clients away because it stops.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum Stage {
+    /// It does not stop.
+    Serves,
+    /// Clients that have asked for it are told to connect to another node.
+    Announces,
+    /// A connection is closed right after an answer: the client has no other command under way then.
+    ClosesAfterAnswers,
+    /// All connections are closed, also idle ones.
+    ClosesAll,
+}
 
 /// All of them.
 #[derive(Default)]
 pub(super) struct Clients {
     so_far: AtomicU64,
+    /// The number of the [`Stage`].
+    stage: AtomicU8,
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
 }
 
@@ -27,8 +43,10 @@ pub(super) struct Client {
     /// The address of this node that it has connected to.
     local: String,
     since: Instant,
-    /// Cancelled when the connection has to end.
-    pub(super) killed: CancellationToken,
+    /// Whether the connection has to end.
+    is_killed: AtomicBool,
+    /// Wakes its task when it is killed, or the stage changes. A client waits before each command, and a channel would take locks for that.
+    task: AtomicWaker,
     seen: Mutex<Seen>,
 }
 
@@ -59,6 +77,24 @@ impl Clients {
         self.so_far.load(Ordering::Relaxed)
     }
 
+    pub(super) fn stage(&self) -> Stage {
+        let all = [Stage::Serves, Stage::Announces, Stage::ClosesAfterAnswers, Stage::ClosesAll];
+        all[usize::from(self.stage.load(Ordering::Acquire))]
+    }
+
+    pub(super) fn set_stage(&self, stage: Stage) {
+        self.stage.store(stage as u8, Ordering::Release);
+        self.lock().values().for_each(|client| client.task.wake());
+    }
+
+    /// Waits until the client is killed, or the node is no longer at this stage.
+    pub(super) fn interruption(&self, client: &Client, stage: Stage) -> impl Future<Output = ()> {
+        std::future::poll_fn(move |context| {
+            client.task.register(context.waker());
+            if client.is_killed() || self.stage() != stage { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+
     pub(super) fn add(&self, stream: &TcpStream) -> Arc<Client> {
         let shown = |address: std::io::Result<SocketAddr>| address.map_or(String::new(), |address| address.to_string());
         let client = Arc::new(Client {
@@ -66,7 +102,8 @@ impl Clients {
             address: shown(stream.peer_addr()),
             local: shown(stream.local_addr()),
             since: Instant::now(),
-            killed: CancellationToken::new(),
+            is_killed: AtomicBool::new(false),
+            task: AtomicWaker::new(),
             seen: Mutex::default(),
         });
         self.lock().insert(client.id, Arc::clone(&client));
@@ -103,7 +140,7 @@ impl Clients {
             let clients = self.all();
             let found = clients.iter().find(|client| client.address.as_bytes() == address);
             let no_such_client = || Reply::error("No such client");
-            return found.map(|client| client.killed.cancel()).map(|()| Reply::ok()).ok_or_else(no_such_client);
+            return found.map(|client| client.kill()).map(|()| Reply::ok()).ok_or_else(no_such_client);
         }
         let (mut meant, mut skips_me) = (Filter::default(), true);
         for option in options.chunks(2) {
@@ -123,7 +160,7 @@ impl Clients {
             }
         }
         let clients = self.all().into_iter().filter(|client| (client.id != me || !skips_me) && meant.has(client));
-        Ok(Reply::Integer(clients.map(|client| client.killed.cancel()).count() as i64))
+        Ok(Reply::Integer(clients.map(|client| client.kill()).count() as i64))
     }
 }
 
@@ -169,6 +206,21 @@ fn client_id(id: &Bytes) -> Result<u64, Reply> {
 impl Client {
     pub(super) fn note(&self, seen: Seen) {
         *self.seen.lock().expect("nothing panics while it holds the lock") = seen;
+    }
+
+    /// Like [`note`](Self::note), for a command that changes nothing of the client.
+    pub(super) fn note_command(&self, command: &'static str) {
+        let mut seen = self.seen.lock().expect("nothing panics while it holds the lock");
+        (seen.command, seen.at) = (command, Some(Instant::now()));
+    }
+
+    fn kill(&self) {
+        self.is_killed.store(true, Ordering::Release);
+        self.task.wake();
+    }
+
+    pub(super) fn is_killed(&self) -> bool {
+        self.is_killed.load(Ordering::Acquire)
     }
 
     fn seen(&self) -> Seen {

@@ -19,7 +19,8 @@ pub(super) struct Subscriptions {
     names: BTreeSet<(Kind, Bytes)>,
     /// How many of the names are of each kind.
     counts: [usize; 3],
-    inbox: Inbox,
+    /// Made with the first subscription.
+    inbox: Option<Inbox>,
 }
 
 impl Drop for Subscriptions {
@@ -30,7 +31,7 @@ impl Drop for Subscriptions {
 
 impl Subscriptions {
     pub(super) fn new(node: Swimring, client: u64) -> Self {
-        Self { node, client, names: BTreeSet::new(), counts: [0; 3], inbox: Inbox::new() }
+        Self { node, client, names: BTreeSet::new(), counts: [0; 3], inbox: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -44,7 +45,10 @@ impl Subscriptions {
 
     /// Waits for the next message. `None`: the client reads too slowly.
     pub(super) async fn next(&mut self) -> Option<std::sync::Arc<Reply>> {
-        self.inbox.next().await
+        match &mut self.inbox {
+            Some(inbox) => inbox.next().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Ends all subscriptions. Lets other tasks run meanwhile, which `drop` cannot.
@@ -70,7 +74,8 @@ impl Subscriptions {
         for name in &names {
             if is_new {
                 self.counts[kind as usize] += usize::from(self.names.insert((kind, Bytes::copy_from_slice(name))));
-                self.node.redis().channels.subscribe(self.client, &self.inbox, kind, name);
+                let inbox = self.inbox.get_or_insert_with(Inbox::new);
+                self.node.redis().channels.subscribe(self.client, inbox, kind, name);
             } else if self.names.remove(&(kind, name.clone())) {
                 self.counts[kind as usize] -= 1;
                 self.node.redis().channels.unsubscribe(self.client, kind, name);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::keyed::{self, Keyed};
-use super::list::{Client, Seen};
+use super::list::{Client, Seen, Stage};
 use super::messages::{self, Subscriptions};
 use super::{
     CLIENTS_MAX, FAILED_LOGIN_PAUSE, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts,
@@ -47,6 +47,16 @@ pub(super) struct Session {
     watched: Vec<(u8, Bytes, u64)>,
     notice: Notice,
     answers: Answers,
+}
+
+/// What happens to a client besides its commands.
+pub(super) enum Event {
+    /// A message of a channel has arrived.
+    Message(Arc<Reply>),
+    /// The node is at the next [`Stage`].
+    Stage,
+    /// The client reads too slowly, or another one has ended its connection.
+    End,
 }
 
 /// Which answers the client wants.
@@ -115,9 +125,20 @@ impl Session {
         self.is_third
     }
 
-    /// Waits for a message of a channel. `None`: the client reads too slowly, or another one has ended its connection.
-    pub(super) async fn next_message(&mut self) -> Option<Arc<Reply>> {
-        self.client.killed.run_until_cancelled(self.subscriptions.next()).await.flatten()
+    pub(super) fn stage(&self) -> Stage {
+        self.shared.clients.stage()
+    }
+
+    /// Waits for something else than a command, while the node is at this stage.
+    pub(super) async fn next_event(&mut self, stage: Stage) -> Event {
+        tokio::select! {
+            biased;
+            () = self.shared.clients.interruption(&self.client, stage) => match self.client.is_killed() {
+                true => Event::End,
+                false => Event::Stage,
+            },
+            message = self.subscriptions.next() => message.map_or(Event::End, Event::Message),
+        }
     }
 
     /// Whether the client is about to run a transaction, which would end with the connection.
@@ -159,6 +180,18 @@ impl Session {
             _ => 0,
         });
         pacing::weight(commands) + earlier.max().unwrap_or(0)
+    }
+
+    /// Runs one short command on one key, as most clients send them, with less work than [`run`](Self::run). `None`: it has not run.
+    pub(super) async fn run_single(&mut self, command: &Command) -> Option<Reply> {
+        let spec = table::find(&command[0]).filter(|spec| spec.keys == Keys::One)?;
+        let is_plain = self.is_trusted && self.transaction.is_none() && self.answers == Answers::All;
+        self.check_known(spec, command).ok().filter(|()| is_plain)?;
+        let reply = keyed::run_single(&self.shared.node, self.database, command, spec.is_read).await?;
+        self.shared.commands.increment(1);
+        count_full(std::slice::from_ref(&reply));
+        self.client.note_command(spec.name);
+        Some(reply)
     }
 
     /// Runs commands that have arrived together, and returns their answers.
@@ -224,8 +257,7 @@ impl Session {
 
     /// Notes what other clients can see of this one, and counts what a full node has refused.
     fn note(&self, command: &'static str, replies: &[Reply]) {
-        let is_full = |reply: &&Reply| matches!(reply, Reply::Error(why) if why.starts_with("OOM"));
-        metrics::redis_full(replies.iter().filter(is_full).count());
+        count_full(replies);
         self.client.note(Seen {
             name: self.name.clone(),
             library: self.library.clone(),
@@ -271,6 +303,10 @@ impl Session {
             let name: String = String::from_utf8_lossy(&command[0]).chars().take(SHOWN_MAX).collect();
             return Err(Reply::error(format_args!("unknown command '{name}', with args beginning with: {shown}")));
         };
+        self.check_known(spec, command).map(|()| spec)
+    }
+
+    fn check_known(&self, spec: &Spec, command: &Command) -> Result<(), Reply> {
         if !spec.takes(command.len()) {
             return Err(wrong_number(spec.name));
         }
@@ -290,7 +326,7 @@ impl Session {
                 "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
             )));
         }
-        Ok(spec)
+        Ok(())
     }
 
     /// Runs a command that concerns the connection.
@@ -482,7 +518,7 @@ impl Session {
             ("LIST", options) => self.shared.clients.list(options),
             ("KILL", options @ [_, ..]) => {
                 let killed = self.shared.clients.kill(self.client.id, options);
-                self.is_over |= self.client.killed.is_cancelled();
+                self.is_over |= self.client.is_killed();
                 killed
             }
             ("ID" | "GETNAME" | "SETNAME" | "SETINFO" | "NO-EVICT" | "NO-TOUCH" | "INFO" | "KILL" | "REPLY", _) => {
@@ -507,6 +543,12 @@ fn is_keyed(spec: &Spec, command: &Command) -> bool {
         Keys::Two => !renames::is_apart(command),
         Keys::None | Keys::Nodes | Keys::Script => false,
     }
+}
+
+/// Counts what a full node has refused.
+fn count_full(replies: &[Reply]) {
+    let is_full = |reply: &&Reply| matches!(reply, Reply::Error(why) if why.starts_with("OOM"));
+    metrics::redis_full(replies.iter().filter(is_full).count());
 }
 
 fn wrong_number(command: &str) -> Reply {

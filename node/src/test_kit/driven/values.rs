@@ -77,7 +77,7 @@ impl Key {
     /// # Errors
     /// If the call fails, or its answer is no number.
     pub async fn increment(&self, node: &Swimring, timeout: Duration) -> Result<i64, CallError> {
-        let commands = vec![vec![Slice(b"INCR"), Slice(self.name.as_bytes())]];
+        let commands = vec![smallvec::smallvec![Slice(b"INCR"), Slice(self.name.as_bytes())]];
         let batch = Batch { database: 0, watched: Vec::new(), commands }.encode();
         let body =
             node.call(CallRequest::new(SERVICE, self.name.clone(), batch).timeout(timeout)).await.into_result()?;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use swimring_membership::Instant;
-use tokio::sync::oneshot;
 
 use super::reply;
 use super::wire::{Action, Operation, Reply, SERVICE};
@@ -16,7 +15,7 @@ use crate::api::node::CALL_TIMEOUT;
 use crate::runtime::calls::{CallOptions, Calls};
 use crate::values::encode;
 use crate::values::replica::entity::split_key;
-use crate::values::store::Store;
+use crate::values::store::{Store, caller};
 
 /// Most timers that run at once. After a crash or a pause many are due together, and calls must still get their turn.
 const AT_ONCE_MAX: usize = 128;
@@ -28,7 +27,7 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 pub(crate) async fn run_timers(store: Store, calls: Arc<Calls>) {
     let (mut running, mut logs_from) = (FuturesUnordered::new(), Instant::ORIGIN);
     loop {
-        let (now, (runner, sooner)) = (calls.clock.now(), oneshot::channel());
+        let (now, (runner, sooner)) = (calls.clock.now(), caller());
         let next = store.change(|replica| {
             let due = std::iter::from_fn(|| replica.poll_due(now)).take(AT_ONCE_MAX - running.len());
             running.extend(due.map(|stored_key| run(&calls, stored_key)));

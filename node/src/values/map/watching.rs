@@ -23,7 +23,7 @@ use crate::api::node::Swimring;
 use crate::runtime::calls::long_streams::StreamService;
 use crate::runtime::streaming::{BodyReader, LongStream};
 use crate::values::replica::{Access, WatcherId};
-use crate::values::store::Store;
+use crate::values::store::{Caller, Store, caller};
 
 pub(crate) const SERVICE: &str = "swimring.map.watch";
 /// How long watchers wait before they ask again if no stream can be opened.
@@ -166,7 +166,7 @@ async fn serve(store: Store, LongStream { mut reader, mut writer, .. }: LongStre
             }
             message = next(&mut reader, &mut buffer) => match message {
                 Some(Message::Watch { number, map, key, version }) => {
-                    let (watcher, changed) = oneshot::channel();
+                    let (watcher, changed) = caller();
                     let replaced = watches.insert(number, watch(&store, (&map, &key.0), version, watcher));
                     replaced.into_iter().flatten().for_each(forget);
                     ended.push(changed.map(move |_| number));
@@ -180,7 +180,7 @@ async fn serve(store: Store, LongStream { mut reader, mut writer, .. }: LongStre
 }
 
 /// Lets a watcher wait for a change. Drops it if that has happened already.
-fn watch(store: &Store, (map, key): (&str, &[u8]), version: u64, watcher: oneshot::Sender<()>) -> Option<WatcherId> {
+fn watch(store: &Store, (map, key): (&str, &[u8]), version: u64, watcher: Caller) -> Option<WatcherId> {
     let (keys, now) = (StoredKeys::new(store.place(key)?, map, key), store.now()?);
     store.change(|replica| {
         let is_same = replica.access(keys.place) == Access::Served && version_of(keys.get(replica, now)) == version;

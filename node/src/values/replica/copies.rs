@@ -33,7 +33,7 @@ pub(super) struct Pending<W> {
     /// How many of them have to.
     needed: usize,
     /// The callers, and the version that each waits for, the lowest first.
-    waiting: Vec<(u64, W)>,
+    waiting: SmallVec<[(u64, W); 1]>,
     sent: Instant,
     /// How many more nodes than necessary have got a copy.
     spread: usize,
@@ -51,7 +51,7 @@ impl<W> Replica<W> {
                 copies,
                 confirmed: SmallVec::new(),
                 needed: 0,
-                waiting: Vec::new(),
+                waiting: SmallVec::new(),
                 sent: now,
                 spread: 0,
             });

@@ -5,7 +5,7 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 use tokio::sync::oneshot;
 
-use super::{Replica, Store};
+use super::{Replica, Store, caller};
 use crate::runtime::service::Request;
 use crate::values::replica::Access;
 
@@ -39,29 +39,25 @@ pub(crate) enum Retry {
 /// The copies that an answer depends on, and that do not exist yet.
 #[derive(Default)]
 #[must_use]
-pub(crate) struct Copied(SmallVec<[oneshot::Receiver<()>; 2]>);
+pub(crate) struct Copied(Option<oneshot::Receiver<()>>);
 
 impl Copied {
     /// The copies of the last changes of `keys`.
     pub(crate) fn of(replica: &mut Replica, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
-        let mut waiting = SmallVec::new();
+        let mut waiting = None;
         for key in keys {
-            replica.await_copies(key.as_ref(), || {
-                let (caller, copied) = oneshot::channel();
-                waiting.push(copied);
-                caller
-            });
+            replica.await_copies(key.as_ref(), || waiting.get_or_insert_with(caller).0.clone());
         }
-        Self(waiting)
+        Self(waiting.map(|(_, copied)| copied))
     }
 
     /// Whether there is nothing to wait for.
     pub(crate) fn exist(&self) -> bool {
-        self.0.is_empty()
+        self.0.is_none()
     }
 
     pub(crate) async fn wait(self) {
-        for copied in self.0 {
+        if let Some(copied) = self.0 {
             _ = copied.await;
         }
     }
@@ -152,7 +148,7 @@ impl Store {
         let attempt = match replica.access(request.hash) {
             Access::Elsewhere if mode != Mode::Anywhere => return Err(Retry::Elsewhere),
             Access::Claiming if mode != Mode::Anywhere => {
-                let (caller, served) = oneshot::channel();
+                let (caller, served) = caller();
                 replica.await_claim(request.hash, caller);
                 Err(Retry::Claiming(served))
             }

@@ -1,0 +1,118 @@
+//! Lets the commands that several clients send at the same time share one call to each owner, because a call costs more than a command.
+//!
+//! The commands wait only for other tasks that are ready, never for a timer or for an answer. So a node that is not busy adds no latency.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use smallvec::SmallVec;
+use swimring_forwarder::{Outcome, Unknown};
+use swimring_membership::NodeId;
+use tokio::sync::oneshot;
+
+use super::keyed::{call, result};
+use crate::api::node::Swimring;
+use crate::redis::commands::reply::Reply;
+use crate::redis::commands::split::Command;
+use crate::redis::commands::tag;
+use crate::redis::service::{COMMANDS_MAX, SharedBatch};
+use crate::runtime::calls::streams::yield_once;
+
+/// Commands of a greater [`weight`](super::pacing::weight) get a call of their own.
+pub(super) const WEIGHT_MAX: usize = 256;
+/// A call with so many bytes takes no further commands. It then usually still travels on a lane.
+const BYTES_MAX: usize = 32 << 10;
+/// How often the sockets are polled for further commands before the calls leave.
+const POLLS_MAX: usize = 4;
+
+/// Commands share a call if they agree in this.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Route {
+    pub(super) owner: NodeId,
+    pub(super) database: u8,
+    /// Reads are repeated after a failure, and writes are not.
+    pub(super) is_read: bool,
+}
+
+/// The answers to the commands of one client. Commands without one have not run.
+pub(super) type Replies = Result<SmallVec<[Option<Reply>; 1]>, Reply>;
+
+/// A call that has not left yet.
+struct Call {
+    /// The tag of its first key.
+    tag: Bytes,
+    batch: SharedBatch,
+    /// Each client, and how many of the commands are its own.
+    clients: Vec<(oneshot::Sender<Replies>, usize)>,
+}
+
+/// The calls of a node that still take commands.
+#[derive(Default)]
+pub(crate) struct Sharing(Mutex<Open>);
+
+#[derive(Default)]
+struct Open {
+    calls: BTreeMap<Route, Vec<Call>>,
+    /// How often a client has added commands.
+    added: usize,
+}
+
+impl Sharing {
+    fn lock(&self) -> MutexGuard<'_, Open> {
+        self.0.lock().expect("nothing panics while it holds the lock")
+    }
+}
+
+/// Adds commands to the next call to their owner. Those at one place have to stand together.
+pub(super) fn ask<'a>(
+    node: &Swimring,
+    route: Route,
+    commands: impl ExactSizeIterator<Item = &'a Command>,
+) -> impl Future<Output = Replies> {
+    let (client, replies) = oneshot::channel();
+    let (count, mut commands) = (commands.len(), commands.peekable());
+    let mut open = node.redis().sharing.lock();
+    let calls = open.calls.entry(route).or_default();
+    if calls.last().is_none_or(|call| call.batch.len() + count > COMMANDS_MAX || call.batch.bytes() >= BYTES_MAX) {
+        let tag = commands.peek().map(|first| Bytes::copy_from_slice(tag(&first[1]))).unwrap_or_default();
+        calls.push(Call { tag, batch: SharedBatch::new(route.database), clients: Vec::with_capacity(16) });
+    }
+    let call = calls.last_mut().expect("there is one now");
+    commands.for_each(|command| call.batch.push(command));
+    call.clients.push((client, count));
+    open.added += 1;
+    let is_first = open.added == 1;
+    drop(open);
+    if is_first {
+        tokio::spawn(send_all(node.clone()));
+    }
+    async { replies.await.unwrap_or_else(|_| result(Outcome::Unknown(Unknown::Lost)).map(|_| SmallVec::new())) }
+}
+
+/// Waits for the commands that have arrived already, and makes the calls.
+async fn send_all(node: Swimring) {
+    let (sharing, mut added) = (&node.redis().sharing, 1);
+    yield_once().await;
+    for _ in 0..POLLS_MAX {
+        if std::mem::replace(&mut added, sharing.lock().added) == added {
+            break;
+        }
+        // The first polls the sockets, and the second lets the clients read.
+        tokio::task::yield_now().await;
+        yield_once().await;
+    }
+    let Open { calls, .. } = std::mem::take(&mut *sharing.lock());
+    let calls = calls.into_iter().flat_map(|(route, calls)| calls.into_iter().map(move |call| (route, call)));
+    join_all(calls.map(|(route, call)| send(&node, route, call))).await;
+}
+
+async fn send(node: &Swimring, route: Route, Call { tag, batch, clients }: Call) {
+    let mut answers =
+        call(node, tag, batch.encode(), route.is_read).await.map(|answers| answers.unwrap_or_default().into_iter());
+    for (client, count) in clients {
+        // A client that has gone needs no answer.
+        _ = client.send(answers.as_mut().map(|answers| answers.take(count).collect()).map_err(|error| error.clone()));
+    }
+}
