@@ -1,7 +1,6 @@
 //! Runs a script on copies of its keys, without the lock of the store. What it has changed is stored at once, if nothing else has
 //! changed the keys meanwhile. The copy of a large collection shares its elements, and only its edits are stored.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use super::lua::{self, Exceeded, Limits};
 use super::service::{Batch, unix_ms};
 use crate::redis::commands::reply::Reply;
 use crate::redis::commands::run::{Database, full};
-use crate::redis::commands::split::{Command, split};
+use crate::redis::commands::split::{self, Command, split};
 use crate::redis::commands::table::{self, Keys, count_keys};
 use crate::redis::commands::{database_of, header, parser, stored_key};
 use crate::runtime::service::Request;
@@ -322,7 +321,7 @@ impl<'a> Running<'a> {
             }
             _ => {
                 let (join, parts) = split(spec, command);
-                Ok(join.join(parts.into_iter().map(|part| self.call_on_keys(&part)).collect()))
+                Ok(split::answer(spec, join, parts.into_iter().map(|part| self.call_on_keys(&part)).collect()))
             }
         }
     }
@@ -340,7 +339,6 @@ impl<'a> Running<'a> {
             number: self.database,
             copies: 0,
             writer: Some(self.start.writer),
-            worked: Cell::default(),
         };
         database.run(&command.iter().map(|argument| &**argument).collect::<Vec<_>>())
     }

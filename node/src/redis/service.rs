@@ -1,6 +1,5 @@
 //! Runs Redis commands at the owners of their keys, and looks through the keys of a node.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -195,8 +194,7 @@ async fn run_batch(
             replica.entries().prefetch(places.iter().copied().zip(stored_keys.iter().map(|key| &**key)));
         }
         let (place, copies) = (request.hash, store.copies());
-        let mut database =
-            Database { store: replica, now, unix_ms, place, number, copies, writer: None, worked: Cell::default() };
+        let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer: None };
         if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
             return encode(&Answers::None);
         }
@@ -233,16 +231,7 @@ pub(crate) fn run_now(store: &Store, number: u8, commands: &[(KeyHash, &Command)
                 commands.iter().map(|(place, command)| (*place, inline_key(number, &command[1]))).collect();
             replica.entries().prefetch(keys.iter().map(|(place, key)| (*place, &**key)));
         }
-        let mut database = Database {
-            store: replica,
-            now,
-            unix_ms,
-            place: KeyHash(0),
-            number,
-            copies,
-            writer: None,
-            worked: Cell::default(),
-        };
+        let mut database = Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies, writer: None };
         let split =
             commands.iter().map(|(place, command)| (*place, command.iter().map(|argument| &**argument).collect()));
         let replies = run_all(&mut database, split);
@@ -259,13 +248,15 @@ fn run_all<'a, W>(
     commands: impl Iterator<Item = (KeyHash, Few<&'a [u8]>)>,
 ) -> Vec<Option<Reply>> {
     let (mut last, mut runs, mut count, mut bytes) = (None, false, 0, 0);
+    let before = database.store.worked();
     let run = |(place, arguments): (KeyHash, Few<&[u8]>)| {
+        let worked = database.store.worked().wrapping_sub(before);
         if last != Some(place) {
             (last, database.place) = (Some(place), place);
-            let has_room = count < COMMANDS_MAX && bytes < ANSWER_BYTES_MAX && database.worked.get() < WORK_BYTES_MAX;
+            let has_room = count < COMMANDS_MAX && bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
             runs = has_room && database.store.access(place) == Access::Served;
         }
-        let is_too_much = database.worked.get() > TOGETHER_WORK_BYTES_MAX || bytes > TOGETHER_ANSWER_BYTES_MAX;
+        let is_too_much = worked > TOGETHER_WORK_BYTES_MAX || bytes > TOGETHER_ANSWER_BYTES_MAX;
         let run = || if is_too_much { too_much() } else { database.run(&arguments) };
         let reply = runs.then(run)?;
         count += 1;

@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId};
@@ -175,6 +176,8 @@ pub struct Replica<W> {
     merger: Option<Arc<dyn Merger>>,
     evictions: Evictions,
     saving: Saving,
+    /// See [`worked`](Self::worked).
+    worked: AtomicUsize,
 }
 
 impl<W> Replica<W> {
@@ -193,6 +196,7 @@ impl<W> Replica<W> {
             pending: ByNumber::default(),
             known_holders: KnownHolders::default(),
             released: Vec::new(),
+            worked: AtomicUsize::new(0),
             requests: BTreeMap::new(),
             requests_so_far: 0,
             ready: BTreeSet::new(),
@@ -310,6 +314,15 @@ impl<W> Replica<W> {
     /// Who adds to the counters of this store.
     pub fn writer(&self, now: Instant) -> Writer {
         Writer { id: self.writer_id, time: self.time(now).max(self.last_version + 1), settled: self.settled }
+    }
+
+    /// How many bytes of values operations have read and written so far. The sum wraps around.
+    pub(crate) fn worked(&self) -> usize {
+        self.worked.load(Relaxed)
+    }
+
+    pub(crate) fn note_work(&self, bytes: usize) {
+        self.worked.store(self.worked().wrapping_add(bytes), Relaxed);
     }
 
     /// Makes the memory for a key and a value.

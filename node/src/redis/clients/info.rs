@@ -146,8 +146,8 @@ pub(super) fn hello(is_third: bool, client: u64) -> Reply {
 pub(super) fn commands(arguments: &[String]) -> Reply {
     let describe = |spec: &Spec| {
         let (first, last, step) = match spec.keys {
+            Keys::One if spec.has_two_keys() => (1, 2, 1),
             Keys::One => (1, 1, 1),
-            Keys::Two => (1, 2, 1),
             Keys::Each => (1, -1, 1),
             Keys::Pairs => (1, -1, 2),
             Keys::None | Keys::Nodes | Keys::Script => (0, 0, 0),

@@ -15,15 +15,15 @@ use super::pacing::{self, SHORT_WEIGHT_MAX};
 use super::sharing::{self, Route};
 use crate::api::node::{CALL_TIMEOUT, CallRequest, Swimring};
 use crate::redis::commands::reply::Reply;
-use crate::redis::commands::split::{Command, Join, split};
-use crate::redis::commands::table::{Keys, Spec, count_keys};
+use crate::redis::commands::split::{self, Command, Join, split};
+use crate::redis::commands::table::{Spec, count_keys};
 use crate::redis::commands::tag;
 use crate::redis::service::{Answers, Batch, COMMANDS_MAX, SERVICE, run_now};
 use crate::values::store::Copied;
 
 /// A command on keys.
 pub(super) struct Keyed {
-    is_read: bool,
+    spec: &'static Spec,
     join: Join,
     /// A command for each key.
     parts: SmallVec<[Command; 1]>,
@@ -31,18 +31,18 @@ pub(super) struct Keyed {
 
 impl Keyed {
     pub(super) fn new(spec: &'static Spec, command: Command) -> Self {
-        if spec.keys == Keys::One {
-            return Self { is_read: spec.is_read, join: Join::Only, parts: SmallVec::from_buf([command]) };
+        if spec.has_one_key() {
+            return Self { spec, join: Join::Only, parts: SmallVec::from_buf([command]) };
         }
         let (join, parts) = split(spec, command);
-        Self { is_read: spec.is_read, join, parts: parts.into() }
+        Self { spec, join, parts: parts.into() }
     }
 
     /// Takes the answers to its parts, and joins them.
     fn answer(&self, answers: &mut impl Iterator<Item = Reply>) -> Reply {
         match self.join {
             Join::Only => answers.next().unwrap_or_default(),
-            join => join.join(answers.take(self.parts.len()).collect()),
+            join => split::answer(self.spec, join, answers.take(self.parts.len()).collect()),
         }
     }
 
@@ -88,7 +88,7 @@ struct Progress<'a> {
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
 pub(super) async fn run(node: &Swimring, database: u8, commands: &[Keyed]) -> Vec<Reply> {
-    let parts = commands.iter().flat_map(|of| of.parts.iter().map(|part| (part, of.is_read)));
+    let parts = commands.iter().flat_map(|of| of.parts.iter().map(|part| (part, of.spec.is_read)));
     let (mut answers, mut left) = (Vec::with_capacity(commands.len()), Vec::with_capacity(commands.len()));
     for (answer, (command, is_read)) in parts.enumerate() {
         let is_valid = has_valid_keys(command);

@@ -14,6 +14,7 @@ use super::{
     CLIENTS_MAX, FAILED_LOGIN_PAUSE, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts,
 };
 use crate::redis::commands::database_of;
+use crate::redis::commands::parser::HTTP;
 use crate::redis::commands::reply::Reply;
 use crate::redis::commands::run::VERSION;
 use crate::redis::commands::split::Command;
@@ -184,7 +185,7 @@ impl Session {
 
     /// Runs one short command on one key, as most clients send them, with less work than [`run`](Self::run). `None`: it has not run.
     pub(super) async fn run_single(&mut self, command: &Command) -> Option<Reply> {
-        let spec = table::find(&command[0]).filter(|spec| spec.keys == Keys::One)?;
+        let spec = table::find(&command[0]).filter(|spec| spec.has_one_key())?;
         let is_plain = self.is_trusted && self.transaction.is_none() && self.answers == Answers::All;
         self.check_known(spec, command).ok().filter(|()| is_plain)?;
         let reply = keyed::run_single(&self.shared.node, self.database, command, spec.is_read).await?;
@@ -249,7 +250,7 @@ impl Session {
             }
             Keys::Nodes => Ok(nodes::run(node, spec.name, database, &command).await),
             Keys::Script => scripts::run(node, spec.name, database, command).await,
-            Keys::Two => renames::run(node, spec.name, database, &command).await,
+            Keys::One => renames::run(node, spec.name, database, &command).await,
             _ => self.run_here(spec.name, command).await,
         };
         ran.unwrap_or_else(|error| error)
@@ -280,7 +281,7 @@ impl Session {
 
     /// Finds the command, and refuses what cannot run.
     fn check(&mut self, command: &Command) -> Result<&'static Spec, Reply> {
-        let is_http = |name: &[u8]| name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"HOST:");
+        let is_http = |name: &[u8]| name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(HTTP);
         if is_http(&command[0]) {
             // A web page makes its reader's browser send this. What follows could be commands.
             self.is_over = true;
@@ -539,8 +540,8 @@ fn without_end(password: &[u8]) -> &[u8] {
 /// Whether owners run the command, each for keys that live together.
 fn is_keyed(spec: &Spec, command: &Command) -> bool {
     match spec.keys {
+        Keys::One if spec.has_two_keys() => !renames::is_apart(command),
         Keys::One | Keys::Each | Keys::Pairs => true,
-        Keys::Two => !renames::is_apart(command),
         Keys::None | Keys::Nodes | Keys::Script => false,
     }
 }

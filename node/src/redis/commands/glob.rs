@@ -4,6 +4,11 @@
 /// long as the square of the text's length.
 const TEXT_BYTES_MAX: usize = 1_024;
 
+/// Whether `text` matches `pattern`. For several texts, make a [`Pattern`] once.
+pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    Pattern::new(pattern).matches(text)
+}
+
 /// A pattern.
 #[derive(Clone, Debug)]
 pub struct Pattern {

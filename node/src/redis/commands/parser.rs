@@ -9,6 +9,10 @@ const AHEAD_BYTES_MAX: usize = 256 << 10;
 /// Once so many arguments have arrived, there is room for all that were announced. Moving a long list would delay other clients.
 const RESERVE_AFTER: usize = 16_384;
 
+/// The command that a request of HTTP is read as. A web page makes its reader's browser send that, and what follows could be commands. So the
+/// server closes the connection, as Redis does at a line that begins like this.
+pub(crate) const HTTP: &[u8] = b"HOST:";
+
 /// The limits of one command.
 #[derive(Copy, Clone, Debug)]
 pub struct CommandLimits {
@@ -36,9 +40,6 @@ pub enum Malformed {
     /// A line has a quote that does not end.
     #[error("Protocol error: unbalanced quotes in request")]
     Quotes,
-    /// A line is a request of HTTP. A web page makes its reader's browser send that, and what follows could be commands.
-    #[error("this is the Redis protocol, not HTTP")]
-    Http,
 }
 
 /// The command that is being read.
@@ -73,7 +74,7 @@ impl Parser {
                 let Some(line) = line(input, limits)? else { return Ok(None) };
                 let Some(count) = line.strip_prefix(b"*") else {
                     if is_http(&line) {
-                        return Err(Malformed::Http);
+                        return Ok(Some(vec![Bytes::from_static(HTTP)]));
                     }
                     match words(&line).ok_or(Malformed::Quotes)? {
                         words if words.is_empty() => continue,
@@ -248,8 +249,6 @@ mod tests {
         for (input, expected) in [
             ("SET \"k\n", Malformed::Quotes),
             ("SET \"k\"v\n", Malformed::Quotes),
-            ("FLUSHALL / HTTP/1.1\r\n", Malformed::Http),
-            ("get /%22 http/1.0\n", Malformed::Http),
             ("*101\r\n", Malformed::Count),
             ("*x\r\n", Malformed::Count),
             ("*1\r\nPING\r\n", Malformed::Kind(b'P')),
@@ -265,6 +264,14 @@ mod tests {
             assert_eq!(read(input.as_bytes()), Err(expected), "{input}");
         }
         assert_eq!(read(&[b'x'; 1_000]), Err(Malformed::Line));
+    }
+
+    #[test]
+    fn a_request_of_http_is_never_read_as_the_command_that_it_begins_with() {
+        for line in ["FLUSHALL / HTTP/1.1\r\n", "get /%22 http/1.0\n"] {
+            let limits = CommandLimits { arguments_max: 9, bytes_max: 99 };
+            assert_eq!(Parser::default().next(&mut line.into(), limits), Ok(Some(vec![HTTP.into()])), "{line}");
+        }
     }
 
     proptest! {

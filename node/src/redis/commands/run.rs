@@ -1,6 +1,5 @@
 //! What commands do at the owner of their keys.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use swimring_membership::Instant;
@@ -42,8 +41,6 @@ pub struct Database<'a, W> {
     pub copies: u8,
     /// Who adds to counters. Default: the store.
     pub writer: Option<Writer>,
-    /// How many bytes of values the commands so far have read and written.
-    pub worked: Cell<usize>,
 }
 
 impl<W> Database<'_, W> {
@@ -145,7 +142,7 @@ impl<W> Database<'_, W> {
     }
 
     pub(super) fn work(&self, bytes: usize) {
-        self.worked.set(self.worked.get() + bytes);
+        self.store.note_work(bytes);
     }
 
     fn text(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Reply> {

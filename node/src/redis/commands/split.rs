@@ -21,12 +21,6 @@ pub enum Join {
     Sum,
     /// `OK`, if nothing has failed.
     Ok,
-    /// The members of any of the sets.
-    Union,
-    /// The members of all sets.
-    Intersection,
-    /// The members of the first set that no other one has.
-    Difference,
 }
 
 /// Makes a command for each key.
@@ -35,9 +29,7 @@ pub fn split(spec: &'static Spec, command: Command) -> (Join, Vec<Command>) {
         Keys::Each => {
             let (name, join) = match spec.name {
                 "MGET" => ("GET", Join::Array),
-                "SUNION" => ("SMEMBERS", Join::Union),
-                "SINTER" => ("SMEMBERS", Join::Intersection),
-                "SDIFF" => ("SMEMBERS", Join::Difference),
+                name if is_on_sets(name) => ("SMEMBERS", Join::Array),
                 name => (name, Join::Sum),
             };
             let part = |key| vec![Bytes::from_static(name.as_bytes()), key];
@@ -47,7 +39,7 @@ pub fn split(spec: &'static Spec, command: Command) -> (Join, Vec<Command>) {
             let part = |pair: &[Bytes]| vec![Bytes::from_static(b"SET"), pair[0].clone(), pair[1].clone()];
             (Join::Ok, command[1..].chunks_exact(2).map(part).collect())
         }
-        Keys::Two => {
+        Keys::One if spec.has_two_keys() => {
             let name = std::iter::once(Bytes::from_static(spec.name.as_bytes()));
             (Join::Only, vec![name.chain(command.into_iter().skip(1)).collect()])
         }
@@ -75,25 +67,35 @@ impl Join {
                 Reply::Array(answers.into_iter().map(value).collect())
             }
             Self::Only | Self::Ok => Reply::ok(),
-            Self::Union | Self::Intersection | Self::Difference => self.join_sets(answers),
         }
     }
+}
 
-    fn join_sets(self, answers: Vec<Reply>) -> Reply {
-        let members = |answer| {
-            let members = if let Reply::Set(members) = answer { members } else { Vec::new() };
-            members
-                .into_iter()
-                .filter_map(|member| if let Reply::Text(name) = member { Some(name.0) } else { None })
-                .collect()
-        };
-        let joined = answers.into_iter().map(members).reduce(|mut all: BTreeSet<Vec<u8>>, next| {
-            match self {
-                Self::Union => all.extend(next),
-                _ => all.retain(|member| next.contains(member) == (self == Self::Intersection)),
-            }
-            all
-        });
-        Reply::Set(joined.into_iter().flatten().map(Reply::text).collect())
+fn is_on_sets(name: &str) -> bool {
+    matches!(name, "SUNION" | "SINTER" | "SDIFF")
+}
+
+/// The answer to a command, from those to the parts that [`split`] has made.
+pub(crate) fn answer(spec: &Spec, join: Join, answers: Vec<Reply>) -> Reply {
+    if !is_on_sets(spec.name) {
+        return join.join(answers);
     }
+    if let Some(error) = answers.iter().find(|reply| matches!(reply, Reply::Error(_))) {
+        return error.clone();
+    }
+    let members = |answer| {
+        let members = if let Reply::Set(members) = answer { members } else { Vec::new() };
+        members
+            .into_iter()
+            .filter_map(|member| if let Reply::Text(name) = member { Some(name.0) } else { None })
+            .collect()
+    };
+    let joined = answers.into_iter().map(members).reduce(|mut all: BTreeSet<Vec<u8>>, next| {
+        match spec.name {
+            "SUNION" => all.extend(next),
+            name => all.retain(|member| next.contains(member) == (name == "SINTER")),
+        }
+        all
+    });
+    Reply::Set(joined.into_iter().flatten().map(Reply::text).collect())
 }

@@ -7,12 +7,10 @@ use super::reply::Reply;
 pub enum Keys {
     /// None: the server to which the client is connected.
     None,
-    /// The first argument is the only key. Its owner runs the command.
+    /// The first argument is a key. Its owner runs the command. A few commands have a second one, see [`count_keys`].
     One,
     /// All arguments are keys. The owner of each runs the command for it.
     Each,
-    /// The first two arguments are keys. If they are at one place, its owner runs the command.
-    Two,
     /// Keys and values take turns.
     Pairs,
     /// After the script and their number. They live at one place, whose owner runs the script.
@@ -37,6 +35,16 @@ pub struct Spec {
 impl Spec {
     const fn new(name: &'static str, arity: i8, keys: Keys, is_read: bool) -> Self {
         Self { name, arity, keys, is_read }
+    }
+
+    /// Whether its first two arguments are keys. If they are at one place, its owner runs the command.
+    pub(crate) fn has_two_keys(&self) -> bool {
+        count_keys(self.name.as_bytes()) == 2
+    }
+
+    /// Whether its first argument is its only key.
+    pub(crate) fn has_one_key(&self) -> bool {
+        self.keys == Keys::One && !self.has_two_keys()
     }
 
     /// Whether it came with sets and sorted sets, so that nodes of earlier releases cannot run it.
@@ -90,7 +98,7 @@ pub const COMMANDS: [Spec; 131] = [
     Spec::new("CLUSTER", -2, Keys::None, READ),
     Spec::new("COMMAND", -1, Keys::None, READ),
     Spec::new("CONFIG", -2, Keys::None, READ),
-    Spec::new("COPY", -3, Keys::Two, WRITE),
+    Spec::new("COPY", -3, Keys::One, WRITE),
     Spec::new("DBSIZE", 1, Keys::Nodes, READ),
     Spec::new("DECR", 2, Keys::One, WRITE),
     Spec::new("DECRBY", 3, Keys::One, WRITE),
@@ -155,8 +163,8 @@ pub const COMMANDS: [Spec; 131] = [
     Spec::new("PUBSUB", -2, Keys::None, READ),
     Spec::new("PUNSUBSCRIBE", -1, Keys::None, READ),
     Spec::new("QUIT", -1, Keys::None, READ),
-    Spec::new("RENAME", 3, Keys::Two, WRITE),
-    Spec::new("RENAMENX", 3, Keys::Two, WRITE),
+    Spec::new("RENAME", 3, Keys::One, WRITE),
+    Spec::new("RENAMENX", 3, Keys::One, WRITE),
     Spec::new("RESET", 1, Keys::None, READ),
     Spec::new("RPOP", -2, Keys::One, WRITE),
     Spec::new("RPUSH", -3, Keys::One, WRITE),

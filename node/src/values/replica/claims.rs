@@ -269,7 +269,8 @@ impl<W> Replica<W> {
             bytes += message::HELD_GROUP_BYTES + size_of::<u32>() * served.len();
             held.push(HeldGroup { group: *group, more, served });
         }
-        let mut response = message::encode_long(&Response::Have { time, groups: held, items: items.list(now) }, bytes);
+        let mut response =
+            message::encode_long(&Response::Have { time, groups: held, items: items.list(now) }, 0, bytes);
         codec::encode(&(self.missing.told(now), self.history(now)), &mut response);
         response
     }

@@ -109,9 +109,9 @@ impl<'a> Notes<'a> {
     /// The bytes of an entity up to its value.
     pub fn encode(&self) -> Vec<u8> {
         let is_empty = *self == Self::default();
-        let notes = if is_empty { Vec::new() } else { super::message::encode_long(self, 32 * self.calls.len()) };
+        let notes = if is_empty { Vec::new() } else { super::message::encode_long(self, 0, 32 * self.calls.len()) };
         let due = self.timers.iter().map(|timer| timer.at.max(1)).min().unwrap_or(0);
-        super::message::encode_long(&(due, Slice(&notes)), notes.len())
+        super::message::encode_long(&(due, Slice(&notes)), 0, notes.len())
     }
 
     /// Adds the notes of an earlier version that was written apart.

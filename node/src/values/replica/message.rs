@@ -214,20 +214,20 @@ impl<'a> Items<'a> {
         let bases = std::mem::take(&mut self.bases);
         let items = Some(self.list(now)).filter(|items| !items.is_empty())?;
         Some(match bases.is_empty() {
-            true => encode_long(&Request::Copy { time, items }, bytes),
-            false => encode_long(&(EDITS, Edits { time, items, bases }), bytes),
+            true => encode_long(&Request::Copy { time, items }, 0, bytes),
+            false => encode_long(&(EDITS, Edits { time, items, bases }), 0, bytes),
         })
     }
 }
 
 /// Encodes a message.
 pub fn encode(message: &impl Serialize) -> Vec<u8> {
-    encode_long(message, 0)
+    encode_long(message, 0, 0)
 }
 
-/// Encodes a message with about so many bytes. A buffer that grows would copy them again.
-pub fn encode_long(message: &impl Serialize, bytes: usize) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(64 + bytes);
+/// Encodes a message that has so many items, with so many further bytes. A buffer that grows would copy them again.
+pub fn encode_long(message: &impl Serialize, items: usize, content_bytes: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(64 + items * ITEM_BYTES + content_bytes);
     codec::encode(message, &mut bytes);
     bytes
 }

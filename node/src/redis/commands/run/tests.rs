@@ -43,9 +43,7 @@ fn play(script: &str) {
         let now = start + Duration::from_secs(seconds);
         let unix_ms = 1_000_000 + seconds as i64 * 1_000;
         let (place, number, copies) = (KeyHash(5), 0, 1);
-        let reply =
-            Database { store: &mut store, now, unix_ms, place, number, copies, writer: None, worked: Cell::default() }
-                .run(&words);
+        let reply = Database { store: &mut store, now, unix_ms, place, number, copies, writer: None }.run(&words);
         let mut out = Vec::new();
         reply.write(false, &mut out);
         let shown = String::from_utf8(out).unwrap().replace("\r\n", " ");
@@ -223,17 +221,7 @@ fn met(one: &str, other: &str) -> Option<i64> {
             let now = start + Duration::from_secs(seconds.parse().expect(line));
             let writer = Some(Writer { id: now.as_nanos(), ..store.writer(now) });
             let place = KeyHash(5);
-            Database {
-                store: &mut store,
-                now,
-                unix_ms: 0,
-                place,
-                number: 0,
-                copies: 1,
-                writer,
-                worked: Cell::default(),
-            }
-            .run(&words);
+            Database { store: &mut store, now, unix_ms: 0, place, number: 0, copies: 1, writer }.run(&words);
         }
         let key = inline_key(0, b"k");
         store.entries().find(KeyHash(5), &key).expect("there is a value").content().value().to_vec()
