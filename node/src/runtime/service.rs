@@ -3,25 +3,24 @@
 //! A service implements [`tower::Service`], so any tower layer can wrap it. An async function is enough: see
 //! [`handler`].
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_forwarder::wire::Scope;
 use swimring_membership::{Config, Instance, Instant, Membership, Name, Phase, Preset, Profile, Settings, Start};
 use swimring_ring::{Hashing, KeyHash, KeyHasher, Placement};
-use tower::util::BoxCloneSyncService;
-use tower::{Service, ServiceExt};
+use tower::Service;
 
+pub(crate) use self::starting::{Begun, Handle, Handles, Remaining, drop_catching, end, is_deep, ready, run};
 use crate::proto::view::View;
 use crate::runtime::streaming::Duplex;
+
+mod starting;
 
 /// A call, as a service receives it.
 #[derive(Clone, Debug)]
@@ -131,8 +130,6 @@ impl From<String> for ServiceError {
     }
 }
 
-pub(crate) type BoxedService = BoxCloneSyncService<Request, Bytes, ServiceError>;
-
 /// Calls that take longer than this to begin in place are slow: other calls on the connection wait for them.
 const SLOW_FROM: Duration = Duration::from_micros(100);
 /// A slow call costs its service this many times the time that it took. Meanwhile, the service's calls get their own
@@ -150,9 +147,7 @@ pub(crate) struct Services(Arc<BTreeMap<Arc<str>, Arc<Entry>>>);
 
 /// A service, and how its calls begin.
 pub(crate) struct Entry {
-    service: BoxedService,
-    /// Makes a handle that begins calls in the current task.
-    make: Box<dyn Fn() -> Box<dyn InPlaceStarter> + Send + Sync>,
+    make_handle: Box<dyn Fn() -> Handle + Send + Sync>,
     /// Whether the task that reads a call may begin it in place.
     quick: bool,
     /// Whether the service also runs calls at members that do not own the key.
@@ -169,17 +164,8 @@ impl Entry {
         S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send + Sync + 'static,
         S::Future: Send + 'static,
     {
-        let handle = service.clone();
-        let make = Box::new(move || -> Box<dyn InPlaceStarter> {
-            Box::new(InPlace { service: handle.clone(), slot: Box::pin(None) })
-        });
-        Self {
-            service: BoxedService::new(service),
-            make,
-            quick: false,
-            everywhere: false,
-            slow_until: AtomicU64::new(0),
-        }
+        let make_handle = Box::new(move || starting::handle(service.clone()));
+        Self { make_handle, quick: false, everywhere: false, slow_until: AtomicU64::new(0) }
     }
 
     /// Allows the tasks that read calls to begin them in place.
@@ -212,69 +198,6 @@ impl Entry {
     }
 }
 
-/// Begins calls of one service in the current task, one after another.
-pub(crate) trait InPlaceStarter: Send {
-    /// Begins a call, and runs it as far as it gets without waiting. An error means that the service has failed for
-    /// good: the call has not begun, and the handle must be dropped.
-    fn begin(&mut self, request: &mut Option<Request>) -> Result<Begun, ServiceError>;
-}
-
-/// The rest of a call that has to wait.
-pub(crate) type Remaining = Pin<Box<dyn Future<Output = Result<Bytes, ServiceError>> + Send>>;
-
-/// How far a call came without waiting.
-pub(crate) enum Begun {
-    /// It has ended.
-    Done(Result<Bytes, ServiceError>),
-    /// It has begun and has to wait.
-    Waiting(Remaining),
-    /// It has not begun, because a layer of the service is not ready. The request is untouched. The handle must be
-    /// dropped, because it may have a place in the layer's queue.
-    NotReady,
-}
-
-/// Reuses the allocation of the future for the next call. The service is cloned for each call, because a layer may keep
-/// something for that call in it, such as a place in a queue.
-struct InPlace<S: Service<Request>> {
-    service: S,
-    slot: Pin<Box<Option<S::Future>>>,
-}
-
-impl<S> InPlaceStarter for InPlace<S>
-where
-    S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send,
-    S::Future: Send + 'static,
-{
-    fn begin(&mut self, request: &mut Option<Request>) -> Result<Begun, ServiceError> {
-        let mut context = Context::from_waker(Waker::noop());
-        let mut service = self.service.clone();
-        match service.poll_ready(&mut context) {
-            Poll::Ready(Ok(())) => {}
-            Poll::Ready(Err(error)) => return Err(error),
-            Poll::Pending => return Ok(Begun::NotReady),
-        }
-        let future = service.call(request.take().expect("a call begins only once"));
-        drop(service);
-        self.slot.set(Some(future));
-        let polled = self.slot.as_mut().as_pin_mut().map(|future| future.poll(&mut context));
-        match polled {
-            Some(Poll::Ready(result)) => {
-                // Dropped now, because a layer may hold a resource until its future is dropped.
-                self.slot.set(None);
-                Ok(Begun::Done(result))
-            }
-            _ => {
-                let mut begun = std::mem::replace(&mut self.slot, Box::pin(None));
-                let remaining = std::future::poll_fn(move |context| match begun.as_mut().as_pin_mut() {
-                    Some(future) => future.poll(context),
-                    None => Poll::Pending,
-                });
-                Ok(Begun::Waiting(Box::pin(remaining)))
-            }
-        }
-    }
-}
-
 impl Services {
     pub(crate) fn new(services: BTreeMap<Arc<str>, Entry>) -> Self {
         Self(Arc::new(services.into_iter().map(|(name, entry)| (name, Arc::new(entry))).collect()))
@@ -284,101 +207,6 @@ impl Services {
     pub(crate) fn find(&self, name: &str, scope: Scope) -> Option<&Arc<Entry>> {
         self.0.get(name).filter(|entry| entry.everywhere || scope == Scope::Owner)
     }
-}
-
-/// The handles of one reading task, or of one caller thread.
-#[derive(Default)]
-pub(crate) struct Handles(Vec<(Arc<Entry>, Box<dyn InPlaceStarter>)>);
-
-impl Handles {
-    /// Begins a call, and runs it as far as it gets without waiting. A handler that panics has run, and its call fails.
-    pub(crate) fn begin(&mut self, entry: &Arc<Entry>, request: &mut Option<Request>) -> Begun {
-        let index = self.0.iter().position(|(of, _)| Arc::ptr_eq(of, entry));
-        // Inside `nested`, because a service may panic when it is cloned.
-        let begun = nested(|| {
-            let index = index.unwrap_or_else(|| {
-                self.0.push((Arc::clone(entry), (entry.make)()));
-                self.0.len() - 1
-            });
-            self.0[index].1.begin(request)
-        });
-        if !matches!(begun, Ok(Ok(Begun::Done(_) | Begun::Waiting(_))))
-            && let Some(index) = self.0.iter().position(|(of, _)| Arc::ptr_eq(of, entry))
-        {
-            let (_, handle) = self.0.swap_remove(index);
-            drop_catching(handle);
-        }
-        match begun {
-            Ok(Ok(begun)) => begun,
-            Ok(Err(error)) => Begun::Done(Err(error)),
-            Err(_) => Begun::Done(Err(ServiceError(PANICKED))),
-        }
-    }
-}
-
-/// The handles are dropped with their connection or node.
-impl Drop for Handles {
-    fn drop(&mut self) {
-        self.0.drain(..).for_each(|(_, handle)| drop_catching(handle));
-    }
-}
-
-/// Drops a handle or a future. The application's layers may panic then, which must not end the current task.
-pub(crate) fn drop_catching<T>(handle: T) {
-    _ = catch_unwind(AssertUnwindSafe(|| drop(handle)));
-}
-
-/// Most handlers on one stack, each called by the one before. Further ones get their own task.
-const NESTED_MAX: u32 = 32;
-
-thread_local!(static NESTED: Cell<u32> = const { Cell::new(0) });
-
-/// Runs a part of a handler, counts how deep handlers are nested, and catches a panic.
-fn nested<R>(run: impl FnOnce() -> R) -> std::thread::Result<R> {
-    let outer = NESTED.replace(NESTED.get() + 1);
-    let result = catch_unwind(AssertUnwindSafe(run));
-    NESTED.set(outer);
-    result
-}
-
-/// Whether the next handler needs its own stack.
-pub(crate) fn is_deep() -> bool {
-    NESTED.get() >= NESTED_MAX
-}
-
-/// The error of a call whose handler panicked.
-const PANICKED: Bytes = Bytes::from_static(b"the handler panicked");
-
-/// Waits until the service is ready for a call, and returns it. Its layers may delay that.
-pub(crate) async fn ready(entry: &Entry) -> Result<BoxedService, Bytes> {
-    let ready = async {
-        // Inside the future, because the service may panic when it is cloned.
-        let mut service = entry.service.clone();
-        service.ready().await?;
-        Ok(service)
-    };
-    catch_panic(ready).await?.map_err(|error: ServiceError| error.0)
-}
-
-/// Runs one call to its end. The service must be ready.
-pub(crate) async fn run(mut service: BoxedService, request: Request) -> Result<Bytes, Bytes> {
-    // Inside the future, because the service may panic before it returns one.
-    end(async { service.call(request).await }).await
-}
-
-/// Runs a call that has begun to its end.
-pub(crate) async fn end(begun: impl Future<Output = Result<Bytes, ServiceError>>) -> Result<Bytes, Bytes> {
-    catch_panic(begun).await?.map_err(|error| error.0)
-}
-
-/// Catches a panic of a handler: its call fails, and the task that polls it continues.
-async fn catch_panic<F: Future>(future: F) -> Result<F::Output, Bytes> {
-    let mut future = std::pin::pin!(future);
-    let poll = move |context: &mut Context<'_>| match nested(|| future.as_mut().poll(context)) {
-        Ok(poll) => poll.map(Ok),
-        Err(_) => Poll::Ready(Err(PANICKED)),
-    };
-    std::future::poll_fn(poll).await
 }
 
 /// Makes a service from an async function.

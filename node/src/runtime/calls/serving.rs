@@ -28,7 +28,7 @@ use crate::proto::inbound_call;
 use crate::proto::peers::ConnId;
 use crate::proto::view::View;
 use crate::runtime::gossip::{ControlRequest, Input};
-use crate::runtime::service::{BoxedService, CallParts, Entry, Request};
+use crate::runtime::service::{CallParts, Entry, Handle, Request};
 use crate::runtime::{sabotage, service};
 use crate::telemetry::metrics;
 use crate::telemetry::trace::{self, CallSpan};
@@ -241,9 +241,9 @@ async fn run(call: Admitted, body: Body) {
     let fence = view.fence();
     let request = parts.request(body, slot.permit().caller(), (now, latest), view);
     if sabotage::calls_run_twice()
-        && let Ok(service) = &service
+        && let Ok(again) = service::ready(&entry).await
     {
-        let _ = service::run(service.clone(), request.clone()).await;
+        let _ = service::run(again, request.clone()).await;
     }
     if let Some(exchange) = exchange {
         return Box::pin(run_duplex(slot, *exchange, service, request)).await;
@@ -256,7 +256,7 @@ async fn run(call: Admitted, body: Body) {
 }
 
 /// Runs a duplex call. `service` is ready, or the error that it returned instead.
-async fn run_duplex(slot: CallSlot, mut exchange: Exchange, service: Result<BoxedService, Bytes>, request: Request) {
+async fn run_duplex(slot: CallSlot, mut exchange: Exchange, service: Result<Handle, Bytes>, request: Request) {
     let (seq, fence, bytes_max) = (slot.permit().seq(), request.fence, slot.calls.body_bytes_max);
     let run = async |duplex| match service {
         Ok(service) => service::run(service, Request { duplex, ..request }).await,

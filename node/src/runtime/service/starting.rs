@@ -1,0 +1,191 @@
+//! Starts handlers and catches their panics. Every call begins with [`Starter::begin`], whichever task runs it.
+
+use std::cell::Cell;
+use std::future::{Pending, pending, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use futures_util::future::Either;
+use tower::Service;
+
+use super::{Entry, Request, ServiceError};
+
+type Answer = Result<Bytes, ServiceError>;
+
+/// The rest of a call that has to wait.
+pub(crate) type Remaining = Pin<Box<dyn Future<Output = Answer> + Send>>;
+
+/// Begins calls of one service, one after another.
+pub(crate) type Handle = Box<dyn Starter>;
+
+/// What a [`Handle`] can do.
+pub(crate) trait Starter: Send {
+    /// Whether the layers of the service take a call. After an error the service has failed for good, and the handle must be dropped.
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ServiceError>>;
+
+    /// Begins a call once the service is ready. Returns its answer, or the rest if it has to wait.
+    fn begin(&mut self, request: Request, context: &mut Context<'_>) -> Result<Answer, Remaining>;
+}
+
+pub(super) fn handle<S>(service: S) -> Handle
+where
+    S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+{
+    Box::new(ServiceStarter { service, next: None, slot: None })
+}
+
+/// The memory of a handler's future, with or without one in it.
+type Slot<F> = Pin<Box<Either<F, Pending<Answer>>>>;
+
+struct ServiceStarter<S: Service<Request>> {
+    service: S,
+    /// A clone for the next call. A layer may keep something for that call in it, such as a place in a queue.
+    next: Option<S>,
+    /// Left by a call that has ended without waiting, for the next one.
+    slot: Option<Slot<S::Future>>,
+}
+
+impl<S> Starter for ServiceStarter<S>
+where
+    S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send,
+    S::Future: Send + 'static,
+{
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ServiceError>> {
+        self.next.get_or_insert_with(|| self.service.clone()).poll_ready(context)
+    }
+
+    fn begin(&mut self, request: Request, context: &mut Context<'_>) -> Result<Answer, Remaining> {
+        let slot = self.slot.get_or_insert_with(|| Box::pin(Either::Right(pending())));
+        slot.set(Either::Left(self.next.take().expect("the service is ready").call(request)));
+        let Poll::Ready(answer) = slot.as_mut().poll(context) else {
+            return Err(self.slot.take().expect("it was just filled"));
+        };
+        // Dropped now, because a layer may hold a resource until its future is dropped.
+        slot.set(Either::Right(pending()));
+        Ok(answer)
+    }
+}
+
+/// How far a call came without waiting.
+pub(crate) enum Begun {
+    /// It has ended.
+    Done(Answer),
+    /// It has begun and has to wait.
+    Waiting(Remaining),
+    /// It has not begun, because a layer of the service is not ready. The request is untouched.
+    NotReady,
+}
+
+/// The handles of one reading task, or of one caller thread.
+#[derive(Default)]
+pub(crate) struct Handles(Vec<(Arc<Entry>, Handle)>);
+
+impl Handles {
+    /// Begins a call, and runs it as far as it gets without waiting. A handler that panics has run, and its call fails.
+    pub(crate) fn begin(&mut self, entry: &Arc<Entry>, request: &mut Option<Request>) -> Begun {
+        let index = self.0.iter().position(|(of, _)| Arc::ptr_eq(of, entry));
+        // Inside `nested`, because a service may panic when it is cloned.
+        let begun = nested(|| {
+            let index = index.unwrap_or_else(|| {
+                self.0.push((Arc::clone(entry), (entry.make_handle)()));
+                self.0.len() - 1
+            });
+            let (handle, context) = (&mut self.0[index].1, &mut Context::from_waker(Waker::noop()));
+            if handle.poll_ready(context)?.is_pending() {
+                return Ok(Begun::NotReady);
+            }
+            let request = request.take().expect("a call begins only once");
+            Ok(handle.begin(request, context).map_or_else(Begun::Waiting, Begun::Done))
+        });
+        // A handle that is not ready may have a place in the queue of a layer.
+        if !matches!(begun, Ok(Ok(Begun::Done(_) | Begun::Waiting(_))))
+            && let Some(index) = self.0.iter().position(|(of, _)| Arc::ptr_eq(of, entry))
+        {
+            let (_, handle) = self.0.swap_remove(index);
+            drop_catching(handle);
+        }
+        match begun {
+            Ok(Ok(begun)) => begun,
+            Ok(Err(error)) => Begun::Done(Err(error)),
+            Err(_) => Begun::Done(Err(ServiceError(PANICKED))),
+        }
+    }
+}
+
+/// The handles are dropped with their connection or node.
+impl Drop for Handles {
+    fn drop(&mut self) {
+        self.0.drain(..).for_each(|(_, handle)| drop_catching(handle));
+    }
+}
+
+/// Drops a handle or a future. The application's layers may panic then, which must not end the current task.
+pub(crate) fn drop_catching<T>(handle: T) {
+    _ = catch_unwind(AssertUnwindSafe(|| drop(handle)));
+}
+
+/// Most handlers on one stack, each called by the one before. Further ones get their own task.
+const NESTED_MAX: u32 = 32;
+
+thread_local!(static NESTED: Cell<u32> = const { Cell::new(0) });
+
+/// Runs a part of a handler, counts how deep handlers are nested, and catches a panic.
+fn nested<R>(run: impl FnOnce() -> R) -> std::thread::Result<R> {
+    let outer = NESTED.replace(NESTED.get() + 1);
+    let result = catch_unwind(AssertUnwindSafe(run));
+    NESTED.set(outer);
+    result
+}
+
+/// Whether the next handler needs its own stack.
+pub(crate) fn is_deep() -> bool {
+    NESTED.get() >= NESTED_MAX
+}
+
+/// The error of a call whose handler panicked.
+const PANICKED: Bytes = Bytes::from_static(b"the handler panicked");
+
+/// Waits until the service is ready for a call. Its layers may delay that.
+pub(crate) async fn ready(entry: &Entry) -> Result<Handle, Bytes> {
+    let ready = async {
+        // Inside the future, because the service may panic when it is cloned.
+        let mut handle = (entry.make_handle)();
+        poll_fn(|context| handle.poll_ready(context)).await?;
+        Ok(handle)
+    };
+    catch_panic(ready).await?.map_err(|error: ServiceError| error.0)
+}
+
+/// Begins one call with a handle that is [`ready`], and runs it to its end.
+pub(crate) async fn run(handle: Handle, request: Request) -> Result<Bytes, Bytes> {
+    let (mut call, mut remaining) = (Some((handle, request)), None);
+    end(poll_fn(move |context| {
+        let Some((mut handle, request)) = call.take() else {
+            return remaining.as_mut().map_or(Poll::Pending, |rest: &mut Remaining| rest.as_mut().poll(context));
+        };
+        handle.begin(request, context).map(Poll::Ready).unwrap_or_else(|rest| {
+            remaining = Some(rest);
+            Poll::Pending
+        })
+    }))
+    .await
+}
+
+/// Runs a call that has begun to its end.
+pub(crate) async fn end(begun: impl Future<Output = Result<Bytes, ServiceError>>) -> Result<Bytes, Bytes> {
+    catch_panic(begun).await?.map_err(|error| error.0)
+}
+
+/// Catches a panic of a handler: its call fails, and the task that polls it continues.
+async fn catch_panic<F: Future>(future: F) -> Result<F::Output, Bytes> {
+    let mut future = std::pin::pin!(future);
+    let poll = move |context: &mut Context<'_>| match nested(|| future.as_mut().poll(context)) {
+        Ok(poll) => poll.map(Ok),
+        Err(_) => Poll::Ready(Err(PANICKED)),
+    };
+    poll_fn(poll).await
+}
