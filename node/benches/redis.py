@@ -41,9 +41,13 @@ def beside_large(port):
         large.wait()
 
 
-def confirmed(port, waits, requests=40_000):
-    """Writes that count once they have their copy. redis-benchmark cannot send WAIT after each."""
+def confirmed(port, waits, is_pipelined=True, requests=40_000):
+    """Writes that count once they have their copy. redis-benchmark cannot send WAIT after each.
+
+    A client sends WAIT in the packet of its write, or once the write is answered.
+    """
     wait, last = (b"WAIT 1 0\r\n", b":1\r\n") if waits else (b"", b"+OK\r\n")
+    wait, later = (wait, b"") if is_pipelined else (b"", wait)
     clients = [socket.create_connection(("127.0.0.1", port)) for _ in range(CLIENTS)]
     selector, sent, latencies, begun = selectors.DefaultSelector(), {}, [], time.monotonic()
 
@@ -61,6 +65,8 @@ def confirmed(port, waits, requests=40_000):
             if answer.endswith(last):
                 latencies.append(time.monotonic() - sent[key.fileobj])
                 send(key.fileobj)
+            elif later:
+                key.fileobj.sendall(later)
     for client in clients:
         client.close()
     return requests, requests / (time.monotonic() - begun), sorted(latencies)[requests * 99 // 100] * 1e3
@@ -72,6 +78,7 @@ LOADS = {
     "set-16": lambda port, _: measure(port, "set", 400_000, "-P", "16"),
     "get-16": lambda port, _: measure(port, "get", 600_000, "-P", "16"),
     "set-wait": confirmed,
+    "set-then-wait": lambda port, waits: confirmed(port, waits, is_pipelined=False),
     "large": lambda port, _: measure(port, "set", 500, "-d", "1000000", "-r", "100"),
     "beside-large": lambda port, _: beside_large(port),
 }

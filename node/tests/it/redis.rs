@@ -146,6 +146,34 @@ fn long_commands_of_several_clients_take_turns_and_keep_their_order() {
 }
 
 #[test]
+fn clients_whose_commands_share_calls_get_their_own_answers() {
+    let testbed = Testbed::new();
+    let a = start(&testbed, "a", &[]);
+    let b = start(&testbed, "b", &[&a]);
+    wait_for_agreement(&[&a, &b], 2);
+    let client = |number: usize| {
+        let mut stream = TcpStream::connect(a.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
+        let mut answers = BufReader::new(stream.try_clone().expect("it is open")).lines();
+        let mut ask = |commands: String| {
+            stream.write_all(commands.as_bytes()).expect("the commands are sent");
+            let answers = answers.by_ref().take(commands.lines().count());
+            answers.map(|answer| answer.expect("it arrives")).collect::<Vec<_>>().join(" ")
+        };
+        // Two clients at a time use the same names in different databases.
+        assert_eq!(ask(format!("SELECT {}\n", number % 2)), "+OK");
+        for round in 0..100 {
+            let (key, by) = (format!("k{}-{round}", number / 2), 1_000 * number + round);
+            assert_eq!(ask(format!("INCRBY {key} {by}\n")), format!(":{by}"));
+            assert_eq!(ask(format!("STRLEN {key}\n")), format!(":{}", by.to_string().len()));
+            assert!(ask(format!("LPUSH {key} x\n")).starts_with("-WRONGTYPE"));
+            assert_eq!(ask(format!("INCR {key}\nDEL none\nINCR {key}\n")), format!(":{} :0 :{}", by + 1, by + 2));
+        }
+    };
+    std::thread::scope(|scope| (0..16).for_each(|number| _ = scope.spawn(move || client(number))));
+}
+
+#[test]
 fn a_transaction_does_not_run_after_a_watched_key_has_changed() {
     let testbed = Testbed::new();
     let a = start(&testbed, "a", &[]);

@@ -16,6 +16,7 @@ mod pair;
 mod repetition;
 mod router;
 mod saving;
+mod sharing;
 mod speed;
 mod values;
 

@@ -104,8 +104,17 @@ async fn send_all(node: Swimring) {
         yield_once().await;
     }
     let Open { calls, .. } = std::mem::take(&mut *sharing.lock());
+    let me = node.id();
+    let makes_copies = calls.keys().any(|route| route.owner == me && !route.is_read);
     let calls = calls.into_iter().flat_map(|(route, calls)| calls.into_iter().map(move |call| (route, call)));
-    join_all(calls.map(|(route, call)| send(&node, route, call))).await;
+    let sent = calls.map(async |(route, call)| {
+        if makes_copies && route.owner != me {
+            // The copies of the writes at this node then leave in the same packets.
+            yield_once().await;
+        }
+        send(&node, route, call).await;
+    });
+    join_all(sent).await;
 }
 
 async fn send(node: &Swimring, route: Route, Call { tag, batch, clients }: Call) {

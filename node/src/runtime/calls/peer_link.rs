@@ -45,6 +45,8 @@ pub(super) struct Writers {
     pub(super) duplex: Notify,
     /// Whether all lanes are open, so that other streams may follow.
     pub(super) has_lanes: AtomicBool,
+    /// Whether the next responses should wait for calls that can share their packet: handlers wait, most of them for copies.
+    pub(super) expects_calls: AtomicBool,
 }
 
 /// Most distinct read times kept while refusals wait. Only a peer that sends calls and does not read reaches this;

@@ -35,6 +35,8 @@ const GROUPS: usize = 8;
 /// Fewest and most frames in a group. Other tasks wait for the link's lock meanwhile. But the calls that follow a group of
 /// responses share packets, and a packet costs both ends more than a call does.
 const GROUP: (usize, usize) = (32, 64);
+/// After how many turns of the ready tasks a store has queued the copies of its writes.
+const TURNS_OF_COPIES: usize = 4;
 /// How much memory a large body gets before it has arrived. A buffer that grows is copied.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
 /// Timeout for sending or receiving a large body: no call waits longer.
@@ -105,7 +107,11 @@ async fn write(lane: &Lane, mut send: SendStream) {
                 () = lane.writers.lanes.notified() => {}
                 _ = lane.connection.closed() => return,
             }
-            if !lane.link.lock().has_frames() {
+            if lane.writers.expects_calls.swap(false, Ordering::Relaxed) {
+                for _ in 0..TURNS_OF_COPIES {
+                    yield_once().await;
+                }
+            } else if !lane.link.lock().has_frames() {
                 // Only calls wait. Other tasks that are ready may add calls to the same packet.
                 yield_once().await;
             }
@@ -197,6 +203,9 @@ fn take_frames(lane: &Lane, buffer: &[u8], reader: &mut Reader) -> Result<usize,
         if reader.has_responses(BATCH) {
             over_soft_limit = reader.answer();
         }
+    }
+    if reader.has_waiting() && reader.has_responses(1) {
+        lane.writers.expects_calls.store(true, Ordering::Relaxed);
     }
     reader.answer();
     if over {
