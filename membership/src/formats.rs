@@ -18,7 +18,8 @@ impl Formats {
     pub const LONG_STREAMS: Self = Self(2);
     /// Entities: values of maps with field names, methods, and the other operations that came with them.
     pub const ENTITIES: Self = Self(4);
-    /// Collections: sets and sorted sets, the Redis commands that came with them, and copies that consist of edits.
+    /// Collections: sets and sorted sets, the Redis commands that came with them, copies that consist of edits, and calls with the commands of
+    /// several Redis clients.
     pub const COLLECTIONS: Self = Self(8);
     /// All formats that this release understands.
     pub const OWN: Self = Self(Self::RELAYED_PACKETS.0 | Self::LONG_STREAMS.0 | Self::ENTITIES.0 | Self::COLLECTIONS.0);

@@ -12,6 +12,7 @@ use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Blob, Slice};
 use swimring_ring::KeyHash;
 
+pub(crate) use self::shared::SharedBatch;
 use super::channels::Channels;
 use super::scripts::Script;
 use crate::redis::commands::glob::Pattern;
@@ -24,7 +25,9 @@ use crate::runtime::calls::{CallOptions, Calls};
 use crate::runtime::service::{Entry, Request, ServiceError, handler};
 use crate::values::encode;
 use crate::values::replica::{Access, GROUPS_LOG2, entries};
-use crate::values::store::{Copied, Mode, Replica, Step, Store};
+use crate::values::store::{Caller, Copied, Mode, Replica, Step, Store};
+
+mod shared;
 
 /// The service that runs commands.
 pub(crate) const SERVICE: &str = "swimring.redis";
@@ -51,54 +54,11 @@ impl<'a> Batch<'a> {
         encode(&(self, Some(unix_ms())))
     }
 
-    /// Decodes it, with the time of day at the node that the client has asked, and whether it is a [`SharedBatch`].
-    fn decode(bytes: &'a [u8]) -> Result<(Self, i64, bool), ServiceError> {
+    /// Decodes it, with the time of day at the node that the client has asked, and the further clients of a [`SharedBatch`].
+    fn decode(bytes: &'a [u8]) -> Result<(Self, i64, Vec<usize>), ServiceError> {
         let (batch, mut rest) = codec::decode_long_prefix(bytes).map_err(|_| "these are not commands")?;
         let unix_ms = codec::decode_appended::<Option<i64>>(&mut rest).unwrap_or_else(unix_ms);
         Ok((batch, unix_ms, codec::decode_appended(&mut rest)))
-    }
-}
-
-/// A [`Batch`] with the commands of several clients, which are encoded as they come.
-///
-/// No client may suffer from the commands of another. So the owner runs only what it can at once, and an answer that is too long fails by itself.
-/// Earlier releases treat it as any batch.
-pub(crate) struct SharedBatch {
-    database: u8,
-    commands: Vec<u8>,
-    count: usize,
-}
-
-impl SharedBatch {
-    pub(crate) fn new(database: u8) -> Self {
-        Self { database, commands: Vec::with_capacity(2 << 10), count: 0 }
-    }
-
-    pub(crate) fn push(&mut self, command: &Command) {
-        codec::encode(&command.len(), &mut self.commands);
-        command.iter().for_each(|argument| codec::encode(&Slice(argument), &mut self.commands));
-        self.count += 1;
-    }
-
-    /// The number of commands.
-    pub(crate) fn len(&self) -> usize {
-        self.count
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.commands.len()
-    }
-
-    pub(crate) fn encode(&self) -> Bytes {
-        self.encode_at(unix_ms())
-    }
-
-    fn encode_at(&self, unix_ms: i64) -> Bytes {
-        let (mut body, watched) = (Vec::with_capacity(self.commands.len() + 32), 0_usize);
-        codec::encode(&(self.database, watched, self.count), &mut body);
-        body.extend_from_slice(&self.commands);
-        codec::encode(&(Some(unix_ms), true), &mut body);
-        body.into()
     }
 }
 
@@ -155,14 +115,14 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
     let answer = move |request: Request| {
         let (store, channels) = (store.clone(), Arc::clone(&channels));
         async move {
-            let (batch, unix_ms, is_shared) = Batch::decode(&request.body)?;
+            let (batch, unix_ms, further_clients) = Batch::decode(&request.body)?;
             if let Some(script) = Script::of(&batch, unix_ms, &request.body) {
                 return match Box::pin(script.run(&store, &channels, &request)).await {
                     Step::Done(answer) => Ok(encode(&Some(vec![Some(answer)]))),
                     Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
                 };
             }
-            match run_batch(&store, &request, &batch, unix_ms, is_shared).await? {
+            match run_batch(&store, &request, &batch, unix_ms, &further_clients).await? {
                 Step::Done(answers) => Ok(answers),
                 Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
             }
@@ -177,84 +137,65 @@ async fn run_batch(
     request: &Request,
     batch: &Batch<'_>,
     unix_ms: i64,
-    is_shared: bool,
+    further_clients: &[usize],
 ) -> Result<Step<Bytes>, ServiceError> {
     if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
         return Err("there is no key".into());
     }
     let (number, calls) = (batch.database, store.calls().ok_or("the node has ended")?);
     let places: Few<_> = batch.commands.iter().map(|command| calls.hash(tag(command[1].0))).collect();
+    let is_shared = !further_clients.is_empty();
     let (mode, bytes_max) = if is_shared { (Mode::Anywhere, calls.body_bytes_max) } else { (Mode::Normal, usize::MAX) };
     drop(calls);
-    let keys = batch.commands.iter().flat_map(|command| command[1..].iter().take(count_keys(command[0].0)));
-    let mut stored_keys = SmallVec::<[_; 1]>::with_capacity(places.len());
-    stored_keys.extend(keys.map(|key| inline_key(number, key.0)));
     let run = |replica: &mut Replica, now| {
-        if places.len() > 1 {
-            replica.entries().prefetch(places.iter().copied().zip(stored_keys.iter().map(|key| &**key)));
-        }
         let (place, copies) = (request.hash, store.copies());
         let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer: None };
         if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
-            return encode(&Answers::None);
+            let keys = batch.watched.iter().map(|(key, _)| inline_key(number, key.0));
+            return (encode(&Answers::None), Copied::of(replica, keys));
         }
         let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
-        encode_within(run_all(&mut database, places.iter().copied().zip(commands)), bytes_max)
+        let (replies, copied) = run_all(&mut database, places.iter().copied().zip(commands), further_clients);
+        (shared::encode_within(replies, bytes_max), copied)
     };
-    Ok(store.run(request, &stored_keys, mode, run).await)
-}
-
-/// Encodes answers. Those that do not fit into so many bytes become errors.
-fn encode_within(mut replies: Vec<Option<Reply>>, bytes_max: usize) -> Bytes {
-    let body = encode(&Some(&replies));
-    if body.len() <= bytes_max {
-        return body;
-    }
-    let too_long = Some(Reply::error("the answer is too long"));
-    let least = encode(&Some([&too_long].as_slice())).len();
-    let mut left = bytes_max.saturating_sub(replies.len() * least);
-    for reply in &mut replies {
-        match left.checked_sub(encode(reply).len().saturating_sub(least)) {
-            Some(rest) => left = rest,
-            None => reply.clone_from(&too_long),
-        }
-    }
-    encode(&Some(replies))
+    let Step::Done((answers, copied)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
+        return Ok(Step::Elsewhere);
+    };
+    copied.wait().await;
+    Ok(Step::Done(answers))
 }
 
 /// Runs commands for keys that this node serves, without a call. The answers have to wait for what stands beside them.
 pub(crate) fn run_now(store: &Store, number: u8, commands: &[(KeyHash, &Command)]) -> (Vec<Option<Reply>>, Copied) {
     let (unix_ms, copies, now) = (unix_ms(), store.copies(), store.now().unwrap_or_default());
     store.change(|replica| {
-        if commands.len() > 1 {
-            let keys: Vec<_> =
-                commands.iter().map(|(place, command)| (*place, inline_key(number, &command[1]))).collect();
-            replica.entries().prefetch(keys.iter().map(|(place, key)| (*place, &**key)));
-        }
         let mut database = Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies, writer: None };
         let split =
             commands.iter().map(|(place, command)| (*place, command.iter().map(|argument| &**argument).collect()));
-        let replies = run_all(&mut database, split);
-        let ran = commands.iter().zip(&replies).filter(|(_, reply)| reply.is_some());
-        let keys = ran.flat_map(|((_, command), _)| command[1..].iter().take(count_keys(&command[0])));
-        let copied = Copied::of(replica, keys.map(|key| inline_key(number, key)));
-        (replies, copied)
+        run_all(&mut database, split, &[])
     })
 }
 
-/// Runs commands for keys that this node serves. Those at one place stand together.
-fn run_all<'a, W>(
-    database: &mut Database<'_, W>,
-    commands: impl Iterator<Item = (KeyHash, Few<&'a [u8]>)>,
-) -> Vec<Option<Reply>> {
+/// Runs commands for keys that this node serves. Those of one client at one place stand together, and run together or not at all.
+fn run_all<'a>(
+    database: &mut Database<'_, Caller>,
+    commands: impl ExactSizeIterator<Item = (KeyHash, Few<&'a [u8]>)> + Clone,
+    further_clients: &[usize],
+) -> (Vec<Option<Reply>>, Copied) {
+    let (number, is_shared) = (database.number, !further_clients.is_empty());
+    if commands.len() > 1 {
+        let keys = commands.clone().map(|(place, arguments)| (place, inline_key(number, arguments[1])));
+        database.store.entries().prefetch(keys);
+    }
     let (mut last, mut runs, mut count, mut bytes) = (None, false, 0, 0);
-    let before = database.store.worked();
-    let run = |(place, arguments): (KeyHash, Few<&[u8]>)| {
+    let (before, mut further_clients) = (database.store.worked(), further_clients.iter().peekable());
+    let run = |(at, (place, arguments)): (usize, (KeyHash, Few<&[u8]>))| {
         let worked = database.store.worked().wrapping_sub(before);
-        if last != Some(place) {
+        if further_clients.next_if_eq(&&at).is_some() || last != Some(place) {
             (last, database.place) = (Some(place), place);
             let has_room = count < COMMANDS_MAX && bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
-            runs = has_room && database.store.access(place) == Access::Served;
+            let delays_others = is_shared && shared::is_large(database, arguments[1]);
+            runs = has_room && !delays_others && database.store.access(place) == Access::Served;
         }
         let is_too_much = worked > TOGETHER_WORK_BYTES_MAX || bytes > TOGETHER_ANSWER_BYTES_MAX;
         let run = || if is_too_much { too_much() } else { database.run(&arguments) };
@@ -263,7 +204,12 @@ fn run_all<'a, W>(
         bytes += reply.bytes();
         Some(reply)
     };
-    commands.map(run).collect()
+    let replies: Vec<_> = commands.clone().enumerate().map(run).collect();
+    let ran = commands.zip(&replies).filter(|(_, reply)| reply.is_some());
+    let keys = ran
+        .flat_map(|((_, arguments), _)| (1..=count_keys(arguments[0])).map_while(move |at| arguments.get(at).copied()));
+    let copied = Copied::of(database.store, keys.map(|key| inline_key(number, key)));
+    (replies, copied)
 }
 
 fn too_much() -> Reply {
@@ -403,32 +349,6 @@ mod tests {
         ];
         let hex = |bytes: &Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         assert_eq!(bytes.each_ref().map(hex), GOLDEN);
-    }
-
-    #[test]
-    fn a_shared_batch_is_a_batch_with_one_more_field() {
-        let mut shared = SharedBatch::new(1);
-        shared.push(&["SET", "k", "v"].map(Bytes::from).into());
-        let commands = vec![smallvec::smallvec![Slice(b"SET"), Slice(b"k"), Slice(b"v")]];
-        let batch = Batch { database: 1, watched: Vec::new(), commands };
-        let (plain, shared) = (encode(&(&batch, Some(1_000_i64))), shared.encode_at(1_000));
-        assert_eq!(shared, [&*plain, &[1]].concat());
-        assert_eq!(Batch::decode(&shared).unwrap(), (Batch::decode(&plain).unwrap().0, 1_000, true));
-        assert!(!Batch::decode(&plain).unwrap().2);
-    }
-
-    #[test]
-    fn an_answer_that_does_not_fit_fails_without_the_others() {
-        let (text, too_long) =
-            (|bytes| Some(Reply::text(vec![0; bytes])), Some(Reply::error("the answer is too long")));
-        let replies = vec![text(500), Some(Reply::ok()), text(600), Some(Reply::Integer(7)), None];
-        let within = |bytes_max| {
-            let body = encode_within(replies.clone(), bytes_max);
-            assert!(body.len() <= bytes_max);
-            codec::decode_long::<Answers>(&body).unwrap().unwrap()
-        };
-        assert_eq!(within(1_200), replies);
-        assert_eq!(within(1_000), [text(500), Some(Reply::ok()), too_long, Some(Reply::Integer(7)), None]);
     }
 
     const GOLDEN: [&str; 6] = [

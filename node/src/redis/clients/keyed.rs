@@ -113,7 +113,7 @@ fn has_valid_keys(command: &Command) -> bool {
 
 /// Runs one short command, as most clients send them, without splitting and joining. `None`: it has not run.
 pub(super) async fn run_single(node: &Swimring, database: u8, command: &Command, is_read: bool) -> Option<Reply> {
-    if !has_valid_keys(command) || pacing::weight([command]) > sharing::WEIGHT_MAX {
+    if !has_valid_keys(command) || !sharing::takes(node, [command].into_iter()) {
         return None;
     }
     let (view, place) = (node.view(), node.hash(tag(&command[1])));
@@ -180,7 +180,7 @@ impl<'a> Progress<'a> {
         let asked = elsewhere.into_iter().map(|(owner, parts)| async move {
             let is_read = parts.iter().all(|part| part.is_read);
             let commands = parts.iter().map(|part| part.command);
-            let is_shared = !is_retry && pacing::weight(commands.clone()) <= sharing::WEIGHT_MAX;
+            let is_shared = !is_retry && sharing::takes(node, commands.clone());
             let replies = match owner.filter(|_| is_shared) {
                 Some(owner) => sharing::ask(node, Route { owner, database, is_read }, commands).await,
                 None => Box::pin(ask(node, (database, tag(&parts[0].command[1])), &[], commands, is_read))

@@ -19,10 +19,13 @@ use crate::redis::commands::split::Command;
 use crate::redis::commands::tag;
 use crate::redis::service::{COMMANDS_MAX, SharedBatch};
 use crate::runtime::calls::streams::yield_once;
+use crate::values::store::Store;
 
-/// Commands of a greater [`weight`](super::pacing::weight) get a call of their own.
-pub(super) const WEIGHT_MAX: usize = 256;
-/// A call with so many bytes takes no further commands. It then usually still travels on a lane.
+/// Most bytes that one client adds to a call, with a few for each argument.
+const CLIENT_BYTES_MAX: usize = 16 << 10;
+/// With a lower limit for the bodies of calls, the answers to several clients may not fit into one.
+const BODY_BYTES_MIN: usize = 4 << 20;
+/// A call with so many bytes takes no further commands. It then still travels on a lane.
 const BYTES_MAX: usize = 32 << 10;
 /// How often the sockets are polled for further commands before the calls leave.
 const POLLS_MAX: usize = 4;
@@ -65,6 +68,13 @@ impl Sharing {
     }
 }
 
+/// Whether commands may share a call.
+pub(super) fn takes<'a>(node: &Swimring, commands: impl Iterator<Item = &'a Command>) -> bool {
+    commands.flatten().map(|argument| argument.len() + 4).sum::<usize>() <= CLIENT_BYTES_MAX
+        && node.0.calls.body_bytes_max >= BODY_BYTES_MIN
+        && node.store().is_some_and(Store::has_collections)
+}
+
 /// Adds commands to the next call to their owner. Those at one place have to stand together.
 pub(super) fn ask<'a>(
     node: &Swimring,
@@ -80,7 +90,7 @@ pub(super) fn ask<'a>(
         calls.push(Call { tag, batch: SharedBatch::new(route.database), clients: Vec::with_capacity(16) });
     }
     let call = calls.last_mut().expect("there is one now");
-    commands.for_each(|command| call.batch.push(command));
+    call.batch.push(commands);
     call.clients.push((client, count));
     open.added += 1;
     let is_first = open.added == 1;

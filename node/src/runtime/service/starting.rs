@@ -162,16 +162,23 @@ pub(crate) async fn ready(entry: &Entry) -> Result<Handle, Bytes> {
 
 /// Begins one call with a handle that is [`ready`], and runs it to its end.
 pub(crate) async fn run(handle: Handle, request: Request) -> Result<Bytes, Bytes> {
-    let (mut call, mut remaining) = (Some((handle, request)), None);
-    end(poll_fn(move |context| {
-        let Some((mut handle, request)) = call.take() else {
-            return remaining.as_mut().map_or(Poll::Pending, |rest: &mut Remaining| rest.as_mut().poll(context));
-        };
-        handle.begin(request, context).map(Poll::Ready).unwrap_or_else(|rest| {
-            remaining = Some(rest);
-            Poll::Pending
-        })
-    }))
+    let mut call = Some((handle, request));
+    // The handle and the future are dropped in here, because a layer may panic then.
+    end(async {
+        let begun = poll_fn(|context| {
+            let (mut handle, request) = call.take().expect("it is polled once");
+            Poll::Ready(handle.begin(request, context))
+        });
+        match begun.await {
+            Ok(answer) => answer,
+            Err(remaining) => {
+                // It has registered this task's waker, and has to be woken before it is polled again.
+                let mut is_woken = false;
+                poll_fn(|_| if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending }).await;
+                remaining.await
+            }
+        }
+    })
     .await
 }
 

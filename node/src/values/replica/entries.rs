@@ -281,8 +281,9 @@ impl Entries {
 
     /// Loads the entries of several keys into the processor's cache. Each takes four loads from memory that depend on each other.
     /// Stage by stage, those of all keys overlap.
-    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = (KeyHash, &'a [u8])>) {
-        let hashed = keys.map(|(place, key)| (&self.groups[self.layout.group_of(place)], self.hasher.hash_one(key)));
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = (KeyHash, impl AsRef<[u8]>)>) {
+        let hashed =
+            keys.map(|(place, key)| (&self.groups[self.layout.group_of(place)], self.key_number(key.as_ref())));
         let hashed: SmallVec<[(&Group, u64); 32]> = hashed.collect();
         let found =
             hashed.iter().filter_map(|(group, hash)| group.entries.get(*group.index.find(*hash, |_| true)? as usize));

@@ -44,6 +44,9 @@ pub(crate) struct Copied(Option<oneshot::Receiver<()>>);
 impl Copied {
     /// The copies of the last changes of `keys`.
     pub(crate) fn of(replica: &mut Replica, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        if replica.awaited_changes() == 0 {
+            return Self(None);
+        }
         let mut waiting = None;
         for key in keys {
             replica.await_copies(key.as_ref(), || waiting.get_or_insert_with(caller).0.clone());
