@@ -2,6 +2,7 @@
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -439,6 +440,33 @@ fn a_permit_that_a_tower_layer_holds_is_released_after_each_call() {
         let response = pair.call(CallRequest::new("queueing", pair.key_owned_by(owner), "x"));
         assert_eq!(response.outcome, Outcome::Executed("too many".into()));
         eventually("the place in the queue is released", TIMEOUT, || (held.load(Ordering::Relaxed) == 0).then_some(()));
+    }
+}
+
+#[test]
+fn a_call_is_answered_even_if_its_future_panics_when_it_is_dropped() {
+    struct Explosive(Pin<Box<tokio::time::Sleep>>);
+    impl Future for Explosive {
+        type Output = Result<Bytes, ServiceError>;
+
+        fn poll(mut self: Pin<&mut Self>, context: &mut std::task::Context<'_>) -> std::task::Poll<Self::Output> {
+            self.0.as_mut().poll(context).map(|()| Ok("done".into()))
+        }
+    }
+    impl Drop for Explosive {
+        fn drop(&mut self) {
+            panic!("as planned");
+        }
+    }
+    let sleep = |request: Request| Box::pin(tokio::time::sleep(Duration::from_millis(request.body[0].into())));
+    let service = tower::service_fn(move |request| Explosive(sleep(request)));
+    let pair = Pair::new(move |builder| builder.quick_service("quick", service).service("slow", service));
+    for (service, owner) in [("quick", &pair.one), ("quick", &pair.two), ("slow", &pair.one), ("slow", &pair.two)] {
+        // A short wait ends in the task that reads the call, and a long one in a task of its own.
+        for milliseconds in [1, 1, 50] {
+            let outcome = pair.call(CallRequest::new(service, pair.key_owned_by(owner), vec![milliseconds])).outcome;
+            assert!(matches!(outcome, Outcome::Ok(_) | Outcome::Executed(_)), "{service}: {outcome:?}");
+        }
     }
 }
 

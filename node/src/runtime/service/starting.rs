@@ -28,6 +28,16 @@ pub(crate) trait Starter: Send {
 
     /// Begins a call once the service is ready. Returns its answer, or the rest if it has to wait.
     fn begin(&mut self, request: Request, context: &mut Context<'_>) -> Result<Answer, Remaining>;
+
+    /// Both of these without waiting. As one method, they cost a local call one dynamic dispatch, and no copy of the request.
+    fn begin_if_ready(&mut self, request: &mut Option<Request>) -> Result<Begun, ServiceError> {
+        let context = &mut Context::from_waker(Waker::noop());
+        if self.poll_ready(context)?.is_pending() {
+            return Ok(Begun::NotReady);
+        }
+        let request = request.take().expect("a call begins only once");
+        Ok(self.begin(request, context).map_or_else(Begun::Waiting, Begun::Done))
+    }
 }
 
 pub(super) fn handle<S>(service: S) -> Handle
@@ -54,10 +64,12 @@ where
     S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send,
     S::Future: Send + 'static,
 {
+    #[inline]
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ServiceError>> {
         self.next.get_or_insert_with(|| self.service.clone()).poll_ready(context)
     }
 
+    #[inline]
     fn begin(&mut self, request: Request, context: &mut Context<'_>) -> Result<Answer, Remaining> {
         let slot = self.slot.get_or_insert_with(|| Box::pin(Either::Right(pending())));
         slot.set(Either::Left(self.next.take().expect("the service is ready").call(request)));
@@ -94,12 +106,7 @@ impl Handles {
                 self.0.push((Arc::clone(entry), (entry.make_handle)()));
                 self.0.len() - 1
             });
-            let (handle, context) = (&mut self.0[index].1, &mut Context::from_waker(Waker::noop()));
-            if handle.poll_ready(context)?.is_pending() {
-                return Ok(Begun::NotReady);
-            }
-            let request = request.take().expect("a call begins only once");
-            Ok(handle.begin(request, context).map_or_else(Begun::Waiting, Begun::Done))
+            self.0[index].1.begin_if_ready(request)
         });
         // A handle that is not ready may have a place in the queue of a layer.
         if !matches!(begun, Ok(Ok(Begun::Done(_) | Begun::Waiting(_))))
@@ -187,12 +194,14 @@ pub(crate) async fn end(begun: impl Future<Output = Result<Bytes, ServiceError>>
     catch_panic(begun).await?.map_err(|error| error.0)
 }
 
-/// Catches a panic of a handler: its call fails, and the task that polls it continues.
+/// Catches a panic of a handler: its call fails, and the task that polls it continues. A panic when it is dropped leaves its answer as it is.
 async fn catch_panic<F: Future>(future: F) -> Result<F::Output, Bytes> {
-    let mut future = std::pin::pin!(future);
-    let poll = move |context: &mut Context<'_>| match nested(|| future.as_mut().poll(context)) {
-        Ok(poll) => poll.map(Ok),
+    let mut future = std::pin::pin!(Some(future));
+    let poll = |context: &mut Context<'_>| match nested(|| future.as_mut().as_pin_mut().map(|it| it.poll(context))) {
+        Ok(poll) => poll.expect("it is there until it ends").map(Ok),
         Err(_) => Poll::Ready(Err(PANICKED)),
     };
-    poll_fn(poll).await
+    let ended = poll_fn(poll).await;
+    _ = catch_unwind(AssertUnwindSafe(|| future.set(None)));
+    ended
 }
