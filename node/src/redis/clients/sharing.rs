@@ -1,6 +1,6 @@
 //! Lets the commands that several clients send at the same time share one call to each owner, because a call costs more than a command.
 //!
-//! The commands wait only for other tasks that are ready, never for a timer or for an answer. So a node that is not busy adds no latency.
+//! The calls that leave together are a *round*. Commands wait for other tasks that are ready, and on a busy node for the [turn] of their round.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -12,6 +12,7 @@ use swimring_forwarder::{Outcome, Unknown};
 use swimring_membership::NodeId;
 use tokio::sync::oneshot;
 
+use self::turn::Turns;
 use super::keyed::{call, result};
 use crate::api::node::Swimring;
 use crate::redis::commands::reply::Reply;
@@ -20,6 +21,8 @@ use crate::redis::commands::tag;
 use crate::redis::service::{COMMANDS_MAX, SharedBatch};
 use crate::runtime::calls::streams::yield_once;
 use crate::values::store::Store;
+
+mod turn;
 
 /// Most bytes that one client adds to a call, with a few for each argument.
 const CLIENT_BYTES_MAX: usize = 16 << 10;
@@ -53,7 +56,10 @@ struct Call {
 
 /// The calls of a node that still take commands.
 #[derive(Default)]
-pub(crate) struct Sharing(Mutex<Open>);
+pub(crate) struct Sharing {
+    open: Mutex<Open>,
+    turns: Turns,
+}
 
 #[derive(Default)]
 struct Open {
@@ -64,7 +70,7 @@ struct Open {
 
 impl Sharing {
     fn lock(&self) -> MutexGuard<'_, Open> {
-        self.0.lock().expect("nothing panics while it holds the lock")
+        self.open.lock().expect("nothing panics while it holds the lock")
     }
 }
 
@@ -105,6 +111,7 @@ pub(super) fn ask<'a>(
 async fn send_all(node: Swimring) {
     let (sharing, mut added) = (&node.redis().sharing, 1);
     yield_once().await;
+    let turn = sharing.turns.next().await;
     for _ in 0..POLLS_MAX {
         if std::mem::replace(&mut added, sharing.lock().added) == added {
             break;
@@ -113,8 +120,13 @@ async fn send_all(node: Swimring) {
         tokio::task::yield_now().await;
         yield_once().await;
     }
-    let Open { calls, .. } = std::mem::take(&mut *sharing.lock());
+    let Open { calls, added } = std::mem::take(&mut *sharing.lock());
     let me = node.id();
+    let mut others: SmallVec<[NodeId; 4]> =
+        calls.keys().map(|route| route.owner).filter(|owner| *owner != me).collect();
+    others.dedup();
+    let round_trips = others.into_iter().map(|owner| node.0.calls.min_round_trip(owner));
+    let turn = turn.keep_if_busy(added, round_trips);
     let makes_copies = calls.keys().any(|route| route.owner == me && !route.is_read);
     let calls = calls.into_iter().flat_map(|(route, calls)| calls.into_iter().map(move |call| (route, call)));
     let sent = calls.map(async |(route, call)| {
@@ -124,7 +136,7 @@ async fn send_all(node: Swimring) {
         }
         send(&node, route, call).await;
     });
-    join_all(sent).await;
+    turn.run(join_all(sent)).await;
 }
 
 async fn send(node: &Swimring, route: Route, Call { tag, batch, clients }: Call) {

@@ -39,6 +39,15 @@ impl Calls {
         self.settle();
     }
 
+    /// The shortest round trip to a member so far, if there is a connection to it.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn min_round_trip(&self, node: NodeId) -> Option<std::time::Duration> {
+        let link = self.known_link(self.view().member(node)?.record.instance())?;
+        let conn = link.lock().preferred()?;
+        let connection = self.conns.get(&conn)?.0.clone();
+        Some(connection.min_rtt())
+    }
+
     /// Notes that peers reach this node at another gossip address from now on.
     pub(crate) fn move_to(self: &Arc<Self>, gossip: SocketAddr) {
         self.lock_peers().move_to(self.clock.now(), gossip);
