@@ -172,3 +172,29 @@ fn what_was_changed_in_one_step_is_copied_as_a_whole() {
     cluster.settle(true);
     assert_eq!((number_at(&cluster, b"one"), number_at(&cluster, b"two")), (59, 59));
 }
+
+#[test]
+fn an_owner_that_is_sent_an_old_version_makes_the_missing_copies_of_the_new_one_at_once() {
+    let mut cluster = Cluster::new(3, 1, Trouble::Orderly);
+    let store = |cluster: &Cluster, node: usize| cluster.nodes[node].store.as_ref().unwrap().access(place(0));
+    let owner = (0..3).find(|node| store(&cluster, *node) == Access::Served).unwrap();
+    cluster.write(owner, 0, false);
+    cluster.settle(false);
+    let (now, other) = (cluster.now, (owner + 1) % 3);
+    let from = Instance { node: id(other), life: cluster.nodes[other].life };
+    let store = cluster.nodes[owner].store.as_mut().unwrap();
+    let time = store.time(now);
+    let entry = &mut store.entries.group_mut(0)[0];
+    // As after a holder has said that it drops the entry.
+    entry.forget_all();
+    let old = message::Item { version: entry.version() - 1, ..message::Item::of(entry, b"old", |_| 0) };
+    let request = message::encode(&message::Request::Copy { time, items: vec![old] });
+    let is_refused = |cluster: &mut Cluster| {
+        let answer = cluster.nodes[owner].store.as_mut().unwrap().handle_request(now, from, &request);
+        matches!(message::decode(&answer).unwrap(), message::Response::Copied { refused, .. } if refused == [0])
+    };
+    assert!(is_refused(&mut cluster), "the sender has to keep the only other version");
+    cluster.tick(owner);
+    cluster.deliver_all();
+    assert!(!is_refused(&mut cluster));
+}
