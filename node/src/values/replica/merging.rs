@@ -50,7 +50,7 @@ impl<W> Replica<W> {
         }
         let merged = self.entries.compare(place, key, (item.version, item.is_deleted, value));
         if merged == Merged::Newer {
-            let content = (self.config.allocate)(key, value);
+            let content = self.content(key, value);
             let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
             let Item { version, writes, copies, is_deleted, .. } = *item;
             self.entries.take(now, Change { place, content, version, expires, writes, copies, is_deleted })?;
