@@ -4,7 +4,8 @@
 //!
 //! Two nodes run in this process, each with one worker thread, and all keys belong to the other node than the caller's. Each round
 //! measures everything in turn; the ratios are medians over all rounds. Redis is `redis-benchmark` without pipelining or TLS.
-//! Afterwards, one node gives all values of 1 KiB to the other, and one stream of quinn moves as many bytes.
+//! Afterwards, one node gives all values of 1 KiB to the other. Beside that, one stream of quinn moves as many bytes and drops them, and one
+//! thread fills as much new memory, which the receiver of the values has to do as well.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -197,6 +198,8 @@ impl Pair {
                 "{count} values of 1 KiB take {bytes:.0} bytes each, {:.0} of them besides key and value",
                 bytes - 1_030.0
             );
+            // Kept until the end, so that the values cannot get the same pages.
+            let (memory_rate, _filled) = fill_new_memory(mib);
             other.cordon(false).await;
             node.cordon(true).await;
             let begun = Instant::now();
@@ -205,11 +208,16 @@ impl Pair {
             }
             let took = begun.elapsed();
             let rate = mib as f64 / took.as_secs_f64();
-println!("{mib} MiB moved to the other node in {took:.1?}: {rate:.0} MiB/s, {:.2} of one stream", rate / stream_rate);
+            let of_both = rate / stream_rate + rate / memory_rate;
+            println!("{mib} MiB moved to the other node in {took:.1?}: {rate:.0} MiB/s, {:.2} of one stream", rate / stream_rate);
+            println!("one stream: {stream_rate:.0} MiB/s; new memory: {memory_rate:.0} MiB/s; the move: {of_both:.2} of both in a row");
             for key in (0..count).step_by(1_000) {
                 assert!(map.get(&key.to_string()).await.expect("it answers").is_some());
             }
-            serde_json::json!({ "mib": mib, "seconds": took.as_secs_f64(), "bytes_each": bytes, "stream_mib_per_s": stream_rate })
+            serde_json::json!({
+                "mib": mib, "seconds": took.as_secs_f64(), "bytes_each": bytes,
+                "stream_mib_per_s": stream_rate, "new_memory_mib_per_s": memory_rate,
+            })
         })
     }
 }
@@ -218,6 +226,13 @@ impl Drop for Pair {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.directory);
     }
+}
+
+/// How many MiB of new memory one thread fills in a second, and that memory.
+fn fill_new_memory(mib: usize) -> (f64, Vec<u8>) {
+    let begun = Instant::now();
+    let filled = std::hint::black_box(vec![7; mib << 20]);
+    (mib as f64 / begun.elapsed().as_secs_f64(), filled)
 }
 
 /// The memory of this process, in bytes.
