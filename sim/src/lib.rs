@@ -12,8 +12,12 @@ macro_rules! say {
 }
 
 pub mod checks;
+mod compat;
 pub mod experiments;
 pub mod network;
 pub mod plan;
 pub mod tools;
 pub mod world;
+
+#[doc(hidden)]
+pub use self::compat::*;

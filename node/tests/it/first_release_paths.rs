@@ -1,4 +1,4 @@
-//! Every public path of the first release still exists.
+//! Every public path of the first release still exists, and so do the methods that have been renamed.
 
 #![expect(unused_imports, reason = "the test is that these imports compile")]
 
@@ -94,4 +94,12 @@ mod core {
 const _: fn() = || {
     fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
     is_unwind_safe::<swimring::runtime::kv::Store>();
+};
+
+const _: fn() = || {
+    use swimring::core::peers::{ConnId, Peers};
+    type Link = swimring::core::link::Link<(), Vec<u8>>;
+    _ = (Link::keep_clock, Link::is_idle, Link::in_use, Link::is_choked, Link::is_deaf, Link::open_count);
+    _ = (Link::has_returns_on, Link::returns_on, Peers::route_to_process, Peers::why_unreached, Peers::is_anew);
+    _ = |peers: &mut Peers, now, node| (peers.keep_room(now, None::<ConnId>), peers.make_way(node, None, |_| true));
 };

@@ -80,7 +80,6 @@ properties! {
     F17 "A call that breaks a limit, or is addressed to another process, does not run."
     F18 "No call is ignored while its caller waits for the answer."
     F19 "Once the core has agreed, an owner runs calls under a higher fence than all earlier owners of the key."
-    F20 "Two nodes that cannot reach each other call each other through a third one that reaches both, from 5 s after the cut on."
     O7 "A process that was stalled runs no calls until a peer has confirmed it."
     B1 "No more calls run at once than the limits allow."
     B2 "No process holds more connections than its limits allow, in total or to one node."
@@ -99,10 +98,12 @@ properties! {
     S2 "A write is acknowledged only after other nodes have as many copies as were asked for, or as there are nodes for them."
     S3 "Once the core has agreed, each key is served by its owner alone. Whenever the stores say that nothing moves, each value has all its copies."
     S4 "Once the core has agreed, a counter has each addition that was acknowledged, and none twice."
-    S5 "Of two writes of a key, the later one wins, even if they were made on both sides of a partition."
     D1 "A node that asks all members how they are knows it within two seconds, or two probe periods if these are longer. Once the core has agreed, it misses nobody, and finds nothing wrong but the dead."
     W1 "No node rejects a gossip message or the protocol version of another node."
     W2 "No node rejects a call frame or a member record of another node."
+    // New properties come last, so that released ones keep their numbers.
+    F20 "Two nodes that cannot reach each other call each other through a third one that reaches both, from 5 s after the cut on."
+    S5 "Of two writes of a key, the later one wins, even if they were made on both sides of a partition."
 }
 
 impl fmt::Display for Property {

@@ -72,7 +72,7 @@ impl Peers {
 
     /// The route to one process of `peer`, at the class's own `address`. If another process of the peer is connected,
     /// that connection is dead or about to be closed, and a dial shows which process is there now.
-    fn route_to_process(&mut self, now: Instant, peer: Peer, address: SocketAddr, process_id: u64) -> Route {
+    pub fn route_to_process(&mut self, now: Instant, peer: Peer, address: SocketAddr, process_id: u64) -> Route {
         let held = self.connection(peer);
         if let Some(conn) = held.filter(|conn| self.conns[conn].process_id == process_id) {
             return Route::Connected(conn);
@@ -87,7 +87,7 @@ impl Peers {
     }
 
     /// Why calls that wait for a process of `peer` fail, if this is the route to it.
-    fn why_unreached(&self, peer: Peer, route: Route) -> Unsent {
+    pub fn why_unreached(&self, peer: Peer, route: Route) -> Unsent {
         match route {
             // The process is connected, and would take the calls if it had not said goodbye.
             Route::Connected(_) => Unsent::Leaving,
