@@ -1,14 +1,15 @@
 //! Starts handlers and catches their panics. Every call begins with [`Starter::begin`], whichever task runs it.
 
 use std::cell::Cell;
-use std::future::{Pending, pending, poll_fn};
+use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use futures_util::future::Either;
+use futures_util::FutureExt;
+use futures_util::future::Fuse;
 use tower::Service;
 
 use super::{Entry, Request, ServiceError};
@@ -48,8 +49,8 @@ where
     Box::new(ServiceStarter { service, next: None, slot: None })
 }
 
-/// The memory of a handler's future, with or without one in it.
-type Slot<F> = Pin<Box<Either<F, Pending<Answer>>>>;
+/// The memory of a handler's future. It drops the future once that is ready, because a layer may hold a resource until then.
+type Slot<F> = Pin<Box<Fuse<F>>>;
 
 struct ServiceStarter<S: Service<Request>> {
     service: S,
@@ -69,16 +70,14 @@ where
         self.next.get_or_insert_with(|| self.service.clone()).poll_ready(context)
     }
 
-    #[inline]
+    #[inline(always)]
     fn begin(&mut self, request: Request, context: &mut Context<'_>) -> Result<Answer, Remaining> {
-        let slot = self.slot.get_or_insert_with(|| Box::pin(Either::Right(pending())));
-        slot.set(Either::Left(self.next.take().expect("the service is ready").call(request)));
-        let Poll::Ready(answer) = slot.as_mut().poll(context) else {
-            return Err(self.slot.take().expect("it was just filled"));
-        };
-        // Dropped now, because a layer may hold a resource until its future is dropped.
-        slot.set(Either::Right(pending()));
-        Ok(answer)
+        let slot = self.slot.get_or_insert_with(|| Box::pin(Fuse::terminated()));
+        slot.set(self.next.take().expect("the service is ready").call(request).fuse());
+        match slot.as_mut().poll(context) {
+            Poll::Ready(answer) => Ok(answer),
+            Poll::Pending => Err(self.slot.take().expect("it was just filled")),
+        }
     }
 }
 
@@ -194,14 +193,12 @@ pub(crate) async fn end(begun: impl Future<Output = Result<Bytes, ServiceError>>
     catch_panic(begun).await?.map_err(|error| error.0)
 }
 
-/// Catches a panic of a handler: its call fails, and the task that polls it continues. A panic when it is dropped leaves its answer as it is.
+/// Catches a panic of a handler: its call fails, and the task that polls it continues.
 async fn catch_panic<F: Future>(future: F) -> Result<F::Output, Bytes> {
-    let mut future = std::pin::pin!(Some(future));
-    let poll = |context: &mut Context<'_>| match nested(|| future.as_mut().as_pin_mut().map(|it| it.poll(context))) {
-        Ok(poll) => poll.expect("it is there until it ends").map(Ok),
+    let mut future = std::pin::pin!(future);
+    let poll = move |context: &mut Context<'_>| match nested(|| future.as_mut().poll(context)) {
+        Ok(poll) => poll.map(Ok),
         Err(_) => Poll::Ready(Err(PANICKED)),
     };
-    let ended = poll_fn(poll).await;
-    _ = catch_unwind(AssertUnwindSafe(|| future.set(None)));
-    ended
+    poll_fn(poll).await
 }
