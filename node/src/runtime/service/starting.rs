@@ -5,11 +5,9 @@ use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::Fuse;
 use tower::Service;
 
 use super::{Entry, Request, ServiceError};
@@ -27,16 +25,16 @@ pub(crate) trait Starter: Send {
     /// Whether the layers of the service take a call. After an error the service has failed for good, and the handle must be dropped.
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ServiceError>>;
 
-    /// Begins a call once the service is ready. Returns its answer, or the rest if it has to wait.
-    fn begin(&mut self, request: Request, context: &mut Context<'_>) -> Result<Answer, Remaining>;
+    /// Begins a call once the service is ready. Returns its answer, or the rest if it has to wait. Takes the request as late as it can, because
+    /// each move copies it.
+    fn begin(&mut self, request: &mut Option<Request>, context: &mut Context<'_>) -> Result<Answer, Remaining>;
 
-    /// Both of these without waiting. As one method, they cost a local call one dynamic dispatch, and no copy of the request.
+    /// Both of these without waiting, in one dynamic dispatch.
     fn begin_if_ready(&mut self, request: &mut Option<Request>) -> Result<Begun, ServiceError> {
         let context = &mut Context::from_waker(Waker::noop());
         if self.poll_ready(context)?.is_pending() {
             return Ok(Begun::NotReady);
         }
-        let request = request.take().expect("a call begins only once");
         Ok(self.begin(request, context).map_or_else(Begun::Waiting, Begun::Done))
     }
 }
@@ -49,8 +47,16 @@ where
     Box::new(ServiceStarter { service, next: None, slot: None })
 }
 
-/// The memory of a handler's future. It drops the future once that is ready, because a layer may hold a resource until then.
-type Slot<F> = Pin<Box<Fuse<F>>>;
+/// The memory of a handler's future, with or without one in it.
+type Slot<F> = Pin<Box<Option<F>>>;
+
+/// Drops the future as soon as it is ready, because a layer may hold a resource until then, or panic then.
+#[inline(always)]
+fn poll_slot<F: Future>(slot: &mut Slot<F>, context: &mut Context<'_>) -> Poll<F::Output> {
+    let answer = ready!(slot.as_mut().as_pin_mut().map_or(Poll::Pending, |future| future.poll(context)));
+    slot.set(None);
+    Poll::Ready(answer)
+}
 
 struct ServiceStarter<S: Service<Request>> {
     service: S,
@@ -71,13 +77,17 @@ where
     }
 
     #[inline(always)]
-    fn begin(&mut self, request: Request, context: &mut Context<'_>) -> Result<Answer, Remaining> {
-        let slot = self.slot.get_or_insert_with(|| Box::pin(Fuse::terminated()));
-        slot.set(self.next.take().expect("the service is ready").call(request).fuse());
-        match slot.as_mut().poll(context) {
-            Poll::Ready(answer) => Ok(answer),
-            Poll::Pending => Err(self.slot.take().expect("it was just filled")),
+    fn begin(&mut self, request: &mut Option<Request>, context: &mut Context<'_>) -> Result<Answer, Remaining> {
+        let slot = self.slot.get_or_insert_with(|| Box::pin(None));
+        let mut service = self.next.take().expect("the service is ready");
+        let future = service.call(request.take().expect("a call begins only once"));
+        drop(service);
+        slot.set(Some(future));
+        if let Poll::Ready(answer) = poll_slot(slot, context) {
+            return Ok(answer);
         }
+        let mut slot = self.slot.take().expect("it was just filled");
+        Err(Box::pin(poll_fn(move |context| poll_slot(&mut slot, context))))
     }
 }
 
@@ -173,7 +183,7 @@ pub(crate) async fn run(handle: Handle, request: Request) -> Result<Bytes, Bytes
     end(async {
         let begun = poll_fn(|context| {
             let (mut handle, request) = call.take().expect("it is polled once");
-            Poll::Ready(handle.begin(request, context))
+            Poll::Ready(handle.begin(&mut Some(request), context))
         });
         match begun.await {
             Ok(answer) => answer,
