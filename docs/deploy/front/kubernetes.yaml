@@ -53,7 +53,7 @@ spec:
             capabilities: { drop: [ALL] }
       containers:
         - name: swimring
-          image: registry.example.com/swimring:0.1.0
+          image: registry.example.com/swimring:0.1.3
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }

@@ -35,7 +35,7 @@ spec:
                 matchLabels: { app: swimring }
       containers:
         - name: swimring
-          image: registry.example.com/swimring:0.1.0
+          image: registry.example.com/swimring:0.1.3
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
