@@ -47,26 +47,62 @@ fn a_stream_lasts_while_it_is_used_and_is_cut_off_when_idle() {
     });
 }
 
+/// Why a stream that node 0 has opened must end.
+#[derive(Clone, Copy)]
+enum Change {
+    /// The caller owns the key itself, and is cordoned.
+    LocalKeyMoves,
+    RemoteKeyMoves,
+    CallerLeaves,
+    OwnerLeaves,
+}
+
+async fn end_gracefully(sim: Sim, change: Change) {
+    const LENGTH: usize = 300_000;
+    let nodes = sim.start(2, app).await;
+    let caller = &nodes[0];
+    let owner = match change {
+        Change::LocalKeyMoves => 0,
+        Change::RemoteKeyMoves | Change::CallerLeaves | Change::OwnerLeaves => 1,
+    };
+    let (_, request) = to(&sim, owner);
+    let LongStream { mut reader, mut writer, ending, .. } = caller.open_stream(request).await.expect("it opens");
+    let make_change = async {
+        match change {
+            Change::LocalKeyMoves | Change::RemoteKeyMoves => nodes[owner].cordon(true).await,
+            Change::CallerLeaves => assert!(caller.leave(30 * SECOND).await.is_over()),
+            Change::OwnerLeaves => assert!(nodes[owner].leave(30 * SECOND).await.is_over()),
+        }
+    };
+    let write = async {
+        ending.cancelled().await;
+        sleep(2 * SECOND).await;
+        writer.write(vec![7; LENGTH]).await?;
+        writer.finish().await
+    };
+    let ((), written, echo) = tokio::join!(make_change, write, reader.read_to_end(1 << 20));
+    assert_eq!(written, Ok(()));
+    assert_eq!(echo.map(|echo| echo.len()), Ok(LENGTH));
+}
+
 #[test]
-fn a_stream_ends_in_good_order_when_its_key_moves_or_a_node_leaves() {
-    test_kit::seeds(0..4).run(async |sim| {
-        let nodes = sim.start(2, app).await;
-        let owner = usize::from(sim.seed() % 4 != 0);
-        let LongStream { mut reader, mut writer, ending, .. } = nodes[0].open_stream(to(&sim, owner).1).await.unwrap();
-        let change = async {
-            match sim.seed() % 4 {
-                0 | 1 => nodes[owner].cordon(true).await,
-                leaves => assert!(nodes[leaves as usize - 2].leave(30 * SECOND).await.is_over()),
-            }
-        };
-        let write = async {
-            ending.cancelled().await;
-            sleep(2 * SECOND).await;
-            writer.write(vec![7; 300_000]).await.and(writer.finish().await)
-        };
-        let ((), written, read) = tokio::join!(change, write, reader.read_to_end(1 << 20));
-        assert_eq!((written, read.map(|read| read.len())), (Ok(()), Ok(300_000)));
-    });
+fn a_local_stream_ends_gracefully_when_its_key_moves() {
+    test_kit::seeds([0]).run(async |sim| end_gracefully(sim, Change::LocalKeyMoves).await);
+}
+
+#[test]
+fn a_remote_stream_ends_gracefully_when_its_key_moves() {
+    test_kit::seeds([0]).run(async |sim| end_gracefully(sim, Change::RemoteKeyMoves).await);
+}
+
+#[test]
+fn a_stream_ends_gracefully_when_its_caller_leaves() {
+    test_kit::seeds([0]).run(async |sim| end_gracefully(sim, Change::CallerLeaves).await);
+}
+
+#[test]
+fn a_stream_ends_gracefully_when_its_owner_leaves() {
+    test_kit::seeds([0]).run(async |sim| end_gracefully(sim, Change::OwnerLeaves).await);
 }
 
 #[test]

@@ -68,7 +68,12 @@ impl Cluster {
     async fn restart(&self, nodes: &[usize]) {
         let mut nodes = nodes.to_vec();
         self.sim.random().shuffle(&mut nodes);
-        for node in nodes {
+        self.restart_in_order(&nodes).await;
+    }
+
+    /// Starts nodes in this order, with random pauses.
+    async fn restart_in_order(&self, nodes: &[usize]) {
+        for &node in nodes {
             self.sim.restart(node).await;
             sleep(Duration::from_millis([0, 5, 700, 3_000][self.sim.random().index(4)])).await;
         }
@@ -88,24 +93,46 @@ impl Cluster {
 }
 
 #[test]
-fn values_survive_power_cuts_and_orderly_stops_in_any_order() {
+fn values_survive_a_power_cut_and_a_graceful_stop_of_all_nodes_at_once() {
     test_kit::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
-        for round in 3..6 {
-            match round {
-                3 => cluster.power_cut().await,
-                4 => _ = join_all(ALL.map(|node| sim.leave(node))).await,
-                _ => {
-                    for node in ALL {
-                        sim.leave(node).await;
-                    }
-                }
-            }
-            cluster.restart(&ALL).await;
-            cluster.assert_right(sim.random().index(5)).await;
-            cluster.change(0, round).await;
-        }
+        cluster.power_cut().await;
+        cluster.restart(&ALL).await;
+        cluster.assert_right(sim.random().index(5)).await;
+
+        cluster.change(0, 3).await;
+        join_all(ALL.map(|node| sim.leave(node))).await;
+        cluster.restart(&ALL).await;
+        cluster.assert_right(sim.random().index(5)).await;
     });
+}
+
+/// The order in which nodes start after they have left one by one. The last to leave has taken over all values.
+enum StartOrder {
+    FirstToLeaveFirst,
+    LastToLeaveFirst,
+}
+
+async fn stop_one_by_one_and_start(sim: Sim, order: StartOrder) {
+    let cluster = Cluster::start(&sim).await;
+    for node in ALL {
+        sim.leave(node).await;
+    }
+    match order {
+        StartOrder::FirstToLeaveFirst => cluster.restart_in_order(&ALL).await,
+        StartOrder::LastToLeaveFirst => cluster.restart_in_order(&[4, 3, 2, 1, 0]).await,
+    }
+    cluster.assert_right(sim.random().index(5)).await;
+}
+
+#[test]
+fn values_survive_if_nodes_leave_one_by_one_and_start_in_the_same_order() {
+    test_kit::seeds([0]).run(async |sim| stop_one_by_one_and_start(sim, StartOrder::FirstToLeaveFirst).await);
+}
+
+#[test]
+fn values_survive_if_nodes_leave_one_by_one_and_start_in_reverse_order() {
+    test_kit::seeds([0]).run(async |sim| stop_one_by_one_and_start(sim, StartOrder::LastToLeaveFirst).await);
 }
 
 #[test]

@@ -57,19 +57,38 @@ fn in_a_rolling_restart_no_call_fails_waits_long_or_counts_twice() {
     });
 }
 
+/// The node that dies while keys move.
+enum Victim {
+    /// The cordoned node, which hands its keys over.
+    OldOwner,
+    /// One of the nodes that take the keys over.
+    NewOwner,
+}
+
+async fn crash_during_a_move(sim: Sim, victim: Victim) {
+    let nodes = sim.start(4, app).await;
+    let delay = sim.random().below(10) as u32 * MILLISECOND;
+    let faults = async {
+        sleep(SECOND).await;
+        nodes[1].cordon(true).await;
+        sleep(delay).await;
+        match victim {
+            Victim::OldOwner => sim.kill(1).await,
+            Victim::NewOwner => sim.kill(2).await,
+        }
+        sleep(SECOND).await;
+    };
+    under_load(&sim, &[map(&sim, 0, "plain")], 3 * MILLISECOND, faults).await;
+}
+
 #[test]
-fn a_node_that_dies_in_the_middle_of_a_move_loses_no_call() {
-    test_kit::seeds(0..2).run(async |sim| {
-        let nodes = sim.start(4, app).await;
-        let faults = async {
-            sleep(SECOND).await;
-            nodes[1].cordon(true).await;
-            sleep((sim.seed() / 2 % 10) as u32 * MILLISECOND).await;
-            sim.kill(1 + sim.seed() as usize % 2).await;
-            sleep(SECOND).await;
-        };
-        under_load(&sim, &[map(&sim, 0, "plain")], 3 * MILLISECOND, faults).await;
-    });
+fn no_call_is_lost_if_the_old_owner_dies_in_the_middle_of_a_move() {
+    test_kit::seeds([0]).run(async |sim| crash_during_a_move(sim, Victim::OldOwner).await);
+}
+
+#[test]
+fn no_call_is_lost_if_a_new_owner_dies_in_the_middle_of_a_move() {
+    test_kit::seeds([0]).run(async |sim| crash_during_a_move(sim, Victim::NewOwner).await);
 }
 
 #[test]
@@ -110,33 +129,57 @@ fn more_calls_than_a_connection_carries_all_succeed_right_after_a_restart() {
     });
 }
 
-/// Nodes 0 and 1 make the calls, and are on different sides of each partition.
+#[derive(Clone, Copy)]
+enum Fault {
+    Deploy,
+    Crash,
+    Partition,
+}
+
+/// Hits one of nodes 2 to 4, and waits until the cluster has recovered. A partition separates nodes 0 and 1.
+async fn inject(sim: &Sim, fault: Fault) {
+    let mut random = sim.random();
+    let node = 2 + random.index(3);
+    sleep(random.span(Duration::ZERO, SECOND)).await;
+    match fault {
+        Fault::Deploy => deploy(sim, node).await,
+        Fault::Crash => {
+            sim.kill(node).await;
+            sleep(random.span(Duration::ZERO, 5 * SECOND)).await;
+            sim.restart(node).await;
+        }
+        Fault::Partition => {
+            let others: Vec<_> = (1..5).filter(|other| *other != node).collect();
+            sim.partition(&[0, node], &others);
+            sleep(random.span(Duration::ZERO, 15 * SECOND)).await;
+            sim.heal();
+        }
+    }
+    sim.settled().await;
+}
+
+/// Injects all `faults`, in a random order, while nodes 0 and 1 call the map with this name.
+async fn calls_under_faults(sim: Sim, map_name: &'static str, faults: &[Fault]) {
+    sim.start(5, app).await;
+    let mut faults = faults.to_vec();
+    sim.random().shuffle(&mut faults);
+    let inject_all = async {
+        for fault in faults {
+            inject(&sim, fault).await;
+        }
+    };
+    let callers = [0, 1].map(|node| map(&sim, node, map_name));
+    under_load(&sim, &callers, 25 * MILLISECOND, inject_all).await;
+}
+
 #[test]
-fn each_call_counts_once_under_random_faults() {
-    test_kit::seeds([0]).run(async |sim| {
-        sim.start(5, app).await;
-        let (mut random, has_partitions) = (sim.random(), sim.seed() % 2 == 0);
-        let faults = async {
-            for _ in 0..4 {
-                let node = 2 + random.below(3) as usize;
-                sleep(random.below(1_000) as u32 * MILLISECOND).await;
-                match random.below(if has_partitions { 5 } else { 3 }) {
-                    0 => deploy(&sim, node).await,
-                    1 | 2 => {
-                        sim.kill(node).await;
-                        sleep(random.below(5_000) as u32 * MILLISECOND).await;
-                        sim.restart(node).await;
-                    }
-                    _ => {
-                        sim.partition(&[0, node], &(1..5).filter(|other| *other != node).collect::<Vec<_>>());
-                        sleep(random.below(15_000) as u32 * MILLISECOND).await;
-                        sim.heal();
-                    }
-                }
-                sim.settled().await;
-            }
-        };
-        let callers = [0, 1].map(|node| map(&sim, node, if has_partitions { "merged" } else { "plain" }));
-        under_load(&sim, &callers, 25 * MILLISECOND, faults).await;
-    });
+fn each_call_counts_once_through_deploys_and_crashes() {
+    let faults = [Fault::Deploy, Fault::Crash, Fault::Crash];
+    test_kit::seeds([0]).run(async |sim| calls_under_faults(sim, "plain", &faults).await);
+}
+
+#[test]
+fn with_a_merge_function_each_call_counts_once_through_partitions_as_well() {
+    let faults = [Fault::Deploy, Fault::Crash, Fault::Partition, Fault::Partition];
+    test_kit::seeds([0]).run(async |sim| calls_under_faults(sim, "merged", &faults).await);
 }

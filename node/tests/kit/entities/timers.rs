@@ -27,32 +27,56 @@ fn timers_run_on_time_until_they_are_cancelled_or_their_value_ends() {
     });
 }
 
+/// What happens to the owner of the key while timers are pending.
+#[derive(Clone, Copy, PartialEq)]
+enum Owner {
+    Dies,
+    Leaves,
+    Pauses,
+}
+
+async fn timers_outlast_their_owner(sim: Sim, owner: Owner) {
+    sim.start(3, app).await;
+    let tallies = map(&sim, 0, "plain");
+    let key = key_of(&sim, 2);
+    let begun = sim.elapsed();
+    tallies.call(TICK, &key, &()).await.expect("the ticks start");
+    for call in 1..=40 {
+        let delay = call as u32 * 100 * MILLISECOND;
+        tallies.call(NOTE_AFTER, &key, &(delay, call)).await.expect("the timer is set");
+    }
+    sleep(sim.random().below(2_000) as u32 * MILLISECOND).await;
+    match owner {
+        Owner::Dies => sim.kill(2).await,
+        Owner::Leaves => _ = sim.leave(2).await,
+        Owner::Pauses => sim.pause(2),
+    }
+    sleep(15 * SECOND).await;
+    tallies.call(NOTE, &key, &41).await.expect("the new owner answers");
+    if owner == Owner::Pauses {
+        sim.resume(2);
+    }
+    sleep(3 * SECOND).await;
+    let mut runs = read(&tallies, &key).await.runs;
+    let ticks = runs.remove(&0).expect("it has ticked");
+    let ticks_max = (sim.elapsed() - begun).as_secs() + 1;
+    assert!((10..=ticks_max).contains(&ticks), "{ticks} ticks");
+    assert_eq!(runs, (1..=41).map(|call| (call, 1)).collect());
+}
+
 #[test]
-fn a_timer_runs_once_and_without_a_flood_if_its_owner_dies_pauses_or_leaves() {
-    test_kit::seeds(0..3).run(async |sim| {
-        sim.start(3, app).await;
-        let (tallies, key, begun) = (map(&sim, 0, "plain"), key_of(&sim, 2), sim.elapsed());
-        tallies.call(TICK, &key, &()).await.unwrap();
-        for call in 1..=40 {
-            tallies.call(NOTE_AFTER, &key, &(call as u32 * 100 * MILLISECOND, call)).await.unwrap();
-        }
-        sleep(sim.random().below(2_000) as u32 * MILLISECOND).await;
-        match sim.seed() % 3 {
-            0 => sim.kill(2).await,
-            1 => _ = sim.leave(2).await,
-            _ => sim.pause(2),
-        }
-        sleep(15 * SECOND).await;
-        tallies.call(NOTE, &key, &41).await.unwrap();
-        if sim.seed() % 3 == 2 {
-            sim.resume(2);
-        }
-        sleep(3 * SECOND).await;
-        let mut runs = read(&tallies, &key).await.runs;
-        let ticks = runs.remove(&0).unwrap();
-        assert!((10..=(sim.elapsed() - begun).as_secs() + 1).contains(&ticks), "{ticks} ticks");
-        assert_eq!(runs, (1..=41).map(|call| (call, 1)).collect());
-    });
+fn a_timer_runs_once_and_without_a_flood_if_its_owner_dies() {
+    test_kit::seeds([0]).run(async |sim| timers_outlast_their_owner(sim, Owner::Dies).await);
+}
+
+#[test]
+fn a_timer_runs_once_and_without_a_flood_if_its_owner_leaves() {
+    test_kit::seeds([0]).run(async |sim| timers_outlast_their_owner(sim, Owner::Leaves).await);
+}
+
+#[test]
+fn a_timer_runs_once_and_without_a_flood_if_its_owner_pauses() {
+    test_kit::seeds([0]).run(async |sim| timers_outlast_their_owner(sim, Owner::Pauses).await);
 }
 
 #[test]

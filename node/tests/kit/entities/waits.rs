@@ -6,28 +6,57 @@ use tokio::time::sleep;
 
 use super::*;
 
+/// What happens to the owner of the key during a wait.
+enum Owner {
+    Stays,
+    IsCordoned,
+    Dies,
+    Pauses,
+}
+
+async fn wait_for_a_second_write(sim: Sim, owner: Owner) {
+    let nodes = sim.start(3, app).await;
+    let key = key_of(&sim, 2);
+    let watcher = map(&sim, 0, "plain");
+    let writer = map(&sim, 1, "plain");
+    let write = async {
+        writer.call(NOTE, &key, &1).await.expect("the first write succeeds");
+        sleep(SECOND).await;
+        match owner {
+            Owner::Stays => {}
+            Owner::IsCordoned => nodes[2].cordon(true).await,
+            Owner::Dies => sim.kill(2).await,
+            Owner::Pauses => sim.pause(2),
+        }
+        sim.settled().await;
+        sleep(SECOND).await;
+        writer.call(NOTE, &key, &2).await.expect("the second write succeeds");
+        sim.elapsed()
+    };
+    let (total, written_at) = tokio::join!(watcher.wait_for(ABOVE, &key, &1), write);
+    assert_eq!(total, Ok(2));
+    let delay = sim.elapsed() - written_at;
+    assert!(delay < 50 * MILLISECOND, "the wait ended {delay:?} after the write");
+}
+
 #[test]
-fn a_wait_goes_on_when_its_key_moves_or_its_owner_dies_or_pauses() {
-    test_kit::seeds(0..4).run(async |sim| {
-        let nodes = sim.start(3, app).await;
-        let (key, [watcher, writer]) = (key_of(&sim, 2), [0, 1].map(|node| map(&sim, node, "plain")));
-        let write = async {
-            writer.call(NOTE, &key, &1).await.unwrap();
-            sleep(SECOND).await;
-            match sim.seed() % 4 {
-                0 => nodes[2].cordon(true).await,
-                1 => sim.kill(2).await,
-                2 => sim.pause(2),
-                _ => {}
-            }
-            sim.settled().await;
-            sleep(SECOND).await;
-            writer.call(NOTE, &key, &2).await.unwrap();
-            sim.elapsed()
-        };
-        let (total, written) = tokio::join!(watcher.wait_for(ABOVE, &key, &1), write);
-        assert_eq!((total, sim.elapsed() - written < 50 * MILLISECOND), (Ok(2), true));
-    });
+fn a_wait_ends_as_soon_as_its_condition_holds() {
+    test_kit::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::Stays).await);
+}
+
+#[test]
+fn a_wait_goes_on_when_its_key_moves() {
+    test_kit::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::IsCordoned).await);
+}
+
+#[test]
+fn a_wait_goes_on_when_its_owner_dies() {
+    test_kit::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::Dies).await);
+}
+
+#[test]
+fn a_wait_goes_on_when_its_owner_pauses() {
+    test_kit::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::Pauses).await);
 }
 
 #[test]
