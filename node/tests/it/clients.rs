@@ -1,6 +1,6 @@
 //! Client libraries of other languages, as the registries have them, at three nodes.
 //!
-//! `cargo test --release -p swimring --test it -- --ignored --nocapture clients::`
+//! `.ci/long clients` runs these tests.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

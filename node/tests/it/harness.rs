@@ -12,9 +12,16 @@ use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::Value;
 
+/// The `swimring` program that was built with these tests.
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_swimring");
+
 /// The `swimring` command, without any `SWIMRING_` variable of the caller's environment.
 pub(crate) fn swimring() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_swimring"));
+    swimring_at(Path::new(PROGRAM))
+}
+
+fn swimring_at(program: &Path) -> Command {
+    let mut command = Command::new(program);
     std::env::vars().filter(|(name, _)| name.starts_with("SWIMRING_")).for_each(|(name, _)| {
         command.env_remove(name);
     });
@@ -108,11 +115,20 @@ impl Testbed {
 
     /// Starts the node `name` on free ports. Issues its identity first if there is none yet.
     pub(crate) fn start(&self, name: &str, seeds: &[&Node]) -> Node {
+        self.start_program(Path::new(PROGRAM), name, seeds, &[])
+    }
+
+    /// Like [`start`](Self::start), with the program of any release, and additional arguments.
+    pub(crate) fn start_program(&self, program: &Path, name: &str, seeds: &[&Node], more: &[&str]) -> Node {
         if !Path::new(&self.path_to(name)).exists() {
             self.issue("ca", name, name, "2");
         }
         let seeds: Vec<String> = seeds.iter().map(|seed| seed.gossip.clone()).collect();
-        self.start_with(name, name, &seeds, &[]).expect("the node prints its addresses")
+        let mut command = swimring_at(program);
+        command.args(self.node_command(name, name, &seeds, more).get_args()).stdin(Stdio::null());
+        let log = self.path.join(format!("{name}.log"));
+        Node::start(command, log.clone())
+            .unwrap_or_else(|| panic!("{name} does not start: {:?}", std::fs::read_to_string(log)))
     }
 
     /// Starts a node with additional arguments. Returns `None` if the process exits before it listens.

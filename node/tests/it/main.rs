@@ -32,4 +32,5 @@ mod showing;
 mod sockets;
 mod supervisor;
 mod system;
+mod upgrades;
 mod values;

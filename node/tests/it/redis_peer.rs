@@ -1,6 +1,6 @@
 //! The same random commands at three nodes and at a Redis or Valkey server, whose answers are the right ones.
 //!
-//! `cargo test --release -p swimring --test it -- --ignored --nocapture redis_peer`. It runs `redis-server`, or what `REDIS_SERVER` names.
+//! `.ci/long redis` runs this test. It starts `redis-server`, or what `REDIS_SERVER` names.
 //! `COMMANDS` and `SEED` change how many commands there are, and which. Valkey 9 words some errors differently.
 
 use std::collections::BTreeSet;

@@ -45,7 +45,7 @@ fn filled(testbed: &Testbed) -> [Node; 3] {
 }
 
 /// The first answers to `commands` that are not `LOADING`.
-fn served(node: &Node, commands: &str) -> String {
+pub(crate) fn served(node: &Node, commands: &str) -> String {
     eventually("the node serves", TIMEOUT, || Some(talk(node, commands)).filter(|answer| !answer.contains("-LOADING")))
 }
 
@@ -56,7 +56,7 @@ fn assert_filled(node: &Node) {
     assert_eq!(served(node, &gets), values.join(" "), "{}", node.log());
 }
 
-fn admin(node: &Node, arguments: &[&str]) -> Output {
+pub(crate) fn admin(node: &Node, arguments: &[&str]) -> Output {
     run(&[arguments, &["--admin", &node.admin.to_string_lossy()]].concat())
 }
 
@@ -96,7 +96,7 @@ fn fill_and_kill(testbed: &Testbed) {
     fs::remove_dir_all(testbed.path.join("alpha/state")).expect("the node has a state directory");
 }
 
-fn stop(nodes: &mut [Node]) {
+pub(crate) fn stop(nodes: &mut [Node]) {
     nodes.iter().for_each(|node| node.signal(Signal::TERM));
     nodes.iter_mut().for_each(|node| assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log()));
 }

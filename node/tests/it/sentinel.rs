@@ -1,6 +1,6 @@
 //! What a crash costs the clients of three nodes, and those of Redis with a replica and three Sentinels.
 //!
-//! `cargo test --release -p swimring --test it -- --ignored --nocapture sentinel::`
+//! `.ci/long sentinel` runs this test, and its log has the figures.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,9 +1,10 @@
 //! Values in real processes, read and written over HTTP.
 //!
 //! The tests that are ignored do what `tests/kit/values.rs` does, at the size of a real service:
-//! `cargo test --release -p swimring --test it -- --ignored --nocapture values::`
+//! `.ci/long values`.
 
 use std::net::TcpStream;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread::JoinHandle;
@@ -11,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, text, wait_for_agreement};
+use crate::harness::{Node, PROGRAM, TIMEOUT, Testbed, eventually, http_request, text, wait_for_agreement};
 
 /// The names of the nodes, in the order in which they start.
-const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+pub(crate) const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const CLIENTS: usize = 4;
 /// How many threads read all values after each step.
 const READERS: usize = 8;
@@ -112,8 +113,10 @@ impl Clients {
 }
 
 /// A cluster whose values are read and written all the time.
-struct Cluster {
+pub(crate) struct Cluster {
     testbed: Testbed,
+    /// The program of the nodes that start from now on.
+    program: PathBuf,
     nodes: Vec<(&'static str, Node)>,
     clients: Arc<Clients>,
     threads: Vec<JoinHandle<()>>,
@@ -122,6 +125,11 @@ struct Cluster {
 impl Cluster {
     /// Starts nodes, and writes all values through the first one. The number of keys is a multiple of [`CLIENTS`].
     fn new(size: usize, keys: usize, bytes: usize) -> Self {
+        Self::of_program(Path::new(PROGRAM), size, keys, bytes)
+    }
+
+    /// Like [`new`](Self::new), with the program of any release.
+    pub(crate) fn of_program(program: &Path, size: usize, keys: usize, bytes: usize) -> Self {
         let clients = Arc::new(Clients {
             nodes: RwLock::default(),
             keys: std::iter::repeat_with(Default::default).take(keys).collect(),
@@ -131,7 +139,8 @@ impl Cluster {
             unknown: Mutex::default(),
             took: Mutex::default(),
         });
-        let mut cluster = Self { testbed: Testbed::new(), nodes: Vec::new(), clients, threads: Vec::new() };
+        let mut cluster =
+            Self { testbed: Testbed::new(), program: program.into(), nodes: Vec::new(), clients, threads: Vec::new() };
         for name in &NAMES[..size] {
             cluster.start(name);
         }
@@ -146,9 +155,14 @@ impl Cluster {
         cluster
     }
 
+    /// Nodes run `program` from their next start on.
+    pub(crate) fn install(&mut self, program: &Path) {
+        self.program = program.into();
+    }
+
     fn start(&mut self, name: &'static str) {
         let seeds: Vec<&Node> = self.nodes.iter().map(|(_, node)| node).take(2).collect();
-        let node = self.testbed.start(name, &seeds);
+        let node = self.testbed.start_program(&self.program, name, &seeds, &[]);
         let address = node.http_stream().peer_addr().expect("it is connected").to_string();
         self.nodes.push((name, node));
         self.agree(self.nodes.len());
@@ -166,7 +180,7 @@ impl Cluster {
         self.nodes.remove(at).1
     }
 
-    fn restart(&mut self, name: &'static str) {
+    pub(crate) fn restart(&mut self, name: &'static str) {
         let mut node = self.remove(name);
         node.signal(Signal::TERM);
         assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log());
@@ -186,7 +200,7 @@ impl Cluster {
     }
 
     /// Reads all values, and fails if anything went wrong since the last time.
-    fn check(&self, step: &str) {
+    pub(crate) fn check(&self, step: &str) {
         let mut took = std::mem::take(&mut *self.clients.took.lock().expect("no thread panics"));
         std::thread::scope(|scope| {
             let read =
@@ -237,7 +251,7 @@ impl Cluster {
     }
 
     /// Kills a node, and starts it again without its memory.
-    fn crash(&mut self, name: &'static str) {
+    pub(crate) fn crash(&mut self, name: &'static str) {
         self.rest();
         let mut node = self.remove(name);
         node.kill();

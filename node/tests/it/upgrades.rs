@@ -1,0 +1,178 @@
+//! Nodes of the earlier releases beside today's: mixed clusters, upgrades and rollbacks.
+//!
+//! `.ci/long releases` builds the releases that CHANGELOG.md names, and runs these tests. `SWIMRING_TEST_RELEASES` is a directory
+//! with the `swimring` program of each release, named by its number.
+
+use std::path::PathBuf;
+
+use serde_json::Value;
+
+use crate::harness::{Node, PROGRAM, TIMEOUT, Testbed, eventually, text, wait_for_agreement};
+use crate::saving::{admin, served, stop};
+use crate::values::{Cluster, NAMES};
+
+const FIRST: &str = "0.1.0";
+/// The first release whose values follow their keys.
+const FIRST_WITH_COPIES: &str = "0.1.1";
+/// The first release with `--save`.
+const FIRST_WITH_SAVING: &str = "0.1.2";
+
+struct Release {
+    number: String,
+    program: PathBuf,
+}
+
+impl Release {
+    fn today() -> Self {
+        Self { number: env!("CARGO_PKG_VERSION").into(), program: PROGRAM.into() }
+    }
+
+    /// The earlier releases from `oldest` on, in their order.
+    fn since(oldest: &str) -> Vec<Self> {
+        let directory = std::env::var_os("SWIMRING_TEST_RELEASES").expect("SWIMRING_TEST_RELEASES names a directory");
+        let mut releases = Vec::new();
+        for file in std::fs::read_dir(directory).expect("the directory exists") {
+            let file = file.expect("the directory can be listed");
+            releases.push(Self { number: file.file_name().to_string_lossy().into(), program: file.path() });
+        }
+        let parts = |number: &str| -> Vec<u32> { number.split('.').map(|part| part.parse().expect(number)).collect() };
+        releases.sort_by_key(|release| parts(&release.number));
+        let first = releases.iter().position(|release| release.number == oldest);
+        releases.split_off(first.unwrap_or_else(|| panic!("the program of {oldest} is missing")))
+    }
+
+    fn start(&self, testbed: &Testbed, name: &str, seeds: &[&Node]) -> Node {
+        testbed.start_program(&self.program, name, seeds, &[])
+    }
+
+    /// Starts three nodes that save their values, and serve Redis clients.
+    fn start_saving(&self, testbed: &Testbed) -> [Node; 3] {
+        let start = |name: &str, seeds: &[&Node]| {
+            let options = ["--save", &testbed.path_to(&format!("{name}.saved")), "--redis", "127.0.0.1:0"];
+            testbed.start_program(&self.program, name, seeds, &options)
+        };
+        let a = start("a", &[]);
+        let [b, c] = ["b", "c"].map(|name| start(name, &[&a]));
+        [a, b, c]
+    }
+}
+
+/// Writes a key of the member `owner` through `caller`, and reads it at both.
+fn assert_calls_arrive(caller: &Node, owner: &Node, owner_name: &str) {
+    let header = format!("x-swimring-owner: {owner_name}");
+    let mut keys = (0..).map(|number| format!("{owner_name}-{number}"));
+    let key = eventually(&format!("a key belongs to {owner_name}"), TIMEOUT, || {
+        let key = keys.next()?;
+        let answer = caller.http("GET", &format!("/kv/{key}"), b"");
+        (answer.status == 404 && answer.head.lines().any(|line| line == header)).then_some(key)
+    });
+    assert_eq!(caller.put(&key, "value"), 204, "{}", caller.log());
+    assert_eq!(caller.get(&key).as_deref(), Some("value"));
+    assert_eq!(owner.get(&key).as_deref(), Some("value"));
+}
+
+#[test]
+#[ignore = "needs the programs of earlier releases"]
+fn a_mixed_cluster_agrees_on_one_view_and_serves_calls_both_ways() {
+    let today = Release::today();
+    for earlier in Release::since(FIRST) {
+        for (first, second) in [(&earlier, &today), (&today, &earlier)] {
+            println!("{} joins {}", second.number, first.number);
+            let testbed = Testbed::new();
+            let a = first.start(&testbed, "a", &[]);
+            let b = second.start(&testbed, "b", &[&a]);
+            let c = first.start(&testbed, "c", &[&b]);
+            wait_for_agreement(&[&a, &b, &c], 3);
+            assert_calls_arrive(&a, &b, "b");
+            assert_calls_arrive(&b, &a, "a");
+            assert_calls_arrive(&b, &c, "c");
+        }
+    }
+}
+
+/// Upgrades three nodes from each release with copies, and rolls them back, while clients read and write. `replace` ends one
+/// node and starts it again.
+fn upgrade_and_roll_back(replace: impl Fn(&mut Cluster, &'static str, &Release)) {
+    const SIZE: usize = 3;
+    for earlier in Release::since(FIRST_WITH_COPIES) {
+        println!("from {} and back", earlier.number);
+        let mut cluster = Cluster::of_program(&earlier.program, SIZE, 1_000, 256);
+        for release in [Release::today(), earlier] {
+            cluster.install(&release.program);
+            for name in &NAMES[..SIZE] {
+                replace(&mut cluster, name, &release);
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the programs of earlier releases"]
+fn a_rolling_upgrade_and_a_rollback_lose_no_acknowledged_write() {
+    upgrade_and_roll_back(|cluster, name, release| {
+        cluster.restart(name);
+        cluster.check(&format!("restart of {name} as {}", release.number));
+    });
+}
+
+#[test]
+#[ignore = "needs the programs of earlier releases"]
+fn an_upgrade_and_a_rollback_that_kill_each_node_lose_no_acknowledged_write() {
+    upgrade_and_roll_back(|cluster, name, release| {
+        cluster.crash(name);
+        cluster.check(&format!("return of {name} as {}", release.number));
+    });
+}
+
+#[test]
+#[ignore = "needs the programs of earlier releases"]
+fn each_release_starts_from_the_saved_files_of_the_other() {
+    const WRITES: &str =
+        "SET string s EX 9999\nHSET hash f h\nRPUSH list l\nSADD set m\nZADD sorted 2 z\nSET deleted 1\nDEL deleted";
+    const READS: &str =
+        "GET string\nPERSIST string\nHGET hash f\nLINDEX list 0\nSISMEMBER set m\nZSCORE sorted z\nGET deleted";
+    let today = Release::today();
+    for earlier in Release::since(FIRST_WITH_SAVING) {
+        for (writer, reader) in [(&earlier, &today), (&today, &earlier)] {
+            println!("{} reads the files of {}", reader.number, writer.number);
+            let testbed = Testbed::new();
+            let mut nodes = writer.start_saving(&testbed);
+            wait_for_agreement(&nodes.each_ref(), 3);
+            assert!(admin(&nodes[0], &["check", "--wait", "20"]).status.success());
+            assert_eq!(served(&nodes[0], WRITES), "+OK :1 :1 :1 :1 +OK :1");
+            let keys = || (0..100).map(|key| key.to_string());
+            keys().for_each(|key| assert_eq!(nodes[1].put(&key, &key), 204));
+            stop(&mut nodes);
+
+            let nodes = reader.start_saving(&testbed);
+            wait_for_agreement(&nodes.each_ref(), 3);
+            assert!(admin(&nodes[0], &["check", "--wait", "20"]).status.success());
+            assert_eq!(served(&nodes[2], READS), "$1 s :1 $1 h $1 l :1 $1 2 $-1");
+            keys().for_each(|key| assert_eq!(nodes[0].get(&key), Some(key)));
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the programs of earlier releases"]
+fn status_names_the_release_of_each_member_and_notes_the_mix() {
+    let testbed = Testbed::new();
+    let mut releases = vec![Release::today()];
+    releases.extend(Release::since(FIRST));
+    let mut nodes: Vec<Node> = Vec::new();
+    for (release, name) in releases.iter().zip('a'..) {
+        let node = release.start(&testbed, &name.to_string(), &Vec::from_iter(nodes.first()));
+        nodes.push(node);
+    }
+    wait_for_agreement(&Vec::from_iter(&nodes), nodes.len());
+
+    let output = admin(&nodes[0], &["status", "--json"]);
+    let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", text(&output.stderr)));
+    let members = status["members"].as_array().expect("the status lists members");
+    for (release, name) in releases.iter().zip('a'..) {
+        let member = members.iter().find(|member| member["name"] == name.to_string()).expect("each node is a member");
+        assert_eq!(member["release"], release.number, "{member}");
+    }
+    let problems = status["problems"].as_array().expect("the status lists problems");
+    assert!(problems.iter().any(|problem| problem["kind"] == "releases"), "{problems:?}");
+}
