@@ -209,7 +209,7 @@ impl Cluster {
         });
         let faults = std::mem::take(&mut *self.clients.faults.lock().expect("no thread panics"));
         took.sort_unstable();
-        let of = |part: f64| took[(took.len() as f64 * part) as usize];
+        let of = |part: f64| took.get((took.len() as f64 * part) as usize).copied().unwrap_or_default();
         self.clients.took.lock().expect("no thread panics").clear();
         let unknown = std::mem::take(&mut *self.clients.unknown.lock().expect("no thread panics"));
         println!("{step}: {} calls, 99 % in {:?}, 99.9 % in {:?}", took.len(), of(0.99), of(0.999));

@@ -1,9 +1,11 @@
 //! The same seed does the same again, and a failure says how.
 
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
 use std::time::Duration;
 
-use swimring::test_kit;
+use swimring::test_kit::{self, Sim};
 use swimring::{CallRequest, Map, Request, handler};
 
 use super::app;
@@ -12,7 +14,10 @@ use super::app;
 fn fail(seed: Option<&str>) -> String {
     let mut command = Command::new(std::env::current_exe().expect("the test has a path"));
     command.args(["--ignored", "--exact", "sessions_without_copies", "--nocapture"]);
-    seed.into_iter().for_each(|seed| _ = command.env("SWIMRING_TEST_SEED", seed));
+    match seed {
+        Some(seed) => command.env("SWIMRING_TEST_SEED", seed),
+        None => command.env_remove("SWIMRING_TEST_SEED"),
+    };
     let output = command.output().expect("it runs");
     assert!(!output.status.success());
     String::from_utf8(output.stderr).expect("it prints text")
@@ -62,18 +67,22 @@ fn the_same_seed_sends_the_same_packets_under_all_kinds_of_faults() {
 }
 
 #[test]
-#[should_panic(expected = "two runs with seed 1 differ: after ")]
 fn an_application_with_random_numbers_of_its_own_is_found() {
     let answer = handler(async |_: Request| {
         let mut length = [0; 2];
         getrandom::fill(&mut length).unwrap();
         Ok(vec![0; u16::from_le_bytes(length).into()].into())
     });
-    test_kit::seeds([1]).twice().run(async |sim| {
+    let seed = Cell::new(0);
+    let test = async |sim: Sim| {
+        seed.set(sim.seed());
         let answer = answer.clone();
         let nodes = sim.start(2, move |builder| app(builder).service("random", answer.clone())).await;
         for key in 0..8 {
             _ = nodes[0].call(CallRequest::new("random", format!("{key}"), "")).await;
         }
-    });
+    };
+    let panic = catch_unwind(AssertUnwindSafe(|| test_kit::seeds([1]).twice().run(test))).expect_err("the runs differ");
+    let message = panic.downcast_ref::<String>().expect("the panic has a message");
+    assert!(message.starts_with(&format!("two runs with seed {} differ: after ", seed.get())), "{message}");
 }
