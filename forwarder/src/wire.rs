@@ -7,9 +7,9 @@
 //! # What a later release may change
 //!
 //! - **A new kind of frame** may be sent on a lane to every node, because releases that do not know it skip it. The stream of a
-//!   single call carries only the kinds of the first release, in their order.
+//!   single call carries only the kinds of 0.1.0, in their order.
 //! - **A new field** is appended to a header and read with [`codec::decode_appended`]. Only nodes whose hello offers protocol
-//!   version 2 or later skip fields that they do not know. The first release offers version 1: it refuses the frame and closes
+//!   version 2 or later skip fields that they do not know. 0.1.0 offers version 1: it refuses the frame and closes
 //!   the connection.
 //! - **A new value** of [`Refusal`] or [`Scope`] must not be sent to a node that may not know it. Every release refuses such a
 //!   frame, because it cannot tell how long the value is.

@@ -1,13 +1,13 @@
-//! What a node understands beyond the first release.
+//! What a node understands beyond 0.1.0.
 //!
-//! No node knows the release of another. Each one publishes in its member record what it understands, so that others use
+//! No node decides by the release of another. Each one publishes in its member record what it understands, so that others use
 //! a new format only where it is understood.
 
 use serde::{Deserialize, Serialize};
 
 /// A set of formats, one bit each.
 ///
-/// The record of the first release has none. Bits never change their meaning, and a node keeps those that it does not know.
+/// The record of 0.1.1 or earlier has none. Bits never change their meaning, and a node keeps those that it does not know.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Formats(u64);
 

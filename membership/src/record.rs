@@ -13,7 +13,7 @@
 //! - Every release, the first one included, accepts a record with unknown fields. It keeps the bytes, hashes all of
 //!   them and passes them on.
 //!
-//! [`Body`] itself never changes, and neither do the values of [`Phase`], because the first release refuses a record
+//! [`Body`] itself never changes, and neither do the values of [`Phase`], because 0.1.0 refuses a record
 //! with an unknown value. A new phase needs a field of its own.
 
 use alloc::string::String;
@@ -146,7 +146,7 @@ struct Inner {
     hash: u128,
 }
 
-/// The fields of the first release in wire order. Fields of later releases follow.
+/// The fields of 0.1.0 in wire order. Fields of later releases follow.
 #[derive(Serialize, Deserialize)]
 struct Body {
     name: String,
@@ -242,7 +242,7 @@ impl Record {
         self.0.process_id
     }
 
-    /// The name of [`process_id`](Self::process_id) in the first release.
+    /// The name of [`process_id`](Self::process_id) in 0.1.0.
     #[doc(hidden)]
     pub fn life(&self) -> u64 {
         self.process_id()
@@ -253,7 +253,7 @@ impl Record {
         &self.0.profile
     }
 
-    /// What the subject's release understands. Empty for the first release, which does not say so.
+    /// What the subject's release understands. Empty for 0.1.1 or earlier, which does not say so.
     pub fn formats(&self) -> Formats {
         self.0.formats
     }

@@ -8,7 +8,7 @@
 //! - **A new kind of message** can be sent to every node, because releases that do not know it skip it.
 //! - **A new field** goes after the last field of a message, never into [`Header`] or another type inside a message. It
 //!   is read with [`codec::decode_appended`]. Only nodes whose hello offers protocol version 2 or later skip unknown
-//!   fields. The first release offers version 1: it refuses the message and closes the connection.
+//!   fields. 0.1.0 offers version 1: it refuses the message and closes the connection.
 //! - **A new value** of [`Update`] or [`State`] needs a new kind of message. Every release refuses a message with an
 //!   unknown value, because the length of that value is unknown too.
 

@@ -23,6 +23,8 @@
 //! bytes, and [`server::kv`] is a key-value store. [`membership`], [`ring`],
 //! [`forwarder`] and [`proto`] make the protocol decisions, without sockets, clocks or threads.
 
+// On docs.rs, each item says which feature it needs.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(
     not(feature = "runtime"),
     allow(dead_code, reason = "parts of the lower layers serve only `server` and `redis`")

@@ -1,4 +1,4 @@
-//! Compatibility with the first release: this release reads what the first one wrote, and writes what the first one can read.
+//! Compatibility with 0.1.0: this release reads what 0.1.0 wrote, and writes what 0.1.0 can read.
 //!
 //! `golden/1/README.md` says how the files were made. They never change, and no test writes them. What a later release adds to
 //! the wire format is tested with bytes that stand in the test.
@@ -9,7 +9,7 @@ mod simulator;
 
 use std::path::PathBuf;
 
-/// The path of a file that the first release wrote.
+/// The path of a file that 0.1.0 wrote.
 fn file(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "it/golden/1", name].iter().collect()
 }

@@ -1,4 +1,4 @@
-//! Tests across crates: simulated scenarios, files of the first release, files for deployments, and the rules that ARCHITECTURE.md
+//! Tests across crates: simulated scenarios, files of 0.1.0, files for deployments, and the rules that ARCHITECTURE.md
 //! states.
 
 mod architecture;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -11,9 +12,10 @@ use time::format_description::well_known::Rfc3339;
 use tokio::sync::oneshot;
 
 use super::node::{CallRequest, Parts, Swimring};
-use crate::proto::diagnosis::{Death, Situation};
+use crate::proto::diagnosis::{Death, Survey};
 pub(crate) use crate::proto::report::SERVICE;
 use crate::proto::report::{Entry, KeyReport, Question, Report};
+use crate::proto::supplement::{FullReport, Supplement, Supplements};
 use crate::proto::survey::{self, Answers, Round};
 use crate::runtime::gossip::ControlRequest;
 use crate::runtime::keeper::Keeper;
@@ -31,6 +33,17 @@ const ENTRIES_MIN: usize = 10;
 const CLOCK_STEP_MS: i64 = 2_000;
 /// A death is reported for a day.
 const DEATH_REPORTED_FOR_S: u64 = 86_400;
+
+const RELEASE: &str = env!("CARGO_PKG_VERSION");
+
+/// What a round of questions has brought.
+#[derive(Default)]
+struct Replies {
+    answers: Answers,
+    supplements: Supplements,
+    /// The members that were reached, and answer too late.
+    late: BTreeSet<NodeId>,
+}
 
 /// The node that answers. Set once it runs.
 pub(crate) type Answering = Arc<OnceLock<Weak<Parts>>>;
@@ -75,7 +88,7 @@ impl Swimring {
     }
 
     /// What this node says of itself.
-    async fn report(&self, question: &Question) -> Report {
+    async fn report(&self, question: &Question) -> FullReport {
         let (view, renewal, began) = (self.view(), &self.0.renewal, self.unix_ms());
         let (reply, unreached) = oneshot::channel();
         self.ask(ControlRequest::Unreached(reply)).await;
@@ -86,7 +99,7 @@ impl Swimring {
         let ((from, expires), authority, trusts) = renewal.described().await;
         let journal = &self.0.journal;
         let mut report = Report {
-            release: env!("CARGO_PKG_VERSION").into(),
+            release: RELEASE.into(),
             uptime_s: self.0.calls.clock.now().since(self.0.started).as_secs(),
             probe_period_ms: self.0.probe_period.as_millis() as u64,
             round_trip_us: round_trips.iter().filter_map(|(id, micros)| Some((name(id)?, *micros))).collect(),
@@ -114,12 +127,15 @@ impl Swimring {
             report.key = Some(self.look_at(key));
         }
         self.0.reporters.add_to(question, &mut report);
-        let (answers, late) = self.ask_members(survey::ask_first(&view, question, self.0.probe_period)).await;
-        report.add(&view, question, answers);
-        report.note_late(&view, &late);
+        let replies = self.ask_members(survey::ask_first(&view, question, self.0.probe_period)).await;
+        report.add(&view, question, replies.answers);
+        report.note_late(&view, &replies.late);
+        let mut supplements = replies.supplements;
+        supplements.retain(|name, _| report.asked.contains_key(name));
+        supplements.insert(self.name().to_string(), Supplement { release: Some(RELEASE.into()) });
         // The node that asks compares this with the middle of the time that it has waited.
         report.clock_ms = began.midpoint(self.unix_ms()) + sabotage::clock_error_ms();
-        report
+        FullReport { report, supplements }
     }
 
     fn look_at(&self, key: &str) -> KeyReport {
@@ -134,61 +150,76 @@ impl Swimring {
         }
     }
 
-    /// Asks members, and returns the answers that arrive in time. Also the members that were reached, and answer too late.
-    async fn ask_members(&self, Round { after, timeout, questions }: Round) -> (Answers, BTreeSet<NodeId>) {
+    /// Asks members, and returns the answers that arrive in time.
+    async fn ask_members(&self, Round { after, timeout, questions }: Round) -> Replies {
         tokio::time::sleep(after).await;
-        let (acknowledged, asked) = (self.0.calls.acknowledged(), questions.keys().copied().collect::<BTreeSet<_>>());
-        let calls = questions.into_iter().map(|(id, question)| {
-            let body = serde_json::to_vec(&question).unwrap_or_default();
-            let request = CallRequest::new(SERVICE, "report", body).idempotent().timeout(timeout);
-            async move {
-                let sent = self.unix_ms();
-                let outcome = self.call_member(id, request).await.outcome;
-                let between = sent.midpoint(self.unix_ms());
-                let report = survey::answer_of(&outcome, |body| serde_json::from_slice(body).ok())?;
-                let report =
-                    report.map(|report| Report { clock_offset_ms: report.clock_ms as i64 - between as i64, ..report });
-                Some((id, report))
-            }
+        let acknowledged = self.0.calls.acknowledged();
+        let calls = questions.iter().map(|(id, question)| self.ask_member(*id, question, timeout));
+        let mut replies = Replies::default();
+        for (id, (answer, supplements)) in questions.keys().zip(join_all(calls).await) {
+            replies.answers.extend(answer.map(|report| (*id, report)));
+            replies.supplements.extend(supplements);
+        }
+        replies.late = self.0.calls.reached_since(&acknowledged);
+        replies.late.retain(|id| questions.contains_key(id) && !replies.answers.contains_key(id));
+        replies
+    }
+
+    /// The member's answer as [`survey::answer_of`] has it, and the supplements that came with it.
+    async fn ask_member(
+        &self,
+        id: NodeId,
+        question: &Question,
+        timeout: Duration,
+    ) -> (Option<Option<Report>>, Supplements) {
+        let body = serde_json::to_vec(question).unwrap_or_default();
+        let request = CallRequest::new(SERVICE, "report", body).idempotent().timeout(timeout);
+        let sent = self.unix_ms();
+        let outcome = self.call_member(id, request).await.outcome;
+        let between = sent.midpoint(self.unix_ms());
+        let mut supplements = Supplements::new();
+        let answer = survey::answer_of(&outcome, |body| {
+            let full: FullReport = serde_json::from_slice(body).ok()?;
+            supplements = full.supplements;
+            Some(Report { clock_offset_ms: full.report.clock_ms as i64 - between as i64, ..full.report })
         });
-        let answers: Answers = join_all(calls).await.into_iter().flatten().collect();
-        let mut late = self.0.calls.reached_since(&acknowledged);
-        late.retain(|id| asked.contains(id) && !answers.contains_key(id));
-        (answers, late)
+        (answer, supplements)
     }
 
     /// Puts one question to all other members.
-    async fn ask_all(&self, question: &Question) -> (Answers, BTreeSet<NodeId>) {
-        let (answers, late) = self.ask_members(survey::ask_all(&self.view(), question, self.0.probe_period)).await;
-        (survey::unfold(&self.view(), answers), late)
+    async fn ask_all(&self, question: &Question) -> Replies {
+        let replies = self.ask_members(survey::ask_all(&self.view(), question, self.0.probe_period)).await;
+        Replies { answers: survey::unfold(&self.view(), replies.answers), ..replies }
     }
 
     /// Puts one question to all other members, and once more to those that have not answered.
     async fn ask_everybody(&self, question: &Question) -> Answers {
-        let mut answers = self.ask_all(question).await.0;
+        let mut answers = self.ask_all(question).await.answers;
         let again = survey::ask_missing(&self.view(), question, &answers, self.0.probe_period);
-        answers.extend(survey::unfold(&self.view(), self.ask_members(again).await.0));
+        answers.extend(survey::unfold(&self.view(), self.ask_members(again).await.answers));
         answers
     }
 
     /// Asks all members about themselves, and those that do not answer through others.
-    pub(crate) async fn survey(&self, expected: usize) -> Situation {
+    pub(crate) async fn survey(&self, expected: usize) -> Survey {
         let question = survey::question();
-        let (own, (mut first, mut late)) = tokio::join!(self.report(&question), self.ask_all(&question));
+        let (own, mut first) = tokio::join!(self.report(&question), self.ask_all(&question));
         let me = self.view().me().node;
-        first.insert(me, Some(own));
-        let mut second = Answers::new();
-        if let Some(round) = survey::second_round(&self.view(), &first, self.0.probe_period) {
-            let (answers, more) = self.ask_members(round).await;
-            (second, late) = (answers, &late | &more);
-        }
+        first.answers.insert(me, Some(own.report));
+        let second = match survey::second_round(&self.view(), &first.answers, self.0.probe_period) {
+            Some(round) => self.ask_members(round).await,
+            None => Replies::default(),
+        };
         let view = self.view();
-        first.get_mut(&me).into_iter().flatten().for_each(|own| own.note_late(&view, &late));
-        let situation = survey::conclude(&view, first, second, self.deaths(), expected);
-        if situation.has_all_copies() {
-            self.keeper().into_iter().for_each(Keeper::note_whole);
+        if let Some(Some(own)) = first.answers.get_mut(&me) {
+            own.note_late(&view, &(&first.late | &second.late));
         }
-        situation
+        let situation = survey::conclude(&view, first.answers, second.answers, self.deaths(), expected);
+        if let Some(keeper) = self.keeper().filter(|_| situation.has_all_copies()) {
+            keeper.note_whole();
+        }
+        let supplements = [first.supplements, second.supplements, own.supplements].into_iter().flatten();
+        Survey::new(&view, situation, supplements.collect())
     }
 
     /// Whether this node can no longer ask others, because it leaves or has ended.
@@ -224,7 +255,7 @@ impl Swimring {
         all.collect()
     }
 
-    /// What each member says of a key. Members of earlier releases say nothing.
+    /// What each member says of a key. Members of 0.1.0 say nothing.
     pub(crate) async fn ask_about_key(&self, key: &str) -> Vec<(String, KeyReport)> {
         let question = Question { key: Some(key.into()), ..Question::default() };
         let mut own = Report { key: Some(self.look_at(key)), ..Report::default() };
@@ -286,9 +317,11 @@ mod tests {
             findings: vec![finding],
             ..Report::default()
         };
+        let supplement = Supplement { release: Some("10.20.30".into()) };
+        let report = FullReport { report, supplements: [("sessions-eu-west-999".into(), supplement)].into() };
         let bytes = serde_json::to_vec(&report).unwrap();
         assert!(bytes.len() * 1_000 < 1 << 20, "{} bytes", bytes.len());
-        assert_eq!(serde_json::from_slice::<Report>(&bytes).unwrap(), report);
+        assert_eq!(serde_json::from_slice::<FullReport>(&bytes).unwrap(), report);
         assert_eq!(serde_json::from_slice::<Report>(b"{\"later\": 1}").unwrap(), Report::default(), "other releases");
     }
 }

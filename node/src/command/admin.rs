@@ -333,7 +333,7 @@ fn show_health(report: &HealthReport) {
         let counted = match &report.readyz {
             Some(readyz) if readyz.missing.contains(missing) => " (/readyz answers 503 because of this)",
             Some(_) => " (/readyz does not count this)",
-            // Nodes of earlier releases do not report this.
+            // Nodes of 0.1.0 do not report this.
             None => "",
         };
         outln!("missing: {missing}{counted}");

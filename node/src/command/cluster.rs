@@ -12,6 +12,7 @@ use anyhow::Context;
 use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use swimring::proto::diagnosis::{Severity, duration};
 use swimring::server::admin::AdminAddress;
@@ -48,6 +49,29 @@ pub(super) enum Inquiry {
     },
     Top,
     Bundle,
+}
+
+/// What the answer to `/cluster` says of the members beyond the frozen [`Overview`].
+#[derive(Deserialize)]
+struct Supplements {
+    members: Vec<Supplement>,
+}
+
+#[derive(Deserialize)]
+struct Supplement {
+    name: String,
+    /// `None` if the member does not answer, or the node that was asked runs 0.1.2 or earlier.
+    release: Option<String>,
+}
+
+impl Supplements {
+    fn release_of(&self, name: &str) -> Option<&str> {
+        self.members.iter().find(|member| member.name == name)?.release.as_deref()
+    }
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+    serde_json::from_slice(body).context("cannot parse the node's response").map_err(Failure::with(INTERNAL_ERROR))
 }
 
 /// The admin endpoint that is asked.
@@ -126,8 +150,7 @@ impl Endpoint<'_> {
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<(T, Bytes), Failure> {
         let body = self.ask(Method::GET, path).await?.body;
-        let parsed = serde_json::from_slice(&body).context("cannot parse the node's response");
-        Ok((parsed.map_err(Failure::with(INTERNAL_ERROR))?, body))
+        Ok((parse(&body)?, body))
     }
 
     /// Prints the answer as it came, if JSON is wanted.
@@ -158,7 +181,7 @@ impl Endpoint<'_> {
             }
             outln!("");
             outln!("cluster {}, as {} sees it at {}", overview.cluster, overview.own, overview.at);
-            show_members(&overview.members, &BTreeMap::new());
+            show_members(&overview.members, &parse(&body)?, &BTreeMap::new());
             show_doors(&overview.members, &front::Rates::new());
         }
         Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
@@ -284,7 +307,7 @@ impl Endpoint<'_> {
                 let rates = before.as_ref().map(|(at, before)| rates(before, &overview, now - *at)).unwrap_or_default();
                 clear();
                 outln!("{}", plain(&overview.summary));
-                show_members(&overview.members, &rates);
+                show_members(&overview.members, &parse(&body)?, &rates);
                 let requests = before.as_ref().map(|(at, before)| {
                     front::rates(&front::doors(&before.members), &front::doors(&overview.members), now - *at)
                 });
@@ -349,11 +372,11 @@ fn pick<'a>(members: &'a [MemberOverview], rates: &BTreeMap<String, f64>) -> Vec
     picked
 }
 
-fn show_members(members: &[MemberOverview], rates: &BTreeMap<String, f64>) {
+fn show_members(members: &[MemberOverview], supplements: &Supplements, rates: &BTreeMap<String, f64>) {
     let names = members.iter().map(|member| member.line.name.len()).max().unwrap_or(0).clamp(4, 18);
     let calls = if rates.is_empty() { "CALLS" } else { "CALLS/S" };
     outln!(
-        "{:<names$} {:<8} {:<8} {:>6} {calls:>9} {:>7} {:>8} {:>9} {:>9} {:>8}",
+        "{:<names$} {:<7} {:<8} {:>6} {calls:>9} {:>6} {:>7} {:>8} {:>9} {:>8} {:>7}",
         "NAME",
         "STATE",
         "PHASE",
@@ -362,7 +385,8 @@ fn show_members(members: &[MemberOverview], rates: &BTreeMap<String, f64>) {
         "P99",
         "VALUES",
         "MEMORY",
-        "UPTIME"
+        "UPTIME",
+        "RELEASE"
     );
     let picked = pick(members, rates);
     for MemberOverview { line, report, answered } in &picked {
@@ -373,7 +397,7 @@ fn show_members(members: &[MemberOverview], rates: &BTreeMap<String, f64>) {
         let data = report.and_then(|report| report.data.as_ref());
         let state = if *answered || line.state != "alive" { &line.state } else { "silent" };
         outln!(
-            "{:<names$} {:<8} {:<8} {:>5.1}% {:>9} {:>7} {:>8} {:>9} {:>9} {:>8}",
+            "{:<names$} {:<7} {:<8} {:>5.1}% {:>9} {:>6} {:>7} {:>8} {:>9} {:>8} {:>7}",
             line.name,
             state,
             if line.state == "down" || line.state == "left" { "-" } else { &line.phase },
@@ -383,7 +407,8 @@ fn show_members(members: &[MemberOverview], rates: &BTreeMap<String, f64>) {
             shown(calls.and_then(|calls| calls.p99_us).map(short_time)),
             shown(data.map(|data| data.entries.to_string())),
             shown(data.map(|data| readable(data.bytes))),
-            shown(report.map(|report| duration(report.uptime_s)))
+            shown(report.map(|report| duration(report.uptime_s))),
+            shown(supplements.release_of(&line.name).map(plain))
         );
     }
     if picked.len() < members.len() {

@@ -8,7 +8,11 @@ use swimring_membership::{Phase, State};
 use super::report::{ConnectionCounts, DataCounts, FILES, Report};
 
 mod applications;
+mod releases;
+mod survey;
 mod values;
+
+pub(crate) use self::survey::Survey;
 
 /// A clock that differs from most others by more than this is reported.
 const CLOCK_DIFFERENCE_MAX_MS: i64 = 2_000;
@@ -65,7 +69,7 @@ pub struct MemberSeen {
     pub calls: String,
     /// Whether it has answered at all.
     pub answered: bool,
-    /// What it says. A member of an earlier release answers without one.
+    /// What it says. A member of 0.1.0 answers without one.
     pub report: Option<Report>,
     /// If it has not answered: which members could reach it for calls.
     pub reached_by: BTreeMap<String, bool>,
@@ -521,11 +525,6 @@ impl Situation {
             let text = format!("values move, or get their copies, at {}", names(&moving));
             found.push(problem(Severity::Note, "moving", &moving, text, "wait before you restart another member"));
         }
-        let releases: BTreeSet<&str> = self.reports().map(|(_, report)| &*report.release).collect();
-        if releases.len() > 1 {
-            let text = format!("members run different releases: {}", names(&releases.into_iter().collect::<Vec<_>>()));
-            found.push(problem(Severity::Note, "releases", [""; 0], text, "finish the upgrade"));
-        }
         found
     }
 
@@ -588,7 +587,7 @@ mod tests {
     use super::*;
     use crate::proto::report::{Finding, Toll, Unreachable};
 
-    fn member(name: &str) -> MemberSeen {
+    pub(super) fn member(name: &str) -> MemberSeen {
         let data = DataCounts { entries: 10, entries_max: 100, ..DataCounts::default() };
         let report = Report {
             release: "1".into(),
@@ -612,7 +611,7 @@ mod tests {
         }
     }
 
-    fn situation() -> Situation {
+    pub(super) fn situation() -> Situation {
         let members = ["a", "b", "c"].map(member).to_vec();
         let view =
             ViewGroup { view: "1".into(), members: vec!["a".into(), "b".into(), "c".into()], differences: vec![] };

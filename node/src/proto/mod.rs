@@ -30,6 +30,7 @@ pub mod reach;
 pub mod report;
 #[doc(hidden)]
 pub mod shutdown;
+pub(crate) mod supplement;
 #[doc(hidden)]
 pub mod survey;
 pub(crate) mod timebase;

@@ -18,7 +18,7 @@ pub use message::ReachMessage;
 
 mod message;
 
-/// How long a member may take to confirm that it will dial. Members of earlier releases never do.
+/// How long a member may take to confirm that it will dial. Members of 0.1.0 never do.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it may then take to report the result. Longer than a dial can take.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(5);

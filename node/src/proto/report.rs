@@ -1,4 +1,4 @@
-//! What a member says of itself when another one asks. It travels as JSON, so that releases can add fields.
+//! What a member says of itself when another one asks. It travels as JSON. New fields go into `supplement.rs`.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,7 @@ pub struct Report {
     /// If asked: which members it has reached for calls.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub reached: BTreeMap<String, bool>,
-    /// If asked: what other members have answered to it, by name. `None`: a member of an earlier release.
+    /// If asked: what other members have answered to it, by name. `None`: a member of 0.1.0.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub asked: BTreeMap<String, Option<Self>>,
     /// If asked: what it has logged.

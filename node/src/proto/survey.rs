@@ -39,7 +39,7 @@ const ASKED_MAX: usize = 256;
 const CALLS: &str = "calls";
 
 /// What members have answered. Those that have not are missing. `None`: a member that was reached and did not report, as those of
-/// earlier releases.
+/// 0.1.0.
 pub type Answers = BTreeMap<NodeId, Option<Report>>;
 
 /// Questions to ask at the same time.

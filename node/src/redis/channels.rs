@@ -47,7 +47,7 @@ pub(crate) enum Notice<'a> {
     Count(Kind, #[serde(borrow)] Vec<Slice<'a>>),
     /// Which names of this kind have subscribers, and match the pattern?
     Names(Kind, #[serde(borrow)] Slice<'a>),
-    /// Several messages, in order. There is a count for each. The first release does not know this.
+    /// Several messages, in order. There is a count for each. 0.1.1 does not know this.
     Several(#[serde(borrow)] Vec<(Kind, Slice<'a>, Slice<'a>)>),
 }
 

@@ -142,9 +142,7 @@ impl Reason {
             Self::ValueLength => ("value_length", "a value has at most 15 MiB"),
             Self::Database => ("database", "the databases are 0 to 15"),
             Self::Full => ("full", "the owner has no room; add nodes or raise their limits, and import again"),
-            Self::EarlierRelease => {
-                ("earlier_release", "a member runs an earlier release; upgrade it, and import again")
-            }
+            Self::EarlierRelease => ("earlier_release", "a member runs 0.1.1 or earlier; upgrade it, and import again"),
         }
     }
 }

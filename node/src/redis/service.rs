@@ -49,7 +49,7 @@ pub(crate) struct Batch<'a> {
 
 impl<'a> Batch<'a> {
     /// Encodes it with the time of day here. Times of day in the commands are judged by that, so a wrong clock of another node does not
-    /// matter. The first release ignores it, and uses its own clock.
+    /// matter. 0.1.1 ignores it, and uses its own clock.
     pub(crate) fn encode(&self) -> Bytes {
         encode(&(self, Some(unix_ms())))
     }
@@ -352,7 +352,7 @@ mod tests {
     }
 
     const GOLDEN: [&str; 6] = [
-        // Up to the time of day, as in the first release.
+        // Up to the time of day, as in 0.1.1.
         "0101016b07010303534554016b0176\
          01fbd007",
         "00010203012a00",

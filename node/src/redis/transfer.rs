@@ -55,7 +55,7 @@ fn answer_of<T: DeserializeOwned>(node: &Swimring, member: NodeId, outcome: Outc
         Outcome::Executed(why) => Err(Failed::ForGood(about(&format!("failed: {}", String::from_utf8_lossy(&why))))),
         Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => {
             Err(Failed::ForGood(about(
-                "runs an earlier release, has no store, or was built without the feature `runtime`; upgrade or cordon it",
+                "runs 0.1.1 or earlier, has no store, or was built without the feature `runtime`; upgrade or cordon it",
             )))
         }
         Outcome::NotExecuted(why) => Err(Failed::ForNow(about(&format!("does not answer: {why}")))),

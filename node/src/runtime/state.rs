@@ -45,7 +45,7 @@ struct Stored {
     #[serde(default)]
     fence: u64,
     contacts: Vec<(String, SocketAddr)>,
-    /// How many of the first contacts were members at the end. `None`: an earlier release wrote this.
+    /// How many of the first contacts were members at the end. `None`: 0.1.1 or earlier wrote this.
     #[serde(default)]
     members: Option<usize>,
     /// The secret from which the keys of the ports are derived. It stays the same when the certificate is renewed.

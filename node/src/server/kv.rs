@@ -59,8 +59,8 @@ pub const ABSENT: u8 = 0;
 pub const FOUND: u8 = 1;
 /// Added to the first byte if the view under which the command ran named another owner, so the call was misrouted.
 pub const MISROUTED: u8 = 0x80;
-/// Added to the first byte if the key moved to another node after the call was admitted, and its value is not kept there: by the
-/// first release, and by a store that is not the first one of its node.
+/// Added to the first byte if the key moved to another node after the call was admitted, and its value is not kept there: by
+/// 0.1.0, and by a store that is not the first one of its node.
 pub const MOVED: u8 = 0x40;
 
 /// Some keys whose values a node owns.

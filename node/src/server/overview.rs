@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use swimring_membership::{Name, NodeId};
 use swimring_ring::{Arc as RingArc, Ring, RingMember};
 use tokio::sync::Mutex;
@@ -19,8 +20,9 @@ use super::admin::{MemberLine, RingLines, member_lines, ring_lines};
 use super::http;
 use crate::api::node::Swimring;
 use crate::api::report::timestamp;
-use crate::proto::diagnosis::{Problem, ViewGroup, names};
+use crate::proto::diagnosis::{Problem, Survey, ViewGroup, names};
 use crate::proto::report::{Entry, KeyReport, Report};
+use crate::proto::supplement::Supplements;
 use crate::runtime::losses::LostMember;
 use crate::telemetry::journal::unix_ms;
 
@@ -73,12 +75,12 @@ pub struct MemberOverview {
     pub line: MemberLine,
     /// Whether it has answered.
     pub answered: bool,
-    /// What it says. `None` from members of earlier releases, and from those that do not answer.
+    /// What it says. `None` from members of 0.1.0, and from those that do not answer.
     pub report: Option<Report>,
 }
 
 /// An answer, and when it was made.
-type Kept = (Instant, Arc<Overview>);
+type Kept = (Instant, Arc<Value>);
 
 /// Asks the members of a node's cluster, at most once a second.
 #[derive(Clone)]
@@ -104,7 +106,7 @@ impl Overviews {
     }
 
     /// `None` once this node is stopping: it no longer reaches the others, and must not blame them for it.
-    async fn latest(&self) -> Option<Arc<Overview>> {
+    async fn latest(&self) -> Option<Arc<Value>> {
         let mut kept = self.kept.lock().await;
         if let Some((_, overview)) = kept.as_ref().filter(|(at, _)| at.elapsed() < KEPT_FOR) {
             return Some(Arc::clone(overview));
@@ -117,10 +119,11 @@ impl Overviews {
         Some(overview)
     }
 
-    async fn ask(&self) -> Overview {
+    async fn ask(&self) -> Value {
         let node = &self.node;
-        let situation = node.survey(self.expected).await;
-        let problems = situation.problems();
+        let survey = node.survey(self.expected).await;
+        let problems = survey.problems();
+        let Survey { situation, supplements } = survey;
         let (summary, restart_blockers) = (situation.summary(&problems), situation.restart_blockers());
         let (view, views) = (format!("{:032x}", node.view().digest()), situation.views);
         let mut said: BTreeMap<String, _> =
@@ -129,7 +132,7 @@ impl Overviews {
             let (answered, report) = said.remove(&line.name).unwrap_or_default();
             MemberOverview { line, answered, report }
         });
-        Overview {
+        let overview = Overview {
             cluster: node.cluster().to_string(),
             own: node.name().to_string(),
             at: timestamp(unix_ms() / 1_000),
@@ -141,7 +144,8 @@ impl Overviews {
             views,
             lost: node.lost_members(),
             admin: self.is_admin,
-        }
+        };
+        with_supplements(&overview, supplements)
     }
 
     /// Serves `/cluster`, `/events`, `/ring` and `/ring/plan`, which only tell about members.
@@ -158,6 +162,19 @@ impl Overviews {
     pub(super) fn explain_router<S: Clone + Send + Sync + 'static>(self) -> Router<S> {
         Router::new().route("/explain", get(explain)).with_state(self)
     }
+}
+
+/// The JSON of an overview, with the fields of each member's supplement in the object of that member.
+fn with_supplements(overview: &Overview, mut supplements: Supplements) -> Value {
+    let mut whole = json!(overview);
+    for (index, member) in overview.members.iter().enumerate() {
+        let supplement = supplements.remove(&member.line.name).unwrap_or_default();
+        let Value::Object(fields) = json!(supplement) else { unreachable!("a struct becomes an object") };
+        for (field, value) in fields {
+            whole["members"][index][field] = value;
+        }
+    }
+    whole
 }
 
 async fn cluster(State(overviews): State<Overviews>) -> Response {

@@ -49,7 +49,7 @@ pub struct HealthReport {
     /// The state of the node.
     #[serde(flatten)]
     pub health: Health,
-    /// What `/readyz` responds. `None` from nodes of earlier releases.
+    /// What `/readyz` responds. `None` from nodes of 0.1.0.
     #[serde(default)]
     pub readyz: Option<Readyz>,
     /// The last hundred members that this node declared dead, the latest last.

@@ -138,7 +138,7 @@ impl Process {
 
 /// Asks all members how they are, as `swimring status` does.
 pub async fn survey(node: &Swimring, expected: usize) -> Situation {
-    node.survey(expected).await
+    node.survey(expected).await.situation
 }
 
 fn record_panics() {

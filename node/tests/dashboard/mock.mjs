@@ -119,9 +119,9 @@ export class Cluster {
     const others = names.filter(name => name !== victim);
     const note = {
       severity: 'note',
-      kind: 'releases_differ',
+      kind: 'releases',
       members: [names.at(-1)],
-      text: `${names.at(-1)} runs release 0.0.9, the others run 0.1.0`,
+      text: `members run different releases: 0.1.2 on ${names.at(-1)}; 0.1.3 on the others`,
       advice: 'finish the upgrade: restart the members one after another',
     };
     switch (situation) {
@@ -241,7 +241,7 @@ export class Cluster {
     const hit = situation === 'calls_blocked' && name !== victim;
     const entries = 1_000 + Math.round(chance(`entries ${name}`) * 300);
     return {
-      release: situation === 'dead' && name === names.at(-1) ? '0.0.9' : '0.1.0',
+      release: situation === 'dead' && name === names.at(-1) ? '0.1.2' : '0.1.3',
       uptime_s: Math.round(90_000 + seconds - index * 40),
       view: digest(situation === 'views_differ' && name === victim ? 'other' : 'view'),
       clock_offset_ms: Math.round(chance(`clock ${name}`) * 8 - 4),
@@ -290,6 +290,7 @@ export class Cluster {
         arcs: Math.round((shares.get(name) ?? 0) * ARCS),
         share: shares.get(name) ?? 0,
         silent_s: name === dead ? 130 + Math.round(this.elapsed()) : null,
+        release: name === dead ? null : this.report(name, i).release,
         report: name === dead ? null : this.report(name, i),
       }))
       .sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -333,6 +334,7 @@ export class Cluster {
       arcs: null,
       share: null,
       silent_s: null,
+      release: null,
       report: i
         ? null
         : {

@@ -58,6 +58,25 @@ fn with_firewall(testbed: &Testbed) -> [Node; 3] {
 }
 
 #[test]
+fn status_shows_the_release_of_each_member_that_answers() {
+    const RELEASE: &str = env!("CARGO_PKG_VERSION");
+    let testbed = Testbed::new();
+    let a = testbed.start("a", &[]);
+    let b = testbed.start("b", &[&a]);
+    wait_until_well(&a, 2);
+    let (table, _) = status(&a);
+    assert_eq!(table.lines().filter(|line| line.ends_with(RELEASE)).count(), 2, "{table}");
+
+    let pid = Pid::from_child(&b.process);
+    kill_process(pid, Signal::STOP).expect("the process runs");
+    wait_for_first_line(&a, &["b "]);
+    let output = run(&["status", "--json", "--admin", &a.admin.to_string_lossy()]);
+    let overview: serde_json::Value = serde_json::from_slice(&output.stdout).expect("it prints JSON");
+    assert_eq!(overview["members"][0]["release"], RELEASE);
+    assert_eq!(overview["members"][1].get("release"), Some(&serde_json::Value::Null));
+}
+
+#[test]
 fn a_member_whose_packets_are_lost_is_named() {
     let testbed = Testbed::new();
     let [a, b, c] = with_firewall(&testbed);

@@ -1,4 +1,4 @@
-//! Identity and state directories of the first release still work. They are in `tests/it/golden/1`, in the root of the
+//! Identity and state directories of 0.1.0 still work. They are in `tests/it/golden/1`, in the root of the
 //! repository.
 //!
 //! A later release may add fields to `state.json`, each with a default. A release ignores fields that it does not know, and
@@ -29,7 +29,7 @@ fn copy_directory(from: &Path, to: &Path) {
     }
 }
 
-/// A testbed with the CA, identity and state directories of the first release.
+/// A testbed with the CA, identity and state directories of 0.1.0.
 fn first_release_testbed() -> Testbed {
     let testbed = Testbed::new();
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/it/golden/1");

@@ -318,7 +318,7 @@ pub(super) fn parse(kind: &str, words: &[&str]) -> Parsed<Action> {
         },
         ("clock", [who, setting]) => match pair(setting)? {
             ("drift", value) => Action::Drift(select(who)?, drift(value)?),
-            // Plans of the first release may set the time of day, which no node reads.
+            // Plans of 0.1.0 may set the time of day, which no node reads.
             ("offset", value) => {
                 duration(value.trim_start_matches(['-', '+'])).and(Ok(Action::Drift(select(who)?, 0)))?
             }

@@ -143,7 +143,7 @@ fn answers() -> Vec<Answer> {
     [Answer::Welcome(hello), Answer::Welcome(gossip)].into_iter().chain(refusals.map(Answer::Refused)).collect()
 }
 
-/// Pairs each line of a file of the first release with the value that it encodes. A line has a name and the bytes.
+/// Pairs each line of a file of 0.1.0 with the value that it encodes. A line has a name and the bytes.
 fn pinned<T>(name: &str, values: Vec<T>) -> Vec<(Vec<u8>, T)> {
     let lines: Vec<Vec<u8>> =
         text(name).lines().map(|line| bytes(line.split_once(' ').expect("a name, then bytes").1)).collect();

@@ -22,13 +22,13 @@ fn contains_all(now: &Value, then: &Value) -> bool {
 #[test]
 fn plans_of_the_first_release_are_parsed_and_printed_unchanged() {
     let pinned = text("everything.plan");
-    let plan = Plan::parse(&pinned).expect("every statement of the first release is known");
+    let plan = Plan::parse(&pinned).expect("every statement of 0.1.0 is known");
     assert_eq!(plan.to_string(), pinned);
 }
 
 #[test]
 fn recordings_of_the_first_release_are_read_without_losing_fields() {
-    let recording = Recording::read(&file("everything.recording")).expect("every event of the first release is known");
+    let recording = Recording::read(&file("everything.recording")).expect("every event of 0.1.0 is known");
     let copy = std::env::temp_dir().join(format!("swimring-golden-{}", std::process::id()));
     recording.write(&copy).expect("the file is writable");
     let written = std::fs::read_to_string(&copy).expect("the copy exists");

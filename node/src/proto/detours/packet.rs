@@ -3,7 +3,7 @@
 //! Format: mark (1 byte), MAC (8), header, packet. The MAC covers header and packet, and is keyed with the cluster's secret. So a
 //! node relays only for members, and nobody else can use it to hide where packets come from.
 //!
-//! QUIC packets of Swimring have another first byte, and the first release drops what has this one.
+//! QUIC packets of Swimring have another first byte, and 0.1.1 or earlier drops what has this one.
 
 use std::net::SocketAddr;
 

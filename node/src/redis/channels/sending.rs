@@ -105,7 +105,7 @@ async fn tell(calls: &Arc<Calls>, member: NodeId, letters: &[Letter]) -> Vec<u64
         return counts;
     }
     let mut counts = Vec::new();
-    // The first release refuses several messages at once.
+    // 0.1.1 refuses several messages at once.
     for (kind, name, text) in parts {
         counts.push(ask(Notice::Publish(kind, name, text)).await.into_iter().flatten().sum());
     }

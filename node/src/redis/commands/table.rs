@@ -47,7 +47,7 @@ impl Spec {
         self.keys == Keys::One && !self.has_two_keys()
     }
 
-    /// Whether it came with sets and sorted sets, so that nodes of earlier releases cannot run it.
+    /// Whether it came with sets and sorted sets, so that nodes of 0.1.1 or earlier cannot run it.
     pub(crate) fn needs_collections(&self) -> bool {
         let is_on_sets = matches!(
             self.name,

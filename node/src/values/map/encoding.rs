@@ -16,7 +16,7 @@ use crate::api::typed;
 pub enum Encoding {
     /// MessagePack with the names of fields and variants. Types can change as they can with JSON.
     Named,
-    /// bincode, which the first release with maps reads too. It is shorter, but a type must never change: an added field makes values
+    /// bincode, which 0.1.1 reads too. It is shorter, but a type must never change: an added field makes values
     /// unreadable, and reordered fields silently exchange their contents.
     Positional,
 }

@@ -47,7 +47,7 @@ pub enum MapError {
     #[error("the method has run, but its answer was too long to be remembered")]
     AnswerLost,
     /// The operation needs all members to be upgraded, and the member with this name is not. Nothing has changed.
-    #[error("the member {0} runs an earlier release without this operation: upgrade all members first")]
+    #[error("the member {0} runs 0.1.1 or earlier, which lacks this operation: upgrade all members first")]
     EarlierRelease(String),
 }
 

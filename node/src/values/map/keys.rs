@@ -207,7 +207,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     }
 
     /// Stores all values as this build and this handle would write them, and keeps their expiry. Returns how many have changed. It is
-    /// safe under load. Use it to give field names to the values of an earlier release, or before you drop the `alias` of a field.
+    /// safe under load. Use it to give field names to the values of 0.1.1, or before you drop the `alias` of a field.
     ///
     /// # Errors
     /// The first error of any key, after all others were tried. [`MapError::OtherVersion`] if other callers changed one all the time.

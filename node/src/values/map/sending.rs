@@ -38,7 +38,7 @@ pub(crate) struct Sending {
     slots: OnceLock<Box<[Slots]>>,
 }
 
-/// Notes the members of earlier releases in every view, because they may be gone from it at the next write.
+/// Notes the members of 0.1.1 or earlier in every view, because they may be gone from it at the next write.
 pub(crate) async fn follow_releases(node: Swimring) {
     let observe = |view: &View| {
         lock(&node.values().sending.earlier).observe(node.0.calls.clock.now(), view);

@@ -146,7 +146,7 @@ fn write(
     }
 }
 
-/// Callers of earlier releases know these failures as errors of the call.
+/// Callers of 0.1.1 know these failures as errors of the call.
 fn of_update_function(failure: Failure) -> ServiceError {
     match failure {
         Failure::Unencodable(why) => why.into(),

@@ -35,7 +35,7 @@ impl StoredKeys {
         &self.both[encoding as usize]
     }
 
-    /// What the key has. Both stored keys have a value only if an earlier release, or the other side of a partition, has written one.
+    /// What the key has. Both stored keys have a value only if 0.1.1, or the other side of a partition, has written one.
     pub(super) fn get<'a, W>(&self, replica: &'a Replica<W>, now: Instant) -> Option<Stored<'a>> {
         let get = |encoding| replica.get(now, self.place, self.of(encoding)).map(|entry| Stored::of(encoding, entry));
         match (get(Encoding::Named), get(Encoding::Positional)) {

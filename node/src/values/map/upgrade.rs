@@ -10,12 +10,12 @@ use crate::proto::view::View;
 /// How long a member that was cut off or paused may take to come back: as long as stores remember deletions for it.
 const EXPECTED_FOR: Duration = Duration::from_secs(3_600);
 
-/// The members of earlier releases that have not left, and when each was last listed.
+/// The members of 0.1.1 or earlier that have not left, and when each was last listed.
 #[derive(Default)]
 pub(super) struct EarlierMembers(BTreeMap<Name, Instant>);
 
 impl EarlierMembers {
-    /// Follows a view. Returns a member of an earlier release that is listed, or may come back.
+    /// Follows a view. Returns a member of 0.1.1 or earlier that is listed, or may come back.
     pub(super) fn observe(&mut self, now: Instant, view: &View) -> Option<Name> {
         let members =
             view.members().map(|member| (&member.record.profile().name, member.state, member.record.formats()));

@@ -304,7 +304,7 @@ mod tests {
         collection
     }
 
-    /// Nodes of all later releases have to read these. Hashes and lists are as the first release with values stores them.
+    /// Nodes of all later releases have to read these. Hashes and lists are as 0.1.1 stores them.
     #[test]
     fn the_bytes_of_values_and_edits_stay_the_same() {
         let (a, b, score) = (Slice(b"a"), Slice(b"b"), 1.5_f64.to_be_bytes());

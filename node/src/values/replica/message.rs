@@ -240,8 +240,7 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
     codec::decode_long(bytes)
 }
 
-/// Decodes a response. [`Response::Have`] is followed by the processes that the responder misses, unless it runs the first release
-/// that keeps entries.
+/// Decodes a response. [`Response::Have`] is followed by the processes that the responder misses, unless it runs 0.1.1.
 ///
 /// # Errors
 /// If the bytes are not a response.

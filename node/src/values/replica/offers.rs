@@ -63,7 +63,7 @@ impl<W> Replica<W> {
         }
     }
 
-    /// Drops entries whose owner runs an earlier release, which does not take them over. It begins without them, and would get
+    /// Drops entries whose owner runs 0.1.0, which does not take them over. It begins without them, and would get
     /// outdated ones back later.
     fn drop_unable(&mut self, group: u16) {
         let Some(seen) = &self.surroundings else { return };

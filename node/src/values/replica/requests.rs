@@ -27,7 +27,7 @@ pub enum Answer<'a> {
     Body(&'a [u8]),
     /// There was none.
     Failed,
-    /// The process cannot keep entries of others: it runs an earlier release.
+    /// The process cannot keep entries of others: it runs 0.1.0.
     Unable,
 }
 
@@ -181,7 +181,7 @@ impl<W> Replica<W> {
         }
     }
 
-    /// Notes that a process runs an earlier release, which keeps no entries of others.
+    /// Notes that a process runs 0.1.0, which keeps no entries of others.
     fn note_unable(&mut self, now: Instant, node: NodeId) {
         self.peers.get_mut(&node).into_iter().for_each(Peer::give_up);
         self.forget_holders();

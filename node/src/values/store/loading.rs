@@ -273,7 +273,7 @@ async fn ask(node: &Swimring, member: NodeId, question: Bytes) -> Option<Standin
     let options = CallOptions::new(SERVICE, "store", question, ASK_TIMEOUT);
     match node.0.calls.call(options.at(member, Scope::Members).idempotent(true)).await.outcome {
         Outcome::Ok(answer) => codec::decode_long(&answer).ok(),
-        // It runs an earlier release, which saves nothing.
+        // It runs 0.1.1 or earlier, which saves nothing.
         Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => {
             Some(Standing { is_earlier: true, ..Standing::default() })
         }

@@ -1,4 +1,4 @@
-//! Types that change between builds, and values of the release without field names.
+//! Types that change between builds, and values of 0.1.1.
 
 use swimring::Encoding;
 use swimring::test_kit;

@@ -34,7 +34,7 @@ pub(crate) struct Standing {
     pub(crate) saved: Vec<Saved>,
     /// Whether it has found that members are missing.
     pub(crate) is_waiting: bool,
-    /// Whether it runs an earlier release, which can say none of this.
+    /// Whether it runs 0.1.1 or earlier, which can say none of this.
     #[serde(skip)]
     pub(crate) is_earlier: bool,
 }

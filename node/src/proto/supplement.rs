@@ -1,0 +1,59 @@
+//! The part of a member's report that may grow. [`Report`] is frozen, because programs can list its fields.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::report::Report;
+
+/// What a member says of itself beyond its [`Report`]. New fields go here, each with a default for the releases that lack it.
+///
+/// `swimring status --json` shows the fields in the object of the member.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Supplement {
+    /// The number of its release. For 0.1.2 and earlier, the node that asks fills it in.
+    pub(crate) release: Option<String>,
+}
+
+/// By the names of the members.
+pub(crate) type Supplements = BTreeMap<String, Supplement>;
+
+/// A member's answer to a question. It is one JSON object, of which 0.1.1 and 0.1.2 read the [`Report`].
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct FullReport {
+    #[serde(flatten)]
+    pub(crate) report: Report,
+    /// Those of the member itself, and of the members in [`Report::asked`].
+    #[serde(default)]
+    pub(crate) supplements: Supplements,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json, to_value};
+
+    use super::*;
+
+    fn report() -> Report {
+        Report { release: "0.1.3".into(), clock_offset_ms: -7, uptime_s: u64::MAX, ..Report::default() }
+    }
+
+    #[test]
+    fn a_node_without_supplements_reads_the_report_and_is_understood() {
+        let supplements = Supplements::from([("a".into(), Supplement { release: Some("0.1.3".into()) })]);
+        let sent = to_value(FullReport { report: report(), supplements }).unwrap();
+        assert_eq!(from_value::<Report>(sent).unwrap(), report());
+
+        let received: FullReport = from_value(to_value(report()).unwrap()).unwrap();
+        assert_eq!(received, FullReport { report: report(), supplements: Supplements::new() });
+    }
+
+    #[test]
+    fn fields_of_later_releases_are_skipped() {
+        let sent = json!({ "later": 1, "supplements": { "a": { "release": "0.2.0", "later": [2] }, "b": {} } });
+        let supplements = from_value::<FullReport>(sent).unwrap().supplements;
+        assert_eq!(supplements["a"].release.as_deref(), Some("0.2.0"));
+        assert_eq!(supplements["b"], Supplement::default());
+    }
+}
