@@ -1,5 +1,7 @@
 //! The module paths and method names of earlier releases, kept so that existing programs compile. The documentation shows only
-//! the new ones.
+//! the new ones. `tests/surface` fails if one is missing.
+//!
+//! These are lists and not globs, so that new items do not become public under old paths.
 
 use swimring_membership::{Instant, NodeId};
 
@@ -12,14 +14,21 @@ pub mod core {
     pub mod passing {
         pub use crate::proto::transient_owners::{TransientChanges as Passed, TransientOwners as Passing};
     }
-    pub use crate::proto::*;
+    pub use crate::proto::{
+        arcs, backlog, breaker, control, detours, diagnosis, hello, inbound_call, link, losses, outbound_call, peers,
+        publishing, reach, redis, report, shutdown, store, survey, transient_owners, view,
+    };
 }
 
 /// The decisions about values and Redis commands, which are no longer part of `proto`.
 pub mod proto {
     /// Now `values::replica`.
     pub mod store {
-        pub use crate::values::replica::{Replica as Store, *};
+        pub use crate::values::replica::{
+            Access, Answer, GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, Merger, Outgoing, Progress, Replica, Replica as Store,
+            StoreConfig, Surroundings, Terms, WatcherId, cells, counter, deaths, entity, entries, history, message,
+            saving,
+        };
     }
     pub use crate::redis::commands as redis;
 }

@@ -9,6 +9,13 @@ pub use crate::world::{host, recording, trace};
 pub use crate::{checks as oracles, experiments as experiment};
 
 #[doc(hidden)]
+impl host::Host {
+    pub fn stands_still(&self) -> bool {
+        self.is_stalled()
+    }
+}
+
+#[doc(hidden)]
 impl crate::network::Network {
     /// When the last packet of a handshake flight arrives, or `None` if one is lost.
     pub fn flight(&mut self, from: usize, to: usize, packets: &[usize]) -> Option<Duration> {

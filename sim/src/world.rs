@@ -127,6 +127,8 @@ pub struct World {
     pub panic: Option<String>,
     /// Whether to stop at the first violation.
     pub stop_at_first_violation: bool,
+    /// The same, under its name in 0.1.0.
+    pub hasty: bool,
     pub(crate) recorder: Option<Box<recording::Recorder>>,
     /// A deliberate change to the run, to test that the hash detects it.
     pub flip: Option<Flip>,
@@ -183,6 +185,7 @@ impl World {
             message_count: (0, 0),
             panic: None,
             stop_at_first_violation: false,
+            hasty: false,
             recorder: None,
             flip: None,
             dials: crate::network::dials::Dials::default(),
@@ -259,7 +262,8 @@ impl World {
 
     fn run_to(&mut self, end: Instant) {
         let (mut events_this_ms, most) = (0, EVENTS_PER_MS_MAX + EVENTS_PER_MS_PER_NODE * self.hosts.len());
-        while !self.over && (!self.stop_at_first_violation || self.findings.violations.is_empty()) {
+        let stops_early = self.stop_at_first_violation || self.hasty;
+        while !self.over && (!stops_early || self.findings.violations.is_empty()) {
             let Some((at, happening)) = self.queue.pop(end) else { break };
             events_this_ms = if at.as_millis() == self.now.as_millis() { events_this_ms + 1 } else { 0 };
             if events_this_ms > most {

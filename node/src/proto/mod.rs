@@ -38,4 +38,4 @@ pub mod transient_owners;
 pub mod view;
 
 #[doc(hidden)]
-pub use crate::compat::proto::*;
+pub use crate::compat::proto::{redis, store};

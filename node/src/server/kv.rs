@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::{Deserialize, Serialize};
+use sync_wrapper::SyncFuture;
 
 use crate::runtime::sabotage;
 use crate::runtime::service::{Request, ServiceError};
@@ -109,7 +110,8 @@ impl Store {
         match step.await {
             Step::Done(result) => result,
             Step::Elsewhere => {
-                let answered = self.pass_on(SERVICE, &request, command == Command::Get).await?;
+                // The future of this function is `Sync`, as in 0.1.0.
+                let answered = SyncFuture::new(self.pass_on(SERVICE, &request, command == Command::Get)).await?;
                 let first = if matches!(command, Command::Put { .. }) { FOUND } else { ABSENT };
                 Ok(answered.unwrap_or_else(|| answer(first | MOVED, &[])))
             }

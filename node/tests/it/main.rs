@@ -10,7 +10,6 @@ mod doors;
 mod example;
 mod export;
 mod firewall;
-mod first_release_paths;
 mod front;
 mod harness;
 mod hostile;

@@ -1,6 +1,6 @@
 //! Tests of the test kit, and tests of nodes in virtual time.
 //!
-//! Each runs few seeds, so that all take seconds. `SWIMRING_TEST_SEED=0..100` runs more.
+//! Each runs few seeds, so that each takes seconds. `SWIMRING_TEST_SEED=0..100` runs more.
 
 mod clusters;
 mod collections;

@@ -133,6 +133,8 @@ pub struct Host {
     pub retired: bool,
     /// Whether its process gave up its name to another process.
     pub yielded_name: bool,
+    /// The same, under its name in 0.1.0.
+    pub gave_way: bool,
     /// The cluster that it belongs to.
     pub home: Home,
     /// Whether it runs a later release.
@@ -289,6 +291,7 @@ impl Host {
             stale_disk: Disk::default(),
             retired: false,
             yielded_name: false,
+            gave_way: false,
             home: Home::Here,
             upgraded: false,
             paused: false,

@@ -110,7 +110,10 @@ impl World {
 
     /// Retires a process that yields its name to another one. It is not started again.
     pub(crate) fn yield_name(&mut self, index: usize) {
-        (self.hosts[index].retired, self.hosts[index].yielded_name) = (true, true);
+        let host = &mut self.hosts[index];
+        host.retired = true;
+        host.yielded_name = true;
+        host.gave_way = true;
         let others = || self.namesakes(index).map(|other| &self.hosts[other]);
         let has_it = others().any(|other| other.is_up() && !other.retired);
         // A rival may have crashed just after it answered, but not once the faults have ended.

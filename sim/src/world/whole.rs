@@ -3,8 +3,9 @@
 //! The queue, the network and the faults are those of every world. Nothing here imitates a part of a node.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use swimring::proto::diagnosis::Situation;
@@ -32,13 +33,18 @@ pub(crate) struct WholeNode {
     /// What the host's clock showed at the start.
     started: Instant,
     reporter: Sender<Report>,
-    reports: Receiver<Report>,
+    /// In a mutex only so that a `Host` is `Sync`, as in 0.1.1.
+    reports: Mutex<Receiver<Report>>,
     /// The view after the last input.
     pub(crate) view: Arc<View>,
     /// When the ring last changed.
     pub(crate) ring_since: Instant,
     peers: datagrams::Peers,
 }
+
+// A `Host` is unwind safe, as in 0.1.1. A panic ends the run, so no world uses a node after one.
+impl UnwindSafe for WholeNode {}
+impl RefUnwindSafe for WholeNode {}
 
 /// What a task in a process tells the world.
 #[derive(Debug)]
@@ -119,6 +125,7 @@ impl World {
         let process = driven::Process::start(self.now.since(Instant::ORIGIN), machine, app);
         let process = process.expect("the plan parser allows only valid settings");
         let (view, peers) = (process.node().view(), datagrams::Peers::default());
+        let reports = Mutex::new(reports);
         let whole = WholeNode { process, started, reporter, reports, view, ring_since: self.now, peers };
         whole.ask(|node| async move {
             node.name_lost().await;
@@ -149,7 +156,7 @@ impl World {
         let Some(whole) = &mut host.whole else { return };
         whole.process.run(now.since(whole.started));
         let sent = if host.blocked { Vec::new() } else { whole.process.take_sent() };
-        let reports: Vec<Report> = whole.reports.try_iter().collect();
+        let reports: Vec<Report> = whole.reports.get_mut().expect("it is never locked").try_iter().collect();
         if host.armed.is_none() {
             let at = *host.armed.insert(self.now + TICK);
             self.schedule(at, WorldEvent::Wake(process, at));
