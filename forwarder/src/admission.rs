@@ -15,6 +15,7 @@ use crate::wire::{CallHeader, Refusal};
 
 /// Limits of the calls that a node runs for other members. A call that exceeds one is refused.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Limits {
     /// Most calls of one peer that run at the same time.
     pub calls_of_peer_max: usize,
@@ -46,6 +47,7 @@ impl Default for Limits {
 
 /// Whether a call may run here, by this node's own ring.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Ownership {
     /// This node owns the key, or is one of the other members at which the call may run.
     Mine,
@@ -58,6 +60,7 @@ pub enum Ownership {
 
 /// A call that has arrived.
 #[derive(Copy, Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Incoming<'a> {
     /// The process that sent it.
     pub caller: Instance,
@@ -90,6 +93,7 @@ impl Permit {
 
 /// What to do with a call that has arrived.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Verdict {
     /// Run it.
     Run(Permit),
@@ -102,6 +106,7 @@ pub enum Verdict {
 
 /// How often each decision was made since the start.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct AdmissionStats {
     /// Admitted calls. A few of them are refused later, once their bodies have arrived.
     pub admitted: u64,
@@ -123,6 +128,7 @@ pub struct AdmissionStats {
 
 /// What is remembered of callers, so that none of their attempts runs twice.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Remembered {
     /// Processes that have sent a call and may send more.
     pub callers: usize,
@@ -139,6 +145,7 @@ struct Caller {
 
 /// The calls that are running.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Running {
     /// Their number.
     pub calls: usize,

@@ -5,6 +5,7 @@ const ONE_RETRY: u32 = 1_000_000;
 
 /// Why a call is retried. Each reason has its own budget, so that none uses up the retries of another.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Repeat {
     /// The owner is overloaded or silent. A retry adds to its load.
     Trouble,

@@ -25,6 +25,7 @@ const LOST_MAX: u8 = 3;
 
 /// What the caller demands of a call.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct CallSpec {
     /// The time by which there is an outcome.
     pub deadline: Instant,
@@ -34,6 +35,7 @@ pub struct CallSpec {
 
 /// How long a call waits before it is retried.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct CallConfig {
     /// The first pause before a retry. Doubles with each retry, with jitter.
     pub pause_min: Duration,
@@ -53,6 +55,7 @@ impl Default for CallConfig {
 
 /// The process that gets the call, as the caller's view says.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Resolution {
     /// This process.
     Here,
@@ -66,6 +69,7 @@ pub enum Resolution {
 
 /// What the driver does next.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Step<B> {
     /// Look up the owner, then call [`Call::resolved`].
     Resolve,

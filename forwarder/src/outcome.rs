@@ -7,6 +7,7 @@ use crate::wire::Refusal;
 
 /// The outcome of a call. Every call has exactly one, by its deadline.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Outcome<B> {
     /// The handler ran and returned this answer.
     Ok(B),
@@ -27,6 +28,7 @@ pub struct NotExecuted {
 
 /// Why a call did not run.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Why {
     /// No member owns keys.
     #[error("no member owns keys")]
@@ -68,6 +70,7 @@ impl Why {
 
 /// Why an attempt ended before it was handed to the transport.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Unsent {
     /// There is no connection to the owner, and none could be opened in time.
     #[error("the owner cannot be reached")]
@@ -129,6 +132,7 @@ impl NotExecuted {
 
 /// Why it is not known whether the call ran.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Unknown {
     /// The deadline passed before the answer arrived.
     #[error("the deadline passed without an answer; the call may have run, or may still run")]

@@ -39,6 +39,7 @@ pub const CONTEXT_BYTES_MAX: usize = 1_024;
 
 /// Why a process refuses a call. The call has not run there.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Refusal {
     /// The process was stalled, and does not know yet whether other members have removed it in the meantime.
     #[error("the owner does not know yet whether it still is the owner")]
@@ -75,6 +76,7 @@ impl Refusal {
 
 /// The members at which a call may run.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Scope {
     /// The owner of the key.
     #[default]
@@ -87,6 +89,7 @@ pub enum Scope {
 
 /// The header of a call. Borrows from the bytes of its frame, or from the values to send.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct CallHeader<'a> {
     /// The number of the attempt. Each caller numbers its attempts at each process.
     pub seq: u64,
@@ -130,6 +133,7 @@ pub const fn usual_frame_bytes(body_bytes: usize) -> usize {
 
 /// A frame without its body.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Frame<'a> {
     /// Run this call. The body is the request.
     Call(CallHeader<'a>),
@@ -240,6 +244,7 @@ impl<'a> Frame<'a> {
 /// The first frame of a long stream. Only for members with [`LONG_STREAMS`](swimring_membership::Formats::LONG_STREAMS): earlier
 /// releases close the connection.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct StreamHeader<'a> {
     /// The name of the service.
     pub service: &'a str,

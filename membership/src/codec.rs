@@ -13,6 +13,7 @@ const CONFIG: Configuration<LittleEndian, Varint, Limit<BODY_BYTES_MAX>> = confi
 
 /// Why bytes from a peer were refused (the peer's fault). Nothing has changed then.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Malformed {
     /// The bytes end before the message does.
     #[error("the message ends early")]
@@ -107,6 +108,7 @@ pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Ma
 
 /// A byte string in a body. Copied at once, not byte by byte.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Blob(pub Vec<u8>);
 
 impl Serialize for Blob {
@@ -139,6 +141,7 @@ impl<'de> Deserialize<'de> for Blob {
 
 /// A borrowed byte string in a body. Has the same encoding as [`Blob`].
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Slice<'a>(pub &'a [u8]);
 
 impl Serialize for Slice<'_> {

@@ -5,6 +5,7 @@ use core::time::Duration;
 
 /// A set of defaults to start from.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Preset {
     /// One data centre: round trips below 10 ms.
     #[default]
@@ -17,6 +18,7 @@ pub enum Preset {
 
 /// All settings of membership. Convert them to a [`Config`] to use them.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Settings {
     /// The time between two probes. Too short: more traffic, and false suspicions on slow networks. Too long: failures
     /// are detected late. `lan` has 1 s (500 ms below 32 members), like memberlist.
@@ -84,6 +86,7 @@ pub struct Settings {
 /// A setting outside its valid range (the caller's fault).
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{setting} {problem}")]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct InvalidConfig {
     /// The name of the setting.
     pub setting: &'static str,

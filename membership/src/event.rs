@@ -9,6 +9,7 @@ use crate::{Incarnation, NodeId, Peer, Phase, State};
 /// A change that membership reports, in the order in which the changes happened. Telemetry and the simulator's checks
 /// are based on these events alone.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Event {
     /// The belief about a member changed. The member may be this node itself.
     Changed {
@@ -84,6 +85,7 @@ pub enum Event {
 
 /// Counters since the start of the process.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Stats {
     /// Messages that did not decode or exceeded a limit.
     pub malformed: u64,

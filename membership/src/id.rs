@@ -19,6 +19,7 @@ pub struct Name(Arc<str>);
 /// A name that is not valid (the caller's fault).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a name: use 1 to 63 characters of a-z, 0-9 and '-', without '-' at either end")]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct InvalidName(pub String);
 
 impl Name {
@@ -149,6 +150,7 @@ impl fmt::Debug for NodeId {
 ///
 /// Only the subject raises it. Written `BOOT.COUNT`.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Incarnation {
     /// The number of the process among all processes of this name. Stored in the state directory and raised by every
     /// start. The first is 1.
@@ -181,6 +183,7 @@ impl fmt::Debug for Incarnation {
 /// The process is identified by a random number and not by its boot, because two processes can have the same boot if a
 /// state directory was lost or copied.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Instance {
     /// The node.
     pub node: NodeId,
@@ -192,6 +195,7 @@ pub struct Instance {
 ///
 /// The driver authenticates the id. The address distinguishes two processes with the same certificate.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Peer {
     /// The node named in the certificate.
     pub id: NodeId,

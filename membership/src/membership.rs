@@ -56,6 +56,7 @@ const OVERHEAD_BYTES: usize = 112;
 
 /// Where a message goes.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Destination {
     /// The node with this id at this address.
     Peer(Peer),
@@ -65,6 +66,7 @@ pub enum Destination {
 
 /// How a message is sent.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Delivery {
     /// May be lost, duplicated or reordered; never larger than
     /// [`datagram_bytes_max`](crate::Settings::datagram_bytes_max).
@@ -134,6 +136,7 @@ pub(crate) enum Timer {
 
 /// What a node starts with.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Start {
     /// The cluster's name, as the certificate states it.
     pub cluster: Name,

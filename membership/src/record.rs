@@ -44,6 +44,7 @@ const _: () = assert!(TAGS_MAX * (TAG_KEY_BYTES_MAX + TAG_VALUE_BYTES_MAX + 4) +
 
 /// How far a node is in its life, which decides whether it owns keys. Set by the node itself.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Phase {
     /// Started, but not able to serve yet.
     Joining,
@@ -55,6 +56,7 @@ pub enum Phase {
 
 /// What a node publishes about itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Profile {
     /// The node's name.
     pub name: Name,
@@ -72,6 +74,7 @@ pub struct Profile {
 
 /// A profile that exceeds a limit (the fault of the caller or the peer).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum InvalidProfile {
     /// There are more than [`TAGS_MAX`] tags.
     #[error("{0} tags, at most {TAGS_MAX} are allowed")]

@@ -13,6 +13,7 @@ use crate::{Incarnation, Instant, NodeId, Phase, Record};
 
 /// What a node believes of a member, from the least to the most final state.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum State {
     /// The member answers, or a peer reports that it does.
     Alive,
@@ -33,6 +34,7 @@ impl State {
 
 /// A member as this node sees it.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Member {
     /// The newest known record.
     pub record: Record,
@@ -74,6 +76,7 @@ pub(crate) struct Tombstone {
 
 /// How an update changed the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Admitted {
     /// Not at all, because the update was not newer than the table.
     Nothing,

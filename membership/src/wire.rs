@@ -39,6 +39,7 @@ pub type Belief = Option<(State, Incarnation)>;
 
 /// An update about a member, carried by other messages.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Update {
     /// The subject's record, which says that it is alive.
     Alive(Blob),
@@ -60,6 +61,7 @@ impl Update {
 
 /// What every gossip message says about its sender.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Header {
     /// What the sender believes of the receiver.
     pub belief: Belief,
@@ -75,6 +77,7 @@ pub struct Header {
 
 /// A member as the sender sees it, in a reconciliation or a join.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct RowBody {
     /// The subject.
     pub id: NodeId,
@@ -88,6 +91,7 @@ pub struct RowBody {
 
 /// A summary of the members with ids from `low` to `high`, both inclusive.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Range {
     /// The first id.
     pub low: NodeId,
@@ -101,6 +105,7 @@ pub struct Range {
 
 /// A present member of a range. Enough to tell whether two views differ about it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Summary {
     /// The member.
     pub id: NodeId,
@@ -112,6 +117,7 @@ pub struct Summary {
 
 /// A gossip message between two nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Message {
     /// Asks whether the receiver is alive.
     Ping {

@@ -11,6 +11,7 @@ pub const KEY_BYTES_MAX: usize = 1_024;
 
 /// The hash of a key, which is its place on the circle.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct KeyHash(pub u64);
 
 impl fmt::Debug for KeyHash {
@@ -28,6 +29,7 @@ impl KeyHash {
 
 /// One of the equal parts of the circle, numbered from 0.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Arc(pub u32);
 
 /// The hash function for keys, which is a constant of the cluster.
@@ -35,6 +37,7 @@ pub struct Arc(pub u32);
 /// Each one is keyed with a value that is derived from the cluster's secret. Their results never change between releases;
 /// golden tests check that.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Hashing {
     /// SipHash-1-3 with a key of 128 bits. An outsider cannot choose keys that all belong to one node.
     #[default]

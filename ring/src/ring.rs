@@ -16,6 +16,7 @@ pub const ARCS_LOG2_MAX: u32 = 24;
 
 /// What the ring has to know about a member.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct RingMember {
     /// The node.
     pub id: NodeId,
@@ -28,10 +29,12 @@ pub struct RingMember {
 /// The error if no member owns keys, because none is ready or none has a weight.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("no member owns keys")]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct EmptyRing;
 
 /// The constants that all rings of a cluster share.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Placement {
     /// log2 of the number of arcs. More arcs make shares more even, but cost memory (2 bytes each) and time to build.
     ///
@@ -47,6 +50,7 @@ impl Default for Placement {
 
 /// Consecutive arcs that move from one owner to another.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct ArcMove {
     /// The first arc.
     pub first: Arc,
@@ -74,6 +78,7 @@ impl ArcMove {
 
 /// One of the first owners of a key, with its zone.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct ZonedOwner<'a> {
     /// The node.
     pub id: NodeId,
@@ -83,6 +88,7 @@ pub struct ZonedOwner<'a> {
 
 /// A node's place in the preferences of an arc, with the reason.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Explained {
     /// The node.
     pub id: NodeId,

@@ -44,6 +44,7 @@ const OFTEN_MAX: usize = 64;
 const LATELY: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// What the world knows, as oracles see it.
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Facts<'a> {
     /// World time.
     pub now: Instant,
@@ -122,6 +123,7 @@ impl std::fmt::Display for Violation {
 
 /// What the oracles have found.
 #[derive(Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Findings {
     /// How often each property was checked.
     pub checks: Counts,

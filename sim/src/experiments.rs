@@ -9,6 +9,7 @@ use crate::tools::progress::ProgressError;
 
 /// Why an experiment cannot run.
 #[derive(Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum ExperimentError {
     /// The progress file cannot be read or written.
     #[error(transparent)]
@@ -32,6 +33,7 @@ mod swim;
 
 /// A published experiment.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, clap::ValueEnum)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Experiment {
     /// False positives and detection time while members are slow (Dadgar, Phillips, Currey: Lifeguard, §V).
     Lifeguard,
@@ -43,6 +45,7 @@ pub enum Experiment {
 
 /// How much of an experiment to run.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Extent<'a> {
     /// How often to run each cell of the experiment's grid.
     pub repetitions: u64,

@@ -21,6 +21,7 @@ const DEFAULT_LATENCY: Latency = Latency::Uniform(Duration::from_micros(200), Du
 
 /// A fault of the network.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Layer {
     /// Hosts in different groups cannot reach each other. Hosts that are not listed belong to group 0.
     Groups(Vec<u32>),
@@ -105,6 +106,7 @@ struct AppliedLayer {
 
 /// Packets, and their bytes with headers.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Volume {
     /// Number of packets.
     pub packets: u64,
@@ -121,6 +123,7 @@ impl Volume {
 
 /// The traffic of a host.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Traffic {
     /// Sent by the host.
     pub sent: Volume,
@@ -142,6 +145,7 @@ impl Traffic {
 
 /// What happens to a packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Fate {
     /// The delays of its arrivals: none if it is lost, two if it is duplicated.
     pub arrivals: [Option<Duration>; 2],

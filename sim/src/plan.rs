@@ -21,6 +21,7 @@ pub use self::action::{Action, Bursts, Carried, Cut, Memory};
 /// A mistake in the text of a plan.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct PlanError {
     /// The line, counted from 1.
     pub line: usize,
@@ -30,6 +31,7 @@ pub struct PlanError {
 
 /// What happens in a run, except for the random choices, which the seed makes.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Plan {
     /// The cluster at the start.
     pub world: WorldSpec,
@@ -49,6 +51,7 @@ pub struct Plan {
 
 /// The cluster at the start of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct WorldSpec {
     /// The number of nodes.
     pub nodes: usize,
@@ -76,6 +79,7 @@ pub struct WorldSpec {
 
 /// The limits of a process for connections, dials, the age of a connection, and calls.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Limits {
     /// Limits so low that they are reached within minutes.
     Tight,
@@ -85,6 +89,7 @@ pub enum Limits {
 
 /// A distribution of one-way latency.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Latency {
     /// Always the same.
     Const(Duration),
@@ -120,6 +125,7 @@ impl Latency {
 
 /// How packets travel between some pairs of nodes.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct LinkRule {
     /// One-way latency.
     pub latency: Latency,
@@ -137,6 +143,7 @@ pub struct LinkRule {
 
 /// The pairs of nodes to which a link rule applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Pairs {
     /// All pairs.
     All,
@@ -148,6 +155,7 @@ pub enum Pairs {
 
 /// A fixed node or zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Side {
     /// One node, counted from 1.
     Node(usize),
@@ -157,6 +165,7 @@ pub enum Side {
 
 /// Some nodes, fixed or chosen when the step begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Select {
     /// One node, or all nodes of a zone.
     Side(Side),
@@ -170,6 +179,7 @@ pub enum Select {
 
 /// The keyed calls that nodes make.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Load {
     /// Calls per second, of all nodes together.
     pub rate: u32,
@@ -187,6 +197,7 @@ pub struct Load {
 
 /// The operations on values that nodes keep.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct DataLoad {
     /// Operations per second, of all nodes together.
     pub rate: u32,
@@ -198,6 +209,7 @@ pub struct DataLoad {
 
 /// The distribution of the keys of calls.
 #[derive(Copy, Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Keys {
     /// Uniform over this many keys.
     Uniform(u32),
@@ -207,6 +219,7 @@ pub enum Keys {
 
 /// A fault or another action at a certain time.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Step {
     /// When it begins.
     pub at: Duration,
@@ -218,6 +231,7 @@ pub struct Step {
 
 /// The end of the faults: a random core of the nodes is healed, and the other nodes stay failed.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Quiet {
     /// When the faults end.
     pub at: Duration,
@@ -229,6 +243,7 @@ pub struct Quiet {
 
 /// How many nodes are healed when the faults end.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Core {
     /// At least this share of the nodes, in percent.
     Share(u32),
@@ -252,6 +267,7 @@ impl fmt::Display for Core {
 
 /// The final state of the nodes outside the core, once the faults end. Their earlier faults stay in place.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Rest {
     /// Their processes end.
     Gone,
@@ -267,6 +283,7 @@ pub enum Rest {
 
 /// What must hold after the faults end, and during measured periods.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Expect {
     /// Within which time the core must agree on one view.
     pub converged: Duration,

@@ -8,6 +8,7 @@ use crate::{Name, NodeId, State};
 
 /// A member that was present and is now down.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Loss {
     /// The member's id.
     pub id: NodeId,

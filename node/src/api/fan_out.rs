@@ -17,6 +17,7 @@ pub const CALLS_AT_ONCE_MAX: usize = 1_024;
 
 /// The result of [`Swimring::call_owners`].
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Gathered {
     /// The owners that were called, the key's owner first, each with its response. `None` if the call was still in flight
     /// when the quorum was reached or had become impossible.

@@ -79,6 +79,7 @@ impl Debug for Swimring {
 
 /// Why a node will never own keys.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum NeverReady {
     /// Another process has taken the node's name.
     #[error(transparent)]

@@ -38,6 +38,7 @@ pub struct Unencodable(#[source] bincode::error::EncodeError);
 
 /// Why a call has no value.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum CallError {
     /// The handler ran and failed with this error.
     #[error("{0}")]

@@ -10,6 +10,7 @@ const KEPT_BYTES: usize = 64;
 
 /// What is wrong with a request.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Flaw {
     /// Its head has more than [`HEAD_BYTES_MAX`].
     LongHead,

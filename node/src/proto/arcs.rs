@@ -9,6 +9,7 @@ use super::view::View;
 
 /// A change of the arcs that a node owns. Events come in the order of the changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum ArcEvent {
     /// Other nodes own these arcs now, or owned them for a time. What this node holds of them may be outdated.
     Lost {

@@ -16,6 +16,7 @@ pub(super) const SOFT_LIMIT_BYTES: usize = 64 * 1_024 * 1_024;
 
 /// A frame that gets a stream of its own. Its body is large, and is not copied.
 #[derive(Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Large<B> {
     /// The encoded prefix and header.
     pub head: Vec<u8>,

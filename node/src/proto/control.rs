@@ -58,6 +58,7 @@ pub struct Control {
 
 /// An event for the layer above.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum ControlEvent {
     /// From membership.
     Membership(Event),

@@ -24,6 +24,7 @@ const RELAYED_BYTES_PER_S: u64 = 32 << 20;
 
 /// Which way a packet takes that does not go directly.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Detour {
     /// The member that passes it on.
     pub relay: SocketAddr,

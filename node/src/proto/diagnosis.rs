@@ -30,6 +30,7 @@ const NAMES_MAX: usize = 4;
 /// How bad a problem is.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Severity {
     /// Calls fail, or values may get lost.
     Error,
@@ -41,6 +42,7 @@ pub enum Severity {
 
 /// Something that an operator should know.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Problem {
     /// How bad it is.
     pub severity: Severity,
@@ -56,6 +58,7 @@ pub struct Problem {
 
 /// A member as the asking node sees it, and what it has answered.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct MemberSeen {
     /// Its name.
     pub name: String,
@@ -77,6 +80,7 @@ pub struct MemberSeen {
 
 /// A member that was declared dead.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Death {
     /// Its name.
     pub name: String,
@@ -88,6 +92,7 @@ pub struct Death {
 
 /// Members that believe the same.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct ViewGroup {
     /// The digest of their view.
     pub view: String,
@@ -99,6 +104,7 @@ pub struct ViewGroup {
 
 /// What two views say of one member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Difference {
     /// The member.
     pub name: String,
@@ -110,6 +116,7 @@ pub struct Difference {
 
 /// All that is known of a cluster at one moment.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Situation {
     /// The name of the asking node.
     pub me: String,

@@ -19,6 +19,7 @@ pub const HELLO_BYTES_MAX: usize = 256;
 
 /// What a connection carries.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Class {
     /// Membership.
     Gossip,
@@ -28,6 +29,7 @@ pub enum Class {
 
 /// How a process introduces itself on a connection.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Hello {
     /// What the connection is for.
     pub class: Class,
@@ -47,6 +49,7 @@ pub struct Hello {
 
 /// Why a hello was refused.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Refusal {
     /// The other end has another `cluster.key`, or other cluster constants.
     #[error("the other end has another cluster.key or other cluster constants")]
@@ -73,6 +76,7 @@ pub enum Refusal {
 
 /// The answer to a hello.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Answer {
     /// The connection is accepted. Contains the hello of this end.
     Welcome(Hello),

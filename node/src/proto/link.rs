@@ -42,6 +42,7 @@ const WAITING_FOR_SILENT_MAX: usize = 64;
 
 /// Limits of the calls to one process.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct LinkLimits {
     /// Most attempts that are queued or wait for an answer.
     pub calls_max: usize,

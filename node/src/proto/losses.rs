@@ -9,6 +9,7 @@ const LOSSES_MAX: usize = 100;
 
 /// A member that was declared dead. The driver chooses how it writes times.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Lost<T> {
     /// The member, and who got no answer from it.
     pub loss: Loss,

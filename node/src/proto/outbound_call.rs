@@ -35,6 +35,7 @@ pub trait Caller {
 
 /// The result of an attempt.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Report<B> {
     /// The attempt was never handed to the transport.
     Unsent(NeverSent),
@@ -50,6 +51,7 @@ pub enum Report<B> {
 
 /// What the driver does next.
 #[derive(Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Next<B> {
     /// Run the handler in this process. Ask [`OutboundCall::refusal_here`] right before it begins, then report with
     /// [`OutboundCall::ran`] or [`OutboundCall::not_run`].

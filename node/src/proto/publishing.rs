@@ -11,6 +11,7 @@ use crate::proto::transient_owners::TransientOwners;
 
 /// What is published together.
 #[derive(Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Edition {
     /// The new view.
     pub view: View,

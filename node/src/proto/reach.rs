@@ -53,6 +53,7 @@ enum Standing {
 
 /// News about whether members can dial each other.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum ReachEvent {
     /// A member could not dial this node for a class of connections.
     Failed {
@@ -101,6 +102,7 @@ pub struct Reach {
 
 /// What a decision has to know about the cluster.
 #[derive(Copy, Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Surroundings {
     /// Whether there are other members.
     pub has_others: bool,

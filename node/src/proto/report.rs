@@ -10,6 +10,7 @@ pub const SERVICE: &str = "swimring.report";
 /// A question to a member.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Question {
     /// What does it believe of each member?
     pub beliefs: bool,
@@ -31,6 +32,7 @@ pub struct Question {
 /// A member's answer.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Report {
     /// The version of the software.
     pub release: String,
@@ -93,6 +95,7 @@ pub struct Report {
 /// What a member knows of a key.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct KeyReport {
     /// Who owns it, in the member's view.
     pub owner: Option<String>,
@@ -134,6 +137,7 @@ fn is_zero(number: &u64) -> bool {
 /// A port of a member that cannot be connected to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Unreachable {
     /// The name of the member.
     pub name: String,
@@ -146,6 +150,7 @@ pub struct Unreachable {
 /// The connections of one listener.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct ConnectionCounts {
     /// Whose they are: `HTTP` or `Redis`. [`FILES`] if the process cannot open any more files.
     pub clients: String,
@@ -161,6 +166,7 @@ pub const FILES: &str = "files";
 /// The calls that a member has made since its start, and those that it runs for others now.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct CallCounts {
     /// Handlers have answered them.
     pub ok: u64,
@@ -181,6 +187,7 @@ pub struct CallCounts {
 /// The values that a member keeps.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct DataCounts {
     /// The values, copies included.
     pub entries: usize,
@@ -239,6 +246,7 @@ pub struct SavingReport {
 /// What the death of members has cost.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Toll {
     /// How many members died before all values had their copies again.
     pub dead: usize,
@@ -258,6 +266,7 @@ impl DataCounts {
 /// A problem that a member has logged.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Finding {
     /// What kind of problem it is.
     pub kind: String,
@@ -272,6 +281,7 @@ pub struct Finding {
 /// An entry of a member's log.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Entry {
     /// When, in milliseconds since 1970.
     pub at_ms: u64,

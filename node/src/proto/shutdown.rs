@@ -22,6 +22,7 @@ const GRACE_MAX: Duration = Duration::from_secs(86_400);
 
 /// The work that is still in flight on a node.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Unfinished {
     /// Calls that this node makes.
     pub own: usize,
@@ -40,6 +41,7 @@ impl Unfinished {
 
 /// What the driver does next.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum ShutdownStep {
     /// Give up the keys, so that other members own them.
     GiveUpKeys,

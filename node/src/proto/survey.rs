@@ -44,6 +44,7 @@ pub type Answers = BTreeMap<NodeId, Option<Report>>;
 
 /// Questions to ask at the same time.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Round {
     /// How long to wait before.
     pub after: Duration,

@@ -26,6 +26,7 @@ pub struct TransientOwners {
 
 /// The difference between what two published views say and what happened between them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct TransientChanges {
     /// Members that owned keys only between the views, or had another weight then.
     pub owners: Vec<RingMember>,

@@ -50,6 +50,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How clients are served.
 #[derive(Clone, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct RedisSettings {
     /// The password that clients need, if any.
     pub password: Option<String>,

@@ -80,6 +80,7 @@ mod code {
 
 /// What a file has next.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Item {
     /// A key with its value.
     Record(Record),
@@ -89,6 +90,7 @@ pub enum Item {
 
 /// A part of a file that Swimring cannot keep.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Skipped {
     /// The database, if it is a key.
     pub database: Option<u64>,
@@ -100,6 +102,7 @@ pub struct Skipped {
 
 /// Why a part of a file is not imported. Nodes send these to each other, so variants are only added at the end.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Reason {
     /// It is a stream.
     Stream,
@@ -149,6 +152,7 @@ impl Reason {
 
 /// Why a file cannot be read. Except for [`Io`](Self::Io), it is the file's fault.
 #[derive(Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum ReadError {
     /// The source has failed.
     #[error(transparent)]

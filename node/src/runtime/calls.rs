@@ -108,6 +108,7 @@ impl Calls {
 /// The response to a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[must_use = "it says whether the call has run"]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct CallResponse {
     /// The outcome, with the response body on success.
     pub outcome: Outcome<Bytes>,

@@ -26,6 +26,7 @@ const RING_CHANGES_LAG_MAX: usize = 128;
 /// A change of who owns which keys. Also sent with an unchanged ring, after other members owned this node's keys for a
 /// time.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct RingChange {
     /// The ring that decides from now on, or an intermediate one if `passed` is true.
     pub ring: Arc<Ring>,

@@ -24,6 +24,7 @@ mod starting;
 
 /// A call, as a service receives it.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Request {
     /// The key of the call.
     pub key: Bytes,
@@ -109,6 +110,7 @@ impl CallParts {
 /// An error that a handler returned. The call has run.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{}", String::from_utf8_lossy(.0))]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct ServiceError(pub Bytes);
 
 impl ServiceError {

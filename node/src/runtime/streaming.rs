@@ -29,6 +29,7 @@ const CHUNKS_BUFFERED: usize = 4;
 /// The body was cut off: its other end was dropped before the body was complete.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the body was cut off")]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Cut;
 
 impl From<Cut> for io::Error {

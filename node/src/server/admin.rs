@@ -31,6 +31,7 @@ use crate::transport::certs::random;
 
 /// The address of an admin endpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum AdminAddress {
     /// The path of a Unix socket.
     Socket(PathBuf),
@@ -84,6 +85,7 @@ impl AdminAddress {
 
 /// An open listener of an admin endpoint.
 #[derive(Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum AdminListener {
     /// A Unix socket, and its path.
     Socket(UnixListener, PathBuf),
@@ -112,6 +114,7 @@ pub type ChangeLog = dyn Fn(&str) -> Result<(), String> + Send + Sync;
 
 /// One member in the response to `members`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct MemberLine {
     /// The name of the member.
     pub name: String,
@@ -142,6 +145,7 @@ pub struct MemberLine {
 
 /// The response to `members`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Members {
     /// The name of the cluster.
     pub cluster: String,
@@ -156,6 +160,7 @@ pub struct Members {
 
 /// The response to `lookup`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Lookup {
     /// The key, as text.
     pub key: String,
@@ -176,6 +181,7 @@ pub struct Lookup {
 
 /// The response to `ring`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct RingLines {
     /// The total number of arcs.
     pub arcs: u32,

@@ -25,6 +25,7 @@ const ENCODED: &AsciiSet =
 
 /// A command for the service. Encoded as JSON, followed by the value.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Command {
     /// Stores the value, optionally with a time to live.
     Put {
@@ -66,6 +67,7 @@ pub const MOVED: u8 = 0x40;
 
 /// Some keys whose values a node owns.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Keys {
     /// The keys, percent-encoded as in `/kv/KEY`, in no particular order.
     pub keys: Vec<String>,

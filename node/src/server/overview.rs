@@ -41,6 +41,7 @@ const NOTICED_WITHIN_MS: u64 = 15_000;
 
 /// The answer to `/cluster`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Overview {
     /// The name of the cluster.
     pub cluster: String,
@@ -69,6 +70,7 @@ pub struct Overview {
 
 /// A member, and what it says of itself.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct MemberOverview {
     /// What the answering node knows of it.
     #[serde(flatten)]
@@ -191,6 +193,7 @@ async fn cluster(State(overviews): State<Overviews>) -> Response {
 
 /// An event of some member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct ClusterEvent {
     /// When, as text.
     pub at: String,
@@ -206,6 +209,7 @@ pub struct ClusterEvent {
 
 /// The answer to `/events`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Events {
     /// Where to continue.
     pub next: u64,
@@ -295,6 +299,7 @@ async fn ring(State(overviews): State<Overviews>, Query(Slices { slices }): Quer
 
 /// The share of the keys of one member, before and after a planned change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct PlannedShare {
     /// The member.
     pub name: String,
@@ -306,6 +311,7 @@ pub struct PlannedShare {
 
 /// The answer to `/ring/plan`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Plan {
     /// The part of all keys that would get another owner.
     pub moved: f64,
@@ -366,6 +372,7 @@ async fn plan(State(overviews): State<Overviews>, RawQuery(query): RawQuery) -> 
 
 /// The answer to `/explain`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Explanation {
     /// The key.
     pub key: String,

@@ -18,6 +18,7 @@ use crate::values::store::Store;
 
 /// Coordinates the shutdown of a node with the servers that use it.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Departure {
     /// Cancelled when an operator asks the node to leave.
     pub wanted: CancellationToken,
@@ -31,6 +32,7 @@ pub struct Departure {
 
 /// The state of a node, as `health` shows it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Health {
     /// Whether nothing is missing: the node is in its cluster, takes keys, and sees the expected number of members.
     pub ready: bool,

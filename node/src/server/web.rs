@@ -31,6 +31,7 @@ const TURNED_AWAY_MAX: usize = 256;
 
 /// Limits for the connections of one listener.
 #[derive(Copy, Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct WebLimits {
     /// Most open connections.
     pub connections_max: usize,

@@ -16,6 +16,7 @@ mod without {
 
     /// Nothing, in this build.
     #[derive(Debug)]
+    #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
     pub struct CallSpan;
 
     impl CallSpan {

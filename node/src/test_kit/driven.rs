@@ -33,6 +33,7 @@ thread_local! {
 
 /// Where a process runs.
 #[derive(Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Machine {
     /// The cluster in its certificate.
     pub cluster: Name,

@@ -69,6 +69,7 @@ struct InFlight {
 
 /// A UDP datagram.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Datagram {
     /// The socket that has sent it.
     pub from: SocketAddr,

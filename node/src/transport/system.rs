@@ -140,6 +140,7 @@ pub trait System: Send + Sync + 'static {
 
 /// The operating system's UDP sockets, clock and randomness, driven by tokio.
 #[derive(Copy, Clone, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct OperatingSystem;
 
 impl System for OperatingSystem {

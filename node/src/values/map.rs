@@ -43,6 +43,7 @@ const AT_ONCE_MAX: usize = 256;
 
 /// How many other nodes keep a copy of a value, at most 2, and what waits for them.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Copies {
     /// No copies. Planned changes lose nothing; a crash loses the values of that node.
     None,

@@ -88,6 +88,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// Whether an operation may run here now.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Access {
     /// It may.
     Served,
@@ -99,6 +100,7 @@ pub enum Access {
 
 /// How a value is kept.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Terms {
     /// When the value expires.
     pub expires: Option<Instant>,
@@ -110,6 +112,7 @@ pub struct Terms {
 
 /// How a store begins.
 #[derive(Copy, Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct StoreConfig {
     /// The node.
     pub me: NodeId,

@@ -9,6 +9,7 @@ macro_rules! properties {
     ($($name:ident $statement:literal)*) => {
         /// A property that must hold in every run.
         #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+        #[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
         pub enum Property {
             $(#[doc = $statement] $name,)*
         }

@@ -11,6 +11,7 @@ use crate::world::host::Input;
 
 /// A process, identified by its host and its place among the processes of that host.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Process {
     /// Index of the host.
     pub host: usize,

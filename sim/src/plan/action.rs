@@ -16,6 +16,7 @@ const OVERLOAD_MAX: u32 = 1_000;
 
 /// A fault or another action.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Action {
     /// Nothing passes between groups of nodes. Nodes in no group form one of their own.
     Cut(Cut),
@@ -82,6 +83,7 @@ pub enum Action {
 
 /// How a partition divides the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Cut {
     /// Two random halves.
     Half,
@@ -97,6 +99,7 @@ pub enum Cut {
 
 /// What a packet carries.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Carried {
     /// Part of a QUIC handshake.
     Handshakes,
@@ -108,6 +111,7 @@ pub enum Carried {
 
 /// Packet loss in bursts. Each pair of nodes has its own.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Bursts {
     /// The share of packets lost during a burst, in millionths.
     pub loss: u32,
@@ -119,6 +123,7 @@ pub struct Bursts {
 
 /// What a restarted process finds of its state directory.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Memory {
     /// The state directory as the last process left it.
     Kept,

@@ -17,6 +17,7 @@ mod state;
 
 /// A family of plans.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, clap::ValueEnum)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Profile {
     /// 3 to 64 nodes for 10 simulated minutes with at least three kinds of fault. Run for every change.
     Pr,

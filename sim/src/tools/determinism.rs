@@ -17,6 +17,7 @@ const FLIPPED_EVERY: usize = 10;
 
 /// Why hashes cannot be compared.
 #[derive(Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum DeterminismError {
     /// A file cannot be read or written.
     #[error("{}: {}", .0.display(), .1)]

@@ -22,6 +22,7 @@ const SWEEP_MAX: Duration = Duration::from_secs(1_800);
 
 /// Why a mutant could not be tried.
 #[derive(Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum MutantsError {
     /// A file cannot be read or written.
     #[error("{}: {_1}", _0.display())]
@@ -107,6 +108,7 @@ impl Table {
 
 /// The settings for trying mutants.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Trial {
     /// The repository's root.
     pub sources: PathBuf,

@@ -20,6 +20,7 @@ const START_TIMES: u64 = 16;
 
 /// The result of shrinking.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Shrunk {
     /// The smallest plan found.
     pub plan: Plan,
@@ -33,6 +34,7 @@ pub struct Shrunk {
 
 /// How a plan fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Failure {
     /// It breaks this property.
     Broken(Property),

@@ -18,6 +18,7 @@ use summary::Summary;
 
 /// Where the plan for a seed comes from.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Source {
     /// It is generated from the seed.
     Profile(Profile),
@@ -69,6 +70,7 @@ impl fmt::Display for Source {
 
 /// The plans and seeds to run.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Extent {
     /// Where the plans come from.
     pub source: Source,

@@ -78,6 +78,7 @@ impl Input {
 
 /// The state directory of a node. It survives the process.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Disk {
     /// The highest boot number that was stored.
     pub boot: u32,
@@ -229,6 +230,7 @@ pub fn cluster() -> Name {
 
 /// The cluster that a machine belongs to.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Home {
     /// The simulated cluster.
     Here,

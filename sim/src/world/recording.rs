@@ -151,6 +151,7 @@ pub struct Recording {
 
 /// An error when a recording is read or written.
 #[derive(Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum RecordingError {
     /// The file cannot be read or written.
     #[error("{}: {}", .0.display(), .1)]

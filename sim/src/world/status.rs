@@ -34,6 +34,7 @@ const LONGEST: Duration = Duration::from_secs(2);
 
 /// What a node found out about the cluster, and what that cost it.
 #[derive(Clone, Debug, Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Status {
     /// The node that asked, counted from 1.
     pub node: usize,

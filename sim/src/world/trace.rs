@@ -10,6 +10,7 @@ const BATCH: usize = 8 * 1_024;
 
 /// A deliberate change to a run, to test that the hash detects it.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Flip {
     /// Flips a bit of a membership message.
     Bit {

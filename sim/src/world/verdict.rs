@@ -4,6 +4,7 @@ use super::World;
 
 /// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Verdict {
     /// All checks passed.
     Clean,

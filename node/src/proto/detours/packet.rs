@@ -20,6 +20,7 @@ const USUAL_ENVELOPE_BYTES: usize = 32;
 
 /// Where a relayed packet comes from and goes to. Both are addresses for calls, as the members advertise them.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Header {
     /// The sender.
     pub from: SocketAddr,

@@ -12,6 +12,7 @@ use crate::proto::backlog::Large;
 
 /// The content of a call, which is the same in all its attempts. `B` holds bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Payload<B> {
     /// The name of the service.
     pub service: Cow<'static, str>,
@@ -31,6 +32,7 @@ pub struct Payload<B> {
 
 /// An attempt to send, before it has a number and a deadline on the other's clock.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Outbound<B> {
     /// The content of the call.
     pub payload: Arc<Payload<B>>,
@@ -46,6 +48,7 @@ pub struct Outbound<B> {
 
 /// What a frame from the other process means. `T` is the caller's token of an attempt, `P` holds the frame's body.
 #[derive(Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Arrival<'a, T, P> {
     /// The other process calls this one.
     Call(CallHeader<'a>, P),
@@ -66,6 +69,7 @@ pub enum Arrival<'a, T, P> {
 
 /// Attempts that end without an answer, because their connection has ended or their deadline has passed.
 #[derive(Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct CutOff<T> {
     /// These were handed to the transport, so they may have run.
     pub lost: Vec<T>,
@@ -75,6 +79,7 @@ pub struct CutOff<T> {
 
 /// The beginning of a streaming attempt. The driver writes it on a stream of its own.
 #[derive(Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Opening<B> {
     /// The attempt's number.
     pub seq: u64,

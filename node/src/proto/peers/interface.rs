@@ -7,14 +7,17 @@ use swimring_membership::{NodeId, Peer};
 
 /// The number of a connection. The driver assigns it, and never uses one twice.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct ConnId(pub u64);
 
 /// The number of a dial, assigned by [`Peers`](super::Peers).
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct DialId(pub u64);
 
 /// A node or an address to connect to.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Target {
     /// The node at this gossip address. The second address is the one to dial: that of the connection's class.
     Peer(Peer, SocketAddr),
@@ -24,6 +27,7 @@ pub enum Target {
 
 /// Limits and timeouts of the connections of one class.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct PeersConfig {
     /// How long a dial may take, including the answer to its hello.
     pub dial_timeout: Duration,
@@ -69,6 +73,7 @@ impl PeersConfig {
 
 /// Something that the driver has to do.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Command {
     /// Connect, send the hello, and report the result with [`handle_dialled`](super::Peers::handle_dialled) or
     /// [`handle_dial_failed`](super::Peers::handle_dial_failed).
@@ -96,6 +101,7 @@ pub enum Command {
 
 /// Why this end closes a connection.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Goodbye {
     /// Another connection between the same two processes is kept.
     Duplicate,
@@ -117,6 +123,7 @@ pub enum Goodbye {
 
 /// How to reach a target.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Route {
     /// Send on this connection.
     Connected(ConnId),
@@ -130,6 +137,7 @@ pub enum Route {
 
 /// A change of the connections.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum PeersEvent {
     /// A connection to this peer is open: the first one, or one that was dialled.
     Up {

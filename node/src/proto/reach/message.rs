@@ -15,6 +15,7 @@ const DIAL_ME: u8 = 66;
 
 /// A message about whether members can dial each other.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum ReachMessage {
     /// "Dial my gossip port and my port for calls, and tell me the results."
     Ask {

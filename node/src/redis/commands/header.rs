@@ -6,6 +6,7 @@ const FLAGS: [&[u8]; 5] = [b"no-writes", b"allow-oom", b"allow-stale", b"no-clus
 
 /// What the line says, and the script without it. The line break stays, so that errors name the right line.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Header<'a> {
     /// Whether the script may not change anything.
     pub is_read_only: bool,

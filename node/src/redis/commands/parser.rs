@@ -15,6 +15,7 @@ pub(crate) const HTTP: &[u8] = b"HOST:";
 
 /// The limits of one command.
 #[derive(Copy, Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct CommandLimits {
     /// Most arguments, the name included.
     pub arguments_max: usize,
@@ -24,6 +25,7 @@ pub struct CommandLimits {
 
 /// What a client has sent is not a command. Nothing after it can be read.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Malformed {
     /// A line does not end.
     #[error("Protocol error: too big inline request")]

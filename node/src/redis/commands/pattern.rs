@@ -13,6 +13,7 @@ const STEPS: usize = 10_000;
 
 /// Why there is no answer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Problem<S> {
     /// The pattern is not valid, or too complex.
     #[error("{0}")]
@@ -30,6 +31,7 @@ impl<S> From<S> for Problem<S> {
 
 /// A part of the text.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Capture {
     /// The bytes from one position to before another.
     Text(usize, usize),
@@ -39,6 +41,7 @@ pub enum Capture {
 
 /// Where a pattern matches.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Found {
     /// The position of the first byte.
     pub first: usize,

@@ -7,6 +7,7 @@ use super::number::shortest;
 
 /// The answer to a command. Nodes send it to each other, so new forms come at the end.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Reply {
     /// There is no value.
     #[default]

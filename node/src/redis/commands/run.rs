@@ -26,6 +26,7 @@ pub(super) type Answer = Result<Reply, Reply>;
 
 /// The keys of one database that this node owns at one place of the ring.
 #[derive(Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Database<'a, W> {
     /// Where the values are.
     pub store: &'a mut Replica<W>,

@@ -12,6 +12,7 @@ pub type Command = Vec<Bytes>;
 
 /// How the answers for the keys become the answer to the command.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Join {
     /// There is only one.
     Only,

@@ -4,6 +4,7 @@ use super::reply::Reply;
 
 /// Which keys a command names, and so who runs it.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Keys {
     /// None: the server to which the client is connected.
     None,
@@ -21,6 +22,7 @@ pub enum Keys {
 
 /// A command.
 #[derive(Copy, Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Spec {
     /// The name, in upper case.
     pub name: &'static str,

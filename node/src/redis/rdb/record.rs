@@ -18,6 +18,7 @@ pub(crate) const SORTED_SET: u8 = collection::Kind::SortedSet as u8;
 
 /// A key with its value. Its encoding is a part of files, and never changes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Record {
     /// The stored key, which begins with the database or the map.
     pub key: Blob,
@@ -38,6 +39,7 @@ impl Record {
 
 /// What a stored key consists of.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum KeyParts<'a> {
     /// A database, and a key in it.
     Redis(u8, &'a [u8]),

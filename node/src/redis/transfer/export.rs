@@ -40,6 +40,7 @@ pub struct Position(pub(super) u64, pub(super) Vec<u8>);
 
 /// Some values of the cluster.
 #[derive(Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Page {
     /// The values. There may be none although more follow.
     pub records: Vec<Record>,

@@ -37,6 +37,7 @@ const TTL_MS_MAX: i64 = 1 << 43;
 
 /// What has become of a record.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Verdict {
     /// It is stored, and has its copies.
     Stored,

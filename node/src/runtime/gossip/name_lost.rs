@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 /// Why a process must not continue under its name. It owns no keys any more, and the application should close it.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum NameLost {
     /// Another live process has the name. This process never joined.
     #[error("a live process at {0} has this name")]

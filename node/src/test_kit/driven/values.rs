@@ -21,6 +21,7 @@ pub struct Key {
 
 /// A value or a deletion in a store.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Held {
     /// Its version.
     pub version: u64,

@@ -35,6 +35,7 @@ pub struct KeyCursor(u16);
 
 /// Some keys of a map. See [`Map::keys`].
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct KeyPage<K> {
     /// The keys, in no particular order.
     pub keys: Vec<K>,

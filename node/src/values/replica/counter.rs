@@ -20,6 +20,7 @@ const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Who adds to a counter, and when.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Writer {
     /// The number of the sum that it adds to. No other process uses it, and this one not after the ring has changed.
     pub id: u64,

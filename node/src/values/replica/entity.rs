@@ -33,6 +33,7 @@ pub(super) fn due(content: &KeyValue) -> Option<u64> {
 /// Names a call in all its attempts. A process uses a slot of a key for one call at a time, with rising numbers. So an entity remembers
 /// one call for each slot, however many it has run.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct CallId {
     /// The random id of the calling process.
     pub process: u64,
@@ -50,6 +51,7 @@ impl CallId {
 
 /// A call that has changed the entity.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Remembered<'a> {
     /// Which one.
     pub id: CallId,
@@ -62,6 +64,7 @@ pub struct Remembered<'a> {
 
 /// A method that runs at a set time.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Timer<'a> {
     /// When.
     pub at: u64,
@@ -76,6 +79,7 @@ pub struct Timer<'a> {
 
 /// What an entity has besides its value.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Notes<'a> {
     /// The writes that it contains. It comes first, because every copy is checked against it.
     pub history: History,

@@ -38,6 +38,7 @@ const SPARE_BYTES_MAX: usize = 4 << 10;
 
 /// The most that a node keeps.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct StoreLimits {
     /// Most entries.
     pub entries_max: usize,
@@ -61,11 +62,13 @@ pub(super) const DELETED_FOR: Duration = Duration::from_secs(120);
 /// Another process, as the entries of this node refer to it. A process that comes back after it was considered dead gets another
 /// number, because it may have dropped entries in the meantime.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct PeerId(pub u32);
 
 /// A new entry does not fit.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the store is full")]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Full;
 
 /// One entry, or the memory of a deleted one.
@@ -166,6 +169,7 @@ impl Entry {
 
 /// A change of an entry, made here or received from another node.
 #[derive(Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Change {
     /// The place on the ring.
     pub place: KeyHash,
@@ -185,6 +189,7 @@ pub struct Change {
 
 /// How an entry of another node compares with what this one has.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Merged {
     /// It is newer.
     Newer,

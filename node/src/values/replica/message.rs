@@ -17,6 +17,7 @@ pub type Cursor = (u64, u64);
 
 /// A question of one store to another.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Request<'a> {
     /// By this ring, the sender owns arcs in these groups. What does the receiver have of them?
     Claim {
@@ -47,6 +48,7 @@ pub enum Request<'a> {
 
 /// The answer to a [`Request`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Response<'a> {
     /// The receiver of the claim has another ring, so the claimant has to ask again.
     OtherRing,
@@ -80,6 +82,7 @@ pub enum Response<'a> {
 
 /// What a process had of a group that another one claims.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct HeldGroup {
     /// The number of the group.
     pub group: u16,
@@ -98,6 +101,7 @@ impl HeldGroup {
 
 /// What an owner says of an entry that it is offered.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Verdict {
     /// It cannot say yet.
     Later,
@@ -123,6 +127,7 @@ pub fn bytes_of(entry: &Entry) -> usize {
 
 /// An entry on its way.
 #[derive(Copy, Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Item<'a> {
     /// The place on the ring.
     pub place: u64,

@@ -9,6 +9,7 @@ use crate::proto::report::DataCounts;
 
 /// What a store is still busy with.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Progress {
     /// The groups of keys that this node owns and does not serve completely.
     pub claiming: usize,

@@ -11,6 +11,7 @@ use super::{OTHER_RING_RETRY_AFTER, RETRY_AFTER, Replica};
 
 /// A request for another process.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Outgoing {
     /// Names the request in [`Replica::handle_answer`].
     pub id: u64,
@@ -22,6 +23,7 @@ pub struct Outgoing {
 
 /// What became of a request.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Answer<'a> {
     /// The body of the answer.
     Body(&'a [u8]),

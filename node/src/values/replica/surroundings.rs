@@ -10,6 +10,7 @@ use crate::proto::view::View;
 
 /// What a store has to know of the cluster.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Surroundings {
     /// The ring.
     pub ring: Arc<Ring>,

@@ -14,6 +14,7 @@ const KEYS_AT_ONCE: usize = 10_000;
 
 /// How much a store keeps.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct StoredData {
     /// The number of values, including some that have just expired.
     pub entries: usize,

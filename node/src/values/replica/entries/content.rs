@@ -10,6 +10,7 @@ use super::open::Open;
 ///
 /// The length of the key lies in both variants, where the compiler finds room for it. That saves 8 bytes an entry.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum KeyValue {
     /// Ordinary memory.
     Owned(u16, Box<[u8]>),

@@ -14,10 +14,12 @@ use crate::values::replica::message::Item;
 /// A file has a format that this release does not know.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a later release has written it")]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct LaterFormat;
 
 /// What was wrong with a file, in bytes.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Damage {
     /// Between blocks that are whole.
     pub within: usize,
