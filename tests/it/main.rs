@@ -5,4 +5,5 @@ mod architecture;
 mod dependencies;
 mod deploy;
 mod golden;
+mod releases;
 mod scenarios;
