@@ -139,7 +139,10 @@ impl Release {
         fs::create_dir_all(package.join("src"))?;
         fs::write(package.join("Cargo.toml"), self.manifest(record)?)?;
         fs::copy(self.sources.join("Cargo.lock"), package.join("Cargo.lock"))?;
-        fs::write(package.join("src/assertions.rs"), include_str!("../../src/assertions.rs"))?;
+        fs::copy(
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/assertions.rs"),
+            package.join("src/assertions.rs"),
+        )?;
         // The compiler finds some errors only once there are no others.
         loop {
             let statements: Vec<Statement> = record.statements().cloned().collect();
