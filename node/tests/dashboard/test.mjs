@@ -16,7 +16,7 @@ const real = process.argv[2] ? new URL(process.argv[2]) : null;
 const token = real ? new URLSearchParams(real.hash.slice(1)).get('token') : TOKEN;
 const complaints = []; // what the browser logged
 const foreign = new Set(); // requests to other origins
-let failures = 0;
+const failed = []; // the names of checks
 
 function findChromium() {
   if (process.env.CHROMIUM) return process.env.CHROMIUM;
@@ -44,7 +44,7 @@ async function check(name, run) {
     await run();
     console.log(`ok      ${name}`);
   } catch (error) {
-    failures += 1;
+    failed.push(name);
     console.log(`FAILED  ${name}: ${error.message.replace(/\s+/g, ' ').slice(0, 400)}`);
   }
 }
@@ -175,6 +175,19 @@ await visit({ members: 3, situation: 'well' }, async (page, { response, cluster 
     assert(await page.locator('#key').isHidden());
   });
 });
+
+await visit({ members: 3, situation: 'well', width: 1920 }, (page, { cluster }) =>
+  check('a wide screen has a column with the release of each member, and a narrow one has it in the details', async () => {
+    for (const { name, release } of cluster.members) {
+      assert.match(release, /^\d+\.\d+\.\d+/);
+      const row = page.locator('#members tbody tr', { has: page.locator('bdi').getByText(name, { exact: true }) });
+      assert((await row.innerText()).includes(release), `${name} does not show ${release}`);
+    }
+    await page.setViewportSize({ width: 800, height: 900 });
+    await page.locator('.open').first().click();
+    assert.match(await text(page, '#members .facts'), /Release\s+\d+\.\d+\.\d+/);
+  }),
+);
 
 if (token) {
   await visit({ members: 3, situation: 'well', hash: `#token=${token}` }, async (page, { url }) => {
@@ -485,4 +498,5 @@ if (!real) {
 await check('the browser logged no errors', () => assert.deepEqual([...new Set(complaints)], []));
 await check('no request went to another origin', () => assert.deepEqual([...foreign], []));
 await browser.close();
-process.exit(failures ? 1 : 0);
+if (failed.length) console.log(`These checks failed: ${failed.join('; ')}`);
+process.exit(failed.length ? 1 : 0);
