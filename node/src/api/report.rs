@@ -36,7 +36,7 @@ const DEATH_REPORTED_FOR_S: u64 = 86_400;
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// What a round of questions has brought.
+/// What a question to one member, or a round of questions, has brought.
 #[derive(Default)]
 struct Replies {
     answers: Answers,
@@ -156,22 +156,16 @@ impl Swimring {
         let acknowledged = self.0.calls.acknowledged();
         let calls = questions.iter().map(|(id, question)| self.ask_member(*id, question, timeout));
         let mut replies = Replies::default();
-        for (id, (answer, supplements)) in questions.keys().zip(join_all(calls).await) {
-            replies.answers.extend(answer.map(|report| (*id, report)));
-            replies.supplements.extend(supplements);
+        for reply in join_all(calls).await {
+            replies.answers.extend(reply.answers);
+            replies.supplements.extend(reply.supplements);
         }
         replies.late = self.0.calls.reached_since(&acknowledged);
         replies.late.retain(|id| questions.contains_key(id) && !replies.answers.contains_key(id));
         replies
     }
 
-    /// The member's answer as [`survey::answer_of`] has it, and the supplements that came with it.
-    async fn ask_member(
-        &self,
-        id: NodeId,
-        question: &Question,
-        timeout: Duration,
-    ) -> (Option<Option<Report>>, Supplements) {
+    async fn ask_member(&self, id: NodeId, question: &Question, timeout: Duration) -> Replies {
         let body = serde_json::to_vec(question).unwrap_or_default();
         let request = CallRequest::new(SERVICE, "report", body).idempotent().timeout(timeout);
         let sent = self.unix_ms();
@@ -183,7 +177,7 @@ impl Swimring {
             supplements = full.supplements;
             Some(Report { clock_offset_ms: full.report.clock_ms as i64 - between as i64, ..full.report })
         });
-        (answer, supplements)
+        Replies { answers: answer.map(|report| (id, report)).into_iter().collect(), supplements, late: BTreeSet::new() }
     }
 
     /// Puts one question to all other members.

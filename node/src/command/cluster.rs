@@ -51,21 +51,21 @@ pub(super) enum Inquiry {
     Bundle,
 }
 
-/// What the answer to `/cluster` says of the members beyond the frozen [`Overview`].
+/// The releases in the answer to `/cluster`. The frozen [`Overview`] lacks them.
 #[derive(Deserialize)]
-struct Supplements {
-    members: Vec<Supplement>,
+struct Releases {
+    members: Vec<MemberRelease>,
 }
 
 #[derive(Deserialize)]
-struct Supplement {
+struct MemberRelease {
     name: String,
     /// `None` if the member does not answer, or the node that was asked runs 0.1.2 or earlier.
     release: Option<String>,
 }
 
-impl Supplements {
-    fn release_of(&self, name: &str) -> Option<&str> {
+impl Releases {
+    fn of(&self, name: &str) -> Option<&str> {
         self.members.iter().find(|member| member.name == name)?.release.as_deref()
     }
 }
@@ -372,7 +372,7 @@ fn pick<'a>(members: &'a [MemberOverview], rates: &BTreeMap<String, f64>) -> Vec
     picked
 }
 
-fn show_members(members: &[MemberOverview], supplements: &Supplements, rates: &BTreeMap<String, f64>) {
+fn show_members(members: &[MemberOverview], releases: &Releases, rates: &BTreeMap<String, f64>) {
     let names = members.iter().map(|member| member.line.name.len()).max().unwrap_or(0).clamp(4, 18);
     let calls = if rates.is_empty() { "CALLS" } else { "CALLS/S" };
     outln!(
@@ -408,7 +408,7 @@ fn show_members(members: &[MemberOverview], supplements: &Supplements, rates: &B
             shown(data.map(|data| data.entries.to_string())),
             shown(data.map(|data| readable(data.bytes))),
             shown(report.map(|report| duration(report.uptime_s))),
-            shown(supplements.release_of(&line.name).map(plain))
+            shown(releases.of(&line.name).map(plain))
         );
     }
     if picked.len() < members.len() {

@@ -17,9 +17,10 @@ pub(super) fn infer(member: &MemberSeen, formats: Formats) -> Option<&str> {
         Some(report) if report.release != UNNUMBERED => Some(&report.release),
         Some(_) if has_formats => Some("0.1.2"),
         Some(_) => Some("0.1.1"),
-        // 0.1.0 refuses to report. So does a member of any release while it leaves.
-        None if member.answered && !has_formats && member.phase != Phase::Draining => Some("0.1.0"),
-        None => None,
+        None if has_formats => None,
+        // 0.1.0 refuses to report. So does 0.1.1 while it leaves.
+        None if member.answered && member.phase != Phase::Draining => Some("0.1.0"),
+        None => Some("<0.1.2"),
     }
 }
 
@@ -61,11 +62,11 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_silent_overloaded_or_leaving_is_not_taken_for_an_old_one() {
+    fn a_member_that_is_silent_overloaded_or_leaving_shows_only_what_its_formats_prove() {
         let refusing = MemberSeen { report: None, ..member("a") };
         assert_eq!(infer(&refusing, Formats::OWN), None);
-        assert_eq!(infer(&MemberSeen { answered: false, ..refusing.clone() }, Formats::default()), None);
-        assert_eq!(infer(&MemberSeen { phase: Phase::Draining, ..refusing }, Formats::default()), None);
+        assert_eq!(infer(&MemberSeen { answered: false, ..refusing.clone() }, Formats::default()), Some("<0.1.2"));
+        assert_eq!(infer(&MemberSeen { phase: Phase::Draining, ..refusing }, Formats::default()), Some("<0.1.2"));
     }
 
     fn survey(releases: [Option<&str>; 3]) -> Survey {
