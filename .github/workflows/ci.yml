@@ -37,8 +37,10 @@ jobs:
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: .ci/long
-      - if: failure()
+      - if: failure() || cancelled()
         uses: actions/upload-artifact@v4
         with:
           name: logs
-          path: target/long/*.log
+          path: |
+            target/long/*.log
+            tests/fuzz/artifacts

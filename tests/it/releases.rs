@@ -47,6 +47,20 @@ fn the_surface_of_each_release_is_compiled() {
     }
 }
 
+/// The beginning of the BLAKE3 digest of each release's surface.
+const DIGESTS: &[(&str, &str)] =
+    &[("0.1.0", "d4a35320108ca69c"), ("0.1.1", "10325af970c4637b"), ("0.1.2", "c7218a24bff86484")];
+
+/// The compiler suggests edits to these files when the product breaks them.
+#[test]
+fn the_surface_of_a_release_never_changes() {
+    for release in Release::all() {
+        let digest = blake3::hash(release.surface().as_bytes()).to_hex();
+        let recorded = (&*release.number, &digest[..16]);
+        assert!(DIGESTS.contains(&recorded), "{recorded:?} is new or was edited");
+    }
+}
+
 #[test]
 fn a_statement_is_only_given_up_for_a_change_that_the_changelog_lists() {
     let changelog = read("CHANGELOG.md");

@@ -85,13 +85,14 @@ macro_rules! same_type {
 }
 
 /// The struct or variant matches this pattern, and the fields have these types. A pattern without `..` forbids further fields.
+/// The fields are moved out, which a new `impl Drop` would forbid.
 macro_rules! fields {
     ($([$($generics:tt)*])? ($type:ty) where [$($bounds:tt)*], $pattern:pat $(, $field:ident: $field_type:ty)*) => {
         const _: () = {
-            fn check<$($($generics)*)?>(value: &$type) where $($bounds)* {
+            fn check<$($($generics)*)?>(value: $type) where $($bounds)* {
                 if let $pattern = value {
                     let found = ($($field,)*);
-                    let _: ($(&$field_type,)*) = found;
+                    let _: ($($field_type,)*) = found;
                 }
             }
         };
@@ -143,13 +144,19 @@ macro_rules! implements {
     };
 }
 
-/// A program can implement the trait with these methods. They may leave their work to `Inner`.
+/// A type with these supertraits, and no others, can implement the trait with these methods.
 macro_rules! implementable {
-    ($trait:path { $($methods:tt)* }) => {
+    ($trait:path: [$($supertraits:tt)*] { $($methods:tt)* }) => {
         const _: () = {
-            #[derive(Clone, Debug)]
-            struct Own<Inner>(Inner);
-            impl<Inner: $trait + Clone + 'static> $trait for Own<Inner> { $($methods)* }
+            /// It has the traits of `Program`. Methods may leave their work to `Inner`.
+            #[derive(Debug)]
+            struct Own<Program, Inner>(Program, std::marker::PhantomData<fn() -> Inner>);
+            impl<Program: ToOwned, Inner> Clone for Own<Program, Inner> {
+                fn clone(&self) -> Self { loop {} }
+            }
+            impl<Program: $($supertraits)*, Inner: $trait + std::fmt::Debug + 'static> $trait for Own<Program, Inner> {
+                $($methods)*
+            }
         };
     };
 }

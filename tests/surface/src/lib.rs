@@ -6,6 +6,8 @@
 //! **If a line fails, mend the product**, not the line: `compat.rs` keeps old names, and a frozen type gets a new one beside it. The
 //! lines that begin with `// Broken by` were broken by a release before this check existed. CHANGELOG.md tells users of each.
 //!
+//! It does not notice a changed value of a constant, nor an argument that becomes generic, which can leave a caller's types ambiguous.
+//!
 //! The package `recorder` writes the files, once for each release.
 
 #![allow(

@@ -85,8 +85,8 @@ impl Subject<'_> {
         let path = self.path;
         let parameters =
             Parameters { types: vec!["This".into()], bounds: vec![format!("This: {path}")], ..Parameters::default() };
-        if !trait_.bounds.is_empty() {
-            let supertraits = self.writer().bounds(&trait_.bounds)?;
+        let supertraits = self.writer().bounds(&trait_.bounds)?;
+        if !supertraits.is_empty() {
             self.state("implements", &format!("{}: {supertraits}", parameters.around("(This)")));
         }
         if trait_.is_dyn_compatible {
@@ -111,7 +111,7 @@ impl Subject<'_> {
             all.push(method);
         }
         for methods in [required, all] {
-            self.state("implementable", &format!("{path} {{ {} }}", methods.join(" ")));
+            self.state("implementable", &format!("{path}: [{supertraits}] {{ {} }}", methods.join(" ")));
         }
         Ok(())
     }
