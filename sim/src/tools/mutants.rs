@@ -249,6 +249,8 @@ fn cargo(scratch: &Path, command: &str, arguments: &[&str]) -> Result<Output, Mu
         .arg(scratch.join("target"))
         .args(arguments)
         .env("RUSTFLAGS", "-Awarnings")
+        // Optimising across codegen units would recompile most of them for each mutant.
+        .env("CARGO_PROFILE_MUTANT_LTO", "off")
         .output()
         .map_err(failed(&manifest))
 }
