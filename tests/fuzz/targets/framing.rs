@@ -5,6 +5,7 @@ use libfuzzer_sys::fuzz_target;
 
 use self::framing::{Flaw, Framing, HEAD_BYTES_MAX};
 
+#[allow(unfulfilled_lint_expectations, reason = "its types are not exported here")]
 #[path = "../../../node/src/front/framing.rs"]
 mod framing;
 
