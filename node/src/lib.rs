@@ -20,7 +20,7 @@
 //!
 //! A [`Map`] keeps values in the memory of the cluster, through deploys and crashes, and runs [`Method`]s on them.
 //! [`typed`] exchanges serde values instead of
-//! bytes, and [`server::kv`] is a key-value store. [`membership`], [`ring`],
+//! bytes, and `server::kv` is a key-value store, with the feature `runtime`. [`membership`], [`ring`],
 //! [`forwarder`] and [`proto`] make the protocol decisions, without sockets, clocks or threads.
 
 // On docs.rs, each item says which feature it needs.
