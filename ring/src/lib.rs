@@ -15,7 +15,9 @@ extern crate std;
 mod change;
 mod hash;
 mod race;
+mod ranking;
 mod ring;
 
 pub use hash::{Arc, Hashing, KEY_BYTES_MAX, KeyHash, KeyHasher};
+pub use ranking::Ranking;
 pub use ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, ArcMove, EmptyRing, Explained, Placement, Ring, RingMember, ZonedOwner};

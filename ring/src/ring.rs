@@ -176,6 +176,43 @@ impl Owners {
         Some(self.racers[usize::from(index)].clone())
     }
 
+    /// All members, sorted by id.
+    pub(crate) fn members(&self) -> &[RingMember] {
+        &self.members
+    }
+
+    /// See [`Ring::owners`].
+    pub(crate) fn first(&self, arc: Arc, count: usize) -> Vec<ZonedOwner<'_>> {
+        let mut later = self.arrivals(arc);
+        let first_of_zones = self.first_of_zones(&later);
+        later.retain(|other| first_of_zones[self.zone(other.1)] != Some(*other));
+        let first_of_zones: Vec<(Time, u16)> = first_of_zones.into_iter().flatten().collect();
+        let rest = count.saturating_sub(first_of_zones.len());
+        let chosen = smallest(first_of_zones, count).into_iter().chain(smallest(later, rest));
+        let chosen = chosen.map(|(_, owner)| self.member(owner));
+        chosen.map(|member| ZonedOwner { id: member.id, zone: member.zone.as_deref() }).collect()
+    }
+
+    /// The first owner of each zone, by the zone's number.
+    fn first_of_zones(&self, arrivals: &[(Time, u16)]) -> Vec<Option<(Time, u16)>> {
+        let mut first_of_zones = alloc::vec![None; self.zone_count];
+        for &arrival in arrivals {
+            let first: &mut Option<(Time, u16)> = &mut first_of_zones[self.zone(arrival.1)];
+            *first = Some(first.map_or(arrival, |held| held.min(arrival)));
+        }
+        first_of_zones
+    }
+
+    fn zone(&self, owner: u16) -> usize {
+        usize::from(self.zones[usize::from(owner)])
+    }
+
+    /// When each owner's dart arrives at an arc.
+    fn arrivals(&self, arc: Arc) -> Vec<(Time, u16)> {
+        let racers = self.racers.iter().enumerate();
+        racers.map(|(index, racer)| (racer.arrival(arc.0), index as u16)).collect()
+    }
+
     /// The index of the same racer in `other`, or [`VACANT`] if it has none with the same id and weight.
     pub(crate) fn index_in(&self, owner: usize, other: &Self) -> u16 {
         let member = self.member(owner as u16);
@@ -288,59 +325,32 @@ impl Ring {
     /// The first is the owner of the key. Each further one would own the key without those before it. But the first owner
     /// of each zone comes before all others, so that replicas are spread over zones.
     pub fn owners(&self, key: KeyHash, count: usize) -> Vec<ZonedOwner<'_>> {
-        let mut later = self.arrivals(self.arc(key));
-        let first_of_zones = self.first_of_zones(&later);
-        later.retain(|other| first_of_zones[self.zone(other.1)] != Some(*other));
-        let first_of_zones: Vec<(Time, u16)> = first_of_zones.into_iter().flatten().collect();
-        let rest = count.saturating_sub(first_of_zones.len());
-        let chosen = smallest(first_of_zones, count).into_iter().chain(smallest(later, rest));
-        let chosen = chosen.map(|(_, owner)| self.member(owner));
-        chosen.map(|member| ZonedOwner { id: member.id, zone: member.zone.as_deref() }).collect()
+        self.owners.first(self.arc(key), count)
     }
 
     /// The position of a node among the [`owners`](Self::owners) of a key, from 0. `None` if it owns no keys.
     pub fn place(&self, key: KeyHash, id: NodeId) -> Option<usize> {
         let mine = self.owners.index_of(id)?;
-        let all = self.arrivals(self.arc(key));
+        let all = self.owners.arrivals(self.arc(key));
         let mine = all[usize::from(mine)];
         // The first owner of each zone comes before all others.
-        let first_of_zones = self.first_of_zones(&all);
+        let first_of_zones = self.owners.first_of_zones(&all);
         let firsts_before = first_of_zones.iter().flatten().filter(|first| **first < mine).count();
-        if first_of_zones[self.zone(mine.1)] == Some(mine) {
+        if first_of_zones[self.owners.zone(mine.1)] == Some(mine) {
             return Some(firsts_before);
         }
         let before = all.iter().filter(|other| **other < mine).count();
         Some(before + first_of_zones.iter().flatten().count() - firsts_before)
     }
 
-    /// The first owner of each zone, by the zone's number.
-    fn first_of_zones(&self, arrivals: &[(Time, u16)]) -> Vec<Option<(Time, u16)>> {
-        let mut first_of_zones = alloc::vec![None; self.owners.zone_count];
-        for &arrival in arrivals {
-            let first: &mut Option<(Time, u16)> = &mut first_of_zones[self.zone(arrival.1)];
-            *first = Some(first.map_or(arrival, |held| held.min(arrival)));
-        }
-        first_of_zones
-    }
-
-    fn zone(&self, owner: u16) -> usize {
-        usize::from(self.owners.zones[usize::from(owner)])
-    }
-
     /// All owners in the order in which the key's arc prefers them, with the reason.
     pub fn explain(&self, key: KeyHash) -> Vec<Explained> {
-        let order = smallest(self.arrivals(self.arc(key)), usize::MAX);
+        let order = smallest(self.owners.arrivals(self.arc(key)), usize::MAX);
         let explained = |&(arrival, owner): &(Time, u16)| {
             let member = self.member(owner);
             Explained { id: member.id, weight: member.weight, arrival }
         };
         order.iter().map(explained).collect()
-    }
-
-    /// When each owner's dart arrives at an arc.
-    fn arrivals(&self, arc: Arc) -> Vec<(Time, u16)> {
-        let racers = self.owners.racers.iter().enumerate();
-        racers.map(|(index, racer)| (racer.arrival(arc.0), index as u16)).collect()
     }
 
     /// The number of arcs that a node owns.

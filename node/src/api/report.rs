@@ -132,7 +132,8 @@ impl Swimring {
         report.note_late(&view, &replies.late);
         let mut supplements = replies.supplements;
         supplements.retain(|name, _| report.asked.contains_key(name));
-        supplements.insert(self.name().to_string(), Supplement { release: Some(RELEASE.into()) });
+        let gap_members = self.keeper().map(Keeper::gap_members).unwrap_or_default();
+        supplements.insert(self.name().to_string(), Supplement { release: Some(RELEASE.into()), gap_members });
         // The node that asks compares this with the middle of the time that it has waited.
         report.clock_ms = began.midpoint(self.unix_ms()) + sabotage::clock_error_ms();
         FullReport { report, supplements }
@@ -311,7 +312,7 @@ mod tests {
             findings: vec![finding],
             ..Report::default()
         };
-        let supplement = Supplement { release: Some("10.20.30".into()) };
+        let supplement = Supplement { release: Some("10.20.30".into()), ..Supplement::default() };
         let report = FullReport { report, supplements: [("sessions-eu-west-999".into(), supplement)].into() };
         let bytes = serde_json::to_vec(&report).unwrap();
         assert!(bytes.len() * 1_000 < 1 << 20, "{} bytes", bytes.len());

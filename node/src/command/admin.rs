@@ -38,6 +38,7 @@ pub(super) enum Request {
     Log(String),
     Data,
     Resume,
+    GiveUp,
     Keys,
     Leave {
         wait: bool,
@@ -88,6 +89,7 @@ async fn ask(admin: &AdminAddress, token: Option<&str>, request: &Request, body:
         Request::Log(level) => (Method::POST, format!("/log?level={}", encoded(level))),
         Request::Data => (Method::GET, "/data".to_owned()),
         Request::Resume => (Method::POST, "/data/resume".to_owned()),
+        Request::GiveUp => (Method::POST, "/data/give-up".to_owned()),
         Request::Keys => (Method::GET, "/keys".to_owned()),
         Request::Leave { wait } => (Method::POST, format!("/leave?wait={wait}")),
     };
@@ -181,6 +183,7 @@ fn done(request: &Request) -> serde_json::Value {
         Request::Weigh(weight) => serde_json::json!({ "weight": weight }),
         Request::Leave { wait } => serde_json::json!({ "left": wait }),
         Request::Resume => serde_json::json!({ "resumed": true }),
+        Request::GiveUp => serde_json::json!({ "given_up": true }),
         Request::Log(level) => serde_json::json!({ "log": level }),
         _ => serde_json::json!({}),
     }

@@ -469,6 +469,7 @@ pub(crate) fn main() -> ExitCode {
         Command::Weigh { weight, at } => (at, admin::Request::Weigh(weight)),
         Command::Log { level, at } => (at, admin::Request::Log(level)),
         Command::Data { command: Some(DataCommand::Resume(at)), .. } => (at, admin::Request::Resume),
+        Command::Data { command: Some(DataCommand::GiveUp(at)), .. } => (at, admin::Request::GiveUp),
         Command::Data { command: Some(DataCommand::Transfer(asked)), .. } => {
             return exit(transfer::run(&asked).and_then(check_output));
         }
@@ -486,6 +487,8 @@ enum DataCommand {
     /// Let a cluster that starts from saved values go on without the nodes that it waits for; values that only they have are missing
     /// until they start
     Resume(At),
+    /// Take the values that only dead members have for lost, at all nodes; what was written under their keys meanwhile then replaces them
+    GiveUp(At),
 }
 
 /// Prints a manual page.

@@ -14,6 +14,9 @@ use super::report::Report;
 pub(crate) struct Supplement {
     /// The number of its release. For 0.1.2 and earlier, the node that asks fills it in.
     pub(crate) release: Option<String>,
+    /// The lost members that may have values which no present one has. Empty: its store has no gap.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) gap_members: Vec<String>,
 }
 
 /// By the names of the members.
@@ -41,7 +44,8 @@ mod tests {
 
     #[test]
     fn a_node_without_supplements_reads_the_report_and_is_understood() {
-        let supplements = Supplements::from([("a".into(), Supplement { release: Some("0.1.3".into()) })]);
+        let supplements =
+            Supplements::from([("a".into(), Supplement { release: Some("0.1.3".into()), ..Supplement::default() })]);
         let sent = to_value(FullReport { report: report(), supplements }).unwrap();
         assert_eq!(from_value::<Report>(sent).unwrap(), report());
 

@@ -24,7 +24,7 @@ use crate::values::replica::cells::Layout;
 use crate::values::replica::collection::{Collection, Kind as CollectionKind, growth};
 use crate::values::replica::counter::Writer;
 use crate::values::replica::entries::{Change, Entry, KeyValue, PeerId, StoreLimits};
-use crate::values::replica::{self, StoreConfig, Terms};
+use crate::values::replica::{self, Basis, StoreConfig, Terms};
 use crate::values::store::{Copied, Replica, Retry, Step, Store};
 
 /// What a script may use where it would hold up other calls. One that needs more begins again in a thread of its own.
@@ -383,11 +383,12 @@ fn write(replica: &mut Replica, (now, copies): (Instant, u8), start: &Start, cha
         let name = &start.keys[number].1;
         match new {
             New::Deleted => {
-                replica.delete(now, start.place, name, terms(None));
+                replica.remove(now, start.place, name, terms(None), Basis::EarlierValue);
                 true
             }
             New::Whole(value, expires) => {
-                replica.put(now, start.place, replica.allocate(name, value), terms(*expires)).is_ok()
+                let content = replica.allocate(name, value);
+                replica.write(now, start.place, content, terms(*expires), Basis::EarlierValue).is_ok()
             }
             New::Edited(edits, expires) => replica.edit(now, (start.place, name), edits, terms(*expires)).is_ok(),
         }

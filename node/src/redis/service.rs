@@ -24,7 +24,7 @@ use crate::redis::commands::{inline_key, stored_key, tag};
 use crate::runtime::calls::{CallOptions, Calls};
 use crate::runtime::service::{Entry, Request, ServiceError, handler};
 use crate::values::encode;
-use crate::values::replica::{Access, GROUPS_LOG2, entries};
+use crate::values::replica::{Access, Basis, GROUPS_LOG2, entries};
 use crate::values::store::{Caller, Copied, Mode, Replica, Step, Store};
 
 mod shared;
@@ -147,6 +147,8 @@ async fn run_batch(
     let is_shared = !further_clients.is_empty();
     let (mode, bytes_max) = if is_shared { (Mode::Anywhere, calls.body_bytes_max) } else { (Mode::Normal, usize::MAX) };
     drop(calls);
+    // A client that watches keys has read them, and builds on what it has found.
+    let basis = if batch.watched.is_empty() { Basis::Nothing } else { Basis::EarlierValue };
     let run = |replica: &mut Replica, now| {
         let (place, copies) = (request.hash, store.copies());
         let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer: None };
@@ -155,7 +157,7 @@ async fn run_batch(
             return (encode(&Answers::None), Copied::of(replica, keys));
         }
         let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
-        let (replies, copied) = run_all(&mut database, places.iter().copied().zip(commands), further_clients);
+        let (replies, copied) = run_all(&mut database, places.iter().copied().zip(commands), further_clients, basis);
         (shared::encode_within(replies, bytes_max), copied)
     };
     let Step::Done((answers, copied)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
@@ -172,7 +174,7 @@ pub(crate) fn run_now(store: &Store, number: u8, commands: &[(KeyHash, &Command)
         let mut database = Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies, writer: None };
         let split =
             commands.iter().map(|(place, command)| (*place, command.iter().map(|argument| &**argument).collect()));
-        run_all(&mut database, split, &[])
+        run_all(&mut database, split, &[], Basis::Nothing)
     })
 }
 
@@ -181,6 +183,7 @@ fn run_all<'a>(
     database: &mut Database<'_, Caller>,
     commands: impl ExactSizeIterator<Item = (KeyHash, Few<&'a [u8]>)> + Clone,
     further_clients: &[usize],
+    basis: Basis,
 ) -> (Vec<Option<Reply>>, Copied) {
     let (number, is_shared) = (database.number, !further_clients.is_empty());
     if commands.len() > 1 {
@@ -198,7 +201,7 @@ fn run_all<'a>(
             runs = has_room && !delays_others && database.store.access(place) == Access::Served;
         }
         let is_too_much = worked > TOGETHER_WORK_BYTES_MAX || bytes > TOGETHER_ANSWER_BYTES_MAX;
-        let run = || if is_too_much { too_much() } else { database.run(&arguments) };
+        let run = || if is_too_much { too_much() } else { database.run_on(basis, &arguments) };
         let reply = runs.then(run)?;
         count += 1;
         bytes += reply.bytes();

@@ -23,6 +23,9 @@ pub(crate) trait Keeper: Send + Sync + std::fmt::Debug {
     /// How many values there are at a place of the ring, and their bytes.
     fn at(&self, place: KeyHash) -> (usize, usize);
 
+    /// The names of the lost members that may have values which no present one has.
+    fn gap_members(&self) -> Vec<String>;
+
     /// Notes that all members have said that they lack no copies.
     fn note_whole(&self);
 

@@ -235,6 +235,7 @@ impl Admin {
             .route("/log", post(log))
             .route("/data", get(data))
             .route("/data/resume", post(resume))
+            .route("/data/give-up", post(give_up))
             .route("/keys", get(keys))
             .merge(self.metrics.clone().map(metrics_router).unwrap_or_default())
             .with_state(self)
@@ -519,6 +520,17 @@ async fn resume(State(admin): State<Admin>) -> Response {
     match admin.node.store().is_some_and(Store::resume) {
         true => StatusCode::NO_CONTENT.into_response(),
         false => (StatusCode::CONFLICT, "this node waits for no saved values\n").into_response(),
+    }
+}
+
+async fn give_up(State(admin): State<Admin>) -> Response {
+    match admin.node.give_up_gaps().await {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(silent) => {
+            let text =
+                format!("these members have not answered, and keep their gaps: {}; try again\n", silent.join(", "));
+            (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
+        }
     }
 }
 

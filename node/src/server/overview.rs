@@ -411,6 +411,10 @@ async fn explain(State(overviews): State<Overviews>, RawQuery(query): RawQuery) 
     let mut text = sentences(&said, (owner.as_deref(), next_owner.as_deref()), held.as_ref(), &copies);
     let routes: BTreeSet<&String> = said.iter().filter_map(|(_, held)| held.front.as_ref()).collect();
     text.splice(0..0, routes.into_iter().cloned());
+    let awaited = node.store().map(|store| store.awaited_members(Some(hash))).unwrap_or_default();
+    if !awaited.is_empty() {
+        text.push(format!("it is in a gap: its value, if it had one, was only at some of {}", names(&awaited)));
+    }
     let is_known = held.is_some();
     let held = held.unwrap_or_default();
     Json(Explanation {

@@ -75,6 +75,8 @@ pub const SAVED_BYTES: &str = "swimring_saved_bytes";
 pub const UNSAVED_SECONDS: &str = "swimring_unsaved_seconds";
 /// Nodes that this one waits for before it serves saved values.
 pub const AWAITED_NODES: &str = "swimring_awaited_nodes";
+/// Lost members that may have values which no present member has. 0: there is no gap.
+pub const GAP_MEMBERS: &str = "swimring_gap_members";
 /// Whether this node takes keys: 0 or 1.
 pub const READY: &str = "swimring_ready";
 /// Members, by state.
@@ -151,6 +153,7 @@ pub(crate) fn describe() {
     describe_gauge!(SAVED_BYTES, Unit::Bytes, "bytes of the files in which this node saves its values");
     describe_gauge!(UNSAVED_SECONDS, Unit::Seconds, "for how long changes have not reached the disk");
     describe_gauge!(AWAITED_NODES, "nodes that this one waits for before it serves saved values");
+    describe_gauge!(GAP_MEMBERS, "lost members that may have values which no present member has");
     describe_gauge!(READY, "whether this node takes keys");
     describe_gauge!(MEMBERS, "members by state");
     describe_counter!(MEMBERSHIP, "actions and refusals of the membership protocol");
@@ -497,7 +500,8 @@ pub(crate) fn observe_admission(
 }
 
 /// Updates the gauges of the key-value store.
-pub(crate) fn observe_store(counts: &DataCounts) {
+pub(crate) fn observe_store(counts: &DataCounts, gap_members: usize) {
+    gauge!(GAP_MEMBERS).set(gap_members as f64);
     gauge!(ENTRIES_LIMIT).set(counts.entries_max as f64);
     gauge!(ENTRY_BYTES_LIMIT).set(counts.bytes_max as f64);
     let DataCounts { claiming, repairing, offering, .. } = *counts;

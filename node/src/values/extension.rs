@@ -11,7 +11,7 @@ use super::map::waits::Waits;
 use super::map::{keys, later, service, watching, wire};
 use super::replica::MESSAGE_BYTES_MAX_MIN;
 use super::store::loading::{self, Loaded};
-use super::store::{Store, driver};
+use super::store::{Store, driver, gaps};
 use crate::api::builder::{Builder, StartError};
 use crate::api::extension::{Extension, Extensions, Starting};
 use crate::api::node::Swimring;
@@ -55,6 +55,7 @@ impl Extension for Values {
         // A node without a store has to say so to other stores.
         let mut services = vec![
             (driver::SERVICE, driver::service(Arc::clone(&self.first))),
+            (gaps::SERVICE, gaps::service(Arc::clone(&self.first))),
             (loading::SERVICE, loading::service(Arc::clone(&self.first))),
         ];
         if let Some(store) = &self.store {

@@ -158,6 +158,16 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
         self
     }
 
+    /// Makes operations fail with [`MapError::MayBeMissing`] if the value may be at members that are dead or cut off. [`put`](Self::put) and
+    /// [`delete`](Self::delete) still work, because they do not depend on it. Owners that run 0.1.2 or earlier do not refuse.
+    ///
+    /// Default: such a key reads as absent, and what a method makes of it is dropped when the real value returns.
+    #[must_use]
+    pub fn refusing_in_gaps(mut self) -> Self {
+        self.raw.in_gap = wire::InGap::Refuse;
+        self
+    }
+
     /// The value of a key, if it has one.
     ///
     /// # Errors

@@ -19,6 +19,7 @@ use std::time::Duration;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
+use self::barrier::Barrier;
 use self::by_number::ByNumber;
 use self::cells::{Cells, Layout};
 use self::checks::Checks;
@@ -27,6 +28,9 @@ use self::copies::Pending;
 use self::counter::Writer;
 use self::deaths::Deaths;
 use self::entries::{Entries, Entry, KeyValue, PeerId, StoreLimits};
+use self::gaps::Gaps;
+pub(crate) use self::guesses::Basis;
+use self::guesses::EARLIEST_TIME;
 use self::holders::KnownHolders;
 pub use self::merging::Merger;
 use self::missing::Missing;
@@ -41,6 +45,7 @@ use self::wakeups::Wakeups;
 pub use self::wakeups::WatcherId;
 use self::writes::Evictions;
 
+mod barrier;
 mod by_number;
 pub mod cells;
 mod changes;
@@ -52,6 +57,8 @@ pub mod counter;
 pub mod deaths;
 pub mod entity;
 pub mod entries;
+mod gaps;
+mod guesses;
 pub mod history;
 mod holders;
 mod merging;
@@ -175,6 +182,10 @@ pub struct Replica<W> {
     /// The last version at the last check of all groups, if nothing was missing or moving then and the members are still the same.
     calm_at: Option<u64>,
     deaths: Deaths,
+    gaps: Gaps,
+    barrier: Barrier,
+    /// The groups that have to be checked when gaps close.
+    groups_with_guesses: BTreeSet<u16>,
     wakeups: Wakeups<W>,
     merger: Option<Arc<dyn Merger>>,
     evictions: Evictions,
@@ -186,6 +197,8 @@ pub struct Replica<W> {
 impl<W> Replica<W> {
     /// An empty store.
     pub fn new(config: StoreConfig) -> Self {
+        let mut time = SharedTime::default();
+        time.propose(Instant::ORIGIN, EARLIEST_TIME);
         Self {
             entries: Entries::new(config.layout, config.limits, config.seed),
             surroundings: None,
@@ -209,12 +222,15 @@ impl<W> Replica<W> {
             checks: Checks::default(),
             check_all_at: Instant::ORIGIN,
             expects_claims_until: Instant::ORIGIN,
-            time: SharedTime::default(),
+            time,
             last_version: 0,
             writer_id: config.process_id,
             settled: 0,
             calm_at: None,
             deaths: Deaths::default(),
+            gaps: Gaps::default(),
+            barrier: Barrier::default(),
+            groups_with_guesses: BTreeSet::new(),
             wakeups: Wakeups::default(),
             merger: None,
             evictions: Evictions::default(),
@@ -225,7 +241,7 @@ impl<W> Replica<W> {
 
     /// Tells the store its machine's time of day, for the case that no other store knows the time.
     pub fn set_time_of_day(&mut self, now: Instant, time_of_day: Duration) {
-        self.time.propose(now, time_of_day);
+        self.time.propose(now, time_of_day.max(EARLIEST_TIME));
     }
 
     /// The entries.
@@ -236,6 +252,7 @@ impl<W> Replica<W> {
     /// Follows a new view. To be called before any operation runs under it.
     pub fn observe(&mut self, now: Instant, surroundings: Surroundings) {
         self.note_deaths(now, &surroundings);
+        self.note_losses(now, &surroundings);
         let others: BTreeMap<NodeId, (Instance, bool)> =
             surroundings.others.iter().map(|other| (other.0.node, *other)).collect();
         // Two nodes that began alone may both have served all keys.
@@ -277,10 +294,33 @@ impl<W> Replica<W> {
                 *node
             }));
         }
+        self.follow_members(now);
         self.renew_claims(now, before.as_deref());
         self.release_watchers_of_moved_keys();
         self.send_pending(now);
         self.check_all(now);
+    }
+
+    /// Adds the processes that are gone without having left to the gaps, and a new ring. Called before the store follows a view.
+    fn note_losses(&mut self, now: Instant, seen: &Surroundings) {
+        let successors = seen.others.iter().map(|(process, _)| process);
+        let is_replaced =
+            |process: &&Instance| self.peers.get(&process.node).is_some_and(|peer| peer.process != **process);
+        for node in seen.down.iter().chain(successors.filter(is_replaced)).map(|process| process.node) {
+            if let Some(peer) = self.peers.get(&node) {
+                self.gaps.note_lost(now, node, &peer.name);
+            }
+        }
+        if self.surroundings.as_ref().is_none_or(|before| before.ring.digest() != seen.ring.digest()) {
+            self.gaps.note_ring(now, &seen.ring);
+        }
+    }
+
+    /// Learns the names of new members, for reports of gaps. To be called after [`observe`](Self::observe).
+    pub(crate) fn name_peers(&mut self, name_of: impl Fn(NodeId) -> Option<String>) {
+        for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.name.is_empty()) {
+            peer.name = name_of(*node).unwrap_or_default();
+        }
     }
 
     /// Notes which of the other members take the edits of collections. To be called after [`observe`](Self::observe).
@@ -371,7 +411,11 @@ impl<W> Replica<W> {
         let retries = self.retries.first().map(|(at, _)| *at);
         let pending = (!self.pending.is_empty()).then(|| now + copies::SPREAD_AFTER);
         let checks = self.checks.first().map(|(at, _)| *at);
-        [retries, pending, checks, self.entries.next_expiry(), Some(self.check_all_at)].into_iter().flatten().min()
+        let barrier = self.barrier.poll_timeout();
+        [retries, pending, checks, barrier, self.entries.next_expiry(), Some(self.check_all_at)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Whether [`handle_timeout`](Self::handle_timeout) has something to do before `planned`, because of what has just happened.
@@ -385,6 +429,7 @@ impl<W> Replica<W> {
         self.note_restored(now);
         if self.check_all_at <= now {
             self.note_settled();
+            self.gaps.give_up(Some(now));
             self.check_all(now);
             self.checks_routinely = true;
         }
@@ -402,6 +447,7 @@ impl<W> Replica<W> {
         self.missing.expire(now);
         let has_expired = self.sweep(now);
         self.spread_pending(now);
+        self.handle_barrier_timeout(now);
         while let Some((at, node)) = self.retries.first().copied().filter(|(at, _)| *at <= now) {
             self.retries.remove(&(at, node));
             self.ready.insert(node);

@@ -29,6 +29,7 @@ mod contents;
 pub(super) mod driver;
 mod files;
 mod following;
+pub(super) mod gaps;
 pub(super) mod loading;
 mod operations;
 mod saving;

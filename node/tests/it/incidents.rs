@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cuts::{IDLE_TIMEOUT, send_command, start};
-use crate::harness::{Node, Testbed, run, text, wait_for_agreement};
+use crate::harness::{Node, Testbed, eventually, run, text, wait_for_agreement};
 
 /// An operator should know the cause after this time.
 const KNOWN_WITHIN: Duration = Duration::from_secs(10);
@@ -55,6 +55,24 @@ fn with_firewall(testbed: &Testbed) -> [Node; 3] {
     wait_for_agreement(&[&a, &b, &c], 3);
     wait_until_well(&a, 3);
     [a, b, c]
+}
+
+#[test]
+fn values_that_died_with_two_members_are_missed_until_an_operator_gives_them_up() {
+    let testbed = Testbed::new();
+    let a = testbed.start("a", &[]);
+    let mut others = ["b", "c"].map(|name| testbed.start(name, &[&a]));
+    wait_for_agreement(&[&a, &others[0], &others[1]], 3);
+    for node in &mut others {
+        node.process.kill().expect("the process runs");
+    }
+    let admin = a.admin.to_string_lossy();
+    let has_gaps =
+        || text(&run(&["status", "--json", "--admin", &admin]).stdout).contains(r#""gap_members":["b","c"]"#);
+    eventually("status names the members with the missing values", KNOWN_WITHIN * 6, || has_gaps().then_some(()));
+
+    assert_eq!(run(&["data", "give-up", "--admin", &admin]).status.code(), Some(0));
+    eventually("the gaps are gone", KNOWN_WITHIN, || (!has_gaps()).then_some(()));
 }
 
 #[test]
@@ -139,9 +157,7 @@ mod with_sabotage {
         std::fs::create_dir_all(file.join("full")).expect("the directory can be created");
         let c = testbed.start("c", &[&a]);
         wait_for_agreement(&[&a, &b, &c], 3);
-        crate::harness::eventually("b stores what it knows", KNOWN_WITHIN * 2, || {
-            b.log().contains("cannot be stored").then_some(())
-        });
+        eventually("b stores what it knows", KNOWN_WITHIN * 2, || b.log().contains("cannot be stored").then_some(()));
         wait_for_first_line(&a, &["b: the node's state cannot be stored"]);
         assert!(status(&a).0.contains("clock of b"), "the clock is still shown");
     }

@@ -9,6 +9,7 @@ mod duplex;
 mod entities;
 mod eviction;
 mod faults;
+mod gaps;
 mod lifecycle;
 mod long_streams;
 mod maps;

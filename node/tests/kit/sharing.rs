@@ -7,7 +7,7 @@ use swimring::proto::redis::reply::Reply;
 use swimring::{CallRequest, Outcome, Swimring, test_kit};
 
 /// Sends one command for each client to the owner of the first key, as the node of Redis clients does. `None`: there is no answer in time.
-async fn ask(node: &Swimring, commands: &[&[&str]]) -> Option<Vec<Option<Reply>>> {
+pub(super) async fn ask(node: &Swimring, commands: &[&[&str]]) -> Option<Vec<Option<Reply>>> {
     let (mut body, key, further_clients) = (Vec::new(), commands[0][1].to_owned(), Vec::from_iter(1..commands.len()));
     let commands: Vec<Vec<_>> =
         commands.iter().map(|command| command.iter().map(|word| Slice(word.as_bytes())).collect()).collect();

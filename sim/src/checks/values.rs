@@ -174,6 +174,10 @@ impl World {
             (_, Answer::Stored(version)) => self.on_stored(&operation, version),
             (_, Answer::Deleted) => self.on_deleted(&operation),
             (_, Answer::Counted(_)) => self.on_counted(&operation),
+            // In a gap, the deletion of an absent key is stored.
+            (Kind::Delete, Answer::Absent) if !self.is_orderly => {
+                known.deleted_until = known.deleted_until.max(Some(self.now))
+            }
             (Kind::Add, Answer::NotExecuted) => known.additions -= 1,
             (Kind::Delete, Answer::Unknown) => known.deleted_until = known.deleted_until.max(Some(made + DEADLINE)),
             _ => {}

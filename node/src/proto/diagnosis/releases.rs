@@ -70,7 +70,8 @@ mod tests {
     }
 
     fn survey(releases: [Option<&str>; 3]) -> Survey {
-        let supplements = releases.map(|release| Supplement { release: release.map(Into::into) });
+        let supplements =
+            releases.map(|release| Supplement { release: release.map(Into::into), ..Supplement::default() });
         let supplements: Supplements = ["a", "b", "c"].map(String::from).into_iter().zip(supplements).collect();
         Survey { situation: situation(), supplements }
     }

@@ -1,10 +1,10 @@
 //! All that the members have said. It is what may grow around the frozen [`Situation`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swimring_membership::Formats;
 
-use super::{Problem, Situation, releases};
+use super::{Problem, Severity, Situation, names, problem, releases};
 use crate::proto::supplement::Supplements;
 use crate::proto::view::View;
 
@@ -36,8 +36,22 @@ impl Survey {
     /// Everything that an operator should know, the most important first.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let mut found = self.situation.problems();
+        found.extend(self.gaps());
         found.extend(self.mixed_releases());
         found.sort_by_key(|problem| problem.severity);
         found
+    }
+
+    fn gaps(&self) -> Option<Problem> {
+        let lost: BTreeSet<&String> =
+            self.supplements.values().flat_map(|supplement| &supplement.gap_members).collect();
+        if lost.is_empty() {
+            return None;
+        }
+        let lost = Vec::from_iter(lost);
+        let text = format!("the values of some keys may be missing: they were only at {}", names(&lost));
+        let advice = "bring these members back; until then such keys read as absent, and what is built on that gives way to the real \
+                      values. If the members are lost for good, run `swimring data give-up`";
+        Some(problem(Severity::Warning, "gaps", &lost, text, advice))
     }
 }

@@ -8,6 +8,7 @@ use super::glob::Pattern;
 use super::inline_key;
 use super::reply::Reply;
 use super::run::{Answer, Database, full, integer, syntax_error, wrong_kind};
+use crate::values::replica::Basis;
 use crate::values::replica::collection::{Collection, Edit, Element, Kind, encode_edits, growth};
 use crate::values::replica::entries::Entry;
 
@@ -48,7 +49,7 @@ impl<W> Database<'_, W> {
         held.apply(edits);
         match held.len() {
             0 => _ = self.remove(key),
-            _ => self.put_stored(key, &held.encode(), expires)?,
+            _ => self.put_stored(key, &held.encode(), expires, Basis::EarlierValue)?,
         }
         Ok(held.len())
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::reply::Reply;
 use super::run::{Answer, Database, integer, syntax_error};
+use crate::values::replica::Basis;
 
 /// The command for everything that a key has: the value, the milliseconds until it expires or -1, and the version.
 pub const DUMP: &str = "SWIMRING.DUMP";
@@ -43,7 +44,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
                 return Ok(Reply::Integer(0));
             }
             if *new != key {
-                database.put_stored(new, &value, expires)?;
+                database.put_stored(new, &value, expires, basis(replaces))?;
                 if name != "COPY" {
                     database.remove(key);
                 }
@@ -60,8 +61,13 @@ fn restore<W>(database: &mut Database<'_, W>, key: &[u8], arguments: &[&[u8]]) -
         return Ok(Reply::Integer(0));
     }
     let left = u64::try_from(integer(left)?).ok().map(Duration::from_millis);
-    database.put_stored(key, value, left.map(|left| database.now + left))?;
+    database.put_stored(key, value, left.map(|left| database.now + left), basis(condition.is_empty()))?;
     Ok(Reply::Integer(database.version(key) as i64))
+}
+
+/// What the write of the new name depends on, if it `replaces` any value there, or needs the name to be free.
+fn basis(replaces: bool) -> Basis {
+    if replaces { Basis::Nothing } else { Basis::EarlierValue }
 }
 
 /// The answer if there is nothing to rename.

@@ -12,7 +12,7 @@ use super::{hashes, inline_key, lists, renames, sets, sorted_sets};
 use crate::values::replica::collection::Kind;
 use crate::values::replica::counter::{COUNTER, Counter, Writer};
 use crate::values::replica::entries::Entry;
-use crate::values::replica::{Replica, Terms};
+use crate::values::replica::{Basis, Replica, Terms};
 
 /// The first byte of a stored value: what kind of value it is. The rest is the value.
 pub(super) const TEXT: u8 = 0;
@@ -47,13 +47,18 @@ pub struct Database<'a, W> {
 impl<W> Database<'_, W> {
     /// Runs a command. `arguments` begins with its name.
     pub fn run(&mut self, arguments: &[&[u8]]) -> Reply {
+        self.run_on(Basis::Nothing, arguments)
+    }
+
+    /// Like [`run`](Self::run). `basis`: whether the client has read the key before, so that even `SET` and `DEL` depend on its value.
+    pub(crate) fn run_on(&mut self, basis: Basis, arguments: &[&[u8]]) -> Reply {
         let Some((name, arguments)) = arguments.split_first() else { return syntax_error() };
         let upper = name.iter().any(u8::is_ascii_lowercase).then(|| name.to_ascii_uppercase());
         let name = std::str::from_utf8(upper.as_deref().unwrap_or(name)).unwrap_or_default();
-        self.dispatch(name, arguments).unwrap_or_else(|error| error)
+        self.dispatch(name, arguments, basis).unwrap_or_else(|error| error)
     }
 
-    fn dispatch(&mut self, name: &str, arguments: &[&[u8]]) -> Answer {
+    fn dispatch(&mut self, name: &str, arguments: &[&[u8]], basis: Basis) -> Answer {
         let Some((key, rest)) = arguments.split_first() else { return Err(syntax_error()) };
         match (name, rest) {
             ("GET", []) => Ok(self.text(key)?.map_or(Reply::Null, Reply::text)),
@@ -63,13 +68,13 @@ impl<W> Database<'_, W> {
                 Ok(held)
             }
             ("GETEX", options) => self.get_and_expire(key, options),
-            ("GETSET", [value]) => self.set(key, value, &[b"GET"]),
-            ("SET", [value, options @ ..]) => self.set(key, value, options),
-            ("SETNX", [value]) => Ok(Reply::Integer(i64::from(self.set(key, value, &[b"NX"])? != Reply::Null))),
+            ("GETSET", [value]) => self.set(key, value, &[b"GET"], basis),
+            ("SET", [value, options @ ..]) => self.set(key, value, options, basis),
+            ("SETNX", [value]) => Ok(Reply::Integer(i64::from(self.set(key, value, &[b"NX"], basis)? != Reply::Null))),
             ("SETEX" | "PSETEX", [time, value]) => {
                 let unit = if name == "SETEX" { &b"EX"[..] } else { b"PX" };
                 let left = self.time_left(unit, time, &name.to_ascii_lowercase())?;
-                self.set_for(key, value, left).map(|()| Reply::ok())
+                self.set_for(key, value, left, basis).map(|()| Reply::ok())
             }
             ("APPEND", [more]) => {
                 let (value, expires) = (self.text(key)?.unwrap_or_default(), self.expires(key));
@@ -90,7 +95,7 @@ impl<W> Database<'_, W> {
                 self.add(key, by)
             }
             ("INCRBYFLOAT", [by]) => self.add_float(key, by),
-            ("DEL" | "UNLINK", []) => Ok(Reply::Integer(self.remove(key).into())),
+            ("DEL" | "UNLINK", []) => Ok(Reply::Integer(self.delete(key, basis).into())),
             ("EXISTS" | "TOUCH", []) => Ok(Reply::Integer(self.entry(key).is_some().into())),
             (VERSION, []) => Ok(Reply::Integer(self.version(key) as i64)),
             ("TYPE", []) => Ok(Reply::Status(self.entry(key).map_or("none", kind_of).into())),
@@ -176,32 +181,55 @@ impl<W> Database<'_, W> {
         Terms { expires, copies: self.copies, awaits_copies: true }
     }
 
+    /// Stores a value that builds on the earlier one.
     pub(super) fn put(&mut self, key: &[u8], kind: u8, value: &[u8], expires: Option<Instant>) -> Result<(), Reply> {
+        self.write(key, kind, value, expires, Basis::EarlierValue)
+    }
+
+    fn write(
+        &mut self,
+        key: &[u8],
+        kind: u8,
+        value: &[u8],
+        expires: Option<Instant>,
+        basis: Basis,
+    ) -> Result<(), Reply> {
         self.work(value.len());
         let mut head = inline_key(self.number, key);
         head.push(kind);
         // The kind is allocated as the end of the key, so that the value is copied once.
         let content = self.store.content(&head, value).with_key_of(head.len() - 1);
-        let stored = self.store.put(self.now, self.place, content, self.terms(expires));
+        let stored = self.store.write(self.now, self.place, content, self.terms(expires), basis);
         stored.map(|_| ()).map_err(|_| full())
     }
 
-    /// Like [`put`](Self::put), with a value that begins with its kind.
-    pub(super) fn put_stored(&mut self, key: &[u8], value: &[u8], expires: Option<Instant>) -> Result<(), Reply> {
+    /// Stores a value that begins with its kind.
+    pub(super) fn put_stored(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires: Option<Instant>,
+        basis: Basis,
+    ) -> Result<(), Reply> {
         let (kind, value) = value.split_first().ok_or_else(syntax_error)?;
-        self.put(key, *kind, value, expires)
+        self.write(key, *kind, value, expires, basis)
     }
 
     /// Stores a text. A number under a key without a value begins a counter, as rate limiters do.
-    fn put_text(&mut self, key: &[u8], value: &[u8], expires: Option<Instant>) -> Result<(), Reply> {
+    fn put_text(&mut self, key: &[u8], value: &[u8], expires: Option<Instant>, basis: Basis) -> Result<(), Reply> {
         match number(value).filter(|_| self.entry(key).is_none()) {
-            Some(start) => self.put(key, COUNTER, &Counter::begin(self.origin(key), start).encode(), expires),
-            None => self.put(key, TEXT, value, expires),
+            Some(start) => self.write(key, COUNTER, &Counter::begin(self.origin(key), start).encode(), expires, basis),
+            None => self.write(key, TEXT, value, expires, basis),
         }
     }
 
+    /// Removes the value that a command has found.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
-        self.store.delete(self.now, self.place, &inline_key(self.number, key), self.terms(None))
+        self.delete(key, Basis::EarlierValue)
+    }
+
+    fn delete(&mut self, key: &[u8], basis: Basis) -> bool {
+        self.store.remove(self.now, self.place, &inline_key(self.number, key), self.terms(None), basis)
     }
 
     /// Stores the value of a key again, with another time of expiry.
@@ -215,7 +243,7 @@ impl<W> Database<'_, W> {
         self.put(key, kind, &value, expires)
     }
 
-    fn set(&mut self, key: &[u8], value: &[u8], options: &[&[u8]]) -> Answer {
+    fn set(&mut self, key: &[u8], value: &[u8], options: &[&[u8]], basis: Basis) -> Answer {
         let (mut time, mut condition, mut keeps, mut gets) = (None, None, false, false);
         let mut options = options.iter();
         while let Some(option) = options.next() {
@@ -239,19 +267,20 @@ impl<W> Database<'_, W> {
             return Ok(if gets { held } else { Reply::Null });
         }
         let expires = keeps.then(|| self.expires(key)).flatten();
+        let basis = if condition.is_some() { Basis::EarlierValue } else { basis };
         match time {
-            Some(left) => self.set_for(key, value, left)?,
-            None => self.put_text(key, value, expires)?,
+            Some(left) => self.set_for(key, value, left, basis)?,
+            None => self.put_text(key, value, expires, basis)?,
         }
         Ok(held)
     }
 
     /// Stores a value for a time. `None`: the time is over.
-    fn set_for(&mut self, key: &[u8], value: &[u8], left: Option<Duration>) -> Result<(), Reply> {
+    fn set_for(&mut self, key: &[u8], value: &[u8], left: Option<Duration>, basis: Basis) -> Result<(), Reply> {
         match left {
-            Some(left) => self.put_text(key, value, Some(self.now + left)),
+            Some(left) => self.put_text(key, value, Some(self.now + left), basis),
             None => {
-                self.remove(key);
+                self.delete(key, basis);
                 Ok(())
             }
         }

@@ -21,7 +21,7 @@ use crate::runtime::calls::CallOptions;
 use crate::runtime::service::{self, Request, ServiceError, handler};
 use crate::values::encode;
 use crate::values::replica::counter::KEYS_WITH_KINDS;
-use crate::values::replica::entity::{Entity, MARK};
+use crate::values::replica::entity::{MARK, is_removed};
 use crate::values::replica::entries::Entry;
 use crate::values::replica::{Access, GROUPS_LOG2};
 use crate::values::store::{Replica, Store};
@@ -171,11 +171,6 @@ pub(super) fn is_entity(key: &[u8]) -> bool {
     key.first().is_some_and(|first| *first >= MARK)
 }
 
-/// Whether only the answers to recent calls are left of an entity.
-pub(super) fn is_removed(key: &[u8], value: &[u8]) -> bool {
-    is_entity(key) && matches!(Entity::of(value), Entity { value: None, due: None, .. })
-}
-
 /// The page that begins at `from`. Asks all owners, and again while the members change.
 pub(crate) async fn page(node: &Swimring, from: &Position, allow_dead: bool) -> Result<Page, String> {
     let give_up = tokio::time::Instant::now() + PATIENCE;
@@ -187,6 +182,13 @@ pub(crate) async fn page(node: &Swimring, from: &Position, allow_dead: bool) -> 
             return Err(format!(
                 "these members are dead or cut off, and may have values that no other member has: {dead}; start them \
                  again, or use --allow-dead to export what the others have"
+            ));
+        }
+        let awaited = node.store().map(|store| store.awaited_members(None)).unwrap_or_default().join(", ");
+        if !allow_dead && !awaited.is_empty() {
+            return Err(format!(
+                "values may be missing that only these members have: {awaited}; bring them back, or run `swimring data give-up` \
+                 if they are lost for good, or use --allow-dead to export what the others have"
             ));
         }
         match attempt {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::{Formats, Instant, NodeId, State, codec};
 use swimring_ring::KeyHash;
 
-use super::export::{is_entity, is_removed, other_encoding};
+use super::export::{is_entity, other_encoding};
 use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
 use crate::api::node::Swimring;
 use crate::proto::view::View;
@@ -19,9 +19,9 @@ use crate::runtime::calls::CallOptions;
 use crate::runtime::service::{Entry, Request, ServiceError, handler};
 use crate::values::encode;
 use crate::values::replica::counter::KEYS_WITH_KINDS;
-use crate::values::replica::entity::{Entity, Notes};
+use crate::values::replica::entity::{Entity, Notes, is_removed};
 use crate::values::replica::entries::COPIES_MAX;
-use crate::values::replica::{Access, Terms};
+use crate::values::replica::{Access, Basis, Terms};
 use crate::values::store::{Copied, Replica, Store, content};
 
 pub(crate) const SERVICE: &str = "swimring.import";
@@ -123,10 +123,12 @@ impl Owner<'_> {
         let own = record.copies.filter(|_| !key.starts_with(b"\x02kv")).map(|copies| copies.min(COPIES_MAX as u8));
         let terms = Terms { expires, copies: own.unwrap_or(self.copies), awaits_copies: true };
         let entity = is_entity(key).then(|| as_new_write(replica, now, place, record));
-        if replica.put(now, place, content(key, entity.as_ref().unwrap_or(&record.value.0)), terms).is_err() {
+        let content = content(key, entity.as_ref().unwrap_or(&record.value.0));
+        let basis = if self.batch.replace { Basis::Nothing } else { Basis::EarlierValue };
+        if replica.write(now, place, content, terms, basis).is_err() {
             return Some(Verdict::Skipped(Reason::Full));
         }
-        other.inspect(|other| _ = replica.delete(now, place, other, terms));
+        other.inspect(|other| _ = replica.remove(now, place, other, terms, basis));
         Some(Verdict::Stored)
     }
 }

@@ -49,6 +49,10 @@ pub enum MapError {
     /// The operation needs all members to be upgraded, and the member with this name is not. Nothing has changed.
     #[error("the member {0} runs 0.1.1 or earlier, which lacks this operation: upgrade all members first")]
     EarlierRelease(String),
+    /// The value may be at members that are dead or cut off, and the map [refuses](super::Map::refusing_in_gaps) to take it for absent.
+    /// Nothing has changed.
+    #[error("the value may be at members that are dead or cut off")]
+    MayBeMissing,
 }
 
 impl MapError {
@@ -72,6 +76,7 @@ impl From<Failure> for MapError {
             Failure::TooManyTimers => Self::TooManyTimers,
             Failure::Busy => Self::Busy,
             Failure::AnswerLost => Self::AnswerLost,
+            Failure::MayBeMissing => Self::MayBeMissing,
         }
     }
 }

@@ -76,6 +76,7 @@ impl Failure {
             Self::Unencodable(_) => "a value or an argument cannot be encoded",
             Self::Panicked => "the function has panicked",
             Self::NotReadOnly | Self::TooManyTimers | Self::Busy | Self::AnswerLost => "it breaks a limit",
+            Self::MayBeMissing => "the value may be at members that are lost",
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::upgrade::EarlierMembers;
 use super::waits::lock;
-use super::wire::{Action, Operation, SERVICE};
+use super::wire::{Action, InGap, Operation, SERVICE};
 use super::{Copies, Encoding, MapError};
 use crate::api::node::{CALL_TIMEOUT, Swimring};
 use crate::api::typed::CallError;
@@ -89,12 +89,22 @@ pub(super) struct RawMap {
     pub(super) ttl: Option<Duration>,
     pub(super) timeout: Duration,
     pub(super) encoding: Encoding,
+    pub(super) in_gap: InGap,
 }
 
 impl RawMap {
     pub(super) fn new(node: Swimring, name: Cow<'static, str>) -> Self {
         let (shared, copies) = (Arc::clone(&node.values().sending), Copies::Before(1));
-        Self { node, shared, name, copies, ttl: None, timeout: CALL_TIMEOUT, encoding: Encoding::Named }
+        Self {
+            node,
+            shared,
+            name,
+            copies,
+            ttl: None,
+            timeout: CALL_TIMEOUT,
+            encoding: Encoding::Named,
+            in_gap: InGap::Guess,
+        }
     }
 
     /// Checks that all members understand entities.
@@ -151,7 +161,7 @@ impl RawMap {
         };
         let (ttl_ms, idempotent) =
             (self.ttl.map(|ttl| ttl.as_millis().min(u64::MAX.into()) as u64), action.is_repeatable());
-        let operation = encode(&Operation { map: &self.name, copies, ttl_ms, action });
+        let operation = encode(&(Operation { map: &self.name, copies, ttl_ms, action }, self.in_gap));
         CallOptions::new(SERVICE, key.to_vec(), operation, self.timeout).idempotent(idempotent)
     }
 

@@ -9,11 +9,11 @@ use super::Encoding;
 use super::change::{Change, Decision, Write};
 use super::functions::Functions;
 use super::stored::{StoredKeys, found};
-use super::wire::{Action, Failure, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
+use super::wire::{Action, Failure, InGap, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
 use crate::runtime::service::{Entry, Request, ServiceError, handler};
 use crate::values::encode;
 use crate::values::replica::entity::NO_NOTES;
-use crate::values::replica::entries;
+use crate::values::replica::{Basis, entries};
 use crate::values::store::{Copied, Mode, Replica, Retry, Step, Store, content_with_head};
 
 /// How many locks the keys share. A method delays the operations of other keys that have the same one.
@@ -37,12 +37,13 @@ pub(crate) fn service(store: Store, functions: Functions) -> Entry {
 
 impl Owner {
     async fn serve(self: Arc<Self>, request: Request) -> Result<Bytes, ServiceError> {
-        let operation: Operation<'_> =
-            codec::decode_long(&request.body).map_err(|_| "this is not an operation of a map")?;
+        let (operation, mut appended): (Operation<'_>, _) =
+            codec::decode_long_prefix(&request.body).map_err(|_| "this is not an operation of a map")?;
+        let in_gap = codec::decode_appended(&mut appended);
         if !(1..=MAP_NAME_BYTES_MAX).contains(&operation.map.len()) {
             return Err("the name of the map is too long".into());
         }
-        let attempt = || std::future::ready(self.attempt(&request, &operation));
+        let attempt = || std::future::ready(self.attempt(&request, &operation, in_gap));
         let Step::Done(((reply, has_written), copied)) = Store::retry(attempt).await else {
             let answered = Box::pin(self.store.pass_on(SERVICE, &request, operation.action.is_repeatable())).await?;
             return answered.ok_or_else(|| "the key has moved to a node without maps".into());
@@ -65,8 +66,19 @@ impl Owner {
     }
 
     /// The most frequent operations take the lock of the store once, and copy no entry.
-    fn attempt(&self, request: &Request, operation: &Operation<'_>) -> Result<(Answered, Copied), Retry> {
+    fn attempt(
+        &self,
+        request: &Request,
+        operation: &Operation<'_>,
+        in_gap: InGap,
+    ) -> Result<(Answered, Copied), Retry> {
         let keys = StoredKeys::new(request.hash, operation.map, &request.key);
+        if in_gap == InGap::Refuse && operation.action.basis() == Basis::EarlierValue {
+            let may_be_missing = |replica: &mut Replica, _| keys.may_be_missing(replica, operation.copies.0);
+            if let (true, copied) = self.store.attempt(request, &keys.both, Mode::Normal, may_be_missing)? {
+                return Ok(((Ok(encode(&Reply::Failed(Failure::MayBeMissing))), false), copied));
+            }
+        }
         match operation.action {
             Action::Get => {
                 return self.store.attempt(request, &keys.both, Mode::Normal, |replica, now| {
@@ -113,7 +125,9 @@ impl Owner {
         if let Some((new, terms)) = change.overdue_timer(request.received)
             && self
                 .store
-                .write(request, &keys.both, &versions, |replica, now| keys.set(replica, now, new, terms))?
+                .write(request, &keys.both, &versions, |replica, now| {
+                    keys.set(replica, now, new, terms, Basis::EarlierValue)
+                })?
                 .0
                 .is_ok()
         {
@@ -140,7 +154,7 @@ fn write(
     if is_strict && !replica.has_holders(keys.place, copies) {
         return (Ok(encode(&Reply::TooFewCopies)), false);
     }
-    match keys.set(replica, now, new, terms) {
+    match keys.set(replica, now, new, terms, operation.action.basis()) {
         Ok(version) => (Ok(reply.unwrap_or_else(|| encode(&Reply::Stored(version)))), true),
         Err(entries::Full) => (Ok(encode(&Reply::Full)), false),
     }

@@ -11,7 +11,7 @@ use super::wire::Reply;
 use crate::values::encode;
 use crate::values::replica::entity::{Entity, MARK, Notes};
 use crate::values::replica::entries::{Entry, Full, KeyValue};
-use crate::values::replica::{Replica, Terms};
+use crate::values::replica::{Basis, Replica, Terms};
 
 /// The two stored keys of a key. They have the same place, so a change of both is copied as a whole.
 pub(super) struct StoredKeys {
@@ -44,6 +44,11 @@ impl StoredKeys {
         }
     }
 
+    /// Whether the key has no real entry here, and may have one at members that are lost.
+    pub(super) fn may_be_missing<W>(&self, replica: &Replica<W>, copies: u8) -> bool {
+        self.both.iter().all(|key| replica.may_lack(self.place, key, copies))
+    }
+
     /// Stores a new entry, if there is one, and deletes what else the key has. Returns the new version.
     pub(super) fn set<W>(
         &self,
@@ -51,11 +56,12 @@ impl StoredKeys {
         now: Instant,
         new: Option<KeyValue>,
         terms: Terms,
+        basis: Basis,
     ) -> Result<u64, Full> {
         let first = new.as_ref().map(|content| content.key()[0]);
-        let version = new.map(|content| replica.put(now, self.place, content, terms)).transpose()?;
+        let version = new.map(|content| replica.write(now, self.place, content, terms, basis)).transpose()?;
         for other in self.both.iter().filter(|key| Some(key[0]) != first) {
-            replica.delete(now, self.place, other, terms);
+            replica.remove(now, self.place, other, terms, basis);
         }
         Ok(version.unwrap_or(0))
     }

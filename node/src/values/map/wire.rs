@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::codec::Slice;
 
 use super::encoding::Encoding;
+use crate::values::replica::Basis;
 use crate::values::replica::entity::CallId;
 
 /// The service of all maps.
@@ -53,7 +54,23 @@ pub(crate) enum Action<'a> {
     Rewrite(Encoding, #[serde(borrow)] Slice<'a>, u64),
 }
 
+/// What an operation does if its key is in a gap. It follows the [`Operation`], since 0.1.3.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) enum InGap {
+    #[default]
+    Guess,
+    Refuse,
+}
+
 impl Action<'_> {
+    /// What its result depends on.
+    pub(super) fn basis(&self) -> Basis {
+        match self {
+            Self::Put(_, None) | Self::PutNamed(_, None) | Self::Delete => Basis::Nothing,
+            _ => Basis::EarlierValue,
+        }
+    }
+
     /// Whether it may be sent again if its outcome is not known.
     pub(super) fn is_repeatable(&self) -> bool {
         !matches!(
@@ -104,6 +121,8 @@ pub(crate) enum Failure {
     TooManyTimers,
     Busy,
     AnswerLost,
+    /// Only for [`InGap::Refuse`].
+    MayBeMissing,
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use swimring_ring::{KeyHash, Ring};
 
 use super::cells::numbers;
 use super::entries::{Entry, PeerId};
-use super::message::{self, Cursor, HeldGroup, Item, Items, Response};
+use super::message::{self, Appended, Cursor, HeldGroup, Item, Items, Response};
 use super::peer::{Kind, Peer};
 use super::{MESSAGE_BYTES, Replica, Sent};
 
@@ -271,7 +271,9 @@ impl<W> Replica<W> {
         }
         let mut response =
             message::encode_long(&Response::Have { time, groups: held, items: items.list(now) }, 0, bytes);
-        codec::encode(&(self.missing.told(now), self.history(now)), &mut response);
+        let appended =
+            Appended { missing: self.missing.told(now), history: self.history(now), outages: self.gaps.told(now) };
+        codec::encode(&appended, &mut response);
         response
     }
 

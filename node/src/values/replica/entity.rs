@@ -25,6 +25,12 @@ pub fn split_key(stored: &[u8]) -> Option<(&str, &[u8])> {
     Some((std::str::from_utf8(map).ok()?, key))
 }
 
+/// Whether only the answers to recent calls are left of an entity.
+pub(crate) fn is_removed(key: &[u8], bytes: &[u8]) -> bool {
+    key.first().is_some_and(|first| *first >= MARK)
+        && matches!(Entity::of(bytes), Entity { value: None, due: None, .. })
+}
+
 /// When the first timer of an entry is due.
 pub(super) fn due(content: &KeyValue) -> Option<u64> {
     content.key().first().filter(|first| **first >= MARK).and_then(|_| Entity::of(content.value()).due)

@@ -23,6 +23,7 @@ use self::group::Group;
 pub(crate) use self::open::{Base, Edited, Lacked};
 use super::cells::Layout;
 use super::entity;
+use super::guesses::written_at;
 use super::saving::log::Log;
 
 mod content;
@@ -331,6 +332,16 @@ impl Entries {
         group.position_of(number, &self.hasher).map(|at| &mut group.entries[at])
     }
 
+    /// Gives the entry of the key with this number a higher version, which no other process has yet.
+    pub(super) fn raise_version(&mut self, group: usize, number: u64, version: u64) {
+        let group = &mut self.groups[group];
+        let Some(entry) = group.position_of(number, &self.hasher).map(|at| &mut group.entries[at]) else { return };
+        debug_assert!(version > entry.version);
+        entry.version = version;
+        entry.forget_all();
+        self.log.put(entry);
+    }
+
     /// The group of a place.
     pub fn group_of(&self, place: KeyHash) -> usize {
         self.layout.group_of(place)
@@ -530,7 +541,7 @@ impl Entries {
                 true
             }
             true if entry.is_deleted || too_many => {
-                forgotten = forgotten.max(entry.version);
+                forgotten = forgotten.max(written_at(entry.version));
                 false
             }
             true => {

@@ -10,6 +10,7 @@ use swimring_ring::KeyHash;
 
 use super::entity::{self, Entity};
 use super::entries::{Base, Change, Edited, Entry, Full, Merged, PeerId};
+use super::guesses::{is_guess, written_at};
 use super::message::Item;
 use super::peer::VersionRef;
 use super::{Access, FRAME_BYTES, Replica, collection, counter};
@@ -31,10 +32,7 @@ impl<W> Replica<W> {
         if item.key.0.len() > usize::from(u16::MAX) {
             return Err(Full);
         }
-        // Versions are times. With a clock behind them, this node would give the next number to its changes, and another node the same
-        // one to its own.
-        self.time.hear(now, item.version);
-        self.last_version = self.last_version.max(item.version);
+        self.hear_version(now, item.version);
         let (place, key, value) = (KeyHash(item.place), item.key.0, item.value.0);
         if self.is_left_to_owner(now, item) {
             // The check offers the owner what this node has.
@@ -48,7 +46,12 @@ impl<W> Replica<W> {
             self.checks.add(now, self.group(place));
             return Ok(Merged::Older);
         }
-        let merged = self.entries.compare(place, key, (item.version, item.is_deleted, value));
+        let merged = match self.compare_guess_with_deletion(now, item) {
+            // Callers wait for copies of the deletion, and a lower version would not count for them.
+            Some(Merged::Newer) if self.pending.get(self.entries.key_number(key)).is_some() => return Err(Full),
+            Some(merged) => merged,
+            None => self.entries.compare(place, key, (item.version, item.is_deleted, value)),
+        };
         if merged == Merged::Newer {
             let content = self.content(key, value);
             let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
@@ -63,6 +66,13 @@ impl<W> Replica<W> {
         Ok(merged)
     }
 
+    /// Versions are times. With a clock behind them, this node would give the next number to its changes, and another node the same one to
+    /// its own.
+    fn hear_version(&mut self, now: Instant, version: u64) {
+        self.time.hear(now, written_at(version));
+        self.last_version = self.last_version.max(written_at(version));
+    }
+
     /// Like [`merge`](Self::merge), for an item whose value is edits. Refuses them if this node has an earlier version than they apply to.
     pub(super) fn merge_edits(
         &mut self,
@@ -71,8 +81,7 @@ impl<W> Replica<W> {
         base: Base,
         from: Option<PeerId>,
     ) -> Result<Merged, Full> {
-        self.time.hear(now, item.version);
-        self.last_version = self.last_version.max(item.version);
+        self.hear_version(now, item.version);
         let (place, key, edits) = (KeyHash(item.place), item.key.0, item.value.0);
         let Item { version, writes, copies, .. } = *item;
         let held = self.entries.find(place, key).ok_or(Full)?;
@@ -104,7 +113,7 @@ impl<W> Replica<W> {
     /// A new version with the content of two that were written apart. `None` if the later of them has everything.
     fn join(&mut self, now: Instant, item: &Item<'_>) -> Option<Change> {
         let (place, key) = (KeyHash(item.place), item.key.0);
-        let held = self.entries.get(now, place, key).filter(|_| !item.is_deleted && item.ttl_ms != Some(0))?;
+        let held = self.entries.get(now, place, key).filter(|_| item.is_live())?;
         let (earlier, later, expires) = match item.version > held.version() {
             true => (held.content().value(), item.value.0, item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl))),
             false => (item.value.0, held.content().value(), held.expires()),
@@ -116,7 +125,8 @@ impl<W> Replica<W> {
         let (writes, copies) = (held.writes().max(item.writes), held.copies().max(item.copies));
         let content = (self.config.allocate)(key, &joined);
         // Not just the next number: two nodes that join different values must not give them the same version.
-        let version = self.next_version(now);
+        let are_guesses = is_guess(held.version()) && is_guess(item.version);
+        let version = if are_guesses { self.next_guess(now, place) } else { self.next_version(now) };
         Some(Change { place, content, version, expires, writes, copies, is_deleted: false })
     }
 

@@ -9,6 +9,7 @@ use swimring_membership::Instant;
 use swimring_membership::codec::{self, Malformed, Slice};
 
 use super::entries::{Base, Entry, Lacked};
+use super::gaps::ToldOutage;
 pub use super::missing::Told;
 use super::saving::History;
 
@@ -150,6 +151,11 @@ pub struct Item<'a> {
 }
 
 impl<'a> Item<'a> {
+    /// Whether it has a value that has not expired.
+    pub(super) fn is_live(&self) -> bool {
+        !self.is_deleted && self.ttl_ms != Some(0)
+    }
+
     /// An entry with this value. `ttl_ms` says how it expires.
     pub(super) fn of(entry: &'a Entry, value: &'a [u8], ttl_ms: impl FnOnce(Instant) -> u64) -> Self {
         Self {
@@ -250,16 +256,24 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
 /// # Errors
 /// If the bytes are not a response.
 pub fn decode_response(bytes: &[u8]) -> Result<(Response<'_>, Vec<Told>), Malformed> {
-    decode_with_history(bytes).map(|(response, (missing, _))| (response, missing))
+    decode_with_appended(bytes).map(|(response, appended)| (response, appended.missing))
 }
 
-/// What follows [`Response::Have`]: who is missing, and then the history, each as far as the responder's release knows it.
-pub(super) type Appended = (Vec<Told>, History);
+/// What follows [`Response::Have`], as far as the responder's release knows it.
+#[derive(PartialEq, Debug, Default, Serialize)]
+pub(super) struct Appended {
+    pub(super) missing: Vec<Told>,
+    pub(super) history: History,
+    /// Since 0.1.3.
+    pub(super) outages: Vec<ToldOutage>,
+}
 
-pub(super) fn decode_with_history(bytes: &[u8]) -> Result<(Response<'_>, Appended), Malformed> {
-    let (response, appended) = codec::decode_long_prefix(bytes)?;
-    let (missing, appended) = codec::decode_long_prefix(appended).unwrap_or_default();
-    Ok((response, (missing, codec::decode_long(appended).unwrap_or_default())))
+pub(super) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Appended), Malformed> {
+    let (response, rest) = codec::decode_long_prefix(bytes)?;
+    let (missing, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let (history, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let outages = codec::decode_long(rest).unwrap_or_default();
+    Ok((response, Appended { missing, history, outages }))
 }
 
 #[cfg(test)]
@@ -303,7 +317,8 @@ mod tests {
         assert_eq!(decode_response(have).unwrap().1, []);
         assert_eq!(decode_response(&[&have[..], &appended].concat()).unwrap().1, missing);
         let history = History { since: 1, forgotten: 2 };
-        assert_eq!(decode_with_history(&[&have[..], &appended, &[1, 2]].concat()).unwrap().1, (missing, history));
+        let of_0_1_2 = Appended { missing, history, outages: Vec::new() };
+        assert_eq!(decode_with_appended(&[&have[..], &appended, &[1, 2]].concat()).unwrap().1, of_0_1_2);
         let edits = encode(&(EDITS, Edits { time: 5, items: vec![item], bases: vec![(0, Base(8, 9))] }));
         assert_eq!(hex(&edits), format!("03{}01000809", &GOLDEN[1][2..]));
         assert!(decode::<Request<'_>>(&edits).is_err() && Edits::decode(&edits).is_some());

@@ -19,6 +19,7 @@ impl<W> Replica<W> {
     /// Finds out which entries of a group other nodes should have, and to whom this node has to offer what it has.
     pub(super) fn check(&mut self, now: Instant, group: u16) {
         self.checks.remove(group);
+        self.confirm_guesses(group);
         let (mut is_unclear, mut is_expected) = (false, false);
         let (mut repairs, mut offers, mut unable) = (BTreeSet::new(), BTreeSet::new(), false);
         let mut timers = Vec::new();
@@ -159,8 +160,9 @@ impl<W> Replica<W> {
                 Verdict::Want => {
                     let entry = self.entries.by_number(offered.group.into(), offered.key);
                     entry.into_iter().for_each(|entry| entry.forget_at(sent.peer));
-                    let peer = self.peers.get_mut(&sent.to);
-                    if !peer.is_some_and(|peer| peer.changes.push(*offered)) {
+                    let peer = self.peers.get_mut(&sent.to).expect("answers of former peers are dropped");
+                    peer.wanted.insert(offered.group);
+                    if !peer.changes.push(*offered) {
                         self.checks.add(now + LATER, offered.group);
                     }
                 }

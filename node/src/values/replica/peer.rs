@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swimring_membership::{Instance, Instant};
 
+use super::barrier::Stage;
 use super::by_number::ByNumber;
 use super::changes::Changes;
 use super::entries::{Entry, Lacked, PeerId};
@@ -33,11 +34,13 @@ pub(super) enum Kind {
     /// Copies that a node should have and has not.
     Repair,
     Offer,
+    /// The question whether it has finished.
+    Barrier,
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 6] =
-        [Self::UrgentClaim, Self::Claim, Self::Change, Self::LargeChange, Self::Repair, Self::Offer];
+    pub(super) const ALL: [Self; 7] =
+        [Self::UrgentClaim, Self::Claim, Self::Change, Self::LargeChange, Self::Repair, Self::Offer, Self::Barrier];
 
     fn in_flight_max(self) -> u8 {
         match self {
@@ -46,7 +49,7 @@ impl Kind {
             Self::Claim => 3,
             Self::Repair => 8,
             Self::Change | Self::LargeChange => 4,
-            Self::Offer => 1,
+            Self::Offer | Self::Barrier => 1,
         }
     }
 }
@@ -58,6 +61,8 @@ const DOUBLED_MAX: u32 = 5;
 pub(super) struct Peer {
     pub(super) id: PeerId,
     pub(super) process: Instance,
+    /// The name of its node.
+    pub(super) name: String,
     /// Whether it is joining, and will own keys soon.
     pub(super) joins: bool,
     /// What it said before this time does not count any more: since then, it may have dropped what it had. See
@@ -81,6 +86,11 @@ pub(super) struct Peer {
     pub(super) repairs: BTreeSet<u16>,
     /// The groups with entries that it owns, and that this node has to offer.
     pub(super) offers: BTreeSet<u16>,
+    /// The groups with entries that it has asked for after an offer, and may not have yet.
+    pub(super) wanted: BTreeSet<u16>,
+    /// How far it is with the barrier, and whether to ask it again.
+    pub(super) stage: Stage,
+    pub(super) is_to_be_asked: bool,
     /// The versions that are in flight, by key.
     pub(super) sent: ByNumber<u64>,
     /// When it last answered a request.
@@ -98,6 +108,7 @@ impl Peer {
         Self {
             id,
             process,
+            name: String::new(),
             joins,
             counts_since,
             is_able: true,
@@ -109,6 +120,9 @@ impl Peer {
             changes: Changes::default(),
             repairs: BTreeSet::new(),
             offers: BTreeSet::new(),
+            wanted: BTreeSet::new(),
+            stage: Stage::Busy,
+            is_to_be_asked: false,
             sent: ByNumber::default(),
             answered: Instant::ORIGIN,
             in_flight: Default::default(),
@@ -161,7 +175,8 @@ impl Peer {
 
     /// Whether there is something to tell.
     pub(super) fn has_work(&self) -> bool {
-        !(self.claims.is_empty() && self.repairs.is_empty() && self.offers.is_empty()) || self.changes.are_ready()
+        let has_groups = !(self.claims.is_empty() && self.repairs.is_empty() && self.offers.is_empty());
+        has_groups || self.changes.are_ready() || self.is_to_be_asked
     }
 
     /// Whether a request of this kind may be sent now.

@@ -20,6 +20,7 @@ pub struct Progress {
     /// The groups that this node has of other owners, and has to offer to them.
     pub offering: usize,
     /// The groups that are not checked yet since the members have changed, or since a value was merged with that of another node.
+    /// One more until this store has heard that all others have finished.
     pub checking: usize,
 }
 
@@ -48,6 +49,12 @@ impl<W> Replica<W> {
 
     /// What moves, and what is missing.
     pub fn progress(&self) -> Progress {
+        let own = self.own_progress();
+        Progress { checking: own.checking + usize::from(!self.barrier.is_passed()), ..own }
+    }
+
+    /// Like [`progress`](Self::progress), without the wait for other stores.
+    pub(super) fn own_progress(&self) -> Progress {
         let sum = |count: fn(&Peer) -> usize| self.peers.values().map(count).sum::<usize>();
         let in_flight = |kind| self.requests.values().filter(|sent| sent.kind == kind).count();
         Progress {

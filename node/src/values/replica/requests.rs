@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId};
 
+use super::barrier;
 use super::entries::PeerId;
-use super::message::{self, Cursor, Edits, Request, Response};
+use super::message::{self, Appended, Cursor, Edits, Request, Response};
 use super::peer::{Kind, Peer, VersionRef};
 use super::{OTHER_RING_RETRY_AFTER, RETRY_AFTER, Replica};
 
@@ -45,6 +46,8 @@ pub(super) struct Sent {
     pub(super) entries: Vec<VersionRef>,
     /// The groups of these entries. For repairs and offers, they have to be looked at again after a failure.
     pub(super) groups: Vec<u16>,
+    /// The round of the barrier.
+    pub(super) round: u64,
 }
 
 impl<W> Replica<W> {
@@ -79,6 +82,7 @@ impl<W> Replica<W> {
                 Kind::Change | Kind::LargeChange => self.change_request(now, node, kind),
                 Kind::Repair => self.repair_request(now, node),
                 Kind::Offer => self.offer_request(now, node),
+                Kind::Barrier => self.barrier_request(now, node),
             };
             if request.is_some() {
                 return request;
@@ -89,7 +93,15 @@ impl<W> Replica<W> {
 
     pub(super) fn sent(&self, to: NodeId, kind: Kind) -> Sent {
         let peer = self.peers[&to].id;
-        Sent { to, peer, kind, claims: Vec::new(), entries: Vec::new(), groups: Vec::new() }
+        Sent {
+            to,
+            peer,
+            kind,
+            claims: Vec::new(),
+            entries: Vec::new(),
+            groups: Vec::new(),
+            round: self.barrier.round(),
+        }
     }
 
     /// Handles the answer to a request.
@@ -106,14 +118,15 @@ impl<W> Replica<W> {
                 peer.sent.remove(entry.key);
             }
         }
-        let (response, (missing, history)) = match answer {
+        let (response, Appended { missing, history, outages }) = match answer {
             Answer::Unable => return self.note_unable(now, sent.to),
+            Answer::Body(body) if sent.kind == Kind::Barrier => return self.handle_barrier_answer(now, &sent, body),
             // It keeps nothing, and has nothing to give.
             Answer::Body([]) if !sent.claims.is_empty() => {
                 let groups = sent.claims.iter().map(|(group, ..)| message::HeldGroup::empty(*group)).collect();
                 (Some(Response::Have { time: 0, groups, items: Vec::new() }), Default::default())
             }
-            Answer::Body(body) => message::decode_with_history(body)
+            Answer::Body(body) => message::decode_with_appended(body)
                 .map_or_else(|_| Default::default(), |(response, appended)| (Some(response), appended)),
             Answer::Failed => Default::default(),
         };
@@ -134,6 +147,7 @@ impl<W> Replica<W> {
                 self.time.hear(now, time);
                 self.missing.hear(now, missing, |node| node == self.config.me || self.peers.contains_key(&node));
                 self.hear_history(now, history);
+                self.hear_outages(now, outages);
                 self.take(now, &sent, from, groups, &items);
             }
             Some(Response::Copied { time, refused, outdated }) => {
@@ -180,6 +194,8 @@ impl<W> Replica<W> {
             }
             Kind::Repair => peer.repairs.extend(sent.groups),
             Kind::Offer => peer.offers.extend(sent.groups),
+            // The next look at the barrier asks again.
+            Kind::Barrier => {}
         }
     }
 
@@ -196,6 +212,9 @@ impl<W> Replica<W> {
     pub fn handle_request(&mut self, now: Instant, from: Instance, body: &[u8]) -> Vec<u8> {
         if let Some(Edits { time, items, bases }) = Edits::decode(body) {
             return self.handle_copies(now, from, time, &items, &bases);
+        }
+        if let Some(question) = barrier::Question::decode(body) {
+            return self.handle_barrier_question(now, from, &question);
         }
         let Ok(request) = message::decode::<Request<'_>>(body) else { return Vec::new() };
         match request {

@@ -142,11 +142,11 @@ impl Cluster {
     }
 
     fn start(&mut self, index: usize) {
-        self.lives += 1;
+        self.lives += 1 << 32;
         let layout = Layout::new(2, PLACEMENT.arcs_log2);
         let limits = StoreLimits { entries_max: 10_000, bytes_max: 10_000_000 };
         let (message_bytes_max, allocate) = (16 << 20, KeyValue::new);
-        let process_id = self.lives << 32;
+        let process_id = self.lives;
         let config = StoreConfig { me: id(index), process_id, layout, limits, message_bytes_max, seed: 1, allocate };
         let before = self.nodes[index].members[index];
         let mut members = NOBODY;

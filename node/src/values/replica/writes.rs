@@ -7,8 +7,9 @@ use swimring_ring::KeyHash;
 
 use super::collection::{self, Collection, ELEMENT_BYTES};
 use super::entries::{self, Change, Edited, Entry, Eviction, Full, KeyValue, PeerId, Victim};
+use super::guesses::written_at;
 use super::peer::VersionRef;
-use super::{Access, FRAME_BYTES, Replica, Terms, entity};
+use super::{Access, Basis, FRAME_BYTES, Replica, Terms, entity};
 
 /// How long an eviction is remembered while deletions take much memory. Its copies need far less.
 pub(super) const EVICTED_FOR: Duration = Duration::from_secs(5);
@@ -40,11 +41,23 @@ impl<W> Replica<W> {
         bytes + FRAME_BYTES > self.config.message_bytes_max
     }
 
-    /// Stores a value under a key that this node serves. Returns its version.
+    /// Stores a value under a key that this node serves, in place of whatever it has. Returns its version.
     ///
     /// # Errors
     /// If it does not fit, or is too long to be copied. The key has not changed then.
     pub fn put(&mut self, now: Instant, place: KeyHash, content: KeyValue, terms: Terms) -> Result<u64, Full> {
+        self.write(now, place, content, terms, Basis::Nothing)
+    }
+
+    /// Like [`put`](Self::put), for a value that may build on the earlier one.
+    pub(crate) fn write(
+        &mut self,
+        now: Instant,
+        place: KeyHash,
+        content: KeyValue,
+        terms: Terms,
+        basis: Basis,
+    ) -> Result<u64, Full> {
         if self.is_too_long(content.bytes()) {
             return Err(Full);
         }
@@ -53,7 +66,7 @@ impl<W> Replica<W> {
         {
             self.make_room(now, place, growth)?;
         }
-        let version = self.next_version(now);
+        let version = self.version_for(now, place, content.key(), terms.copies, basis);
         let writes = self.get(now, place, content.key()).map_or(0, Entry::writes).saturating_add(1);
         let (key, due) = (self.entries.key_number(content.key()), entity::due(&content));
         let Terms { expires, copies, awaits_copies } = terms;
@@ -88,12 +101,13 @@ impl<W> Replica<W> {
             }
             self.make_room(now, place, (0, bytes + elements * ELEMENT_BYTES))?;
         }
-        let (version, Terms { expires, copies, awaits_copies }) = (self.next_version(now), terms);
+        let Terms { expires, copies, awaits_copies } = terms;
+        let version = self.version_for(now, place, key, copies, Basis::EarlierValue);
         self.entries.edit(Edited { place, key, edits, version, expires, writes, copies }).ok_or(Full)?;
         let change = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
         self.copy(now, place, change, copies, awaits_copies);
         if self.get(now, place, key).and_then(Entry::collection).is_some_and(|collection| collection.len() == 0) {
-            self.delete(now, place, key, terms);
+            self.remove(now, place, key, terms, Basis::EarlierValue);
         }
         Ok(())
     }
@@ -115,14 +129,24 @@ impl<W> Replica<W> {
 
     /// Removes a key that this node serves. Returns whether it had a value.
     pub fn delete(&mut self, now: Instant, place: KeyHash, key: &[u8], terms: Terms) -> bool {
-        let Some(held) = self.get(now, place, key) else { return false };
-        let (copies, expires) = (held.copies().max(terms.copies), Some(entries::deletion_ends(now)));
-        self.put_deletion(now, place, KeyValue::new(key, b""), Terms { copies, expires, ..terms });
-        true
+        self.remove(now, place, key, terms, Basis::Nothing)
     }
 
-    fn put_deletion(&mut self, now: Instant, place: KeyHash, content: KeyValue, terms: Terms) {
-        let (version, Terms { expires, copies, awaits_copies }) = (self.next_version(now), terms);
+    /// Like [`delete`](Self::delete), for a deletion that may depend on the earlier value.
+    pub(crate) fn remove(&mut self, now: Instant, place: KeyHash, key: &[u8], terms: Terms, basis: Basis) -> bool {
+        let held_copies = self.get(now, place, key).map(Entry::copies);
+        // In a gap, the value may be at a lost member, and must not come back with it.
+        if held_copies.is_some() || basis == Basis::Nothing && self.gaps.cover(place, terms.copies) {
+            let copies = held_copies.unwrap_or(0).max(terms.copies);
+            let terms = Terms { copies, expires: Some(entries::deletion_ends(now)), ..terms };
+            self.put_deletion(now, place, KeyValue::new(key, b""), terms, basis);
+        }
+        held_copies.is_some()
+    }
+
+    fn put_deletion(&mut self, now: Instant, place: KeyHash, content: KeyValue, terms: Terms, basis: Basis) {
+        let Terms { expires, copies, awaits_copies } = terms;
+        let version = self.version_for(now, place, content.key(), copies, basis);
         let change = VersionRef { group: self.group(place), key: self.entries.key_number(content.key()), version };
         self.entries.replace(Change { place, content, version, expires, writes: 0, copies, is_deleted: true });
         self.copy(now, place, change, copies, awaits_copies);
@@ -164,7 +188,13 @@ impl<W> Replica<W> {
                 entries::deletion_ends(now)
             };
             let terms = Terms { expires: Some(ends), copies: victim.copies(), awaits_copies: false };
-            self.put_deletion(now, victim.place(), KeyValue::new(victim.content().key(), b""), terms);
+            self.put_deletion(
+                now,
+                victim.place(),
+                KeyValue::new(victim.content().key(), b""),
+                terms,
+                Basis::EarlierValue,
+            );
             self.evictions.count += 1;
         }
         Ok(())
@@ -173,6 +203,6 @@ impl<W> Replica<W> {
     /// Removes some expired entries. Returns false if there are none.
     pub(super) fn sweep(&mut self, now: Instant) -> bool {
         let (is_incomplete, settled) = (!self.missing.is_empty(), self.settled);
-        self.entries.sweep_next(now, |entry| is_incomplete && entry.version() > settled)
+        self.entries.sweep_next(now, |entry| is_incomplete && written_at(entry.version()) > settled)
     }
 }

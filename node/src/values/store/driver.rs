@@ -99,7 +99,9 @@ impl Store {
 
     fn observe_metrics(&self) {
         let is_alone = self.lock().is_alone;
-        self.counts().iter().filter(|_| !is_alone).for_each(metrics::observe_store);
+        if let Some(counts) = self.counts().filter(|_| !is_alone) {
+            metrics::observe_store(&counts, self.awaited_members(None).len());
+        }
     }
 
     /// Does a little of what has to be done by now. Returns when the next look is due, or `None` if there is more to do.

@@ -82,6 +82,7 @@ impl Store {
             replica
         });
         replica.observe(now, seen);
+        replica.name_peers(|node| Some(view.member(node)?.record.profile().name.to_string()));
         let present = || view.members().filter(|member| member.state.is_present()).map(|member| &member.record);
         let has_collections = |record: &Record| record.formats().contains(Formats::COLLECTIONS);
         replica.observe_formats(|node| view.member(node).is_some_and(|member| has_collections(&member.record)));
@@ -129,6 +130,10 @@ impl Keeper for Store {
             here.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.whole_bytes()))
         });
         found.unwrap_or_default()
+    }
+
+    fn gap_members(&self) -> Vec<String> {
+        self.awaited_members(None)
     }
 
     fn note_whole(&self) {

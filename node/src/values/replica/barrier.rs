@@ -1,0 +1,225 @@
+//! Finds out when no store has anything left to claim, copy or offer under the present members. [Gaps](super::gaps) close only then.
+//!
+//! A store that has finished asks the first store in the order of ids, which asks all others. So a change of the members costs each
+//! store a few messages, and no store depends on a first one that has an earlier release or keeps no values.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::{Instance, Instant, NodeId};
+
+use super::gaps::ToldOutage;
+use super::peer::Kind;
+use super::{Replica, Sent, message};
+
+/// The first and the longest pause between two looks. It doubles, so a cluster that cannot finish is not kept busy.
+const LOOK_AFTER: Duration = Duration::from_millis(10);
+const LOOK_AFTER_MAX: Duration = Duration::from_millis(320);
+
+/// The first byte of a [`Question`]: the number after that of [`Edits`](message::Edits).
+const QUESTION: u8 = 4;
+
+/// Has the receiver finished?
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Question {
+    /// See [`Barrier::members`].
+    members: u128,
+    /// The sender's store time.
+    time: u64,
+    /// See [`Barrier::since`].
+    since: u64,
+}
+
+impl Question {
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        message::decode(bytes.strip_prefix(&[QUESTION])?).ok()
+    }
+}
+
+/// How far another store is, by its last answer.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) enum Stage {
+    /// It still moves values, has other members, or has not answered.
+    #[default]
+    Busy,
+    Finished,
+    /// It knows that all stores have finished.
+    Passed,
+    /// It has no store, or runs 0.1.2 or earlier. It counts as finished.
+    Absent,
+}
+
+/// The answer to a [`Question`]. It carries the gaps, because the sides of a partition meet without claims.
+type Answer = (Stage, Vec<ToldOutage>);
+
+#[derive(Debug, Default)]
+pub(super) struct Barrier {
+    /// A digest of the ring and of all processes.
+    members: u128,
+    /// Only what stores say after this store time counts.
+    since: u64,
+    /// Counts the beginnings. An answer counts only in the round of its question.
+    round: u64,
+    /// When to look next, and the pause after that. `None`: all stores have finished.
+    next_look: Option<(Instant, Duration)>,
+}
+
+impl Barrier {
+    pub(super) fn is_passed(&self) -> bool {
+        self.next_look.is_none()
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.next_look.map(|(at, _)| at)
+    }
+
+    pub(super) fn round(&self) -> u64 {
+        self.round
+    }
+}
+
+impl<W> Replica<W> {
+    /// Begins anew if the ring or a process has changed, or if other nodes have owned this node's keys for a time.
+    pub(super) fn follow_members(&mut self, now: Instant) {
+        let Some(seen) = &self.surroundings else { return };
+        let processes = self.peers.values().map(|peer| peer.process.life).chain([self.config.process_id]);
+        let members = processes.fold(seen.ring.digest(), |digest, process| digest.wrapping_add(process.into()));
+        if members != self.barrier.members || seen.retaken {
+            self.barrier.members = members;
+            self.begin_barrier(now);
+        }
+    }
+
+    fn begin_barrier(&mut self, now: Instant) {
+        self.barrier.since = self.time(now);
+        self.barrier.round += 1;
+        self.barrier.next_look = Some((now + LOOK_AFTER, LOOK_AFTER));
+        for peer in self.peers.values_mut() {
+            peer.stage = Stage::Busy;
+            peer.is_to_be_asked = false;
+        }
+    }
+
+    /// Whether this store has nothing left to move, apart from the changes that clients are just making.
+    fn has_finished(&mut self) -> bool {
+        for peer in self.peers.values_mut() {
+            peer.wanted.retain(|group| peer.changes.has(*group));
+        }
+        let progress = self.own_progress();
+        let steps_left = progress.claiming + progress.repairing + progress.offering + progress.checking;
+        steps_left == 0 && self.peers.values().all(|peer| peer.wanted.is_empty()) && !self.saving.has_files
+    }
+
+    /// The store whose word this one takes for all others. `None` for the first store.
+    fn first_store(&self) -> Option<NodeId> {
+        let mut before = self.peers.range(..self.config.me);
+        before.find(|(_, peer)| peer.is_able && peer.stage != Stage::Absent).map(|(node, _)| *node)
+    }
+
+    pub(super) fn handle_barrier_timeout(&mut self, now: Instant) {
+        let Some((_, pause)) = self.barrier.next_look.filter(|(at, _)| *at <= now) else { return };
+        self.barrier.next_look = Some((now + pause, (pause * 2).min(LOOK_AFTER_MAX)));
+        for node in self.advance_barrier(now) {
+            self.peers.get_mut(&node).expect("only peers are awaited").is_to_be_asked = true;
+            self.ready.insert(node);
+        }
+    }
+
+    /// Passes the barrier if all stores have finished. Otherwise returns those to ask.
+    fn advance_barrier(&mut self, now: Instant) -> Vec<NodeId> {
+        if self.barrier.is_passed() || !self.has_finished() {
+            return Vec::new();
+        }
+        let awaited: Vec<NodeId> = match self.first_store() {
+            Some(first) if self.peers[&first].stage == Stage::Passed => Vec::new(),
+            Some(first) => vec![first],
+            None => self
+                .peers
+                .iter()
+                .filter(|(_, peer)| peer.is_able && peer.stage == Stage::Busy)
+                .map(|(node, _)| *node)
+                .collect(),
+        };
+        if awaited.is_empty() {
+            self.pass_barrier(now);
+        }
+        awaited
+    }
+
+    fn pass_barrier(&mut self, now: Instant) {
+        self.barrier.next_look = None;
+        let Some(seen) = &self.surroundings else { return };
+        // A joining process may not have loaded its saved values yet.
+        let is_back = |node: NodeId| node == self.config.me || self.peers.get(&node).is_some_and(|peer| !peer.joins);
+        self.gaps.note_restored(now, &seen.ring, is_back);
+        self.check_guesses(now);
+    }
+
+    pub(super) fn barrier_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
+        if !std::mem::take(&mut self.peers.get_mut(&node)?.is_to_be_asked) {
+            return None;
+        }
+        let question = Question { members: self.barrier.members, time: self.time(now), since: self.barrier.since };
+        Some((self.sent(node, Kind::Barrier), message::encode(&(QUESTION, question))))
+    }
+
+    pub(super) fn handle_barrier_question(&mut self, now: Instant, from: Instance, question: &Question) -> Vec<u8> {
+        self.time.hear(now, question.time);
+        let has_same_members = question.members == self.barrier.members;
+        // The sender has seen a change that this node has missed, and relies on it to ask all stores again.
+        if has_same_members && from.node > self.config.me && question.since > self.barrier.since {
+            self.begin_barrier(now);
+        }
+        let stage = match has_same_members && self.has_finished() {
+            true if self.barrier.is_passed() => Stage::Passed,
+            true => Stage::Finished,
+            false => Stage::Busy,
+        };
+        let outages = if stage == Stage::Busy { Vec::new() } else { self.gaps.told(now) };
+        message::encode(&(stage, outages))
+    }
+
+    /// Handles the body of an answer. A store that does not know the question sends an empty one.
+    pub(super) fn handle_barrier_answer(&mut self, now: Instant, sent: &Sent, body: &[u8]) {
+        if sent.round != self.barrier.round || self.barrier.is_passed() {
+            return;
+        }
+        let (stage, outages) = message::decode::<Answer>(body).unwrap_or((Stage::Absent, Vec::new()));
+        self.peers.get_mut(&sent.to).expect("answers of former peers are dropped").stage = stage;
+        self.hear_outages(now, outages);
+        self.advance_barrier(now);
+    }
+
+    pub(super) fn hear_outages(&mut self, now: Instant, outages: Vec<ToldOutage>) {
+        // Afterwards, nothing would take the members that have returned out of them.
+        if let Some(seen) = self.surroundings.as_ref().filter(|_| !self.barrier.is_passed()) {
+            self.gaps.hear(now, &seen.ring, outages);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swimring_ring::{Placement, Ring, RingMember};
+
+    use super::super::gaps::Gaps;
+    use super::*;
+
+    /// Nodes of all later releases have to read these.
+    #[test]
+    fn the_bytes_of_each_message_stay_the_same() {
+        let question = message::encode(&(QUESTION, Question { members: 1, time: 2, since: 3 }));
+        assert_eq!(question, [4, 1, 2, 3]);
+        assert!(message::decode::<message::Request<'_>>(&question).is_err(), "0.1.2 answers it with an empty body");
+
+        let node = NodeId::from_u128(7);
+        let mut gaps = Gaps::default();
+        gaps.note_ring(
+            Instant::ORIGIN,
+            &Ring::build(Placement { arcs_log2: 8 }, [RingMember { id: node, weight: 2, zone: Some("z".into()) }]),
+        );
+        gaps.note_lost(Instant::ORIGIN, node, "a");
+        let answer: Answer = (Stage::Passed, gaps.told(Instant::ORIGIN));
+        assert_eq!(message::encode(&answer), b"\x02\x01\x01\x01\x07\x02\x01\x01z\x01\x07\x01a\x00\xfc\x80\x3a\x09\x00");
+    }
+}

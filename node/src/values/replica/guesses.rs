@@ -1,0 +1,124 @@
+//! Values that were begun for lack of the real one, and that must not replace it.
+//!
+//! An operation that builds on the earlier value makes a *guess* if its key is in a [gap](super::gaps) and has no real entry. The version
+//! of a guess is its time divided by eight, which is lower than any real version. So the real value wins by the usual rule, also at
+//! nodes of earlier releases and in saved files, and of two guesses the later one wins. A guess becomes real once its gap has closed.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+
+use super::entries::{Entry, Merged};
+use super::message::Item;
+use super::{Access, Replica, entity};
+
+/// The store time begins no earlier than this, in 2006. The versions of guesses stay below it until 2262.
+pub(super) const EARLIEST_TIME: Duration = Duration::from_nanos(1 << 60);
+const DIVISOR: u64 = 8;
+/// A cluster that began with 0.1.1 counts from the uptime of a machine, which lies below these versions. It makes no guesses.
+const GUESSES: Range<u64> = 1 << 57..1 << 60;
+
+/// What a write depends on.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Basis {
+    /// It replaces whatever the key has, like `SET`, `DEL` and `Map::put`.
+    Nothing,
+    /// It builds on the earlier value or on its absence, like `INCR`, `LPUSH`, `SET NX` and a method.
+    EarlierValue,
+}
+
+pub(super) fn is_guess(version: u64) -> bool {
+    GUESSES.contains(&version)
+}
+
+/// The store time at which a version was written.
+pub(super) fn written_at(version: u64) -> u64 {
+    if is_guess(version) { version * DIVISOR } else { version }
+}
+
+/// Whether a guess was written after a real deletion. Then the key was rightly taken for absent.
+fn follows_deletion(version: u64, deletion: u64) -> bool {
+    is_guess(version) && !is_guess(deletion) && written_at(version) > deletion
+}
+
+impl<W> Replica<W> {
+    /// Whether a key has no real entry here, and may have one at members that are lost.
+    pub(crate) fn may_lack(&self, place: KeyHash, key: &[u8], copies: u8) -> bool {
+        let is_real = |entry: &Entry| !is_guess(entry.version());
+        self.gaps.has_losses() && !self.entries.find(place, key).is_some_and(is_real) && self.gaps.cover(place, copies)
+    }
+
+    /// The version for a write of this node.
+    pub(super) fn version_for(&mut self, now: Instant, place: KeyHash, key: &[u8], copies: u8, basis: Basis) -> u64 {
+        if basis == Basis::EarlierValue && self.may_lack(place, key, copies) && is_guess(self.time(now) / DIVISOR) {
+            self.next_guess(now, place)
+        } else {
+            self.next_version(now)
+        }
+    }
+
+    pub(super) fn next_guess(&mut self, now: Instant, place: KeyHash) -> u64 {
+        self.groups_with_guesses.insert(self.group(place));
+        self.last_version += DIVISOR;
+        self.next_version(now) / DIVISOR
+    }
+
+    /// How an item compares with what this node has, if one is a guess and the other an earlier deletion. That is the only case in which the
+    /// lower version wins.
+    pub(super) fn compare_guess_with_deletion(&self, now: Instant, item: &Item<'_>) -> Option<Merged> {
+        let brings_value = item.is_live() && !entity::is_removed(item.key.0, item.value.0);
+        if brings_value && !is_guess(item.version) {
+            return None;
+        }
+        let held = self.entries.find(KeyHash(item.place), item.key.0)?;
+        let has_value = held.is_live(now) && !entity::is_removed(item.key.0, held.content().value());
+        match (has_value, brings_value) {
+            (true, false) => follows_deletion(held.version(), item.version).then_some(Merged::Older),
+            (false, true) => follows_deletion(item.version, held.version()).then_some(Merged::Newer),
+            _ => None,
+        }
+    }
+
+    /// Makes those guesses of a group real whose gaps have closed. Until the barrier is passed, later versions of them may still arrive.
+    pub(super) fn confirm_guesses(&mut self, group: u16) {
+        let is_served_guess = |entry: &&Entry| {
+            is_guess(entry.version()) && !entry.is_deleted() && self.access(entry.place()) == Access::Served
+        };
+        let mut confirmed = Vec::new();
+        let mut has_others = false;
+        for entry in self.entries.group(group.into()).iter().filter(is_served_guess) {
+            if self.barrier.is_passed() && !self.gaps.cover(entry.place(), entry.copies()) {
+                confirmed.push((self.entries.key_number(entry.content().key()), written_at(entry.version())));
+            } else {
+                has_others = true;
+            }
+        }
+        for (key, version) in confirmed {
+            self.entries.raise_version(group.into(), key, version);
+        }
+        if has_others {
+            self.groups_with_guesses.insert(group);
+        }
+    }
+
+    /// Looks at all guesses again, because gaps may have closed.
+    pub(super) fn check_guesses(&mut self, now: Instant) {
+        for group in std::mem::take(&mut self.groups_with_guesses) {
+            self.checks.add(now, group);
+        }
+    }
+
+    /// The names of the lost members that may have values with so many copies: any, or one at `place`. Empty: there is no gap.
+    pub(crate) fn awaited_members(&self, place: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
+        self.gaps.awaited(place, copies)
+    }
+
+    /// Takes the values of all lost members for lost. Guesses become real, and replace these values if the members still return.
+    pub(crate) fn give_up_gaps(&mut self, now: Instant) {
+        self.gaps.give_up(None);
+        self.check_guesses(now);
+    }
+}

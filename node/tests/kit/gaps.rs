@@ -1,0 +1,178 @@
+//! A side of a partition that lacks values erases none of them.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use swimring::proto::redis::reply::Reply;
+use swimring::test_kit::{self, Sim};
+use swimring::{Builder, Map, MapError, Method, Swimring};
+
+use super::sharing::ask;
+
+const ADD: Method<u64, u64, u64> = Method::new("add");
+const KEYS: usize = 24;
+const BALANCE: u64 = 1_000;
+
+fn app(builder: Builder) -> Builder {
+    builder.method(ADD, |sum, more, _| {
+        *sum += more;
+        *sum
+    })
+}
+
+fn keys() -> impl Iterator<Item = String> {
+    (0..KEYS).map(|number| format!("k{number}"))
+}
+
+/// Adds to each value of a map, and returns the new sums.
+async fn add_to_all(node: &Swimring, map: &'static str, more: u64) -> Vec<u64> {
+    let map: Map<str, u64> = node.map(map);
+    join_all(keys().map(async |key| map.call(ADD, &key, &more).await.expect("the side serves"))).await
+}
+
+async fn read_all(node: &Swimring, map: &'static str) -> Vec<Option<u64>> {
+    let map: Map<str, u64> = node.map(map);
+    join_all(keys().map(async |key| map.get(&key).await.expect("the side serves"))).await
+}
+
+/// Runs a Redis command for each key, which takes the place of `KEY`.
+async fn run_on_all(node: &Swimring, command: &[&str]) -> Vec<Reply> {
+    let run = async |key: String| {
+        let command: Vec<&str> = command.iter().map(|word| if *word == "KEY" { &*key } else { word }).collect();
+        ask(node, &[&command]).await.expect("it answers in time").remove(0).expect("it has run")
+    };
+    join_all(keys().map(run)).await
+}
+
+async fn cut(sim: &Sim, one: &[usize], other: &[usize]) {
+    sim.partition(one, other);
+    sim.settled().await;
+}
+
+async fn heal(sim: &Sim) {
+    sim.heal();
+    sim.settled().await;
+}
+
+#[test]
+fn a_booking_on_either_side_of_any_partition_erases_no_balance() {
+    test_kit::seeds([0]).run(async |sim| {
+        let mut random = sim.random();
+        let mut numbers: Vec<usize> = (0..3 + random.index(5)).collect();
+        let nodes = sim.start(numbers.len(), app).await;
+        add_to_all(&nodes[0], "wallets", BALANCE).await;
+
+        numbers.sort_by_cached_key(|_| random.below(1_000));
+        let (one, other) = numbers.split_at(1 + random.index(numbers.len() - 1));
+        cut(&sim, one, other).await;
+        add_to_all(&nodes[one[0]], "wallets", 1).await;
+        add_to_all(&nodes[other[0]], "wallets", 1).await;
+        heal(&sim).await;
+
+        assert_eq!(read_all(&nodes[0], "wallets").await, [Some(BALANCE + 1); KEYS]);
+    });
+}
+
+#[test]
+fn a_node_that_joins_the_small_side_erases_no_balance() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(4, app).await;
+        add_to_all(&nodes[0], "wallets", BALANCE).await;
+        cut(&sim, &[0, 1], &[2, 3]).await;
+        sim.kill(1).await;
+        sim.settled().await;
+        let joiner = sim.restart(1).await;
+        sim.settled().await;
+
+        let sums = add_to_all(&joiner, "wallets", 1).await;
+        assert!(sums.contains(&1), "this side has all values");
+        heal(&sim).await;
+        let balances = read_all(&nodes[0], "wallets").await;
+        assert!(balances.iter().all(|balance| *balance >= Some(BALANCE)), "{balances:?}");
+    });
+}
+
+#[test]
+fn what_a_lone_node_begins_stays_if_nothing_contradicts_it_and_is_real_in_the_next_partition() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(3, app).await;
+        // The others remember these deletions, which the lone node partly lacks.
+        add_to_all(&nodes[0], "used", 1).await;
+        let used: Map<str, u64> = nodes[0].map("used");
+        join_all(keys().map(async |key| used.delete(&key).await.unwrap())).await;
+
+        for (lone, others, more) in [(0, [1, 2], BALANCE), (2, [0, 1], 1)] {
+            cut(&sim, &[lone], &others).await;
+            add_to_all(&nodes[lone], "new", more).await;
+            add_to_all(&nodes[lone], "used", more).await;
+            heal(&sim).await;
+            for map in ["new", "used"] {
+                let balances = read_all(&nodes[1], map).await;
+                assert!(balances.iter().all(|balance| *balance >= Some(BALANCE)), "{map}: {balances:?}");
+            }
+        }
+    });
+}
+
+/// Fills lists, runs commands at a node that is cut off, and returns the answers to `check` after healing.
+async fn after_commands_at_a_lone_node(sim: Sim, commands: &[&[&str]], check: &[&str]) -> Vec<Reply> {
+    let nodes = sim.start(3, app).await;
+    run_on_all(&nodes[0], &["RPUSH", "KEY", "old", "older"]).await;
+    cut(&sim, &[0], &[1, 2]).await;
+    assert!(run_on_all(&nodes[0], &["EXISTS", "KEY"]).await.contains(&Reply::Integer(0)), "it has all lists");
+    for command in commands {
+        run_on_all(&nodes[0], command).await;
+    }
+    heal(&sim).await;
+    run_on_all(&nodes[1], check).await
+}
+
+#[test]
+fn a_list_that_a_lone_node_fills_and_empties_again_keeps_its_backlog() {
+    test_kit::seeds([0]).run(async |sim| {
+        let commands: [&[&str]; 2] = [&["LPUSH", "KEY", "new"], &["LPOP", "KEY"]];
+        let lengths = after_commands_at_a_lone_node(sim, &commands, &["LLEN", "KEY"]).await;
+        assert_eq!(lengths, vec![Reply::Integer(2); KEYS]);
+    });
+}
+
+#[test]
+fn what_a_lone_node_deletes_without_having_it_stays_deleted() {
+    test_kit::seeds([0]).run(async |sim| {
+        let found = after_commands_at_a_lone_node(sim, &[&["DEL", "KEY"]], &["EXISTS", "KEY"]).await;
+        assert_eq!(found, vec![Reply::Integer(0); KEYS]);
+    });
+}
+
+#[test]
+fn what_a_lone_node_sets_replaces_the_earlier_value() {
+    test_kit::seeds([0]).run(async |sim| {
+        let values = after_commands_at_a_lone_node(sim, &[&["SET", "KEY", "new"]], &["GET", "KEY"]).await;
+        assert_eq!(values, vec![Reply::text("new"); KEYS]);
+    });
+}
+
+#[test]
+fn a_map_that_refuses_in_gaps_never_calls_a_value_absent_and_refuses_nothing_after_single_crashes() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(5, app).await;
+        add_to_all(&nodes[0], "wallets", BALANCE).await;
+        let strict = |name| nodes[0].map::<str, u64>(name).refusing_in_gaps().timeout(Duration::from_secs(30));
+        let read = async |name| join_all(keys().map(async |key| strict(name).get(&key).await)).await;
+
+        for number in [4, 3] {
+            sim.kill(number).await;
+            sim.settled().await;
+        }
+        assert_eq!(read("empty").await, vec![Ok(None); KEYS]);
+
+        cut(&sim, &[0], &[1, 2]).await;
+        let answers = read("wallets").await;
+        let [found, refused] = [Ok(Some(BALANCE)), Err(MapError::MayBeMissing)];
+        assert!(answers.contains(&found) && answers.contains(&refused), "{answers:?}");
+        assert!(answers.iter().all(|answer| [&found, &refused].contains(&answer)), "{answers:?}");
+
+        heal(&sim).await;
+        assert_eq!(read("empty").await, vec![Ok(None); KEYS]);
+    });
+}
