@@ -132,8 +132,11 @@ impl Swimring {
         report.note_late(&view, &replies.late);
         let mut supplements = replies.supplements;
         supplements.retain(|name, _| report.asked.contains_key(name));
-        let gap_members = self.keeper().map(Keeper::gap_members).unwrap_or_default();
-        supplements.insert(self.name().to_string(), Supplement { release: Some(RELEASE.into()), gap_members });
+        let mut own = Supplement { release: Some(RELEASE.into()), ..Supplement::default() };
+        if let Some(keeper) = self.keeper() {
+            keeper.supplement(&mut own);
+        }
+        supplements.insert(self.name().to_string(), own);
         // The node that asks compares this with the middle of the time that it has waited.
         report.clock_ms = began.midpoint(self.unix_ms()) + sabotage::clock_error_ms();
         FullReport { report, supplements }

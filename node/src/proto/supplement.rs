@@ -17,6 +17,17 @@ pub(crate) struct Supplement {
     /// The lost members that may have values which no present one has. Empty: its store has no gap.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) gap_members: Vec<String>,
+    /// `None`: no write has lost at its store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_writes: Option<LostWrites>,
+}
+
+/// The acknowledged writes that have lost in a merge since the process started.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct LostWrites {
+    pub(crate) count: u64,
+    /// Seconds since the last one.
+    pub(crate) ago_s: u64,
 }
 
 /// By the names of the members.

@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use swimring_ring::KeyHash;
 
 use crate::proto::report::DataCounts;
+use crate::proto::supplement::Supplement;
 use crate::proto::view::View;
 
 /// Keeps values for the keys of a node.
@@ -23,8 +24,8 @@ pub(crate) trait Keeper: Send + Sync + std::fmt::Debug {
     /// How many values there are at a place of the ring, and their bytes.
     fn at(&self, place: KeyHash) -> (usize, usize);
 
-    /// The names of the lost members that may have values which no present one has.
-    fn gap_members(&self) -> Vec<String>;
+    /// Adds its gaps and its lost writes to the node's report.
+    fn supplement(&self, supplement: &mut Supplement);
 
     /// Notes that all members have said that they lack no copies.
     fn note_whole(&self);

@@ -77,6 +77,8 @@ pub const UNSAVED_SECONDS: &str = "swimring_unsaved_seconds";
 pub const AWAITED_NODES: &str = "swimring_awaited_nodes";
 /// Lost members that may have values which no present member has. 0: there is no gap.
 pub const GAP_MEMBERS: &str = "swimring_gap_members";
+/// Acknowledged writes that have lost in a merge.
+pub const LOST_WRITES: &str = "swimring_lost_writes_total";
 /// Whether this node takes keys: 0 or 1.
 pub const READY: &str = "swimring_ready";
 /// Members, by state.
@@ -153,6 +155,7 @@ pub(crate) fn describe() {
     describe_gauge!(SAVED_BYTES, Unit::Bytes, "bytes of the files in which this node saves its values");
     describe_gauge!(UNSAVED_SECONDS, Unit::Seconds, "for how long changes have not reached the disk");
     describe_gauge!(AWAITED_NODES, "nodes that this one waits for before it serves saved values");
+    describe_counter!(LOST_WRITES, "acknowledged writes that have lost in a merge");
     describe_gauge!(GAP_MEMBERS, "lost members that may have values which no present member has");
     describe_gauge!(READY, "whether this node takes keys");
     describe_gauge!(MEMBERS, "members by state");
@@ -497,6 +500,11 @@ pub(crate) fn observe_admission(
     for (verdict, count) in counts {
         counter!(ADMISSIONS, "verdict" => verdict).increment(reported.growth(verdict, count));
     }
+}
+
+/// Counts acknowledged writes that have lost in a merge.
+pub(crate) fn lost_writes(count: u64) {
+    counter!(LOST_WRITES).increment(count);
 }
 
 /// Updates the gauges of the key-value store.

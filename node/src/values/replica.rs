@@ -24,11 +24,12 @@ use self::by_number::ByNumber;
 use self::cells::{Cells, Layout};
 use self::checks::Checks;
 use self::claims::Claim;
+use self::conflicts::Conflicts;
 use self::copies::Pending;
 use self::counter::Writer;
 use self::deaths::Deaths;
 use self::entries::{Entries, Entry, KeyValue, PeerId, StoreLimits};
-use self::gaps::Gaps;
+use self::gaps::{Gaps, Lost};
 pub(crate) use self::guesses::Basis;
 use self::guesses::EARLIEST_TIME;
 use self::holders::KnownHolders;
@@ -52,6 +53,7 @@ mod changes;
 mod checks;
 mod claims;
 pub(crate) mod collection;
+mod conflicts;
 mod copies;
 pub mod counter;
 pub mod deaths;
@@ -61,6 +63,7 @@ mod gaps;
 mod guesses;
 pub mod history;
 mod holders;
+mod invariants;
 mod merging;
 pub mod message;
 mod missing;
@@ -184,6 +187,7 @@ pub struct Replica<W> {
     deaths: Deaths,
     gaps: Gaps,
     barrier: Barrier,
+    conflicts: Conflicts,
     /// The groups that have to be checked when gaps close.
     groups_with_guesses: BTreeSet<u16>,
     wakeups: Wakeups<W>,
@@ -230,6 +234,7 @@ impl<W> Replica<W> {
             deaths: Deaths::default(),
             gaps: Gaps::default(),
             barrier: Barrier::default(),
+            conflicts: Conflicts::default(),
             groups_with_guesses: BTreeSet::new(),
             wakeups: Wakeups::default(),
             merger: None,
@@ -267,11 +272,17 @@ impl<W> Replica<W> {
             let id = PeerId(self.peers_so_far + 1);
             let peer = self.peers.entry(node).or_insert_with(|| {
                 self.peers_so_far += 1;
-                Peer::new(id, process, joins, counts_since)
+                let mut peer = Peer::new(id, process, joins, counts_since);
+                peer.apart_since = self.gaps.heard_at(process);
+                peer
             });
             peer.joins = joins;
+            if surroundings.retaken {
+                peer.apart_since.get_or_insert(peer.heard_at);
+            }
         }
         self.missing.observe(now, &surroundings);
+        self.saving.has_new_losses = true;
         self.calm_at = None;
         let before = self.surroundings.replace(surroundings);
         self.forget_holders();
@@ -299,6 +310,7 @@ impl<W> Replica<W> {
         self.release_watchers_of_moved_keys();
         self.send_pending(now);
         self.check_all(now);
+        self.assert_invariants();
     }
 
     /// Adds the processes that are gone without having left to the gaps, and a new ring. Called before the store follows a view.
@@ -308,7 +320,8 @@ impl<W> Replica<W> {
             |process: &&Instance| self.peers.get(&process.node).is_some_and(|peer| peer.process != **process);
         for node in seen.down.iter().chain(successors.filter(is_replaced)).map(|process| process.node) {
             if let Some(peer) = self.peers.get(&node) {
-                self.gaps.note_lost(now, node, &peer.name);
+                let lost = Lost { name: peer.name.clone(), life: peer.process.life, heard_at: peer.heard_at };
+                self.gaps.note_lost(now, node, &lost);
             }
         }
         if self.surroundings.as_ref().is_none_or(|before| before.ring.digest() != seen.ring.digest()) {
@@ -452,6 +465,7 @@ impl<W> Replica<W> {
             self.retries.remove(&(at, node));
             self.ready.insert(node);
         }
+        self.assert_invariants();
         has_expired || self.next_check < groups || self.checks.first().is_some_and(|(at, _)| *at <= now)
     }
 

@@ -4,9 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swimring_membership::Formats;
 
-use super::{Problem, Severity, Situation, names, problem, releases};
+use super::{Problem, Severity, Situation, duration, names, problem, releases};
 use crate::proto::supplement::Supplements;
 use crate::proto::view::View;
+
+/// For how many seconds lost writes are a warning, and then a note.
+const LOST_WRITES_WARN_S: u64 = 600;
+const LOST_WRITES_NOTED_S: u64 = 86_400;
 
 /// The result of asking all members.
 pub(crate) struct Survey {
@@ -37,6 +41,7 @@ impl Survey {
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let mut found = self.situation.problems();
         found.extend(self.gaps());
+        found.extend(self.lost_writes());
         found.extend(self.mixed_releases());
         found.sort_by_key(|problem| problem.severity);
         found
@@ -53,5 +58,21 @@ impl Survey {
         let advice = "bring these members back; until then such keys read as absent, and what is built on that gives way to the real \
                       values. If the members are lost for good, run `swimring data give-up`";
         Some(problem(Severity::Warning, "gaps", &lost, text, advice))
+    }
+
+    fn lost_writes(&self) -> Option<Problem> {
+        let losses = self.supplements.iter().filter_map(|(name, supplement)| Some((name, supplement.lost_writes?)));
+        let losses = losses.filter(|(_, lost)| lost.ago_s < LOST_WRITES_NOTED_S);
+        let ago_s = losses.clone().map(|(_, lost)| lost.ago_s).min()?;
+        let count: u64 = losses.clone().map(|(_, lost)| lost.count).sum();
+        let text = format!(
+            "{count} acknowledged {} lost when the sides of a partition met, the last one {} ago",
+            if count == 1 { "write was" } else { "writes were" },
+            duration(ago_s)
+        );
+        let advice = "the logs of the owners name the hashes of the keys. To keep both sides from writing, start all nodes with \
+                      --majority; to keep the writes of both, give the map a merge function";
+        let severity = if ago_s < LOST_WRITES_WARN_S { Severity::Warning } else { Severity::Note };
+        Some(problem(severity, "lost_writes", Vec::from_iter(losses.map(|(name, _)| name)), text, advice))
     }
 }

@@ -124,6 +124,7 @@ impl Owner<'_> {
         let terms = Terms { expires, copies: own.unwrap_or(self.copies), awaits_copies: true };
         let entity = is_entity(key).then(|| as_new_write(replica, now, place, record));
         let content = content(key, entity.as_ref().unwrap_or(&record.value.0));
+        replica.note_import();
         let basis = if self.batch.replace { Basis::Nothing } else { Basis::EarlierValue };
         if replica.write(now, place, content, terms, basis).is_err() {
             return Some(Verdict::Skipped(Reason::Full));

@@ -8,8 +8,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instance, Instant, NodeId};
 
-use super::gaps::ToldOutage;
+use super::gaps::{Lost, ToldOutage};
 use super::peer::Kind;
+use super::saving::Coverage;
 use super::{Replica, Sent, message};
 
 /// The first and the longest pause between two looks. It doubles, so a cluster that cannot finish is not kept busy.
@@ -49,8 +50,15 @@ pub(super) enum Stage {
     Absent,
 }
 
-/// The answer to a [`Question`]. It carries the gaps, because the sides of a partition meet without claims.
-type Answer = (Stage, Vec<ToldOutage>);
+/// The answer to a [`Question`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Answer {
+    stage: Stage,
+    /// The sides of a partition may meet without claims, which would carry these.
+    outages: Vec<ToldOutage>,
+    /// Of the sender, and of the present members that it still counts as lost.
+    coverages: Vec<(NodeId, Coverage)>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
@@ -73,6 +81,10 @@ impl Barrier {
         self.next_look.map(|(at, _)| at)
     }
 
+    pub(super) fn members(&self) -> u128 {
+        self.members
+    }
+
     pub(super) fn round(&self) -> u64 {
         self.round
     }
@@ -90,13 +102,14 @@ impl<W> Replica<W> {
         }
     }
 
-    fn begin_barrier(&mut self, now: Instant) {
+    pub(super) fn begin_barrier(&mut self, now: Instant) {
         self.barrier.since = self.time(now);
         self.barrier.round += 1;
         self.barrier.next_look = Some((now + LOOK_AFTER, LOOK_AFTER));
         for peer in self.peers.values_mut() {
             peer.stage = Stage::Busy;
             peer.is_to_be_asked = false;
+            peer.coverage = Coverage::ALL;
         }
     }
 
@@ -149,9 +162,19 @@ impl<W> Replica<W> {
     fn pass_barrier(&mut self, now: Instant) {
         self.barrier.next_look = None;
         let Some(seen) = &self.surroundings else { return };
-        // A joining process may not have loaded its saved values yet.
-        let is_back = |node: NodeId| node == self.config.me || self.peers.get(&node).is_some_and(|peer| !peer.joins);
+        let is_back = |node: NodeId, lost: &Lost| match self.peers.get(&node) {
+            // Another process that is still joining may not have read its saved values yet.
+            Some(peer) => peer.process.life == lost.life || !peer.joins && peer.coverage.has(lost.heard_at),
+            None => node == self.config.me && self.saving.coverage.has(lost.heard_at),
+        };
         self.gaps.note_restored(now, &seen.ring, is_back);
+        let time = self.time(now);
+        for peer in self.peers.values_mut() {
+            peer.heard_at = time;
+            peer.apart_since = None;
+        }
+        self.conflicts.forget_compared();
+        self.saving.has_new_losses = true;
         self.check_guesses(now);
     }
 
@@ -175,8 +198,13 @@ impl<W> Replica<W> {
             true => Stage::Finished,
             false => Stage::Busy,
         };
-        let outages = if stage == Stage::Busy { Vec::new() } else { self.gaps.told(now) };
-        message::encode(&(stage, outages))
+        if stage == Stage::Busy {
+            return message::encode(&Answer::default());
+        }
+        let lost = self.peers.iter().filter(|(node, _)| stage == Stage::Passed && self.gaps.is_lost(**node));
+        let coverages = lost.map(|(node, peer)| (*node, peer.coverage));
+        let coverages = coverages.chain([(self.config.me, self.saving.coverage)]).collect();
+        message::encode(&Answer { stage, outages: self.gaps.told(now), coverages })
     }
 
     /// Handles the body of an answer. A store that does not know the question sends an empty one.
@@ -184,9 +212,14 @@ impl<W> Replica<W> {
         if sent.round != self.barrier.round || self.barrier.is_passed() {
             return;
         }
-        let (stage, outages) = message::decode::<Answer>(body).unwrap_or((Stage::Absent, Vec::new()));
-        self.peers.get_mut(&sent.to).expect("answers of former peers are dropped").stage = stage;
-        self.hear_outages(now, outages);
+        let answer = message::decode(body).unwrap_or(Answer { stage: Stage::Absent, ..Answer::default() });
+        self.peers.get_mut(&sent.to).expect("answers of former peers are dropped").stage = answer.stage;
+        for (node, coverage) in answer.coverages {
+            if let Some(peer) = self.peers.get_mut(&node) {
+                peer.coverage = coverage;
+            }
+        }
+        self.hear_outages(now, answer.outages);
         self.advance_barrier(now);
     }
 
@@ -194,6 +227,7 @@ impl<W> Replica<W> {
         // Afterwards, nothing would take the members that have returned out of them.
         if let Some(seen) = self.surroundings.as_ref().filter(|_| !self.barrier.is_passed()) {
             self.gaps.hear(now, &seen.ring, outages);
+            self.gaps.forget_loss_of(Instance { node: self.config.me, life: self.config.process_id });
         }
     }
 }
@@ -218,8 +252,10 @@ mod tests {
             Instant::ORIGIN,
             &Ring::build(Placement { arcs_log2: 8 }, [RingMember { id: node, weight: 2, zone: Some("z".into()) }]),
         );
-        gaps.note_lost(Instant::ORIGIN, node, "a");
-        let answer: Answer = (Stage::Passed, gaps.told(Instant::ORIGIN));
-        assert_eq!(message::encode(&answer), b"\x02\x01\x01\x01\x07\x02\x01\x01z\x01\x07\x01a\x00\xfc\x80\x3a\x09\x00");
+        gaps.note_lost(Instant::ORIGIN, node, &Lost { name: "a".into(), life: 8, heard_at: 9 });
+        let coverages = vec![(node, Coverage { from: 5, until: 6 })];
+        let answer = Answer { stage: Stage::Passed, outages: gaps.told(Instant::ORIGIN), coverages };
+        let outages = b"\x01\x01\x01\x07\x02\x01\x01z\x01\x07\x01a\x08\x09\x00\xfc\x80\x3a\x09\x00";
+        assert_eq!(message::encode(&answer), [&[2][..], outages, &[1, 7, 5, 6]].concat());
     }
 }

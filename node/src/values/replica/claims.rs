@@ -9,6 +9,7 @@ use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{KeyHash, Ring};
 
 use super::cells::numbers;
+use super::conflicts::Source;
 use super::entries::{Entry, PeerId};
 use super::message::{self, Appended, Cursor, HeldGroup, Item, Items, Response};
 use super::peer::{Kind, Peer};
@@ -291,18 +292,11 @@ impl<W> Replica<W> {
         }
     }
 
-    /// Takes what another process had of groups that this node claims. `from`: that process, if it still has them.
-    pub(super) fn take(
-        &mut self,
-        now: Instant,
-        sent: &Sent,
-        from: Option<PeerId>,
-        held: Vec<HeldGroup>,
-        items: &[Item<'_>],
-    ) {
+    /// Takes what another process had of groups that this node claims.
+    pub(super) fn take(&mut self, now: Instant, sent: &Sent, source: Source, held: Vec<HeldGroup>, items: &[Item<'_>]) {
         for item in items {
             // What does not fit stays with the other process, which offers it again.
-            _ = self.merge(now, item, from);
+            _ = self.merge(now, item, source);
         }
         let (mut left, answered) = (sent.claims.clone(), held.len());
         for HeldGroup { group, more, served } in held {

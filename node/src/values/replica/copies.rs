@@ -9,6 +9,7 @@ use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
+use super::conflicts::Source;
 use super::entries::{Base, COPIES_MAX, Merged, PeerId};
 use super::message::{self, Item, Items, Response};
 use super::peer::{Kind, VersionRef};
@@ -281,6 +282,7 @@ impl<W> Replica<W> {
     ) -> Vec<u8> {
         let peer = self.sender(from, time);
         self.time.hear(now, time);
+        let apart_since = self.peers.get(&from.node).and_then(|peer| peer.apart_since);
         let (mut refused, mut outdated) = (Vec::new(), Vec::new());
         self.entries.prefetch(items.iter().map(|item| (KeyHash(item.place), item.key.0)));
         // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
@@ -301,10 +303,14 @@ impl<W> Replica<W> {
             }
             let merged = match bases.binary_search_by_key(&number, |(of, _)| *of) {
                 Ok(at) => self.merge_edits(now, item, bases[at].1, counts.then_some(peer)),
-                Err(_) => self.merge(now, item, counts.then_some(peer)),
+                Err(_) => self.merge(now, item, Source { holder: counts.then_some(peer), apart_since }),
             };
             match merged {
                 Ok(Merged::Newer) if is_mine || is_leaving => self.checks.add(now, self.group(place)),
+                // A spare copy gets no later versions, so it has to go as soon as the holder has caught up.
+                Ok(Merged::Newer) if !self.is_holder(place, item.copies) => {
+                    self.checks.add(now + SPREAD_AFTER, self.group(place));
+                }
                 Ok(Merged::Newer) => {}
                 Ok(Merged::Same) => {
                     let key = self.entries.key_number(item.key.0);

@@ -30,6 +30,7 @@ mod content;
 mod eviction;
 mod group;
 mod open;
+mod saving;
 
 /// The expiry time of an entry that does not expire.
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
@@ -322,7 +323,7 @@ impl Entries {
         let position = self.groups[group].position_of(number, &self.hasher);
         if let Some(removed) = position.map(|at| self.groups[group].remove(at, &self.hasher)) {
             self.count(&removed, -1);
-            self.log.note_moved(&removed);
+            self.log.note_moved(removed);
         }
     }
 
@@ -340,6 +341,16 @@ impl Entries {
         entry.version = version;
         entry.forget_all();
         self.log.put(entry);
+    }
+
+    /// Lets the value of the key with this number expire by `deadline` at the latest, if it still has this version.
+    pub(super) fn expire_by(&mut self, group: usize, number: u64, version: u64, deadline: Instant) {
+        let is_meant = |entry: &&mut Entry| entry.version == version && !entry.is_deleted && entry.expires != NEVER;
+        let Some(entry) = self.by_number(group, number).filter(is_meant) else { return };
+        entry.expires = entry.expires.min(deadline);
+        let due = self.groups[group].next_expiry;
+        self.groups[group].next_expiry = due.min(deadline);
+        self.schedule(group, due);
     }
 
     /// The group of a place.
@@ -416,39 +427,6 @@ impl Entries {
     /// See [`History::forgotten`](super::saving::History::forgotten).
     pub(super) fn forgotten(&self) -> u64 {
         self.forgotten
-    }
-
-    /// Adds all entries of a group to the log.
-    pub(super) fn log_group(&mut self, group: usize) {
-        self.groups[group].entries.iter().for_each(|entry| self.log.put(entry));
-    }
-
-    /// Logs the removal of the entries that have moved to other nodes at least `age` ago, and have not come back.
-    pub(super) fn log_moved(&mut self, now: Instant, age: Duration) {
-        while let Some(moved) = self.log.poll_moved(now, age) {
-            for (place, key) in moved {
-                if self.find(place, &key).is_none() {
-                    self.log.remove(place, &key);
-                }
-            }
-        }
-    }
-
-    /// Removes and returns all entries of a group, as changes.
-    pub(super) fn take_group(&mut self, group: usize) -> Vec<Change> {
-        let Group { entries, next_expiry, .. } = std::mem::take(&mut self.groups[group]);
-        self.schedule(group, next_expiry);
-        let change = |entry: Entry| {
-            self.count(&entry, -1);
-            let (expires, Entry { place, version, writes, copies, is_deleted, .. }) = (entry.expires(), &entry);
-            let (place, version, writes, copies, is_deleted) = (*place, *version, *writes, *copies, *is_deleted);
-            let content = match entry.content {
-                Content::Flat(content) => content,
-                Content::Open(_) => KeyValue::new(entry.content.key(), &entry.whole()),
-            };
-            Change { place, content, version, expires, writes, copies, is_deleted }
-        };
-        entries.into_iter().map(change).collect()
     }
 
     /// Stores an entry in place of what its key has, whatever the limits say.

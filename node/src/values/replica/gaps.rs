@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::{Instant, NodeId};
+use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{KeyHash, Ranking, Ring, RingMember};
 
 /// A gap is given up after this time. It outlasts a partition over a long weekend.
@@ -18,13 +18,33 @@ const OUTAGES_MAX: usize = 32;
 /// Most rings of one outage: the first, and the latest.
 const RINGS_MAX: usize = 16;
 
+/// A member that has gone without handing over its values.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Lost {
+    pub(super) name: String,
+    /// The id of its process. 0: only its saved files are known.
+    pub(super) life: u64,
+    /// The store time at which it was last heard.
+    pub(super) heard_at: u64,
+}
+
+impl Lost {
+    /// Adds another report of the same member. Of two processes, the earlier one had the values.
+    fn add(&mut self, other: Self) {
+        if other.life == self.life {
+            self.heard_at = self.heard_at.max(other.heard_at);
+        } else if other.heard_at < self.heard_at {
+            *self = other;
+        }
+    }
+}
+
 /// The members that were lost together, and where values were until then.
 #[derive(Debug)]
 struct Outage {
     /// The last ring under which all values had their copies, and the later ones. Never empty.
     rings: Vec<Ranking>,
-    /// The lost members, with their names.
-    lost: BTreeMap<NodeId, String>,
+    lost: BTreeMap<NodeId, Lost>,
     /// Whether the remaining values have their copies again. Until then, further losses add to this outage.
     is_over: bool,
     /// When it is given up.
@@ -36,10 +56,36 @@ struct Outage {
 pub(super) struct ToldOutage {
     /// The members of each ring: id, weight and zone.
     rings: Vec<Vec<(NodeId, u16, Option<String>)>>,
-    lost: BTreeMap<NodeId, String>,
+    lost: BTreeMap<NodeId, Lost>,
     is_over: bool,
     /// A duration, because clocks differ.
     ends_in_s: u64,
+}
+
+impl ToldOutage {
+    /// An ongoing outage under a ring of only these members. Once they are lost, it covers all keys.
+    pub(super) fn of_unknown_ring(members: impl Iterator<Item = NodeId>) -> Self {
+        let ring = members.map(|id| (id, 1, None)).collect();
+        Self { rings: vec![ring], lost: BTreeMap::new(), is_over: false, ends_in_s: 0 }
+    }
+
+    /// Whether it is ongoing, and this member has owned keys in it.
+    pub(super) fn involves(&self, node: NodeId) -> bool {
+        !self.is_over && self.rings.iter().flatten().any(|(id, ..)| *id == node)
+    }
+
+    /// Whether it is ongoing, and values with so many copies would be missing without these members.
+    pub(super) fn depends_on(&self, is_lost: impl Fn(NodeId) -> bool, copies: u8) -> bool {
+        let has_gap_under = |ring: &Vec<(NodeId, u16, Option<String>)>| {
+            let members: Vec<RingMember> = ring.iter().cloned().map(ring_member).collect();
+            has_gap(&members, &is_lost, copies)
+        };
+        !self.is_over && self.rings.iter().any(has_gap_under)
+    }
+}
+
+fn ring_member((id, weight, zone): (NodeId, u16, Option<String>)) -> RingMember {
+    RingMember { id, weight, zone }
 }
 
 /// The outages that a store knows of.
@@ -47,6 +93,13 @@ pub(super) struct ToldOutage {
 pub(super) struct Gaps(Vec<Outage>);
 
 impl Outage {
+    fn add_lost(&mut self, node: NodeId, lost: Lost) {
+        match self.lost.get_mut(&node) {
+            Some(known) => known.add(lost),
+            None => _ = self.lost.insert(node, lost),
+        }
+    }
+
     fn add_ring(&mut self, ranking: Ranking) {
         if self.rings.iter().all(|known| known.digest() != ranking.digest()) {
             self.rings.push(ranking);
@@ -68,15 +121,19 @@ impl Outage {
 
     /// Whether it [covers](Self::covers) any place.
     fn covers_any(&self, copies: u8) -> bool {
-        let nodes_of_a_value = usize::from(copies) + 1;
-        self.rings.iter().any(|ring| {
-            let all: Vec<&RingMember> = owners(ring).collect();
-            let lost: Vec<&RingMember> = owners(ring).filter(|member| self.lost.contains_key(&member.id)).collect();
-            // The nodes of a value are in as many zones as they can be.
-            lost.len() >= nodes_of_a_value.min(all.len())
-                && count_zones(&lost) >= nodes_of_a_value.min(count_zones(&all))
-        })
+        self.rings.iter().any(|ring| has_gap(ring.members(), |node| self.lost.contains_key(&node), copies))
     }
+}
+
+/// Whether some values with so many copies were at lost members only.
+fn has_gap(members: &[RingMember], is_lost: impl Fn(NodeId) -> bool, copies: u8) -> bool {
+    let nodes_of_a_value = usize::from(copies) + 1;
+    let all: Vec<&RingMember> = members.iter().filter(|member| member.weight > 0).collect();
+    let lost: Vec<&RingMember> = all.iter().copied().filter(|member| is_lost(member.id)).collect();
+    // The nodes of a value are in as many zones as they can be.
+    !lost.is_empty()
+        && lost.len() >= nodes_of_a_value.min(all.len())
+        && count_zones(&lost) >= nodes_of_a_value.min(count_zones(&all))
 }
 
 fn owners(ring: &Ranking) -> impl Iterator<Item = &RingMember> {
@@ -102,7 +159,24 @@ impl Gaps {
     pub(super) fn awaited(&self, place: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
         let is_open =
             |outage: &&Outage| place.map_or_else(|| outage.covers_any(copies), |place| outage.covers(place, copies));
-        self.0.iter().filter(is_open).flat_map(|outage| outage.lost.values().cloned()).collect()
+        self.0.iter().filter(is_open).flat_map(|outage| outage.lost.values()).map(|lost| lost.name.clone()).collect()
+    }
+
+    pub(super) fn is_lost(&self, node: NodeId) -> bool {
+        self.0.iter().any(|outage| outage.lost.contains_key(&node))
+    }
+
+    /// When a process was last heard before it was lost. `None` if it is not lost.
+    pub(super) fn heard_at(&self, process: Instance) -> Option<u64> {
+        let losses = self.0.iter().filter_map(|outage| outage.lost.get(&process.node));
+        losses.filter(|lost| lost.life == process.life).map(|lost| lost.heard_at).min()
+    }
+
+    /// Forgets that other stores have lost this process. It still has its values.
+    pub(super) fn forget_loss_of(&mut self, me: Instance) {
+        for outage in &mut self.0 {
+            outage.lost.retain(|node, lost| *node != me.node || lost.life != me.life);
+        }
     }
 
     fn ongoing(&mut self) -> impl Iterator<Item = &mut Outage> {
@@ -124,18 +198,22 @@ impl Gaps {
     }
 
     /// Notes that a process is gone, and has not handed over its values.
-    pub(super) fn note_lost(&mut self, now: Instant, node: NodeId, name: &str) {
+    pub(super) fn note_lost(&mut self, now: Instant, node: NodeId, lost: &Lost) {
         for outage in self.ongoing() {
-            outage.lost.insert(node, name.into());
+            outage.add_lost(node, lost.clone());
             outage.ends = now + LASTS;
         }
     }
 
     /// Notes that all values are where this ring wants them, including those that the members which `are_back` had.
-    pub(super) fn note_restored(&mut self, now: Instant, ring: &Ring, are_back: impl Fn(NodeId) -> bool) {
+    pub(super) fn note_restored(&mut self, now: Instant, ring: &Ring, are_back: impl Fn(NodeId, &Lost) -> bool) {
+        // Without owners, no value has been restored.
+        if ring.members().is_empty() {
+            return;
+        }
         for mut outage in std::mem::take(&mut self.0) {
             outage.is_over = true;
-            outage.lost.retain(|node, _| !are_back(*node));
+            outage.lost.retain(|node, lost| !are_back(*node, lost));
             if !outage.lost.is_empty() {
                 self.add(outage);
             }
@@ -151,10 +229,13 @@ impl Gaps {
         self.0.retain(|outage| !outage.is_over || !outage.lost.is_empty());
     }
 
-    /// Outages that began under the same ring are one, as different nodes saw it.
+    /// Joins the reports of one outage. A ring can recur, so outages that are over must also have lost the same members.
     fn add(&mut self, new: Outage) {
-        let is_same =
-            |known: &&mut Outage| known.is_over == new.is_over && known.rings[0].digest() == new.rings[0].digest();
+        let is_same = |known: &&mut Outage| {
+            known.is_over == new.is_over
+                && known.rings[0].digest() == new.rings[0].digest()
+                && (!new.is_over || known.lost.keys().eq(new.lost.keys()))
+        };
         let Some(known) = self.0.iter_mut().find(is_same) else {
             self.0.push(new);
             return self.limit();
@@ -162,7 +243,9 @@ impl Gaps {
         for ring in new.rings {
             known.add_ring(ring);
         }
-        known.lost.extend(new.lost);
+        for (node, lost) in new.lost {
+            known.add_lost(node, lost);
+        }
         known.ends = known.ends.max(new.ends);
     }
 
@@ -175,6 +258,21 @@ impl Gaps {
 
     /// What to tell other stores.
     pub(super) fn told(&self, now: Instant) -> Vec<ToldOutage> {
+        self.describe(now, |outage| !outage.lost.is_empty())
+    }
+
+    /// What to save. A start from the files needs the present rings as well.
+    pub(super) fn saved(&self, now: Instant) -> Vec<ToldOutage> {
+        let mut outages = self.describe(now, |_| true);
+        // When all members leave, the last rings are small. But the files of a member keep what it has handed over.
+        for outage in outages.iter_mut().filter(|outage| !outage.is_over) {
+            let members = outage.rings[0].len();
+            outage.rings.retain(|ring| ring.len() >= members);
+        }
+        outages
+    }
+
+    fn describe(&self, now: Instant, is_wanted: impl Fn(&&Outage) -> bool) -> Vec<ToldOutage> {
         let members = |ring: &Ranking| {
             ring.members().iter().map(|member| (member.id, member.weight, member.zone.clone())).collect()
         };
@@ -184,14 +282,14 @@ impl Gaps {
             is_over: outage.is_over,
             ends_in_s: outage.ends.since(now).as_secs(),
         };
-        self.0.iter().filter(|outage| !outage.lost.is_empty()).map(tell).collect()
+        self.0.iter().filter(is_wanted).map(tell).collect()
     }
 
     /// Learns of the outages that another store has seen. `ring` is the present one.
     pub(super) fn hear(&mut self, now: Instant, ring: &Ring, told: Vec<ToldOutage>) {
         let ranking = |members: Vec<(NodeId, u16, Option<String>)>| {
             let members = members.into_iter().take(u16::MAX.into());
-            ring.ranking_of(members.map(|(id, weight, zone)| RingMember { id, weight, zone }))
+            ring.ranking_of(members.map(ring_member))
         };
         for ToldOutage { rings, lost, is_over, ends_in_s } in told {
             let rankings = rings.into_iter().take(RINGS_MAX).map(ranking);
@@ -227,6 +325,10 @@ mod tests {
         (0..256).map(|arc| KeyHash(arc << 56))
     }
 
+    fn loss_of(name: char) -> Lost {
+        Lost { name: name.into(), life: 1, heard_at: 1 }
+    }
+
     /// The gaps of a node in the cluster `names` that loses these members, one right after the other.
     fn after_losing(names: &str, lost: &str) -> Gaps {
         let mut gaps = Gaps::default();
@@ -234,7 +336,7 @@ mod tests {
         let mut left = names.to_owned();
         for name in lost.chars() {
             left.retain(|other| other != name);
-            gaps.note_lost(NOW, id(name), &name.to_string());
+            gaps.note_lost(NOW, id(name), &loss_of(name));
             gaps.note_ring(NOW, &ring(&left));
         }
         gaps
@@ -266,8 +368,17 @@ mod tests {
     #[test]
     fn losses_do_not_add_up_once_the_copies_exist_again() {
         let mut gaps = after_losing("abc", "c");
-        gaps.note_restored(NOW, &ring("ab"), |node| node != id('c'));
-        gaps.note_lost(NOW, id('b'), "b");
+        gaps.note_restored(NOW, &ring("ab"), |node, _| node != id('c'));
+        gaps.note_lost(NOW, id('b'), &loss_of('b'));
+        assert_eq!([0, 1].map(|copies| awaited(&gaps, copies)), ["bc", ""]);
+    }
+
+    #[test]
+    fn disks_that_are_lost_one_after_the_other_leave_no_gap() {
+        let mut gaps = after_losing("abc", "b");
+        gaps.note_restored(NOW, &ring("abc"), |_, _| false);
+        gaps.note_lost(NOW, id('c'), &loss_of('c'));
+        gaps.note_restored(NOW, &ring("abc"), |_, _| false);
         assert_eq!([0, 1].map(|copies| awaited(&gaps, copies)), ["bc", ""]);
     }
 
@@ -275,7 +386,7 @@ mod tests {
     fn the_only_owner_takes_its_values_along_until_a_joiner_has_copies() {
         let mut gaps = after_losing("a", "");
         gaps.note_ring(NOW, &ring("ab"));
-        gaps.note_lost(NOW, id('a'), "a");
+        gaps.note_lost(NOW, id('a'), &loss_of('a'));
         assert!(places().all(|place| gaps.cover(place, 1)));
     }
 
@@ -283,13 +394,13 @@ mod tests {
     fn a_gap_lasts_until_a_member_has_returned_or_it_is_given_up() {
         let lone = || {
             let mut gaps = after_losing("abc", "bc");
-            gaps.note_restored(NOW, &ring("a"), |node| node == id('a'));
+            gaps.note_restored(NOW, &ring("a"), |node, _| node == id('a'));
             gaps
         };
         let mut gaps = lone();
         gaps.note_ring(NOW, &ring("ab"));
         assert_eq!(awaited(&gaps, 1), "bc", "b has not handed over its values yet");
-        gaps.note_restored(NOW, &ring("ab"), |node| node != id('c'));
+        gaps.note_restored(NOW, &ring("ab"), |node, _| node != id('c'));
         assert_eq!(awaited(&gaps, 1), "");
 
         for (ended_by, left) in [(Some(NOW + LASTS / 2), "bc"), (Some(NOW + LASTS), ""), (None, "")] {

@@ -90,18 +90,28 @@ impl<W> Replica<W> {
         let mut confirmed = Vec::new();
         let mut has_others = false;
         for entry in self.entries.group(group.into()).iter().filter(is_served_guess) {
-            if self.barrier.is_passed() && !self.gaps.cover(entry.place(), entry.copies()) {
-                confirmed.push((self.entries.key_number(entry.content().key()), written_at(entry.version())));
-            } else {
+            if !self.barrier.is_passed() || self.gaps.cover(entry.place(), entry.copies()) {
                 has_others = true;
+            } else if !self.has_real_sibling(entry) {
+                confirmed.push((self.entries.key_number(entry.content().key()), written_at(entry.version())));
             }
         }
         for (key, version) in confirmed {
+            self.last_version = self.last_version.max(version);
             self.entries.raise_version(group.into(), key, version);
         }
         if has_others {
             self.groups_with_guesses.insert(group);
         }
+    }
+
+    /// Whether a key of a map has a real value under its other encoding. Reads take the higher of the two versions, so the guess has to
+    /// keep its own.
+    fn has_real_sibling(&self, guess: &Entry) -> bool {
+        let mut key = guess.content().key().to_vec();
+        let Some(first) = key.first_mut() else { return false };
+        *first ^= entity::MARK;
+        self.entries.find(guess.place(), &key).is_some_and(|other| !other.is_deleted() && !is_guess(other.version()))
     }
 
     /// Looks at all guesses again, because gaps may have closed.
@@ -119,6 +129,7 @@ impl<W> Replica<W> {
     /// Takes the values of all lost members for lost. Guesses become real, and replace these values if the members still return.
     pub(crate) fn give_up_gaps(&mut self, now: Instant) {
         self.gaps.give_up(None);
+        self.saving.has_new_losses = true;
         self.check_guesses(now);
     }
 }

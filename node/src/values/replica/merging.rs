@@ -8,6 +8,7 @@ use std::time::Duration;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
+use super::conflicts::Source;
 use super::entity::{self, Entity};
 use super::entries::{Base, Change, Edited, Entry, Full, Merged, PeerId};
 use super::guesses::{is_guess, written_at};
@@ -27,8 +28,8 @@ impl<W> Replica<W> {
         self.merger = Some(merger);
     }
 
-    /// Takes an entry of another process if it is newer than what this node has. `from`: that process, if it still has the entry.
-    pub(super) fn merge(&mut self, now: Instant, item: &Item<'_>, from: Option<PeerId>) -> Result<Merged, Full> {
+    /// Takes an entry of another process if it is newer than what this node has.
+    pub(super) fn merge(&mut self, now: Instant, item: &Item<'_>, source: Source) -> Result<Merged, Full> {
         if item.key.0.len() > usize::from(u16::MAX) {
             return Err(Full);
         }
@@ -39,12 +40,16 @@ impl<W> Replica<W> {
             self.checks.add(now, self.group(place));
             return Err(Full);
         }
+        let is_conflict = self.is_conflict(item, source);
         if let Some(joined) = self.join(now, item) {
             self.entries.take(now, joined)?;
             self.release_watchers(place);
             // The other copies have to get it, and the owner if that is another node.
             self.checks.add(now, self.group(place));
             return Ok(Merged::Older);
+        }
+        if is_conflict {
+            self.note_lost_write(now, place);
         }
         let merged = match self.compare_guess_with_deletion(now, item) {
             // Callers wait for copies of the deletion, and a lower version would not count for them.
@@ -59,7 +64,7 @@ impl<W> Replica<W> {
             self.entries.take(now, Change { place, content, version, expires, writes, copies, is_deleted })?;
             self.release_watchers(place);
         }
-        if let Some(from) = from.filter(|_| merged != Merged::Older) {
+        if let Some(from) = source.holder.filter(|_| merged != Merged::Older) {
             let (group, key) = (self.group(place), self.entries.key_number(key));
             self.note_confirmed(VersionRef { group, key, version: item.version }, from);
         }

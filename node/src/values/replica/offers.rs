@@ -20,7 +20,7 @@ impl<W> Replica<W> {
     pub(super) fn check(&mut self, now: Instant, group: u16) {
         self.checks.remove(group);
         self.confirm_guesses(group);
-        let (mut is_unclear, mut is_expected) = (false, false);
+        let mut is_expected = false;
         let (mut repairs, mut offers, mut unable) = (BTreeSet::new(), BTreeSet::new(), false);
         let mut timers = Vec::new();
         for entry in self.entries.group(group.into()) {
@@ -40,7 +40,8 @@ impl<W> Replica<W> {
                         let is_holder = self.holders(place, copies).contains(&self.config.me);
                         offers.extend((!entry.is_at(peer.id) || !is_holder).then_some(owner));
                     }
-                    None => is_unclear = true,
+                    // No member owns keys. The next view has all groups checked.
+                    None => {}
                 }
             }
         }
@@ -52,9 +53,6 @@ impl<W> Replica<W> {
         for node in offers {
             self.peers.get_mut(&node).into_iter().for_each(|peer| _ = peer.offers.insert(group));
             self.ready.insert(node);
-        }
-        if is_unclear {
-            self.checks.add(now + LATER, group);
         }
         if is_expected {
             self.checks.add(self.expects_claims_until, group);
@@ -185,7 +183,7 @@ impl<W> Replica<W> {
         }
     }
 
-    fn is_holder(&self, place: KeyHash, copies: u8) -> bool {
+    pub(super) fn is_holder(&self, place: KeyHash, copies: u8) -> bool {
         self.holders(place, copies).contains(&self.config.me)
     }
 

@@ -10,6 +10,7 @@ use super::by_number::ByNumber;
 use super::changes::Changes;
 use super::entries::{Entry, Lacked, PeerId};
 use super::message::{self, Cursor};
+use super::saving::Coverage;
 
 /// One version of an entry, as a position that stays valid when the entry moves in memory.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -68,6 +69,12 @@ pub(super) struct Peer {
     /// What it said before this time does not count any more: since then, it may have dropped what it had. See
     /// [`SharedTime`](super::time::SharedTime).
     pub(super) counts_since: u64,
+    /// The store time at which it was last heard.
+    pub(super) heard_at: u64,
+    /// Until the next barrier: the store time since which it was on another side of a partition.
+    pub(super) apart_since: Option<u64>,
+    /// Which earlier values of its node it has, by its answer to the barrier.
+    pub(super) coverage: Coverage,
     /// Whether its release can keep copies. Assumed until it refuses a request.
     pub(super) is_able: bool,
     /// Whether its release takes the edits of collections instead of whole values.
@@ -111,6 +118,9 @@ impl Peer {
             name: String::new(),
             joins,
             counts_since,
+            heard_at: counts_since,
+            apart_since: None,
+            coverage: Coverage::ALL,
             is_able: true,
             takes_edits: false,
             has_earlier_values: false,
@@ -180,6 +190,10 @@ impl Peer {
     }
 
     /// Whether a request of this kind may be sent now.
+    pub(super) fn in_flight(&self, kind: Kind) -> u8 {
+        self.in_flight[kind as usize]
+    }
+
     pub(super) fn has_room_for(&self, kind: Kind) -> bool {
         self.in_flight[kind as usize] < kind.in_flight_max()
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use swimring_membership::{Instance, Instant, NodeId};
 
 use super::barrier;
+use super::conflicts::Source;
 use super::entries::PeerId;
 use super::message::{self, Appended, Cursor, Edits, Request, Response};
 use super::peer::{Kind, Peer, VersionRef};
@@ -107,6 +108,21 @@ impl<W> Replica<W> {
     /// Handles the answer to a request.
     pub fn handle_answer(&mut self, now: Instant, id: u64, answer: Answer<'_>) {
         let Some(sent) = self.requests.remove(&id) else { return };
+        let from = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer).map(|peer| peer.process);
+        self.apply_answer(now, sent, answer);
+        if let (Some(from), Answer::Body(_)) = (from, answer) {
+            self.note_heard(now, from);
+        }
+        self.assert_invariants();
+    }
+
+    fn note_heard(&mut self, now: Instant, from: Instance) {
+        if let Some(peer) = self.peers.get_mut(&from.node).filter(|peer| peer.process == from) {
+            peer.heard_at = self.time.at(now);
+        }
+    }
+
+    fn apply_answer(&mut self, now: Instant, sent: Sent, answer: Answer<'_>) {
         let Some(peer) = self.peers.get_mut(&sent.to).filter(|peer| peer.id == sent.peer) else { return };
         peer.note_answered(sent.kind);
         if matches!(sent.kind, Kind::Change | Kind::LargeChange) {
@@ -143,12 +159,12 @@ impl<W> Replica<W> {
         let counts = |time: u64| time >= peer.counts_since;
         match response {
             Some(Response::Have { time, groups, items }) => {
-                let from = counts(time).then_some(sent.peer);
+                let source = Source { holder: counts(time).then_some(sent.peer), apart_since: peer.apart_since };
                 self.time.hear(now, time);
                 self.missing.hear(now, missing, |node| node == self.config.me || self.peers.contains_key(&node));
                 self.hear_history(now, history);
                 self.hear_outages(now, outages);
-                self.take(now, &sent, from, groups, &items);
+                self.take(now, &sent, source, groups, &items);
             }
             Some(Response::Copied { time, refused, outdated }) => {
                 let counts = counts(time);
@@ -210,6 +226,13 @@ impl<W> Replica<W> {
 
     /// Answers a request of another process. An empty answer means that the body is not a request.
     pub fn handle_request(&mut self, now: Instant, from: Instance, body: &[u8]) -> Vec<u8> {
+        let answer = self.answer(now, from, body);
+        self.note_heard(now, from);
+        self.assert_invariants();
+        answer
+    }
+
+    fn answer(&mut self, now: Instant, from: Instance, body: &[u8]) -> Vec<u8> {
         if let Some(Edits { time, items, bases }) = Edits::decode(body) {
             return self.handle_copies(now, from, time, &items, &bases);
         }

@@ -7,25 +7,62 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::codec::Slice;
 use swimring_membership::{Instance, Instant, NodeId};
 
-use self::log::{Batch, Mark};
-use self::start::Resumption;
+use self::log::{Batch, Mark, Trailer};
+use self::notes::{Losses, Moment, Stamp};
+use self::start::Standing;
+use self::taking::UnsetClock;
 use super::Replica;
-use super::entries::{Change, DELETED_FOR, Entries, deletion_ends};
-use super::message::Item;
+use super::entries::{DELETED_FOR, deletion_ends};
 use super::writes::EVICTED_FOR;
 
 pub(crate) mod log;
+pub(crate) mod notes;
 pub mod reading;
 pub(crate) mod start;
+pub(crate) mod taking;
 
 /// About how many bytes a rewrite adds to the log while it holds the store.
 const REWRITE_STEP_BYTES: usize = 128 << 10;
+/// The least that a rewrite adds to a batch. Changes wait for the disk behind it.
+const REWRITE_BATCH_BYTES_MIN: usize = 4 << 20;
 
 /// How long the files keep what has moved to other nodes. These have it in memory only at first.
 const KEPT_FOR: Duration = Duration::from_secs(3);
+/// Clocks that differ by less count as equal.
+const CLOCK_TOLERANCE_MS: u64 = 1_000;
+/// How far the files of a healthy node may lag behind what others know of it. It writes a mark every 20 s, and a lone node takes a
+/// minute to notice that it is lost.
+const LAG_MAX: Duration = Duration::from_secs(120);
+
+/// A span of store time. Saved files, and the process that has read them, have what their node had at any time within it.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Coverage {
+    pub(super) from: u64,
+    pub(super) until: u64,
+}
+
+impl Coverage {
+    /// Of a process that saves nothing, because no later one could bring more, and of the files of 0.1.2.
+    pub(super) const ALL: Self = Self { from: 0, until: u64::MAX };
+    /// Of a directory that is empty or damaged, until the store has a time.
+    const NOT_BEGUN: Self = Self { from: u64::MAX, until: 0 };
+
+    fn begun_at(time: u64) -> Self {
+        if time == 0 { Self::NOT_BEGUN } else { Self { from: time, until: time } }
+    }
+
+    pub(super) fn has(self, time: u64) -> bool {
+        (self.from..=self.until.saturating_add(LAG_MAX.as_nanos() as u64)).contains(&time)
+    }
+}
+
+impl Default for Coverage {
+    fn default() -> Self {
+        Self::ALL
+    }
+}
 
 /// What a cluster knows of its past. It tells whether saved values may be merged without bringing back deleted ones.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -44,6 +81,12 @@ impl History {
         } else if self.since == 0 || (1..self.since).contains(&other.since) {
             *self = other;
         }
+    }
+
+    /// Takes everything from before this history for deleted. It then is the oldest of all, and earlier files are outdated.
+    fn close_to_earlier(&mut self) {
+        self.forgotten = self.forgotten.max(self.since);
+        self.since = 1;
     }
 
     /// Whether the cluster with this history ran when a mark was written.
@@ -67,8 +110,13 @@ pub(super) struct Saving {
     is_exact: bool,
     /// The next group of a rewrite.
     rewrite: Option<usize>,
-    /// When a rewrite that has logged all groups ends.
-    rewrite_ends: Option<Instant>,
+    /// Of the files with which the process has started.
+    pub(super) coverage: Coverage,
+    /// Up to this time, the files lack no change.
+    logged_until: u64,
+    /// Whether the next batch has to say which members are lost.
+    pub(super) has_new_losses: bool,
+    unset_clock: Option<UnsetClock>,
     /// The members whose files a start of the whole cluster needs.
     members: BTreeMap<NodeId, String>,
 }
@@ -89,14 +137,30 @@ impl<W> Replica<W> {
         self.saving.history.hear(other);
     }
 
-    /// The time of the stores. 0 if there is none yet.
-    pub(crate) fn shared_time(&self, now: Instant) -> u64 {
-        self.time(now)
+    /// Notes that an operator imports values. They take the place of any that were saved before the cluster began.
+    pub(crate) fn note_import(&mut self) {
+        self.saving.history.close_to_earlier();
+    }
+
+    /// What to tell a store that starts, apart from this node's files.
+    pub(crate) fn standing(&self, now: Instant) -> Standing {
+        let mut standing = Standing::default();
+        standing.time = self.time(now);
+        standing.addendum.members = Some(self.barrier.members());
+        // A store that is just taking its files does not serve yet.
+        if !self.saving.has_files {
+            standing.history = self.history(now);
+            standing.addendum.losses = Losses { outages: self.gaps.told(now), missing: self.missing.told(now) };
+        }
+        standing
     }
 
     pub(super) fn begin_history(&mut self, now: Instant) {
         if self.saving.history.since == 0 {
             self.saving.history.since = self.time(now);
+        }
+        if self.saving.coverage == Coverage::NOT_BEGUN {
+            self.saving.coverage = Coverage::begun_at(self.time(now));
         }
     }
 
@@ -127,55 +191,13 @@ impl<W> Replica<W> {
         self.saving.awaits_files
     }
 
-    /// Takes the entries of one group of saved values, whatever the limits say.
-    pub(crate) fn take_saved(&mut self, now: Instant, saved: &mut Entries, group: usize) {
-        for mut change in saved.take_group(group) {
-            self.last_version = self.last_version.max(change.version);
-            if change.is_deleted {
-                change.expires = Some(deletion_ends(now));
-            }
-            if self.entries.find(change.place, change.content.key()).is_none() {
-                self.entries.replace(change);
-                continue;
-            }
-            let Change { place, ref content, version, expires, writes, copies, is_deleted } = change;
-            let (key, value) = (Slice(content.key()), Slice(content.value()));
-            let ttl_ms = expires.map(|at| at.since(now).as_millis() as u64);
-            let item = Item { place: place.0, version, writes, copies, is_deleted, ttl_ms, key, value };
-            if self.merge(now, &item, None).is_err()
-                && self.entries.find(place, key.0).is_some_and(|held| held.version() < version)
-            {
-                self.entries.replace(change);
-            }
-        }
-    }
-
-    /// Continues the time and the history of the saved values. To be called before they are taken.
-    pub(crate) fn continue_history(&mut self, now: Instant, resumption: &Resumption) {
-        self.time.hear(now, resumption.time_of_others);
-        if resumption.saved_at > 0 {
-            self.time.begin();
-            self.time.hear(now, resumption.saved_at);
-        }
-        self.saving.history.hear(resumption.history);
-        self.saving.complete_until = resumption.complete_until;
-        resumption.absent.iter().for_each(|node| self.missing.note_down(now, Instance { node: *node, life: 0 }));
-    }
-
-    /// Ends the start: the store has all its saved values, and answers claims.
-    pub(crate) fn resume(&mut self, now: Instant) {
-        self.saving.has_files = false;
-        self.check_all(now);
-    }
-
     /// Follows the present members that have a weight, this node included. To be called after [`observe`](Self::observe).
     pub(crate) fn observe_names(&mut self, present: impl Iterator<Item = (NodeId, String)>) {
         // What a node without keys drops stays in its files. If the whole cluster stops, no value then depends on the disk of the last node.
         let keeps_files = !self.owns_keys();
         self.entries.log.omits_removals = keeps_files;
-        if keeps_files {
-            (self.saving.is_exact, self.saving.rewrite) =
-                (false, self.saving.rewrite.filter(|_| self.entries.log.has_gap));
+        if keeps_files && !self.entries.log.has_gap {
+            self.saving.rewrite = None;
         }
         self.saving.members.extend(present);
     }
@@ -186,20 +208,24 @@ impl<W> Replica<W> {
         self.saving.rewrite.is_none() && (is_wanted || self.entries.log.has_gap)
     }
 
-    /// Begins to log changes. A rewrite has to follow.
-    pub(crate) fn begin_log(&mut self, now: Instant, time_of_day: Duration) {
-        self.entries.log.begin(now, time_of_day);
-    }
-
     /// Begins to add all entries to the log. Once they are written, earlier files are not needed.
     pub(crate) fn begin_rewrite(&mut self, now: Instant, time_of_day: Duration) {
-        self.begin_log(now, time_of_day);
-        (self.saving.rewrite, self.saving.rewrite_ends) = (Some(0), None);
+        self.follow_clock(now, time_of_day);
+        self.entries.log.begin(now, time_of_day);
+        self.saving.rewrite = Some(0);
+        self.saving.has_new_losses = true;
+    }
+
+    /// Up to how many bytes a rewrite fills the next batch. It adds twice as much as the changes, so that it ends however fast they come.
+    pub(crate) fn rewrite_batch_bytes(&self) -> usize {
+        let changes = self.entries.log.len();
+        (changes + REWRITE_BATCH_BYTES_MIN.max(2 * changes)).min(log::BYTES_MAX / 4 * 3)
     }
 
     /// Does a little of a rewrite, unless the log has `bytes_max`. Returns whether it has done something.
     pub(crate) fn continue_rewrite(&mut self, bytes_max: usize) -> bool {
-        let (until, before) = (bytes_max.min(self.entries.log.len() + REWRITE_STEP_BYTES), self.saving.rewrite);
+        let until = bytes_max.min(self.entries.log.len() + REWRITE_STEP_BYTES);
+        let before = self.saving.rewrite;
         while let Some(group) = self.saving.rewrite.filter(|group| *group < self.config.layout.groups())
             && self.entries.log.len() < until
         {
@@ -234,12 +260,19 @@ impl<W> Replica<W> {
         time_of_day: Duration,
         (places, copies): (u64, u8),
     ) -> Option<Batch> {
+        self.follow_clock(now, time_of_day);
+        self.entries.log_removal_of_moved(now, KEPT_FOR);
+        let rewritten = self.saving.rewrite.map(|group| group == self.config.layout.groups());
+        if rewritten == Some(true) {
+            self.entries.log_moved(now);
+        }
         if !self.entries.log.is_on() {
             self.abandon_log();
             return None;
         }
         let at = self.time(now).max(self.last_version);
-        if self.saving.is_exact {
+        self.saving.is_exact &= !std::mem::take(&mut self.entries.log.has_omitted);
+        if self.saving.is_exact && self.owns_keys() {
             self.saving.complete_until = at;
         }
         self.forget_members(now, copies);
@@ -252,13 +285,15 @@ impl<W> Replica<W> {
             // Other nodes go on without this one. Their marks count, and fewer nodes than usual may have saved their values.
             (mark.at, mark.copies) = (complete_until, 0);
         }
-        self.entries.log_moved(now, KEPT_FOR);
-        let rewritten = self.saving.rewrite.and_then(|group| match group == self.config.layout.groups() {
-            true => (self.entries.log.has_gap || *self.saving.rewrite_ends.get_or_insert(now + KEPT_FOR) <= now)
-                .then_some(true),
-            false => Some(false),
-        });
-        Some(self.entries.log.take(now, time_of_day, mark, rewritten))
+        let written = Moment { time: at, time_of_day_ms: time_of_day.as_millis() as u64 };
+        if !self.entries.log.has_gap {
+            self.saving.logged_until = at;
+        }
+        let coverage = Coverage { from: self.saving.coverage.from, until: self.saving.logged_until };
+        let stamp = Stamp { written, coverage, files: Vec::new() };
+        let has_new_losses = std::mem::take(&mut self.saving.has_new_losses);
+        let losses = has_new_losses.then(|| Losses { outages: self.gaps.saved(now), missing: self.missing.told(now) });
+        Some(self.entries.log.take(now, time_of_day, Trailer { stamp, losses, mark, rewritten }))
     }
 
     /// Forgets the members that are gone, unless some values may be in their files only. A node without keys cannot know.
@@ -267,8 +302,9 @@ impl<W> Replica<W> {
         let (me, owns_keys) = (self.config.me, self.owns_keys());
         self.saving.members.retain(|node, _| {
             // A member that has ended without keys and without leaving could not hand over all its values.
-            let is_needed = || self.missing.is_down(now, *node) && (may_lack_values || !self.deaths.has(*node));
-            !owns_keys || *node == me || self.peers.contains_key(node) || is_needed()
+            let is_lost = self.missing.is_down(now, *node) && self.gaps.is_lost(*node);
+            let is_needed = is_lost && (may_lack_values || !self.deaths.has(*node));
+            !owns_keys || *node == me || self.peers.contains_key(node) || is_needed
         });
     }
 }

@@ -202,7 +202,10 @@ impl<W> Replica<W> {
 
     /// Removes some expired entries. Returns false if there are none.
     pub(super) fn sweep(&mut self, now: Instant) -> bool {
-        let (is_incomplete, settled) = (!self.missing.is_empty(), self.settled);
-        self.entries.sweep_next(now, |entry| is_incomplete && written_at(entry.version()) > settled)
+        let is_needed = |tombstone: &Entry| {
+            let is_unknown_to_missing = !self.missing.is_empty() && written_at(tombstone.version()) > self.settled;
+            is_unknown_to_missing || self.gaps.cover(tombstone.place(), tombstone.copies())
+        };
+        self.entries.sweep_next(now, is_needed)
     }
 }

@@ -72,6 +72,7 @@ impl Store {
     pub(super) async fn run_timers(self) {
         let Some((clock, ending)) = self.calls().map(|calls| (calls.clock(), calls.ending())) else { return };
         let (mut observe_at, mut pause) = (Instant::ORIGIN, Duration::ZERO);
+        let mut lost_writes = 0;
         while !ending.is_cancelled() {
             let now = clock.now();
             let Some(next) = self.handle_timeout(now) else {
@@ -87,6 +88,7 @@ impl Store {
             if observe_at <= now {
                 observe_at = now + metrics::OBSERVE_EVERY;
                 self.observe_metrics();
+                self.report_lost_writes(&mut lost_writes);
             }
             tokio::select! {
                 biased;

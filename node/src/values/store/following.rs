@@ -10,6 +10,7 @@ use swimring_ring::KeyHash;
 use super::{Held, Replica, Store, content};
 use crate::api::node::Swimring;
 use crate::proto::report::DataCounts;
+use crate::proto::supplement::{LostWrites, Supplement};
 use crate::proto::view::View;
 use crate::runtime::keeper::Keeper;
 use crate::runtime::service::Request;
@@ -132,8 +133,12 @@ impl Keeper for Store {
         found.unwrap_or_default()
     }
 
-    fn gap_members(&self) -> Vec<String> {
-        self.awaited_members(None)
+    fn supplement(&self, supplement: &mut Supplement) {
+        supplement.gap_members = self.gap_members();
+        let lost = self.with(Replica::lost_writes).filter(|lost| lost.count > 0);
+        let now = self.now().unwrap_or_default();
+        supplement.lost_writes =
+            lost.map(|lost| LostWrites { count: lost.count, ago_s: now.since(lost.last).as_secs() });
     }
 
     fn note_whole(&self) {

@@ -1,4 +1,4 @@
-//! What a store tells of its gaps, and how an operator ends them at all members.
+//! What a store tells of its gaps and of lost writes, and how an operator ends the gaps at all members.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,13 +9,16 @@ use swimring_forwarder::{Outcome, Why};
 use swimring_membership::Record;
 use swimring_ring::KeyHash;
 
-use super::Store;
+use super::{Replica, Store};
 use crate::api::node::{CALL_TIMEOUT, Swimring};
 use crate::runtime::calls::CallOptions;
 use crate::runtime::service::{Entry, Request, handler};
+use crate::telemetry::metrics;
 
 /// The service that makes a store give up its gaps.
 pub(crate) const SERVICE: &str = "swimring.store.give-up";
+/// How many keys with lost writes one line of the log names.
+const HASHES_PER_LINE: usize = 100;
 
 /// `store` has the node's store, if there is one.
 pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
@@ -33,6 +36,37 @@ pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
 }
 
 impl Store {
+    /// The names of the lost members that may have values which no present member has. Empty: no value is known to be missing.
+    ///
+    /// Such a *gap* opens when a key's owner and all nodes with its copies are lost at once, as in a partition.
+    pub fn gap_members(&self) -> Vec<String> {
+        self.awaited_members(None)
+    }
+
+    /// How many acknowledged writes have lost in a merge at this store, because the other side of a partition has written the same key,
+    /// or had the value that they took for absent. The owner of a key counts it once for each partition.
+    pub fn lost_writes(&self) -> u64 {
+        self.with(|replica| replica.lost_writes().count).unwrap_or(0)
+    }
+
+    /// Counts and logs the writes that have lost since the last call. Keys can be secrets, so the log has their hashes.
+    pub(super) fn report_lost_writes(&self, reported: &mut u64) {
+        let total = self.lost_writes();
+        let count = total - std::mem::replace(reported, total);
+        metrics::lost_writes(count);
+        if count > 0 {
+            tracing::warn!(
+                event = "writes_lost",
+                count,
+                "acknowledged writes have lost against those of the other side"
+            );
+        }
+        for places in self.change(Replica::poll_lost_writes).chunks(HASHES_PER_LINE) {
+            let hashes: Vec<String> = places.iter().map(|place| format!("{:016x}", place.0)).collect();
+            tracing::info!(key_hashes = hashes.join(","), "these keys have lost an acknowledged write");
+        }
+    }
+
     /// The names of the lost members that may have values which no present one has: any, or one at `place`. Empty: there is no gap.
     pub(crate) fn awaited_members(&self, place: Option<KeyHash>) -> Vec<String> {
         let names = self.with(|replica| replica.awaited_members(place, self.copies()));

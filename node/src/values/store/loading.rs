@@ -2,7 +2,6 @@
 //!
 //! Until then the node takes no keys, so calls wait or go to other nodes.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -13,10 +12,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Outcome, Why};
-use swimring_membership::{Instant, Name, NodeId, codec};
+use swimring_membership::NodeId;
 use tokio::runtime::Handle;
 
-use super::files::Files;
+use super::files::{Files, Series};
 use super::saving::{Saving, Writer};
 use super::{Replica, Store};
 use crate::api::builder::StartError;
@@ -25,10 +24,8 @@ use crate::api::node::{CALL_TIMEOUT, Swimring};
 use crate::runtime::calls::CallOptions;
 use crate::runtime::gossip::ControlRequest;
 use crate::runtime::service::{Entry, Request, ServiceError, handler};
-use crate::transport::system::spawn_blocking;
-use crate::values::encode;
+use crate::transport::system::{Clock, spawn_blocking};
 use crate::values::replica::GROUPS_LOG2;
-use crate::values::replica::saving::reading::Reader;
 use crate::values::replica::saving::start::{Awaited, Resumption, Saved, Standing, Start};
 
 /// The service with which a store that starts asks the others.
@@ -47,7 +44,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The files of a node, and what was read from them.
 pub(crate) struct Loaded {
     files: Files,
-    readers: BTreeMap<String, Reader>,
+    series: Vec<Series>,
     /// The place of a fixed key in this cluster.
     places: u64,
 }
@@ -56,14 +53,15 @@ pub(crate) struct Loaded {
 pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
     let answer = move |request: Request| {
         let answer = || {
-            let theirs: Standing =
-                codec::decode_long(&request.body).map_err(|_| "this is not the question of a store")?;
-            let Some(store) = store.get() else { return Ok(encode(&Standing::default())) };
+            let theirs = Standing::decode(&request.body).ok_or("this is not the question of a store")?;
+            let Some((store, calls)) = store.get().and_then(|store| Some((store, store.calls()?))) else {
+                return Ok(Standing::default().encode().into());
+            };
             for Saved { mark, .. } in &theirs.saved {
                 store
                     .change(|replica| replica.note_starting(request.received, request.caller, mark, theirs.is_waiting));
             }
-            Ok::<_, ServiceError>(encode(&store.standing(request.received)))
+            Ok::<Bytes, ServiceError>(store.standing(&calls.clock).encode().into())
         };
         std::future::ready(answer())
     };
@@ -76,8 +74,8 @@ impl Store {
         self.0.awaits_nodes.load(Relaxed) || self.0.awaits_files.load(Relaxed)
     }
 
-    /// Lets a cluster that waits for nodes with saved values go on without them. Values that only they have read as absent. If they start
-    /// within an hour, their values come back. Returns false if this node does not wait.
+    /// Lets a cluster that waits for nodes with saved values go on without them. Values that only they have are
+    /// [missing](Self::gap_members) until they start with their files. Returns false if this node does not wait.
     pub fn resume(&self) -> bool {
         self.saving().is_some_and(|saving| {
             let mut state = saving.state();
@@ -102,12 +100,14 @@ impl Store {
         self.settings().saving.clone()
     }
 
-    fn standing(&self, now: Instant) -> Standing {
-        let saved = self.saving().map(|saving| saving.state().saved.clone()).unwrap_or_default();
-        let (time, history) = self.with(|replica| (replica.shared_time(now), replica.history(now))).unwrap_or_default();
-        // A store that is just taking its files does not serve yet.
-        let history = if saved.is_empty() { history } else { Default::default() };
-        Standing { time, history, saved, is_waiting: self.0.awaits_nodes.load(Relaxed), is_earlier: false }
+    fn standing(&self, clock: &Clock) -> Standing {
+        let mut standing = self.with(|replica| replica.standing(clock.now())).unwrap_or_default();
+        if standing.history.since == 0 {
+            standing.saved = self.saving().map(|saving| saving.state().saved.clone()).unwrap_or_default();
+        }
+        standing.is_waiting = self.0.awaits_nodes.load(Relaxed);
+        standing.addendum.time_of_day_ms = clock.time_of_day().as_millis() as u64;
+        standing
     }
 
     /// Reads the files, before the node joins its cluster. `None` if the store saves nothing.
@@ -125,29 +125,20 @@ impl Store {
         };
         let read =
             spawn_blocking(system.has_threads(), &Handle::current(), move || Files::read(directory, system, node));
-        let (files, readers) = read.await.map_err(io::Error::other).and_then(|read| read).map_err(failure)?;
+        let (files, series) = read.await.map_err(io::Error::other).and_then(|read| read).map_err(failure)?;
         let places = starting.hasher.hash(b"swimring").0;
-        if readers.values().filter_map(|reader| reader.mark.as_ref()).any(|mark| mark.places != places) {
+        if series.iter().filter_map(|series| series.reader.mark.as_ref()).any(|mark| mark.places != places) {
             let why = "they belong to a cluster with another cluster.key; `swimring data export` and `import` move values between clusters";
             return Err(failure(io::Error::other(why)));
         }
-        let (values, took) =
-            (readers.values().map(|reader| reader.entries.len()).sum::<usize>(), starting.system.now().since(began));
+        let values: usize = series.iter().map(|series| series.reader.entries.len()).sum();
+        let took = starting.system.now().since(began);
         tracing::info!(directory = %saving.directory.display(), values, bytes = files.bytes(), ?took, "read the saved values");
         let mut state = saving.state();
-        // Files whose marks are all damaged name no members, and count as current.
-        let saved = |(node, reader): (&String, &Reader)| Saved {
-            node: node.clone(),
-            mark: reader.mark.clone().unwrap_or_default(),
-        };
-        state.saved = readers
-            .iter()
-            .filter(|(_, reader)| reader.mark.is_some() || !reader.entries.is_empty())
-            .map(saved)
-            .collect();
+        state.saved = series.iter().map(Series::saved).collect();
         (state.report.is_loading, state.report.file_bytes, state.report.damaged_bytes) =
             (true, files.bytes(), files.damaged_bytes);
-        Ok(Some(Loaded { files, readers, places }))
+        Ok(Some(Loaded { files, series, places }))
     }
 
     /// Takes the saved values once the node may, lets it take keys, and saves changes until it ends.
@@ -162,8 +153,8 @@ impl Store {
             let Some(resumption) = saving.closing.run_until_cancelled(store.await_members(&node, &saving)).await else {
                 return;
             };
-            let Loaded { mut files, readers, places } = loaded;
-            store.take_values(&node, resumption, readers, &mut files).await;
+            let Loaded { mut files, series, places } = loaded;
+            store.take_values(&node, &resumption, series, &mut files).await;
             {
                 let mut state = saving.state();
                 state.saved.clear();
@@ -178,11 +169,11 @@ impl Store {
 
     async fn await_members(&self, node: &Swimring, saving: &Saving) -> Resumption {
         let expected = self.settings().expected;
-        let mut start = Start::new(node.name().to_string(), saving.state().saved.clone(), expected);
+        let mut start = Start::new(node.cluster().clone(), node.name().to_string(), expected, self.copies());
         let (clock, began) = (node.0.calls.clock(), node.0.calls.clock.now());
         while !node.is_joined().await {
             if clock.now() >= began + JOINED_WITHIN
-                && let Err(awaited) = start.decide(clock.now(), &[], false)
+                && let Err(awaited) = start.decide(clock.now(), &self.standing(&clock), &[], false)
             {
                 self.note_awaited(saving, awaited);
             }
@@ -193,8 +184,8 @@ impl Store {
         }
         loop {
             let view = node.view();
-            let (others, question) =
-                (view.members().filter(|member| member.state.is_present()), encode(&self.standing(clock.now())));
+            let question = Bytes::from(self.standing(&clock).encode());
+            let others = view.members().filter(|member| member.state.is_present());
             let others = others.map(|member| &member.record).filter(|record| record.id() != node.id());
             let ask = |record: &swimring_membership::Record| {
                 let (name, asked) = (record.profile().name.to_string(), ask(node, record.id(), question.clone()));
@@ -202,7 +193,7 @@ impl Store {
             };
             let answers = join_all(others.map(ask).collect::<Vec<_>>()).await;
             let is_forced = saving.state().is_forced;
-            match start.decide(clock.now(), &answers, is_forced) {
+            match start.decide(clock.now(), &self.standing(&clock), &answers, is_forced) {
                 Ok(resumption) => return resumption,
                 Err(awaited) => self.note_awaited(saving, awaited),
             }
@@ -228,51 +219,42 @@ impl Store {
         }
     }
 
-    async fn take_values(
-        &self,
-        node: &Swimring,
-        mut resumption: Resumption,
-        readers: BTreeMap<String, Reader>,
-        files: &mut Files,
-    ) {
+    async fn take_values(&self, node: &Swimring, resumption: &Resumption, series: Vec<Series>, files: &mut Files) {
         let clock = node.0.calls.clock();
-        if !resumption.absent_names.is_empty() {
-            tracing::warn!(
-                absent = resumption.absent_names.join(","),
-                "the cluster goes on without the saved values of some nodes"
-            );
+        if !resumption.lacking.is_empty() {
+            let lacking = resumption.lacking.values().cloned().collect::<Vec<_>>().join(",");
+            tracing::warn!(lacking, "the cluster goes on without complete and current files of some nodes");
         }
-        let names = resumption.absent_names.iter().filter_map(|name| Name::new(name).ok());
-        resumption.absent = names.map(|name| NodeId::of(node.cluster(), &name)).collect();
-        self.change(|replica| replica.continue_history(clock.now(), &resumption));
-        for (name, mut reader) in readers {
-            let is_outdated = reader.mark.as_ref().is_some_and(|mark| resumption.is_outdated(mark));
-            if is_outdated {
-                tracing::info!(
-                    of = name,
-                    "the cluster has gone on since these values were saved: the node sets their files aside"
-                );
-                files.note_outdated(&name);
-            }
+        self.change(|replica| replica.continue_history(clock.now(), resumption));
+        for mut series in series {
+            let saved = series.saved();
+            let begin = |replica: &mut Replica| {
+                Some(replica.begin_taking(clock.now(), clock.time_of_day(), resumption, &saved))
+            };
+            let Some(taking) = self.change(begin) else { return };
+            let mut left_out = 0;
             for group in 0..1 << GROUPS_LOG2 {
-                match is_outdated {
-                    true => reader.entries.retain(group, |_| false),
-                    false => self.change(|replica| replica.take_saved(clock.now(), &mut reader.entries, group)),
-                }
+                left_out += self.change(|replica| replica.take_saved(clock.now(), &mut series.reader, group, taking));
                 tokio::task::coop::consume_budget().await;
             }
+            if resumption.is_outdated(&saved.mark) || left_out > 0 {
+                tracing::info!(
+                    of = saved.node,
+                    left_out,
+                    "the cluster has gone on since these values were saved: the node takes only those that may be missing, and sets \
+                     their files aside"
+                );
+                files.note_outdated(&saved.node);
+            }
         }
-        self.change(|replica| {
-            replica.resume(clock.now());
-            replica.begin_log(clock.now(), clock.time_of_day());
-        });
+        self.change(|replica| replica.resume(clock.now(), clock.time_of_day(), files.are_to_be_replaced()));
     }
 }
 
 async fn ask(node: &Swimring, member: NodeId, question: Bytes) -> Option<Standing> {
     let options = CallOptions::new(SERVICE, "store", question, ASK_TIMEOUT);
     match node.0.calls.call(options.at(member, Scope::Members).idempotent(true)).await.outcome {
-        Outcome::Ok(answer) => codec::decode_long(&answer).ok(),
+        Outcome::Ok(answer) => Standing::decode(&answer),
         // It runs 0.1.1 or earlier, which saves nothing.
         Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => {
             Some(Standing { is_earlier: true, ..Standing::default() })

@@ -9,20 +9,20 @@ use swimring_membership::Instant;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::files::Files;
+use super::files::{Files, Size};
 use super::{Replica, Store};
 use crate::proto::report::SavingReport;
 use crate::transport::system::{Clock, spawn_blocking};
-use crate::values::replica::saving::log::{Batch, Mark};
+use crate::values::replica::saving::log::{Batch, Mark, Trailer};
 use crate::values::replica::saving::start::Saved;
 
 /// How often changes are written. With a disk that takes as long again, a power cut costs less than half a second.
 const WRITE_EVERY: Duration = Duration::from_millis(200);
 /// How often an idle store writes a mark. It has to be more often than deletions are forgotten, or its files would count as outdated.
 const MARK_EVERY: Duration = Duration::from_secs(20);
-/// How many bytes a rewrite adds to a batch. Changes wait for the disk behind them.
-const REWRITE_BATCH_BYTES: usize = 4 << 20;
-/// The files are rewritten once they are twice as large as the entries, and have so many bytes.
+/// How often a busy store looks whether its files are still there.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Smaller files are not worth a rewrite.
 const REWRITE_FROM_BYTES: u64 = 64 << 20;
 /// About how many bytes an entry takes in a file besides its key and value.
 const RECORD_BYTES: usize = 40;
@@ -96,7 +96,9 @@ pub(super) struct Writer {
     /// See [`Mark::places`].
     places: u64,
     files: Arc<Mutex<Files>>,
-    file_bytes: u64,
+    size: Size,
+    /// When to look next whether the files are still there.
+    look_at: Instant,
     /// The last mark that was written, and when.
     marked: Option<(Mark, Instant)>,
     /// How long to wait, while the disk fails.
@@ -105,14 +107,16 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(store: Store, saving: Arc<Saving>, clock: Clock, (files, places): (Files, u64)) -> Self {
-        let (file_bytes, files) = (files.bytes(), Arc::new(Mutex::new(files)));
-        Self { store, saving, clock, places, files, file_bytes, marked: None, retry_after: None }
+        let size = files.size();
+        let files = Arc::new(Mutex::new(files));
+        Self { store, saving, clock, places, files, size, look_at: Instant::ORIGIN, marked: None, retry_after: None }
     }
 
     /// Writes until the node ends.
     pub(super) async fn run(mut self) {
         loop {
             let is_last = self.saving.closing.is_cancelled();
+            self.look_for_files(is_last).await;
             let had_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
             let written = self.write_next(is_last).await;
             let has_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
@@ -143,22 +147,46 @@ impl Writer {
         done.map_err(io::Error::other)?
     }
 
+    /// Has all values written anew if files were removed under the node.
+    async fn look_for_files(&mut self, is_last: bool) {
+        if !is_last && self.clock.now() < self.look_at {
+            return;
+        }
+        self.look_at = self.clock.now() + LOOK_EVERY;
+        let directory = self.saving.directory.display();
+        match self.on_disk(Files::find_removed).await {
+            Ok(removed) if removed.is_empty() => {}
+            Ok(removed) => {
+                let files = removed.join(",");
+                tracing::warn!(%directory, files, "files with saved values were removed; the node writes all values anew");
+                self.store.change(Replica::abandon_log);
+            }
+            // The next write reports a broken disk.
+            Err(problem) => tracing::debug!(%directory, %problem, "cannot list the files with saved values"),
+        }
+    }
+
+    /// Whether the files are so much larger than the entries that a rewrite is due. It has to fit beside them into three times the
+    /// limit of the store.
+    fn is_large(&self, replica: &Replica) -> bool {
+        let entries = replica.entries();
+        let needed = entries.bytes() + (entries.len() + entries.deleted()) * RECORD_BYTES + entries.deleted_bytes();
+        let waste_max = needed.min(entries.limits().bytes_max / 2).max(needed / 4);
+        self.size.weight() > REWRITE_FROM_BYTES.max((needed + waste_max) as u64)
+    }
+
     /// Writes one batch. Returns whether a rewrite has more.
     async fn write_next(&mut self, is_last: bool) -> io::Result<bool> {
         let (store, clock) = (self.store.clone(), self.clock.clone());
-        let is_large = |replica: &Replica| {
-            let entries = replica.entries();
-            let needed = entries.bytes() + (entries.len() + entries.deleted()) * RECORD_BYTES + entries.deleted_bytes();
-            self.file_bytes > REWRITE_FROM_BYTES.max(2 * needed as u64)
-        };
         let begins = store.change(|replica| {
-            let begins = replica.needs_rewrite(is_large(replica)) && (!is_last || replica.has_unsaved());
+            let begins = replica.needs_rewrite(self.is_large(replica)) && (!is_last || replica.has_unsaved());
             if begins {
                 replica.begin_rewrite(clock.now(), clock.time_of_day());
             }
             begins
         });
-        while store.change(|replica| replica.continue_rewrite(REWRITE_BATCH_BYTES)) {
+        let bytes_max = store.with(Replica::rewrite_batch_bytes).unwrap_or(0);
+        while store.change(|replica| replica.continue_rewrite(bytes_max)) {
             tokio::task::yield_now().await;
         }
         let now = clock.now();
@@ -167,15 +195,16 @@ impl Writer {
         if !is_last && !self.is_needed(now, &batch) {
             return Ok(false);
         }
-        let (mark, rewritten) = (batch.mark.clone(), batch.rewritten);
+        let Trailer { ref mark, rewritten, .. } = batch.trailer;
+        let mark = mark.clone();
         self.saving.state().unsaved_since.get_or_insert(now);
         let write = move |files: &mut Files| {
             if begins {
                 files.begin_rewrite();
             }
-            files.write(&batch).map(|()| files.bytes())
+            files.write(&batch).map(|()| files.size())
         };
-        self.file_bytes = self.on_disk(write).await?;
+        self.size = self.on_disk(write).await?;
         // After a rewrite, the next mark says that the files are complete.
         self.marked = Some((mark, now)).filter(|_| rewritten.is_none());
         if rewritten == Some(true) {
@@ -186,18 +215,20 @@ impl Writer {
     }
 
     fn is_needed(&self, now: Instant, batch: &Batch) -> bool {
+        let Trailer { mark: new, rewritten, losses, .. } = &batch.trailer;
         let is_known = |(mark, at): &(Mark, Instant)| {
-            (&mark.members, mark.copies, mark.history.since)
-                == (&batch.mark.members, batch.mark.copies, batch.mark.history.since)
+            mark.members == new.members
+                && mark.copies == new.copies
+                && mark.history.since == new.history.since
                 && now < *at + MARK_EVERY
         };
-        batch.len() > 0 || batch.rewritten.is_some() || !self.marked.as_ref().is_some_and(is_known)
+        batch.len() > 0 || rewritten.is_some() || losses.is_some() || !self.marked.as_ref().is_some_and(is_known)
     }
 
     fn note_success(&mut self) {
         let is_saved = self.store.with(Replica::has_unsaved) == Some(false);
         let mut state = self.saving.state();
-        state.report.file_bytes = self.file_bytes;
+        state.report.file_bytes = self.size.bytes;
         if is_saved {
             (state.unsaved_since, state.report.problem) = (None, None);
             if self.retry_after.take().is_some() {
@@ -223,6 +254,12 @@ impl Writer {
         // The first rewrite that fails has changes that the earlier files lack.
         if was_failing && let Err(problem) = self.on_disk(Files::undo_rewrite).await {
             tracing::debug!(%problem, "cannot remove an unfinished file");
+        }
+        if !is_last && matches!(problem.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+            let bytes_max = REWRITE_FROM_BYTES.max(self.store.limits().bytes_max.saturating_mul(2) as u64);
+            if let Err(problem) = self.on_disk(move |files| files.shorten(bytes_max)).await {
+                tracing::debug!(%problem, "cannot remove a file to make room");
+            }
         }
         *self.retry_after.insert(self.retry_after.map_or(RETRY_AFTER.0, |last| (last * 2).min(RETRY_AFTER.1)))
     }

@@ -8,7 +8,8 @@ use swimring_membership::Instant;
 use swimring_membership::codec::{self, Slice};
 use swimring_ring::KeyHash;
 
-use super::History;
+use super::notes::{EarlierFile, Losses, Note, Stamp};
+use super::{CLOCK_TOLERANCE_MS, History};
 use crate::values::replica::GROUPS_LOG2;
 use crate::values::replica::entries::{Base, Entry};
 use crate::values::replica::message::Item;
@@ -20,7 +21,9 @@ pub(super) const HEAD_BYTES: usize = 16;
 /// A block ends after so many bytes. Damage costs a whole block.
 const BLOCK_BYTES: usize = 16 << 10;
 /// If more waits for the disk, the log is dropped, and all entries are written anew later.
-const BYTES_MAX: usize = 256 << 20;
+pub(super) const BYTES_MAX: usize = 256 << 20;
+/// Most memory that is reserved for the next batch.
+const ROOM_BYTES_MAX: usize = 16 << 20;
 
 /// A line of the log. Later releases have to read these, so new forms come at the end.
 ///
@@ -52,7 +55,8 @@ pub(crate) struct Mark {
     pub(crate) members: Vec<String>,
 }
 
-type Keys = Vec<(KeyHash, Box<[u8]>)>;
+/// Entries that have moved to other nodes, by when they did.
+type Moved = VecDeque<(Instant, Vec<Entry>)>;
 
 /// Records that wait for the disk.
 #[derive(Debug, Default)]
@@ -67,14 +71,22 @@ pub(in crate::values::replica) struct Log {
     /// Whether changes were not logged since the last complete rewrite.
     pub(super) has_gap: bool,
     pub(super) omits_removals: bool,
-    /// The places and keys of entries that have moved to other nodes, and whose removal is not logged yet: the latest, and earlier ones by time.
-    moved: Keys,
-    moved_earlier: VecDeque<(Instant, Keys)>,
+    /// Whether a removal was omitted since the last batch.
+    pub(super) has_omitted: bool,
+    /// The entries that have moved to other nodes, and whose removal is not logged yet: the latest, and earlier ones.
+    moved: Vec<Entry>,
+    moved_earlier: Moved,
 }
 
 impl Log {
     pub(super) fn begin(&mut self, now: Instant, time_of_day: Duration) {
-        self.clock_offset_ms = Some((time_of_day.as_millis() as u64).wrapping_sub(now.as_millis()));
+        self.clock_offset_ms = Some(clock_offset_ms(now, time_of_day));
+    }
+
+    /// Whether the machine's clock was set since the last batch.
+    pub(super) fn has_clock_jumped(&self, now: Instant, time_of_day: Duration) -> bool {
+        let change_ms = |before: u64| clock_offset_ms(now, time_of_day).wrapping_sub(before) as i64;
+        self.clock_offset_ms.is_some_and(|before| change_ms(before).unsigned_abs() > CLOCK_TOLERANCE_MS)
     }
 
     pub(super) fn abandon(&mut self) {
@@ -102,24 +114,40 @@ impl Log {
     }
 
     pub(in crate::values::replica) fn remove(&mut self, place: KeyHash, key: &[u8]) {
+        self.has_omitted |= self.omits_removals;
         if self.is_on() && !self.omits_removals {
             self.push(place, &Record::Remove(place.0, Slice(key)));
         }
     }
 
-    pub(in crate::values::replica) fn note_moved(&mut self, entry: &Entry) {
+    pub(in crate::values::replica) fn note_moved(&mut self, entry: Entry) {
+        self.has_omitted |= self.omits_removals;
         if self.is_on() && !self.omits_removals {
-            self.moved.push((entry.place(), entry.content().key().into()));
+            self.moved.push(entry);
         }
     }
 
-    /// Takes keys that have moved at least `age` ago.
-    pub(in crate::values::replica) fn poll_moved(&mut self, now: Instant, age: Duration) -> Option<Keys> {
+    /// Takes entries that have moved at least `age` ago.
+    pub(in crate::values::replica) fn poll_moved(&mut self, now: Instant, age: Duration) -> Option<Vec<Entry>> {
+        self.date_moved(now);
+        self.moved_earlier.front().filter(|(at, _)| *at + age <= now)?;
+        self.moved_earlier.pop_front().map(|(_, entries)| entries)
+    }
+
+    /// Takes all entries that have moved, until [`keep_moved`](Self::keep_moved) gives them back.
+    pub(in crate::values::replica) fn take_moved(&mut self, now: Instant) -> Moved {
+        self.date_moved(now);
+        std::mem::take(&mut self.moved_earlier)
+    }
+
+    pub(in crate::values::replica) fn keep_moved(&mut self, moved: Moved) {
+        self.moved_earlier = moved;
+    }
+
+    fn date_moved(&mut self, now: Instant) {
         if !self.moved.is_empty() {
             self.moved_earlier.push_back((now, std::mem::take(&mut self.moved)));
         }
-        self.moved_earlier.front().filter(|(at, _)| *at + age <= now)?;
-        self.moved_earlier.pop_front().map(|(_, keys)| keys)
     }
 
     fn push(&mut self, place: KeyHash, record: &Record<'_>) {
@@ -136,22 +164,36 @@ impl Log {
     }
 
     /// Takes all records, and follows the time of day.
-    pub(super) fn take(&mut self, now: Instant, time_of_day: Duration, mark: Mark, rewritten: Option<bool>) -> Batch {
+    pub(super) fn take(&mut self, now: Instant, time_of_day: Duration, trailer: Trailer) -> Batch {
         self.begin(now, time_of_day);
-        let room = Vec::with_capacity(self.len() + self.len() / 4);
-        Batch { bytes: std::mem::replace(&mut self.bytes, room), ends: std::mem::take(&mut self.ends), mark, rewritten }
+        let room = Vec::with_capacity((self.len() + self.len() / 4).min(ROOM_BYTES_MAX));
+        Batch { bytes: std::mem::replace(&mut self.bytes, room), ends: std::mem::take(&mut self.ends), trailer }
     }
+}
+
+fn clock_offset_ms(now: Instant, time_of_day: Duration) -> u64 {
+    (time_of_day.as_millis() as u64).wrapping_sub(now.as_millis())
 }
 
 fn item<'a>(entry: &'a Entry, value: &'a [u8], clock_offset_ms: u64) -> Item<'a> {
     Item::of(entry, value, |at| at.as_millis().wrapping_add(clock_offset_ms))
 }
 
-/// Records to append to a file, and the mark after them.
+/// Records to append to a file.
 #[derive(Debug)]
 pub(crate) struct Batch {
     bytes: Vec<u8>,
     ends: Vec<usize>,
+    pub(crate) trailer: Trailer,
+}
+
+/// What follows the records of a batch.
+#[derive(Debug)]
+pub(crate) struct Trailer {
+    /// It names no files yet.
+    pub(super) stamp: Stamp,
+    /// `None` if they have not changed.
+    pub(crate) losses: Option<Losses>,
     pub(crate) mark: Mark,
     /// During a rewrite: whether this is its last batch.
     pub(crate) rewritten: Option<bool>,
@@ -163,18 +205,24 @@ impl Batch {
         self.bytes.len()
     }
 
-    /// Its blocks, for the file with this marker.
-    pub(crate) fn encode(&self, marker: u64) -> Vec<u8> {
-        let mut mark = Vec::new();
-        codec::encode(&Record::Mark(self.mark.clone()), &mut mark);
-        let starts = std::iter::once(0).chain(self.ends.iter().copied());
-        let blocks =
-            starts.zip(self.ends.iter().copied().chain([self.len()])).map(|(start, end)| &self.bytes[start..end]);
-        let mut out = Vec::with_capacity(self.len() + mark.len() + (self.ends.len() + 2) * (HEAD_BYTES + 1));
-        blocks
-            .chain([&mark[..]])
-            .filter(|records| !records.is_empty())
-            .for_each(|records| write_block(marker, records, &mut out));
+    /// Its blocks, for the file with this marker, which follows `files`.
+    pub(crate) fn encode(&self, marker: u64, files: Vec<EarlierFile>) -> Vec<u8> {
+        let mut trailer = Vec::new();
+        Note::Stamp(Stamp { files, ..self.trailer.stamp }).encode(&mut trailer);
+        if let Some(losses) = &self.trailer.losses {
+            Note::Losses(losses.clone()).encode(&mut trailer);
+        }
+        codec::encode(&Record::Mark(self.trailer.mark.clone()), &mut trailer);
+
+        let mut out = Vec::with_capacity(self.len() + trailer.len() + (self.ends.len() + 2) * (HEAD_BYTES + 1));
+        let mut start = 0;
+        for end in self.ends.iter().copied().chain([self.len()]) {
+            if start < end {
+                write_block(marker, &self.bytes[start..end], &mut out);
+            }
+            start = end;
+        }
+        write_block(marker, &trailer, &mut out);
         out
     }
 }

@@ -6,6 +6,7 @@ use swimring_membership::{Instant, codec};
 use swimring_ring::KeyHash;
 
 use super::log::{HEAD_BYTES, Mark, Record, VERSION, write_block};
+use super::notes::{Losses, Note, Stamp};
 use crate::values::replica::GROUPS_LOG2;
 use crate::values::replica::cells::Layout;
 use crate::values::replica::entries::{Change, Edited, Entries, Entry, KeyValue, StoreLimits};
@@ -33,6 +34,8 @@ pub struct Reader {
     pub(crate) entries: Entries,
     /// The last mark.
     pub(crate) mark: Option<Mark>,
+    /// The last note of its kind.
+    pub(crate) losses: Option<Losses>,
     now: Instant,
     time_of_day_ms: u64,
     allocate: fn(&[u8], &[u8]) -> KeyValue,
@@ -43,28 +46,19 @@ impl Reader {
     pub fn new(now: Instant, time_of_day: Duration, seed: u64, allocate: fn(&[u8], &[u8]) -> KeyValue) -> Self {
         let limits = StoreLimits { entries_max: usize::MAX, bytes_max: usize::MAX };
         let entries = Entries::new(Layout::new(GROUPS_LOG2, 0), limits, seed);
-        Self { entries, mark: None, now, time_of_day_ms: time_of_day.as_millis() as u64, allocate }
+        Self { entries, mark: None, losses: None, now, time_of_day_ms: time_of_day.as_millis() as u64, allocate }
     }
 
     /// Replays the next file, whose name has this marker.
     ///
     /// # Errors
     /// If a block is whole, but has another format.
-    pub fn read(&mut self, marker: u64, mut file: &[u8]) -> Result<Damage, LaterFormat> {
-        let (marker, mut damage) = (marker.to_be_bytes(), Damage::default());
-        while !file.is_empty() {
-            if let Some(content) = block(marker, file) {
-                self.replay(content)?;
-                file = &file[HEAD_BYTES + content.len()..];
-                damage.within += std::mem::take(&mut damage.at_end);
-            } else {
-                let skipped =
-                    file[1..].windows(marker.len()).position(|bytes| bytes == marker).map_or(file.len(), |at| at + 1);
-                file = &file[skipped..];
-                damage.at_end += skipped;
-            }
+    pub fn read(&mut self, marker: u64, file: &[u8]) -> Result<Damage, LaterFormat> {
+        let mut blocks = Blocks::new(marker, file);
+        for content in &mut blocks {
+            self.replay(content)?;
         }
-        Ok(damage)
+        Ok(blocks.damage)
     }
 
     /// Replays records as if they were a whole block. A fuzzer cannot make checksums.
@@ -107,6 +101,9 @@ impl Reader {
                     }
                 }
                 Record::Remove(place, key) => {
+                    if let Some(Note::Losses(losses)) = Note::decode(&record) {
+                        self.losses = Some(losses);
+                    }
                     self.entries
                         .remove_by_number(self.entries.group_of(KeyHash(place)), self.entries.key_number(key.0));
                 }
@@ -119,6 +116,61 @@ impl Reader {
     /// What has expired meanwhile expires now. It stays as a deletion, so that no earlier version of its key comes back.
     fn expires(&self, item: &Item<'_>) -> Option<Instant> {
         item.ttl_ms.map(|at| self.now + Duration::from_millis(at.saturating_sub(self.time_of_day_ms).min(1 << 43)))
+    }
+}
+
+/// How a file ends.
+#[derive(Debug)]
+pub(crate) enum Ending {
+    /// No batch of it is complete.
+    Torn,
+    /// 0.1.2 has written it.
+    Unstamped,
+    Stamped(Stamp),
+}
+
+/// Finds the last stamp of a file without replaying it.
+pub(crate) fn ending(marker: u64, file: &[u8]) -> Ending {
+    let of_block = |content: &[u8]| {
+        let first: Record<'_> = codec::decode_long(content.strip_prefix(&[VERSION])?).ok()?;
+        match Note::decode(&first) {
+            Some(Note::Stamp(stamp)) => Some(Ending::Stamped(stamp)),
+            _ => matches!(first, Record::Mark(_)).then_some(Ending::Unstamped),
+        }
+    };
+    Blocks::new(marker, file).filter_map(of_block).last().unwrap_or(Ending::Torn)
+}
+
+/// The contents of the whole blocks of a file.
+struct Blocks<'a> {
+    marker: [u8; 8],
+    rest: &'a [u8],
+    /// What was skipped so far.
+    damage: Damage,
+}
+
+impl<'a> Blocks<'a> {
+    fn new(marker: u64, file: &'a [u8]) -> Self {
+        Self { marker: marker.to_be_bytes(), rest: file, damage: Damage::default() }
+    }
+}
+
+impl<'a> Iterator for Blocks<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        while !self.rest.is_empty() {
+            if let Some(content) = block(self.marker, self.rest) {
+                self.rest = &self.rest[HEAD_BYTES + content.len()..];
+                self.damage.within += std::mem::take(&mut self.damage.at_end);
+                return Some(content);
+            }
+            let next = self.rest[1..].windows(self.marker.len()).position(|bytes| bytes == self.marker);
+            let skipped = next.map_or(self.rest.len(), |at| at + 1);
+            self.rest = &self.rest[skipped..];
+            self.damage.at_end += skipped;
+        }
+        None
     }
 }
 
