@@ -21,8 +21,12 @@ impl Formats {
     /// Collections: sets and sorted sets, the Redis commands that came with them, copies that consist of edits, and calls with the commands of
     /// several Redis clients.
     pub const COLLECTIONS: Self = Self(8);
+    /// The majority rule: the node votes, even if it does not obey the rule itself.
+    pub const MAJORITY: Self = Self(16);
     /// All formats that this release understands.
-    pub const OWN: Self = Self(Self::RELAYED_PACKETS.0 | Self::LONG_STREAMS.0 | Self::ENTITIES.0 | Self::COLLECTIONS.0);
+    pub const OWN: Self = Self(
+        Self::RELAYED_PACKETS.0 | Self::LONG_STREAMS.0 | Self::ENTITIES.0 | Self::COLLECTIONS.0 | Self::MAJORITY.0,
+    );
 
     /// Whether all formats in `others` are among these.
     pub const fn contains(self, others: Self) -> bool {

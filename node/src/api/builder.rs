@@ -24,6 +24,7 @@ pub use super::start_error::StartError;
 use crate::proto::control::Control;
 use crate::proto::hello::Class;
 use crate::proto::link::LinkLimits;
+use crate::proto::majority::LEASE;
 use crate::proto::peers::{Peers, PeersConfig};
 use crate::runtime::calls::long_streams::{LongStreams, StreamService};
 use crate::runtime::calls::{Calls, CallsStart};
@@ -84,6 +85,8 @@ pub struct Builder {
     invalid_service: Option<String>,
     system: Arc<dyn System>,
     journal: Journal,
+    /// With the majority rule: the expected number of members.
+    pub(super) majority: Option<usize>,
 }
 
 impl Builder {
@@ -113,6 +116,7 @@ impl Builder {
             invalid_service: None,
             system: Arc::new(OperatingSystem),
             journal: Journal::default(),
+            majority: None,
         }
     }
 
@@ -308,6 +312,9 @@ impl Builder {
         if let Some(wanted) = self.name.take().filter(|name| *name != identity.name) {
             return Err(StartError::OtherNode { certified: identity.name, wanted });
         }
+        if self.majority.is_some() {
+            self.settings.suspicion_floor = self.settings.suspicion_floor.max(LEASE);
+        }
         let config = Config::new(self.settings.clone())?;
         if !(ARCS_LOG2_MIN..=ARCS_LOG2_MAX).contains(&self.placement.arcs_log2) {
             return Err(StartError::Arcs(self.placement.arcs_log2));
@@ -382,9 +389,11 @@ impl Builder {
         let (cluster, process_id, seed) = (identity.cluster.clone(), system.seed(), system.seed());
         let start = Start { cluster, profile, boot: state.boot(), process_id, seed };
         let mut control = Control::new(clock.now(), config, PeersConfig::default(), start, fingerprint)?;
-        control.command(clock.now(), |membership| {
-            membership.remember_contacts(state.contacts());
-            membership.remember_fence(state.fence());
+        state.remind(clock.now(), &mut control);
+        let majority = self.majority.map(|expected| {
+            control.command_majority(clock.now(), |majority| majority.obey(expected));
+            metrics::observe_majority(false);
+            Arc::default()
         });
         control.withhold_keys(clock.now(), withholds_keys);
         let remembered = state.members();
@@ -398,6 +407,7 @@ impl Builder {
             keys: keys(Class::Gossip),
             placement: self.placement,
             relay: Arc::clone(&relay),
+            majority: majority.clone(),
         })?;
         let rng = Rng::new(system.seed());
         let port = Port::open(Class::Calls, calls_socket, &system, tls.clone(), keys(Class::Calls), Some(relay))?;
@@ -409,6 +419,7 @@ impl Builder {
             view: Arc::clone(&gossip.published.view),
             behind: Arc::clone(&gossip.published.behind),
             lease: Arc::clone(&gossip.lease),
+            majority,
             control: gossip.inbox.clone(),
             to_dial,
             services: Services::new(self.services),

@@ -7,6 +7,7 @@ pub mod builder;
 pub(crate) mod extension;
 pub mod fan_out;
 pub(crate) mod long_streams;
+mod majority;
 pub mod node;
 pub(crate) mod renewal;
 pub(crate) mod report;

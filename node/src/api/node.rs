@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 use super::arcs::ArcEvents;
 use super::builder::Builder;
 use super::extension::Extensions;
+use super::majority::VOTE_HANDED_OVER_WITHIN;
 use super::renewal::Renewal;
 use super::report::Reporters;
 use crate::proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
@@ -403,9 +404,11 @@ impl Swimring {
         shutdown.note_cordoned(*self.cordoned_since());
         calls.long_streams.leaving.cancel();
         let mut cut_off = Unfinished::default();
+        let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;
         loop {
             let unfinished = calls.unfinished();
-            shutdown.note_entries(self.keeper().is_some_and(Keeper::has_leftovers));
+            let is_voter = clock.now() < votes_until && self.is_needed_as_voter();
+            shutdown.note_entries(is_voter || self.keeper().is_some_and(Keeper::has_leftovers));
             match shutdown.next(clock.now(), unfinished, calls.connections()) {
                 ShutdownStep::GiveUpKeys => self.ask_by(&clock, shutdown.last(), ControlRequest::Drain).await,
                 ShutdownStep::StopAccepting => calls.stop_accepting(),

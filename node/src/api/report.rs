@@ -132,7 +132,8 @@ impl Swimring {
         report.note_late(&view, &replies.late);
         let mut supplements = replies.supplements;
         supplements.retain(|name, _| report.asked.contains_key(name));
-        let mut own = Supplement { release: Some(RELEASE.into()), ..Supplement::default() };
+        let mut own =
+            Supplement { release: Some(RELEASE.into()), majority: self.majority_report(), ..Supplement::default() };
         if let Some(keeper) = self.keeper() {
             keeper.supplement(&mut own);
         }

@@ -39,6 +39,7 @@ pub(super) enum Request {
     Data,
     Resume,
     GiveUp,
+    ResetMajority,
     Keys,
     Leave {
         wait: bool,
@@ -90,6 +91,7 @@ async fn ask(admin: &AdminAddress, token: Option<&str>, request: &Request, body:
         Request::Data => (Method::GET, "/data".to_owned()),
         Request::Resume => (Method::POST, "/data/resume".to_owned()),
         Request::GiveUp => (Method::POST, "/data/give-up".to_owned()),
+        Request::ResetMajority => (Method::POST, "/majority/reset".to_owned()),
         Request::Keys => (Method::GET, "/keys".to_owned()),
         Request::Leave { wait } => (Method::POST, format!("/leave?wait={wait}")),
     };
@@ -184,6 +186,7 @@ fn done(request: &Request) -> serde_json::Value {
         Request::Leave { wait } => serde_json::json!({ "left": wait }),
         Request::Resume => serde_json::json!({ "resumed": true }),
         Request::GiveUp => serde_json::json!({ "given_up": true }),
+        Request::ResetMajority => serde_json::json!({ "reset": true }),
         Request::Log(level) => serde_json::json!({ "log": level }),
         _ => serde_json::json!({}),
     }

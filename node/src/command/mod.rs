@@ -260,6 +260,9 @@ enum Command {
     },
     /// Show whether a node is ready, and what is missing if it is not
     Health(At),
+    /// Repair a cluster that runs with --majority
+    #[command(subcommand)]
+    Majority(MajorityCommand),
     /// Make a node give up its keys, but stay a member
     Cordon {
         /// Do it even if no other member can take the keys, so that all calls fail
@@ -474,6 +477,7 @@ pub(crate) fn main() -> ExitCode {
             return exit(transfer::run(&asked).and_then(check_output));
         }
         Command::Data { at, .. } => (at, admin::Request::Data),
+        Command::Majority(MajorityCommand::Reset(at)) => (at, admin::Request::ResetMajority),
         Command::Keys(at) => (at, admin::Request::Keys),
         Command::Leave { wait, at } => (at, admin::Request::Leave { wait }),
     };
@@ -489,6 +493,12 @@ enum DataCommand {
     Resume(At),
     /// Take the values that only dead members have for lost, at all nodes; what was written under their keys meanwhile then replaces them
     GiveUp(At),
+}
+
+#[derive(Subcommand)]
+enum MajorityCommand {
+    /// Let a node, and the members that it reaches, go on although they are no majority; only if the others are gone for good
+    Reset(At),
 }
 
 /// Prints a manual page.

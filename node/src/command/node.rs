@@ -165,6 +165,7 @@ async fn serve(
     }
     let (builder, front) =
         Front::attach(builder(&args, store.clone(), (&state, journal), (address, ports)), args.front.settings());
+    let builder = if args.majority { builder.majority(args.expect) } else { builder };
     let node = builder.start().await.map_err(start_failure)?;
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
     alone::warn_if_unintended(&args, unused);

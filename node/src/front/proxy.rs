@@ -164,8 +164,9 @@ impl Search {
             let instances = shared.instances();
             // A node that is still joining does not know where sessions are, and others would not know its pins.
             let knows_members = instances.view.has_joined() || shared.pins.is_none();
+            let may_route = knows_members && shared.node.has_majority();
             let mut patience = PATIENCE;
-            if let Some((route, instance)) = instances.choose(self.affinity, &self.passed).filter(|_| knows_members) {
+            if let Some((route, instance)) = instances.choose(self.affinity, &self.passed).filter(|_| may_route) {
                 let wanted =
                     if self.wanted == Wanted::Any && !instances.is_well(route.to) { Wanted::New } else { self.wanted };
                 let why = match instance.lease(&shared.node, wanted, self.affinity == Affinity::Pin(route.to)).await {

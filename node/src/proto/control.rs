@@ -14,10 +14,12 @@ use swimring_membership::{
 };
 
 use super::hello::{Class, Hello, Refusal};
+use super::majority::{self, Majority};
 use super::peers::{Command, ConnId, DialId, Goodbye, Peers, PeersConfig, PeersEvent, Route, Target};
 use super::reach::{Reach, ReachEvent, ReachMessage};
 
 mod reaching;
+mod voting;
 
 /// Most messages that wait for one dial. Further ones count as unsent, so membership sends their rumours again.
 const WAITING_PER_DIAL_MAX: usize = 16;
@@ -50,6 +52,10 @@ pub struct Control {
     lacks_ring: bool,
     /// Whether the node still lacks what it needs to serve keys, such as its saved values.
     withholds_keys: bool,
+    majority: Majority,
+    lacks_majority: bool,
+    /// When the majority rule has something to do.
+    majority_due: Option<Instant>,
     waiting: BTreeMap<Target, Vec<(Delivery, Vec<u8>)>>,
     ready: VecDeque<(ConnId, Delivery, Vec<u8>)>,
     events: VecDeque<ControlEvent>,
@@ -112,6 +118,9 @@ impl Control {
             takes_keys: true,
             lacks_ring: false,
             withholds_keys: false,
+            majority: Majority::new(me.id, rng.fork(3)),
+            lacks_majority: false,
+            majority_due: None,
             waiting: BTreeMap::new(),
             ready: VecDeque::new(),
             events: VecDeque::new(),
@@ -190,9 +199,12 @@ impl Control {
             return Ok(());
         };
         self.peers.note_use(now, conn);
-        let result = match ReachMessage::decode(bytes) {
-            Some(message) => message.map(|message| self.on_reach_message(now, peer, message)),
-            None => self.membership.handle_message(now, peer, bytes),
+        let result = if let Some(message) = ReachMessage::decode(bytes) {
+            message.map(|message| self.on_reach_message(now, peer, message))
+        } else if let Some(message) = majority::Message::decode(bytes) {
+            message.map(|message| self.on_majority_message(now, peer, message))
+        } else {
+            self.membership.handle_message(now, peer, bytes)
         };
         if result.is_err() {
             self.peers.expel(conn);
@@ -235,6 +247,7 @@ impl Control {
     pub fn handle_timeout(&mut self, now: Instant) {
         self.membership.handle_timeout(now);
         self.peers.handle_timeout(now);
+        self.majority.handle_timeout(now, &self.membership);
         while let Some((_, peer)) = self.to_dial.pop_due(now) {
             self.ensure_connected(now, peer);
         }
@@ -251,6 +264,7 @@ impl Control {
         let reach = self.reach.poll_timeout();
         [self.membership.poll_timeout(), self.peers.poll_timeout(), self.to_dial.next(), self.next_unused_check, reach]
             .into_iter()
+            .chain([self.majority_due])
             .flatten()
             .min()
     }
@@ -314,10 +328,14 @@ impl Control {
 
     /// Passes events between membership, connections and reachability until no new ones follow.
     fn process_events(&mut self, now: Instant) {
+        self.follow_majority(now);
         while let Some(event) = self.membership.poll_event() {
             if let Event::Changed { id, before, state, .. } = event {
                 let was_present = before.is_some_and(|(state, _)| state.is_present());
                 self.on_member_changed(now, id, was_present, state);
+            }
+            if matches!(event, Event::Changed { .. } | Event::Joined) {
+                self.majority.on_view_changed(now);
             }
             if matches!(event, Event::Joined) {
                 self.on_neighbours(now);
@@ -341,6 +359,7 @@ impl Control {
         if self.check_reach(now) {
             self.process_events(now);
         }
+        self.majority_due = self.majority.poll_timeout(now, &self.membership);
     }
 
     fn on_member_changed(&mut self, now: Instant, id: NodeId, was_present: bool, state: State) {

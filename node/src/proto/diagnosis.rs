@@ -8,6 +8,7 @@ use swimring_membership::{Phase, State};
 use super::report::{ConnectionCounts, DataCounts, FILES, Report};
 
 mod applications;
+mod majority;
 mod releases;
 mod survey;
 mod values;

@@ -21,6 +21,7 @@ pub mod link;
 #[doc(hidden)]
 pub mod losses;
 #[doc(hidden)]
+pub(crate) mod majority;
 pub mod outbound_call;
 pub mod peers;
 pub mod publishing;

@@ -20,6 +20,16 @@ pub(crate) struct Supplement {
     /// `None`: no write has lost at its store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lost_writes: Option<LostWrites>,
+    /// `None`: it does not obey the majority rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) majority: Option<MajorityReport>,
+}
+
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct MajorityReport {
+    pub(crate) has_majority: bool,
+    /// How many members count for a majority. 0: the cluster has not begun, or a member runs 0.1.2 or earlier.
+    pub(crate) voters: usize,
 }
 
 /// The acknowledged writes that have lost in a merge since the process started.

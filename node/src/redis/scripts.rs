@@ -18,6 +18,7 @@ use crate::redis::commands::run::{Database, full};
 use crate::redis::commands::split::{self, Command, split};
 use crate::redis::commands::table::{self, Keys, count_keys};
 use crate::redis::commands::{database_of, header, parser, stored_key};
+use crate::runtime::calls::CALL_TIMEOUT_MAX;
 use crate::runtime::service::Request;
 use crate::telemetry::metrics;
 use crate::values::replica::cells::Layout;
@@ -170,11 +171,15 @@ impl Script {
         let names: BTreeSet<_> = databases.iter().flat_map(|database| self.names(*database)).collect();
         let names = Vec::from_iter(names);
         let ((start, versions), _) = store.read(request, &names, |replica, now| {
+            if names.iter().any(|name| replica.refuses(request.hash, name, store.copies())) {
+                return None;
+            }
             let keys = names.iter().map(|name| (held(replica, now, request.hash, name), name.clone())).collect();
             let (place, writer, limits) = (request.hash, replica.writer(now), store.limits());
             let has_collections = store.has_collections();
-            Arc::new(Start { now, place, writer, limits, has_collections, databases: databases.to_vec(), keys })
+            Some(Arc::new(Start { now, place, writer, limits, has_collections, databases: databases.to_vec(), keys }))
         })?;
+        let Some(start) = start else { return Ok(Ok(crate::redis::commands::run::may_be_missing())) };
         let ran = if is_long {
             let (script, start, channels) = (Arc::clone(self), Arc::clone(&start), Arc::clone(channels));
             let run = move || Running::new(&script, &start, &channels).run(LONG);
@@ -216,8 +221,10 @@ async fn finish(store: &Store, channels: &Arc<Channels>, copied: Copied, message
     let Some(calls) = calls.filter(|_| !messages.is_empty()) else { return copied.await };
     let runtime = calls.runtime().clone();
     let sent = runtime.spawn(async move {
-        copied.await;
-        messages.into_iter().for_each(|message| _ = channels.send(&calls, message));
+        let is_copied = tokio::time::timeout(CALL_TIMEOUT_MAX, copied).await.is_ok();
+        for message in messages.into_iter().filter(|_| is_copied) {
+            _ = channels.send(&calls, message);
+        }
     });
     _ = sent.await;
 }

@@ -154,10 +154,11 @@ async fn run_batch(
         let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer: None };
         if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
             let keys = batch.watched.iter().map(|(key, _)| inline_key(number, key.0));
-            return (encode(&Answers::None), Copied::of(replica, keys));
+            return (encode(&Answers::None), Copied::of(store, replica, keys));
         }
         let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
-        let (replies, copied) = run_all(&mut database, places.iter().copied().zip(commands), further_clients, basis);
+        let (replies, copied) =
+            run_all(store, &mut database, places.iter().copied().zip(commands), further_clients, basis);
         (shared::encode_within(replies, bytes_max), copied)
     };
     let Step::Done((answers, copied)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
@@ -174,12 +175,13 @@ pub(crate) fn run_now(store: &Store, number: u8, commands: &[(KeyHash, &Command)
         let mut database = Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies, writer: None };
         let split =
             commands.iter().map(|(place, command)| (*place, command.iter().map(|argument| &**argument).collect()));
-        run_all(&mut database, split, &[], Basis::Nothing)
+        run_all(store, &mut database, split, &[], Basis::Nothing)
     })
 }
 
 /// Runs commands for keys that this node serves. Those of one client at one place stand together, and run together or not at all.
 fn run_all<'a>(
+    store: &Store,
     database: &mut Database<'_, Caller>,
     commands: impl ExactSizeIterator<Item = (KeyHash, Few<&'a [u8]>)> + Clone,
     further_clients: &[usize],
@@ -211,7 +213,7 @@ fn run_all<'a>(
     let ran = commands.zip(&replies).filter(|(_, reply)| reply.is_some());
     let keys = ran
         .flat_map(|((_, arguments), _)| (1..=count_keys(arguments[0])).map_while(move |at| arguments.get(at).copied()));
-    let copied = Copied::of(database.store, keys.map(|key| inline_key(number, key)));
+    let copied = Copied::of(store, database.store, keys.map(|key| inline_key(number, key)));
     (replies, copied)
 }
 

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use quinn::Connection;
 use swimring_forwarder::wire::{CONTEXT_BYTES_MAX, Frame, LANE_BODY_BYTES_MAX, SERVICE_BYTES_MAX};
-use swimring_forwarder::{Admission, Budget, NeverSent, NotExecuted, Outcome, Unknown, Unsent, Why};
+use swimring_forwarder::{Admission, Budget, NeverSent, Outcome, Unknown, Unsent, Why};
 use swimring_membership::{Instance, Instant, NodeId, Peer, Rng, State};
 use swimring_ring::{KEY_BYTES_MAX, KeyHash, KeyHasher};
 use tokio::runtime::Handle;
@@ -39,6 +39,7 @@ use crate::proto::peers::{ConnId, DialId, Goodbye, Peers};
 use crate::proto::shutdown::Unfinished;
 use crate::proto::view::View;
 use crate::runtime::liveness_lease::LivenessLease;
+use crate::runtime::majority::MajorityState;
 use crate::runtime::ordered_mutex::{Held, OrderedMutex};
 use crate::runtime::streaming::{DuplexCall, EndOnDrop};
 use crate::telemetry::{metrics, trace};
@@ -52,6 +53,7 @@ use self::local::{CallerThreads, LocalStart};
 use self::long_streams::LongStreams;
 pub(crate) use self::options::CallOptions;
 use self::peer_link::PeerLink;
+use self::refusing::refused;
 use self::serving::{MERGES_MAX, UNREAD_BYTES_MAX};
 use self::tally::{TIMED_ONE_IN, Tally};
 
@@ -64,6 +66,7 @@ pub(crate) mod long_streams;
 mod options;
 mod peer_link;
 mod reader;
+mod refusing;
 mod serving;
 pub(crate) mod streams;
 mod tally;
@@ -154,6 +157,8 @@ pub(crate) struct Calls {
     view: Arc<ArcSwap<View>>,
     behind: Behind,
     lease: Arc<LivenessLease>,
+    /// `None` without the majority rule.
+    pub(crate) majority: Option<Arc<MajorityState>>,
     control: mpsc::Sender<Input>,
     services: Services,
     pub(crate) long_streams: LongStreams,
@@ -197,6 +202,7 @@ pub(crate) struct CallsStart {
     pub(crate) view: Arc<ArcSwap<View>>,
     pub(crate) behind: Behind,
     pub(crate) lease: Arc<LivenessLease>,
+    pub(crate) majority: Option<Arc<MajorityState>>,
     pub(crate) control: mpsc::Sender<Input>,
     pub(crate) to_dial: ToDial,
     pub(crate) services: Services,
@@ -220,6 +226,7 @@ impl Calls {
             view: start.view,
             behind: start.behind,
             lease: start.lease,
+            majority: start.majority,
             control: start.control,
             services: start.services,
             long_streams: start.long_streams,
@@ -343,9 +350,11 @@ impl Calls {
     pub(crate) fn call(self: &Arc<Self>, mut options: CallOptions) -> impl Future<Output = CallResponse> + Send + '_ {
         async move {
             if let Some(problem) = self.invalid_reason(&options) {
-                let outcome = Outcome::NotExecuted(NotExecuted::because(problem));
-                metrics::call_failed(&outcome);
-                return CallResponse { outcome, owner: None, hops: 0, repeats: 0, fence: 0 };
+                return refused(problem);
+            }
+            if self.lacks_majority_for(&options) && !Box::pin(self.regains_majority(&mut options)).await {
+                let _ends_duplex = options.duplex.map(EndOnDrop);
+                return refused(Why::NoOwner);
             }
             if service::is_deep() {
                 return self.call_in_task(options).await;

@@ -18,6 +18,7 @@ use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
 use super::losses::Losses;
+use super::majority::MajorityState;
 use super::publisher::{self, Behind, Publication, Published};
 use super::state::State as StateDirectory;
 use crate::proto::control::{Control, ControlEvent};
@@ -46,6 +47,7 @@ mod name_lost;
 mod news;
 mod requests;
 mod tasks;
+mod voting;
 
 /// Most inputs handled before the outputs are sent. A higher limit would delay replies.
 const BATCH_MAX: usize = 64;
@@ -111,6 +113,8 @@ pub(crate) struct GossipStart {
     pub(crate) keys: TransportKeys,
     pub(crate) placement: Placement,
     pub(crate) relay: Arc<Relay>,
+    /// `None` without the majority rule.
+    pub(crate) majority: Option<Arc<MajorityState>>,
 }
 
 /// Starts the gossip thread. Without threads, it must be called within the runtime that starts the node.
@@ -155,11 +159,12 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         draining: false,
         cordoned: false,
         publisher_ended: false,
-        was_paused: false,
+        is_view_outdated: false,
         unpublished_events: Vec::new(),
         lose_name,
         dial_for_calls,
         relay: start.relay,
+        majority: start.majority,
         followed: Followed::default(),
         warned: HashMap::new(),
     };
@@ -198,13 +203,14 @@ struct Driver {
     cordoned: bool,
     /// The publisher thread has ended, so no view will be published any more.
     publisher_ended: bool,
-    /// This process was paused, and the view that says so may not be published yet.
-    was_paused: bool,
+    /// This process was paused or has lost its majority, and the view that says so may not be published yet.
+    is_view_outdated: bool,
     /// Events for the application, to be sent once the view contains them.
     unpublished_events: Vec<Event>,
     lose_name: watch::Sender<Option<NameLost>>,
     dial_for_calls: mpsc::Sender<(Peer, SocketAddr)>,
     relay: Arc<Relay>,
+    majority: Option<Arc<MajorityState>>,
     followed: Followed,
     /// The failures that were logged, by target. Cleared regularly.
     warned: HashMap<Target, Vec<String>>,
@@ -290,6 +296,7 @@ impl Driver {
 
     fn handle(&mut self, input: Input) -> bool {
         let now = self.clock.now();
+        self.follow_stored_votes(now);
         match input {
             Input::Message(conn, bytes) => {
                 if let Err(problem) = self.control.handle_message(now, conn, &bytes) {
@@ -382,7 +389,9 @@ impl Driver {
         // The thread may have been paused before it woke up. That is detected here first, and the lease below is
         // renewed from the same moment.
         let now = self.clock.now();
+        self.follow_stored_votes(now);
         self.control.handle_timeout(now);
+        let majority_for = self.follow_majority(now);
         // Published before anything is sent, so that this node's own calls already use what its peers are about to
         // learn.
         self.take_events();
@@ -402,9 +411,9 @@ impl Driver {
         self.follow_detours();
         let membership = self.control.membership();
         // Until the view after the pause is published, calls would use the old one.
-        self.was_paused &= self.behind.load(Ordering::Acquire) > 0;
-        let is_confirmed = membership.is_confirmed() && !self.was_paused;
-        let confirmed_for = is_confirmed.then(|| membership.stall_limit());
+        self.is_view_outdated &= self.behind.load(Ordering::Acquire) > 0;
+        let is_confirmed = membership.is_confirmed() && !self.is_view_outdated;
+        let confirmed_for = is_confirmed.then(|| membership.stall_limit().min(majority_for));
         self.lease.renew(now, confirmed_for);
         self.publish();
     }

@@ -6,6 +6,7 @@ pub(crate) mod gossip;
 pub(crate) mod keeper;
 pub(crate) mod liveness_lease;
 pub(crate) mod losses;
+pub(crate) mod majority;
 pub(crate) mod ordered_mutex;
 pub(crate) mod publisher;
 pub(crate) mod sabotage;

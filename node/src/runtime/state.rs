@@ -8,13 +8,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::{NodeId, Peer};
+use swimring_membership::{Instant, NodeId, Peer};
 
+use crate::proto::control::Control;
+use crate::proto::majority::Remembered;
 use crate::telemetry::metrics;
 use crate::transport::system::{StateDirectory, System};
 
@@ -33,6 +35,8 @@ pub(crate) struct State {
     stored: Stored,
     /// The fence that the last process stored.
     fence: u64,
+    /// The version with the latest votes, until it is on the disk.
+    unconfirmed_votes: Option<u64>,
     writer: Writer,
 }
 
@@ -51,6 +55,12 @@ struct Stored {
     /// The secret from which the keys of the ports are derived. It stays the same when the certificate is renewed.
     #[serde(default)]
     ports: Secret,
+    /// The voters of the majority rule, and this node's vote. `None`: no member obeys the rule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    votes: Option<Remembered>,
+    /// Counts the changes of the votes in this process.
+    #[serde(skip)]
+    version: u64,
 }
 
 /// A secret that `Debug` does not show.
@@ -99,8 +109,17 @@ impl State {
         let fence = stored.fence;
         stored.fence = fence.saturating_add(FENCE_LEAD);
         write(directory.as_ref(), &stored)?;
-        let storing = Storing { directory, path: path.into(), failed: Arc::default(), is_failing: false };
-        Ok((Self { stored, fence, writer: Writer::start(storing, system.has_threads())? }, found))
+        let storing = Storing {
+            directory,
+            path: path.into(),
+            failed: Arc::default(),
+            written: Arc::default(),
+            is_failing: false,
+        };
+        Ok((
+            Self { stored, fence, unconfirmed_votes: None, writer: Writer::start(storing, system.has_threads())? },
+            found,
+        ))
     }
 
     /// Returns the boot number of this process.
@@ -161,6 +180,30 @@ impl State {
         self.submit(is_new);
     }
 
+    /// Tells the control plane what the last process knew.
+    pub(crate) fn remind(&self, now: Instant, control: &mut Control) {
+        control.command(now, |membership| {
+            membership.remember_contacts(self.contacts());
+            membership.remember_fence(self.fence());
+        });
+        if let Some(votes) = self.stored.votes.clone() {
+            control.command_majority(now, |majority| majority.remember(votes));
+        }
+    }
+
+    pub(crate) fn store_votes(&mut self, votes: Remembered) {
+        self.stored.votes = Some(votes);
+        self.stored.version += 1;
+        self.unconfirmed_votes = Some(self.stored.version);
+        self.submit(true);
+    }
+
+    /// Returns the latest votes once they are on the disk.
+    pub(crate) fn poll_stored_votes(&mut self) -> Option<Remembered> {
+        self.unconfirmed_votes.take_if(|version| *version <= self.writer.written.load(Ordering::Acquire))?;
+        self.stored.votes.clone()
+    }
+
     /// Passes the state to the writer if it is new, or if the last write failed.
     fn submit(&mut self, is_new: bool) {
         if self.writer.failed.swap(false, Ordering::Relaxed) || is_new {
@@ -177,13 +220,16 @@ struct Writer {
     inline: Option<Storing>,
     /// Whether the last write failed.
     failed: Arc<AtomicBool>,
+    /// The version that was written last.
+    written: Arc<AtomicU64>,
 }
 
 impl Writer {
     fn start(mut storing: Storing, has_threads: bool) -> io::Result<Self> {
         let failed = Arc::clone(&storing.failed);
+        let written = Arc::clone(&storing.written);
         if !has_threads {
-            return Ok(Self { latest: None, thread: None, inline: Some(storing), failed });
+            return Ok(Self { latest: None, thread: None, inline: Some(storing), failed, written });
         }
         let (latest, waiting) = sync_channel::<Stored>(VERSIONS_WAITING_MAX);
         let run = move || {
@@ -192,7 +238,7 @@ impl Writer {
             }
         };
         let thread = std::thread::Builder::new().name("swimring-state".into()).spawn(run)?;
-        Ok(Self { latest: Some(latest), thread: Some(thread), inline: None, failed })
+        Ok(Self { latest: Some(latest), thread: Some(thread), inline: None, failed, written })
     }
 
     fn submit(&mut self, stored: &Stored) {
@@ -218,6 +264,7 @@ struct Storing {
     directory: Box<dyn StateDirectory>,
     path: PathBuf,
     failed: Arc<AtomicBool>,
+    written: Arc<AtomicU64>,
     is_failing: bool,
 }
 
@@ -226,6 +273,7 @@ impl Storing {
         let (path, was_failing) = (self.path.display(), self.is_failing);
         self.is_failing = match write(self.directory.as_ref(), stored) {
             Ok(()) => {
+                self.written.store(stored.version, Ordering::Release);
                 if was_failing {
                     tracing::info!(event = "state_stored", %path, "the node's state can be stored again");
                 }

@@ -236,6 +236,7 @@ impl Admin {
             .route("/data", get(data))
             .route("/data/resume", post(resume))
             .route("/data/give-up", post(give_up))
+            .route("/majority/reset", post(reset_majority))
             .route("/keys", get(keys))
             .merge(self.metrics.clone().map(metrics_router).unwrap_or_default())
             .with_state(self)
@@ -520,6 +521,13 @@ async fn resume(State(admin): State<Admin>) -> Response {
     match admin.node.store().is_some_and(Store::resume) {
         true => StatusCode::NO_CONTENT.into_response(),
         false => (StatusCode::CONFLICT, "this node waits for no saved values\n").into_response(),
+    }
+}
+
+async fn reset_majority(State(admin): State<Admin>) -> Response {
+    match admin.node.reset_majority().await {
+        true => StatusCode::NO_CONTENT.into_response(),
+        false => (StatusCode::CONFLICT, "this node has a majority, or runs without --majority\n").into_response(),
     }
 }
 

@@ -137,6 +137,7 @@ fn problem(node: &Swimring, departure: &Departure) -> Option<&'static str> {
         _ if node.store().is_some_and(Store::is_awaiting_nodes) => {
             Some("the cluster waits for nodes with saved values")
         }
+        _ if !node.has_majority() => Some("this node reaches no majority of its cluster"),
         // Only at first: later, a node stays ready while values move.
         _ if node.is_ready() => {
             let is_complete = node.store().is_none_or(Store::was_complete);

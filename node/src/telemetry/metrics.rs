@@ -79,6 +79,8 @@ pub const AWAITED_NODES: &str = "swimring_awaited_nodes";
 pub const GAP_MEMBERS: &str = "swimring_gap_members";
 /// Acknowledged writes that have lost in a merge.
 pub const LOST_WRITES: &str = "swimring_lost_writes_total";
+/// Whether this node reaches a majority: 0 or 1. Only with the majority rule.
+pub const HAS_MAJORITY: &str = "swimring_has_majority";
 /// Whether this node takes keys: 0 or 1.
 pub const READY: &str = "swimring_ready";
 /// Members, by state.
@@ -156,6 +158,7 @@ pub(crate) fn describe() {
     describe_gauge!(UNSAVED_SECONDS, Unit::Seconds, "for how long changes have not reached the disk");
     describe_gauge!(AWAITED_NODES, "nodes that this one waits for before it serves saved values");
     describe_counter!(LOST_WRITES, "acknowledged writes that have lost in a merge");
+    describe_gauge!(HAS_MAJORITY, "whether this node reaches a majority, with the majority rule");
     describe_gauge!(GAP_MEMBERS, "lost members that may have values which no present member has");
     describe_gauge!(READY, "whether this node takes keys");
     describe_gauge!(MEMBERS, "members by state");
@@ -500,6 +503,10 @@ pub(crate) fn observe_admission(
     for (verdict, count) in counts {
         counter!(ADMISSIONS, "verdict" => verdict).increment(reported.growth(verdict, count));
     }
+}
+
+pub(crate) fn observe_majority(has_majority: bool) {
+    gauge!(HAS_MAJORITY).set(u8::from(has_majority));
 }
 
 /// Counts acknowledged writes that have lost in a merge.

@@ -64,6 +64,7 @@ mod guesses;
 pub mod history;
 mod holders;
 mod invariants;
+mod majority;
 mod merging;
 pub mod message;
 mod missing;
@@ -188,6 +189,9 @@ pub struct Replica<W> {
     gaps: Gaps,
     barrier: Barrier,
     conflicts: Conflicts,
+    /// With the majority rule: when the node was last known to reach a majority, and whether callers wait for a later time.
+    majority_at: Option<Instant>,
+    needs_majority: bool,
     /// The groups that have to be checked when gaps close.
     groups_with_guesses: BTreeSet<u16>,
     wakeups: Wakeups<W>,
@@ -235,6 +239,8 @@ impl<W> Replica<W> {
             gaps: Gaps::default(),
             barrier: Barrier::default(),
             conflicts: Conflicts::default(),
+            majority_at: None,
+            needs_majority: false,
             groups_with_guesses: BTreeSet::new(),
             wakeups: Wakeups::default(),
             merger: None,

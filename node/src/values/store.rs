@@ -22,6 +22,7 @@ use super::replica::GROUPS_LOG2;
 use super::replica::cells::Cells;
 use super::replica::entries::{Eviction, KeyValue, StoreLimits};
 use crate::runtime::calls::{CallOptions, Calls};
+use crate::runtime::majority::MajorityState;
 use crate::runtime::service::{Request, ServiceError};
 use crate::transport::system::Clock;
 
@@ -74,6 +75,8 @@ struct Shared {
     awaits_files: AtomicBool,
     /// The node's calls and its clock, once the store belongs to a node.
     node: OnceLock<(Weak<Calls>, Clock)>,
+    /// Empty without the majority rule.
+    majority: OnceLock<Arc<MajorityState>>,
     /// Whether everything was here once.
     was_complete: AtomicBool,
     /// Another store of the same node.
@@ -137,6 +140,7 @@ impl Store {
             awaits_nodes,
             awaits_files,
             node,
+            majority: OnceLock::new(),
             was_complete,
             next,
             timers,
@@ -213,6 +217,14 @@ impl Store {
     /// The calls of the node that the store belongs to.
     pub(crate) fn calls(&self) -> Option<Arc<Calls>> {
         self.0.node.get()?.0.upgrade()
+    }
+
+    pub(crate) fn obeys_majority(&self) -> bool {
+        self.majority().is_some()
+    }
+
+    fn majority(&self) -> Option<&Arc<MajorityState>> {
+        self.0.majority.get()
     }
 
     /// The place of a key on the ring.

@@ -65,7 +65,7 @@ fn member(name: &str, now: Instant) -> Membership {
 fn a_record_ends_with_the_formats_that_its_node_understands() {
     let record = member("a", Instant::from_millis(1_000)).record().clone();
     let of_first_release = "016101000100007f000001fb0a1f007f000001fb0b1f00010000";
-    assert_eq!(hex(record.bytes()), format!("{of_first_release}0f"));
+    assert_eq!(hex(record.bytes()), format!("{of_first_release}1f"));
     assert!(record.formats().contains(Formats::RELAYED_PACKETS));
     let cluster = Name::new("test").expect("the name is valid");
     let earlier = Record::parse(&cluster, bytes(of_first_release)).expect("the record is valid");

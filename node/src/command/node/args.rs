@@ -49,6 +49,10 @@ pub(in crate::command) struct NodeArgs {
     /// saved values, the node waits for so many
     #[arg(long, env = "SWIMRING_EXPECT", default_value_t = 1, value_parser = whole::<usize>(0..=usize::MAX))]
     pub(super) expect: usize,
+    /// Serve only while this node reaches a majority of the members, so that at most one side of a partition goes on. Set it at all
+    /// nodes. A new cluster begins once more than half of --expect are there
+    #[arg(long, env = "SWIMRING_MAJORITY", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(super) majority: bool,
     /// Address to serve the key-value service on, over plain HTTP and without authentication; by default, none
     #[arg(long, env = "SWIMRING_HTTP", value_name = "IP:PORT", value_parser = address)]
     pub(super) http: Option<SocketAddr>,

@@ -34,9 +34,10 @@ impl Control {
         self.membership.roster().iter().any(|(id, member)| id != self.me && member.owns())
     }
 
-    fn update_phase(&mut self, now: Instant) {
+    pub(super) fn update_phase(&mut self, now: Instant) {
         let waits = self.lacks_ring && self.membership.record().phase() == Phase::Joining && self.others_own_keys();
-        let phase = match self.membership.is_joined() && self.reach.may_own() && !waits && !self.withholds_keys {
+        let is_held_back = waits || self.withholds_keys || self.lacks_majority;
+        let phase = match self.membership.is_joined() && self.reach.may_own() && !is_held_back {
             _ if !self.takes_keys => Phase::Draining,
             true => Phase::Ready,
             false => Phase::Joining,

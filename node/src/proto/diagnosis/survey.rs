@@ -40,6 +40,12 @@ impl Survey {
     /// Everything that an operator should know, the most important first.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let mut found = self.situation.problems();
+        if let Some(lack) = self.lack_of_majority() {
+            // A member without a majority is in the phase of a joiner.
+            found.retain(|problem| problem.kind != "joining" || problem.text.contains("no seed"));
+            found.insert(0, lack);
+        }
+        found.extend(self.members_without_rule());
         found.extend(self.gaps());
         found.extend(self.lost_writes());
         found.extend(self.mixed_releases());

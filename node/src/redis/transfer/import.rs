@@ -88,7 +88,7 @@ async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<Vec<Option<Ve
         copies.push(store.change(|replica| {
             verdicts
                 .extend(places.iter().zip(records).map(|(place, record)| owner.store(replica, now, *place, record)));
-            Copied::of(replica, records.iter().map(|record| &record.key.0))
+            Copied::of(store, replica, records.iter().map(|record| &record.key.0))
         }));
         tokio::task::yield_now().await;
     }

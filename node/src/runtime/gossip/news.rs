@@ -53,7 +53,7 @@ impl Driver {
                 );
             }
             Event::Stalled { stall } => {
-                self.was_paused = true;
+                self.is_view_outdated = true;
                 tracing::warn!(
                     event = "paused",
                     stall_ms = stall.as_millis() as u64,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quinn::Connection;
-use swimring_membership::{InvalidProfile, NodeId, Peer, Profile};
+use swimring_membership::{Instant, InvalidProfile, NodeId, Peer, Profile};
 use tokio::sync::oneshot;
 
 use super::Driver;
@@ -24,6 +24,10 @@ pub(crate) enum ControlRequest {
     Cordon(bool, oneshot::Sender<()>),
     /// Stop waiting for a seed, and begin a cluster. The seeds are still tried afterwards.
     BeginAlone,
+    /// Go on with the members that answer although they are no majority. Answered with false if they are one.
+    ResetMajority(oneshot::Sender<bool>),
+    /// Find out soon whether this node still reaches a majority.
+    ConfirmMajority,
     /// Stop withholding the keys.
     ReleaseKeys,
     /// Return whether the node has joined its cluster, or begun one.
@@ -67,6 +71,7 @@ impl Driver {
             }
             ControlRequest::Drain(done) => {
                 self.draining = true;
+                self.control.command_majority(now, |majority| majority.begin_to_leave(now));
                 self.update_phase();
                 self.publish_waiters.push(done);
             }
@@ -75,9 +80,9 @@ impl Driver {
                 self.update_phase();
                 self.publish_waiters.push(done);
             }
-            ControlRequest::BeginAlone => {
-                self.control.command(now, |of| [&[], &*self.seeds].into_iter().for_each(|seeds| of.join(now, seeds)))
-            }
+            ControlRequest::BeginAlone => self.begin_alone(now),
+            ControlRequest::ResetMajority(reply) => _ = reply.send(self.reset_majority(now)),
+            ControlRequest::ConfirmMajority => self.control.command_majority(now, |majority| majority.renew_soon(now)),
             ControlRequest::ReleaseKeys => self.control.withhold_keys(now, false),
             ControlRequest::IsJoined(reply) => _ = reply.send(self.control.membership().is_joined()),
             ControlRequest::Connections(done) => {
@@ -101,6 +106,24 @@ impl Driver {
             ControlRequest::Close => return false,
         }
         true
+    }
+
+    fn begin_alone(&mut self, now: Instant) {
+        self.control.command(now, |membership| {
+            membership.join(now, &[]);
+            membership.join(now, &self.seeds);
+        });
+    }
+
+    fn reset_majority(&mut self, now: Instant) -> bool {
+        let is_reset = self.control.command_majority(now, |majority| majority.reset(now));
+        if is_reset {
+            tracing::warn!(event = "majority_reset", "an operator has let this node go on without a majority");
+            if !self.control.membership().is_joined() {
+                self.begin_alone(now);
+            }
+        }
+        is_reset
     }
 
     /// Updates whether this node takes keys.

@@ -65,6 +65,15 @@ impl Owner {
         })
     }
 
+    fn refuses_in_gaps(&self, action: &Action<'_>, in_gap: InGap) -> bool {
+        let is_blind = action.basis() == Basis::Nothing;
+        if self.store.obeys_majority() {
+            // The answer to a deletion says whether the key had a value.
+            return !is_blind || matches!(action, Action::Delete);
+        }
+        in_gap == InGap::Refuse && !is_blind
+    }
+
     /// The most frequent operations take the lock of the store once, and copy no entry.
     fn attempt(
         &self,
@@ -73,7 +82,7 @@ impl Owner {
         in_gap: InGap,
     ) -> Result<(Answered, Copied), Retry> {
         let keys = StoredKeys::new(request.hash, operation.map, &request.key);
-        if in_gap == InGap::Refuse && operation.action.basis() == Basis::EarlierValue {
+        if self.refuses_in_gaps(&operation.action, in_gap) {
             let may_be_missing = |replica: &mut Replica, _| keys.may_be_missing(replica, operation.copies.0);
             if let (true, copied) = self.store.attempt(request, &keys.both, Mode::Normal, may_be_missing)? {
                 return Ok(((Ok(encode(&Reply::Failed(Failure::MayBeMissing))), false), copied));

@@ -111,7 +111,13 @@ impl<W> Replica<W> {
     /// Sends the changes that take too long to further nodes.
     pub(super) fn spread_pending(&mut self, now: Instant) {
         let is_late = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER && !self.is_queued(now, pending);
-        self.pending.numbers(is_late).into_iter().for_each(|key| self.spread(now, key, None));
+        for key in self.pending.numbers(is_late) {
+            if self.pending.get(key).is_some_and(|pending| self.may_spread(pending.sent)) {
+                self.spread(now, key, None);
+            } else {
+                self.needs_majority = true;
+            }
+        }
     }
 
     /// Whether a change only waits for its turn at nodes that answer. Further copies would make the queues longer.

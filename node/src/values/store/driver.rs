@@ -111,7 +111,13 @@ impl Store {
         let mut held = self.lock();
         let Held { replica, planned, .. } = &mut *held;
         let replica = replica.as_mut()?;
+        if let Some(majority) = self.majority() {
+            replica.note_majority(majority.confirmed_at());
+        }
         let has_more = replica.handle_timeout(now);
+        if let Some(calls) = self.calls().filter(|_| replica.poll_needs_majority()) {
+            calls.confirm_majority();
+        }
         let next = replica.poll_timeout(now).unwrap_or(now + Duration::from_secs(1));
         *planned = next;
         if !self.0.was_complete.load(Relaxed) && replica.is_complete() && replica.owns_keys() {

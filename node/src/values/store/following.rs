@@ -25,6 +25,9 @@ impl Store {
     /// If the node has another store already, or its calls carry less than 1 MiB, this one drops the values whose keys move away.
     pub fn follow(self, node: Swimring) -> impl Future<Output = ()> + Send {
         let calls = &node.0.calls;
+        if let Some(majority) = &calls.majority {
+            self.0.majority.get_or_init(|| Arc::clone(majority));
+        }
         if self.0.node.set((Arc::downgrade(calls), calls.clock())).is_ok() {
             calls.spawn(self.clone().send_requests(Arc::clone(calls)));
         }
@@ -82,6 +85,9 @@ impl Store {
             replica.set_eviction(eviction);
             replica
         });
+        if let Some(majority) = self.majority() {
+            replica.note_majority(majority.confirmed_at());
+        }
         replica.observe(now, seen);
         replica.name_peers(|node| Some(view.member(node)?.record.profile().name.to_string()));
         let present = || view.members().filter(|member| member.state.is_present()).map(|member| &member.record);

@@ -1,11 +1,14 @@
 //! Runs operations on keys once this node serves them: under the lock, or as a read and a write with other code in between.
 
+use std::sync::Arc;
+
 use smallvec::SmallVec;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 use tokio::sync::oneshot;
 
 use super::{Replica, Store, caller};
+use crate::runtime::majority::MajorityState;
 use crate::runtime::service::Request;
 use crate::values::replica::Access;
 
@@ -39,29 +42,41 @@ pub(crate) enum Retry {
 /// The copies that an answer depends on, and that do not exist yet.
 #[derive(Default)]
 #[must_use]
-pub(crate) struct Copied(Option<oneshot::Receiver<()>>);
+pub(crate) struct Copied {
+    copied: Option<oneshot::Receiver<()>>,
+    /// With the majority rule: how often the node had lost its majority when the wait began.
+    majority: Option<(Arc<MajorityState>, u64)>,
+}
 
 impl Copied {
     /// The copies of the last changes of `keys`.
-    pub(crate) fn of(replica: &mut Replica, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+    pub(crate) fn of(store: &Store, replica: &mut Replica, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         if replica.awaited_changes() == 0 {
-            return Self(None);
+            return Self::default();
         }
         let mut waiting = None;
         for key in keys {
             replica.await_copies(key.as_ref(), || waiting.get_or_insert_with(caller).0.clone());
         }
-        Self(waiting.map(|(_, copied)| copied))
+        let majority = store.majority().filter(|_| waiting.is_some());
+        Self {
+            copied: waiting.map(|(_, copied)| copied),
+            majority: majority.map(|majority| (Arc::clone(majority), majority.lapses())),
+        }
     }
 
     /// Whether there is nothing to wait for.
     pub(crate) fn exist(&self) -> bool {
-        self.0.is_none()
+        self.copied.is_none()
     }
 
+    /// Never ends if the node loses its majority meanwhile: the other side goes on without the change, so it must not be acknowledged.
     pub(crate) async fn wait(self) {
-        if let Some(copied) = self.0 {
+        if let Some(copied) = self.copied {
             _ = copied.await;
+        }
+        if self.majority.is_some_and(|(majority, lapses)| majority.lapses() != lapses) {
+            std::future::pending::<()>().await;
         }
     }
 }
@@ -155,7 +170,7 @@ impl Store {
                 replica.await_claim(request.hash, caller);
                 Err(Retry::Claiming(served))
             }
-            _ => Ok((operation(replica, now), Copied::of(replica, keys))),
+            _ => Ok((operation(replica, now), Copied::of(self, replica, keys))),
         };
         self.release(now, held);
         attempt

@@ -1,0 +1,264 @@
+//! The rule by itself, under schedules that are much harsher than whole nodes can be given: cuts in the middle of each step of Paxos,
+//! messages that are lost, late or doubled, slow disks, crashes, and views that change at random.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+const STEP: Duration = Duration::from_millis(25);
+
+struct View(BTreeSet<NodeId>);
+
+impl Electorate for View {
+    fn candidates(&self) -> impl Iterator<Item = NodeId> {
+        self.0.iter().copied()
+    }
+
+    fn is_candidate(&self, node: NodeId) -> bool {
+        self.0.contains(&node)
+    }
+
+    fn has_earlier_release(&self) -> bool {
+        false
+    }
+
+    fn is_joined(&self) -> bool {
+        true
+    }
+
+    fn is_mesh(&self) -> bool {
+        true
+    }
+
+    fn digest(&self) -> u32 {
+        0
+    }
+}
+
+struct Node {
+    rule: Majority,
+    view: View,
+    disk: Option<Remembered>,
+    /// What is on its way to the disk.
+    writing: Option<Remembered>,
+    /// Only nodes on the same side reach each other.
+    side: usize,
+}
+
+struct Cluster {
+    now: Instant,
+    nodes: Vec<Node>,
+    in_flight: Vec<(usize, usize, Message)>,
+    /// Each list that any node has adopted.
+    chosen: BTreeMap<Edition, Vec<Voter>>,
+    /// The share of messages that are lost, and of those that are doubled, in millionths.
+    mishaps: u32,
+    rng: Rng,
+}
+
+fn id(number: usize) -> NodeId {
+    NodeId::from_u128(number as u128)
+}
+
+impl Cluster {
+    fn start(count: usize, seed: u64) -> Self {
+        let now = Instant::from_millis(10_000);
+        let mut cluster = Self {
+            now,
+            nodes: Vec::new(),
+            in_flight: Vec::new(),
+            chosen: BTreeMap::new(),
+            mishaps: 0,
+            rng: Rng::new(seed),
+        };
+        for number in 0..count {
+            let mut rule = Majority::new(id(number), Rng::new(cluster.rng.next_u64()));
+            rule.obey(count);
+            cluster.nodes.push(Node { rule, view: View(BTreeSet::new()), disk: None, writing: None, side: 0 });
+        }
+        cluster.notice_sides();
+        cluster.run(Duration::from_secs(10));
+        cluster
+    }
+
+    fn restart(&mut self, number: usize) {
+        let mut rule = Majority::new(id(number), Rng::new(self.rng.next_u64()));
+        rule.obey(self.nodes.len());
+        let node = &mut self.nodes[number];
+        rule.remember(node.disk.clone().expect("it has stored its voters"));
+        node.rule = rule;
+        node.writing = None;
+    }
+
+    /// Lets a node see exactly the members of its side.
+    fn notice_side(&mut self, number: usize) {
+        let side = self.nodes[number].side;
+        let others = (0..self.nodes.len()).filter(|other| *other != number && self.nodes[*other].side == side);
+        self.nodes[number].view = View(others.map(id).collect());
+    }
+
+    fn notice_sides(&mut self) {
+        for number in 0..self.nodes.len() {
+            self.notice_side(number);
+        }
+    }
+
+    fn cut(&mut self, sides: &[usize]) {
+        for (node, side) in self.nodes.iter_mut().zip(sides) {
+            node.side = *side;
+        }
+        self.notice_sides();
+    }
+
+    fn run(&mut self, time: Duration) {
+        for _ in 0..time.as_millis() / STEP.as_millis() {
+            self.now = self.now + STEP;
+            self.deliver();
+            for number in 0..self.nodes.len() {
+                self.step(number);
+            }
+        }
+    }
+
+    fn deliver(&mut self) {
+        let mut messages = std::mem::take(&mut self.in_flight);
+        self.rng.shuffle(&mut messages);
+        for (from, to, message) in messages {
+            if self.rng.chance(self.mishaps) {
+                self.in_flight.push((from, to, message.clone()));
+            }
+            let arrives = self.nodes[from].side == self.nodes[to].side && !self.rng.chance(self.mishaps);
+            let node = &mut self.nodes[to];
+            if arrives && node.view.is_candidate(id(from)) {
+                node.rule.handle_message(self.now, &node.view, id(from), message);
+            }
+        }
+    }
+
+    fn step(&mut self, number: usize) {
+        let node = &mut self.nodes[number];
+        if let Some(written) = node.writing.take_if(|_| !self.rng.chance(self.mishaps)) {
+            node.disk = Some(written.clone());
+            node.rule.handle_stored(written);
+        }
+        node.rule.handle_timeout(self.now, &node.view);
+        node.writing = node.rule.poll_unstored().or(node.writing.take());
+        while let Some((to, message)) = node.rule.poll_transmit() {
+            self.in_flight.push((number, to.to_u128() as usize, message));
+        }
+        if let Some(voters) = &node.rule.state.voters {
+            let chosen = self.chosen.entry(voters.edition).or_insert(voters.members.clone());
+            assert_eq!(*chosen, voters.members, "two lists have one edition");
+        }
+    }
+
+    fn with_lease(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|number| self.nodes[*number].rule.has_lease(self.now)).collect()
+    }
+
+    fn count_voters(&self, number: usize) -> usize {
+        self.nodes[number].rule.count_voters()
+    }
+}
+
+/// Many quick cuts, so that they meet proposals, and then a lasting one.
+fn run_schedule(seed: u64) {
+    let mut cluster = Cluster::start(3 + seed as usize % 5, seed);
+    let count = cluster.nodes.len();
+    cluster.mishaps = cluster.rng.below(300_000) as u32;
+    for _ in 0..3 {
+        for _ in 0..40 {
+            let number = cluster.rng.index(count);
+            match cluster.rng.below(8) {
+                0 => cluster.restart(number),
+                1 => cluster.nodes[number].view.0.retain(|_| cluster.rng.chance(500_000)),
+                2 => cluster.nodes[number].side = cluster.rng.index(3),
+                3 | 4 => cluster.nodes[number].side = 0,
+                5 => cluster.notice_side(number),
+                _ => cluster.notice_sides(),
+            }
+            let steps = cluster.rng.below(12) as u32;
+            cluster.run(STEP * steps);
+        }
+        let sides: Vec<usize> = (0..count).map(|_| cluster.rng.index(2)).collect();
+        cluster.cut(&sides);
+        cluster.run(LEASE);
+        for _ in 0..8 {
+            let serving: BTreeSet<usize> = cluster.with_lease().into_iter().map(|number| sides[number]).collect();
+            assert!(serving.len() <= 1, "seed {seed}: both sides have a majority");
+            cluster.run(STEP * 16);
+        }
+    }
+    cluster.mishaps = 0;
+    cluster.cut(&vec![0; count]);
+    cluster.run(Duration::from_secs(10));
+    assert_eq!(cluster.with_lease().len(), count, "seed {seed}");
+    assert!((0..count).all(|number| cluster.count_voters(number) == count), "seed {seed}");
+}
+
+#[test]
+fn at_most_one_side_has_a_majority_and_all_nodes_have_one_after_healing() {
+    for seed in 0..60 {
+        run_schedule(seed);
+    }
+}
+
+#[test]
+#[ignore = "it takes minutes"]
+fn at_most_one_side_has_a_majority_in_five_thousand_schedules() {
+    for seed in 0..5_000 {
+        run_schedule(seed);
+    }
+}
+
+#[test]
+fn of_two_equal_sides_exactly_one_goes_on() {
+    let mut cluster = Cluster::start(4, 0);
+    cluster.cut(&[0, 0, 1, 1]);
+    cluster.run(2 * LEASE);
+    assert!(matches!(cluster.with_lease()[..], [0, 1] | [2, 3]));
+}
+
+#[test]
+fn an_absent_voter_is_dropped_after_minutes() {
+    let mut cluster = Cluster::start(5, 0);
+    cluster.cut(&[0, 0, 0, 1, 2]);
+    cluster.run(Duration::from_secs(100));
+    assert_eq!(cluster.count_voters(0), 5);
+    cluster.run(Duration::from_secs(40));
+    assert_eq!(cluster.count_voters(0), 3);
+    cluster.cut(&[0, 0, 3, 1, 2]);
+    cluster.run(2 * LEASE);
+    assert_eq!(cluster.with_lease(), [0, 1]);
+}
+
+#[test]
+fn a_second_machine_with_the_name_of_a_voter_has_no_vote() {
+    let mut cluster = Cluster::start(3, 0);
+    cluster.cut(&[0, 0, 1]);
+    cluster.nodes[1].disk = Some(Remembered::default());
+    cluster.restart(1);
+    cluster.run(2 * LEASE);
+    assert_eq!(cluster.with_lease(), [0; 0]);
+    cluster.cut(&[0, 0, 0]);
+    cluster.run(LEASE);
+    assert_eq!(cluster.with_lease(), [0, 1, 2]);
+}
+
+#[test]
+fn an_operator_can_go_on_without_the_majority_and_late_voters_follow() {
+    let mut cluster = Cluster::start(5, 0);
+    let now = cluster.now;
+    assert!(!cluster.nodes[0].rule.reset(now), "it has a majority");
+    cluster.cut(&[0, 0, 1, 2, 3]);
+    cluster.run(2 * LEASE);
+    assert_eq!(cluster.with_lease(), [0; 0]);
+    let now = cluster.now;
+    assert!(cluster.nodes[0].rule.reset(now));
+    cluster.run(2 * LEASE);
+    assert_eq!(cluster.with_lease(), [0, 1]);
+    cluster.cut(&[0; 5]);
+    cluster.run(2 * LEASE);
+    assert_eq!(cluster.with_lease().len(), 5);
+    assert_eq!(cluster.count_voters(4), 5);
+}
