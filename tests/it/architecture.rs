@@ -118,11 +118,12 @@ const OUTSIDE: [&str; 12] = [
 ];
 
 /// Files of the node that may use the operating system, and why.
-const MAY_USE_IT: [(&str, &str); 10] = [
+const MAY_USE_IT: [(&str, &str); 11] = [
     ("transport/system.rs", "`OperatingSystem`"),
     ("transport/state_directory.rs", "`OperatingSystem`"),
     ("transport/save_directory.rs", "`OperatingSystem`"),
     ("transport/atomic_file.rs", "`OperatingSystem`"),
+    ("transport/cgroup.rs", "`OperatingSystem`"),
     ("transport/identity.rs", "`OperatingSystem`"),
     ("transport/identity_text.rs", "`OperatingSystem`"),
     ("transport/certs.rs", "creates identities, outside a node"),

@@ -13,9 +13,10 @@ use tokio::sync::oneshot;
 
 use super::node::{CallRequest, Parts, Swimring};
 use crate::proto::diagnosis::{Death, Survey};
+use crate::proto::footprint::Footprint;
 pub(crate) use crate::proto::report::SERVICE;
-use crate::proto::report::{Entry, KeyReport, Question, Report};
-use crate::proto::supplement::{FullReport, Supplement, Supplements};
+use crate::proto::report::{DataCounts, Entry, KeyReport, Question, Report};
+use crate::proto::supplement::{FullReport, Memory, Supplement, Supplements};
 use crate::proto::survey::{self, Answers, Round};
 use crate::runtime::gossip::ControlRequest;
 use crate::runtime::keeper::Keeper;
@@ -134,6 +135,7 @@ impl Swimring {
         supplements.retain(|name, _| report.asked.contains_key(name));
         let mut own =
             Supplement { release: Some(RELEASE.into()), majority: self.majority_report(), ..Supplement::default() };
+        own.memory = report.data.as_ref().and_then(|data| self.memory(data));
         if let Some(keeper) = self.keeper() {
             keeper.supplement(&mut own);
         }
@@ -141,6 +143,11 @@ impl Swimring {
         // The node that asks compares this with the middle of the time that it has waited.
         report.clock_ms = began.midpoint(self.unix_ms()) + sabotage::clock_error_ms();
         FullReport { report, supplements }
+    }
+
+    fn memory(&self, data: &DataCounts) -> Option<Memory> {
+        let limit_bytes = self.0.calls.clock.system().memory_limit()?;
+        Some(Memory { limit_bytes, peak_bytes: Footprint::of(data).peak_bytes() })
     }
 
     fn look_at(&self, key: &str) -> KeyReport {
@@ -285,7 +292,7 @@ pub(crate) fn timestamp(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::report::{CallCounts, DataCounts, Finding};
+    use crate::proto::report::{CallCounts, Finding};
     use crate::telemetry::journal::unix_ms;
 
     #[test]

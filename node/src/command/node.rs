@@ -5,6 +5,7 @@ mod args;
 mod front;
 mod journal;
 mod listeners;
+mod memory;
 mod passed_listeners;
 mod place;
 mod supervisor;
@@ -24,10 +25,10 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use swimring::front::{Door, Front};
 use swimring::membership::State;
-use swimring::proto::store::entries::StoreLimits;
 use swimring::server::admin::{ChangeLog, Render};
 use swimring::server::kv::{self, Store};
 use swimring::server::readiness::Departure;
+use swimring::system::{OperatingSystem, System};
 use swimring::{Builder, Journal, Member, Preset, StartError, Swimring, handler, metrics};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder};
@@ -136,7 +137,7 @@ async fn serve(
     let _too_large =
         signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())).map_err(Failure::with(INTERNAL_ERROR))?;
     let render = install_metrics(dropped).map_err(Failure::with(INTERNAL_ERROR))?;
-    let limits = StoreLimits { entries_max: args.max_entries, bytes_max: args.max_memory };
+    let limits = memory::store_limits(&args, OperatingSystem.memory_limit());
     let store = Store::new(limits, args.copies).evicting(args.eviction).expecting(args.expect);
     let store = args.save.iter().fold(store, Store::saved_in);
     let state = args.state.clone().unwrap_or_else(|| args.identity.join("state"));

@@ -9,6 +9,7 @@ use super::report::{ConnectionCounts, DataCounts, FILES, Report};
 
 mod applications;
 mod majority;
+mod memory;
 mod releases;
 mod survey;
 mod values;

@@ -14,6 +14,8 @@ pub mod control;
 pub mod detours;
 #[doc(hidden)]
 pub mod diagnosis;
+#[doc(hidden)]
+pub mod footprint;
 pub mod hello;
 #[doc(hidden)]
 pub mod inbound_call;

@@ -23,6 +23,9 @@ pub(crate) struct Supplement {
     /// `None`: it does not obey the majority rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) majority: Option<MajorityReport>,
+    /// `None`: it has no store, or no memory limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) memory: Option<Memory>,
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -38,6 +41,16 @@ pub(crate) struct LostWrites {
     pub(crate) count: u64,
     /// Seconds since the last one.
     pub(crate) ago_s: u64,
+}
+
+/// How much memory a member may take, and how much it can.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Memory {
+    /// The limit of its cgroup.
+    pub(crate) limit_bytes: u64,
+    /// The most that it takes with a full store, by the formula of its own release.
+    pub(crate) peak_bytes: u64,
 }
 
 /// By the names of the members.

@@ -87,6 +87,10 @@ impl System for SimulatedSystem {
         Ok(Box::new(self.disk.open(directory)?))
     }
 
+    fn memory_limit(&self) -> Option<u64> {
+        None
+    }
+
     fn resolve(&self, seed: &str) -> Resolving {
         let named = seed.strip_prefix('n').and_then(|rest| rest.split_once(':'));
         let named = named.and_then(|(number, port)| Some((address_of(number.parse().ok()?), port.parse().ok()?)));

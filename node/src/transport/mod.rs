@@ -2,6 +2,7 @@
 
 pub(crate) mod atomic_file;
 pub mod certs;
+mod cgroup;
 #[cfg(feature = "runtime")]
 pub mod client_tcp;
 #[cfg(feature = "runtime")]

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::certs::random;
+use super::cgroup;
 use super::identity::{Identity, IdentityError};
 pub use super::save_directory::SaveDirectory;
 use super::save_directory::SavedFiles;
@@ -115,6 +116,11 @@ pub trait System: Send + Sync + 'static {
     /// [`WouldBlock`](io::ErrorKind::WouldBlock) if another process has it open, or why it can never be used.
     fn saved(&self, directory: &Path) -> io::Result<Box<dyn SaveDirectory>> {
         Ok(Box::new(SavedFiles::open(directory)?))
+    }
+
+    /// The most bytes of memory that the process may take, by its cgroup at the first call. `None`: it has no limit.
+    fn memory_limit(&self) -> Option<u64> {
+        cgroup::memory_limit()
     }
 
     /// Looks up the addresses of a seed, which is given as `HOST:PORT`.

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use swimring::server::admin::AdminAddress;
-use swimring::server::kv::ENTRIES_MAX;
 use swimring::{Eviction, Name, is_seed};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::filter::{ParseError, Targets};
@@ -73,12 +72,13 @@ pub(in crate::command) struct NodeArgs {
     /// SWIMRING_REDIS_PASSWORD: others can see the options of a process
     #[arg(long, env = "SWIMRING_REDIS_PASSWORD", hide_env_values = true, value_name = "PASSWORD", value_parser = password)]
     pub(super) redis_password: Option<String>,
-    /// Most entries of the key-value store on this node
-    #[arg(long, env = "SWIMRING_MAX_ENTRIES", default_value_t = ENTRIES_MAX, value_name = "N", value_parser = whole::<usize>(0..=usize::MAX))]
-    pub(super) max_entries: usize,
-    /// Most memory for keys and values on this node, such as 512MiB or 4GiB
-    #[arg(long, env = "SWIMRING_MAX_MEMORY", default_value = "1GiB", value_name = "SIZE", value_parser = size)]
-    pub(super) max_memory: usize,
+    /// Most entries of the key-value store on this node; by default, 1000000, or fewer to fit into the memory limit of its cgroup
+    #[arg(long, env = "SWIMRING_MAX_ENTRIES", value_name = "N", value_parser = whole::<usize>(0..=usize::MAX))]
+    pub(super) max_entries: Option<usize>,
+    /// Most bytes of keys and values on this node, such as 512MiB or 4GiB; the process takes more. By default, 1GiB, or less
+    /// to fit into the memory limit of its cgroup
+    #[arg(long, env = "SWIMRING_MAX_MEMORY", value_name = "SIZE", value_parser = size)]
+    pub(super) max_memory: Option<usize>,
     /// What a full node does with a new value, as in Redis: refuse it (`noeviction`, for sessions), or remove others (for caches)
     #[arg(long, env = "SWIMRING_EVICTION", default_value = "noeviction", value_name = "POLICY", ignore_case = true, value_parser = eviction())]
     pub(super) eviction: Eviction,

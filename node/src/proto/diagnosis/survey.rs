@@ -48,6 +48,7 @@ impl Survey {
         found.extend(self.members_without_rule());
         found.extend(self.gaps());
         found.extend(self.lost_writes());
+        found.extend(self.short_memory());
         found.extend(self.mixed_releases());
         found.sort_by_key(|problem| problem.severity);
         found
