@@ -19,7 +19,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "The nodes of {{ $labels.job }} run, but some do not see all others. Both sides of a split accept writes."
+          summary: "The nodes of {{ $labels.job }} run, but some do not see all others. Without the majority rule, both sides of a split accept writes."
           runbook: "Run `swimring status` at several nodes: each names the members that it has lost. Check the network and the firewall between them, for both UDP ports."
 
       - alert: SwimringCallsFail
@@ -97,6 +97,33 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: values have fewer copies than they should. A crash could lose them."
           runbook: "Restart no node. Run `swimring status`, and check that the other nodes have memory left."
+
+      - alert: SwimringValuesMissing
+        expr: swimring_gap_members > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }}: values may be missing, because the members that had them are lost."
+          runbook: "Run `swimring status`, and bring back the members that it names. If they are lost for good, run `swimring data give-up`."
+
+      # The counter may begin with its first losses, which are no increase.
+      - alert: SwimringWritesLost
+        expr: >-
+          increase(swimring_lost_writes_total[1h]) > 0
+          or (swimring_lost_writes_total > 0 unless swimring_lost_writes_total offset 1h)
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: acknowledged writes were lost when the values of two nodes were merged."
+          runbook: "Run `swimring status`, and read the log of this node. Look for a partition before that time with `swimring events`."
+
+      # Only nodes with the majority rule have this gauge.
+      - alert: SwimringNoMajority
+        expr: swimring_has_majority == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not reach a majority of its cluster, and refuses all work."
+          runbook: "Run `swimring status` there. Start the missing nodes, or repair the network. If they are lost for good, see the majority rule in docs/guarantees.md."
 
       - alert: SwimringStoreFull
         expr: >-

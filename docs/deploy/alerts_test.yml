@@ -200,3 +200,35 @@ tests:
         exp_samples:
           - { labels: '{alertname="SwimringRequestsFail", instance="a"}', value: 1 }
           - { labels: '{alertname="SwimringRequestsFail", instance="b"}', value: 1 }
+
+  - name: a node is cut off for five minutes, and another one for a moment
+    interval: 30s
+    input_series:
+      - { series: 'swimring_gap_members{job="swimring", instance="a"}', values: "0x3 2x9 0x30" }
+      - { series: 'swimring_has_majority{job="swimring", instance="a"}', values: "1x3 0x9 1x30" }
+      - { series: 'swimring_gap_members{job="swimring", instance="b"}', values: "0x3 2 0x39" }
+      - { series: 'swimring_has_majority{job="swimring", instance="b"}', values: "1x3 0 1x39" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 2m }
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="SwimringValuesMissing", instance="a"}', value: 1 }
+          - { labels: '{alertname="SwimringNoMajority", instance="a"}', value: 1 }
+      - { expr: 'ALERTS', eval_time: 8m }
+
+  - name: writes that lose in a merge
+    interval: 1m
+    input_series:
+      # At a, the counter rises. At b, it begins with its first losses. At c, nothing is lost.
+      - { series: 'swimring_lost_writes_total{job="swimring", instance="a"}', values: "0x69 3x80" }
+      - { series: 'swimring_lost_writes_total{job="swimring", instance="b"}', values: "_x70 3x80" }
+      - { series: 'swimring_lost_writes_total{job="swimring", instance="c"}', values: "0x150" }
+    promql_expr_test:
+      - { expr: 'ALERTS', eval_time: 5m }
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 72m
+        exp_samples:
+          - { labels: '{alertname="SwimringWritesLost", instance="a"}', value: 1 }
+          - { labels: '{alertname="SwimringWritesLost", instance="b"}', value: 1 }
+      - { expr: 'ALERTS', eval_time: 140m }
