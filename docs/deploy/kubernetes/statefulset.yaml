@@ -6,7 +6,7 @@ metadata:
 spec:
   serviceName: swimring
   replicas: 3
-  # A node is ready once it has found another one, so the first nodes must start together.
+  # A node is ready only once it has found the others, so the nodes must start together.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: swimring }
@@ -25,6 +25,7 @@ spec:
         runAsGroup: 10001
         # The group that may read the identities.
         fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
@@ -40,11 +41,12 @@ spec:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: SWIMRING_IDENTITY, value: /identities/$(POD_NAME) }
-            - { name: SWIMRING_STATE, value: /state }
+            - { name: SWIMRING_STATE, value: /data/state }
+            # Values survive a stop of all pods.
+            - { name: SWIMRING_SAVE, value: /data/values }
             - { name: SWIMRING_LISTEN, value: "$(POD_IP):7946" }
             - { name: SWIMRING_SEED, value: "swimring-0.swimring:7946,swimring-1.swimring:7946,swimring-2.swimring:7946" }
             - { name: SWIMRING_EXPECT, value: "3" }
-            - { name: SWIMRING_MAX_MEMORY, value: 1GiB }
             # All addresses, of IPv4 and IPv6.
             - { name: SWIMRING_REDIS, value: "[::]:6379" }
             - { name: SWIMRING_REDIS_PASSWORD, valueFrom: { secretKeyRef: { name: swimring-redis, key: password } } }
@@ -60,6 +62,11 @@ spec:
             httpGet: { path: /readyz, port: metrics }
             periodSeconds: 2
             failureThreshold: 2
+          # A node reads its saved values before it answers.
+          startupProbe:
+            httpGet: { path: /livez, port: metrics }
+            periodSeconds: 2
+            failureThreshold: 300
           livenessProbe:
             httpGet: { path: /livez, port: metrics }
             periodSeconds: 10
@@ -67,21 +74,26 @@ spec:
             failureThreshold: 3
           resources:
             requests: { cpu: 250m, memory: 2Gi }
-            # More than SWIMRING_MAX_MEMORY, which counts only keys and values.
+            # The node fits SWIMRING_MAX_MEMORY and SWIMRING_MAX_ENTRIES into this. `swimring data` shows the result.
             limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           volumeMounts:
-            - { name: state, mountPath: /state }
+            - { name: data, mountPath: /data }
             - { name: identity-0, mountPath: /identities/swimring-0, readOnly: true }
             - { name: identity-1, mountPath: /identities/swimring-1, readOnly: true }
             - { name: identity-2, mountPath: /identities/swimring-2, readOnly: true }
       volumes:
-        - { name: state, emptyDir: {} }
         # A node refuses keys that everybody may read, which is the default mode. All pods have the same volumes, so each one can read
         # the identities of all. They are mounted as a whole because Kubernetes does not update files that are mounted with subPath.
         - { name: identity-0, secret: { secretName: swimring-0, defaultMode: 0440 } }
         - { name: identity-1, secret: { secretName: swimring-1, defaultMode: 0440 } }
         - { name: identity-2, secret: { secretName: swimring-2, defaultMode: 0440 } }
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        # docs/saving.md says how much room the saved values need.
+        resources: { requests: { storage: 4Gi } }
