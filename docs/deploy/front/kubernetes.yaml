@@ -8,7 +8,7 @@ metadata:
 spec:
   serviceName: swimring
   replicas: 3
-  # A node is ready once it has found another one, so the first nodes must start together.
+  # A node without a majority is not ready, so the nodes must start together.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: swimring }
@@ -25,6 +25,7 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
@@ -62,6 +63,8 @@ spec:
             - { name: SWIMRING_LISTEN, value: "$(POD_IP):7946" }
             - { name: SWIMRING_SEED, value: "swimring-0.swimring:7946,swimring-1.swimring:7946,swimring-2.swimring:7946" }
             - { name: SWIMRING_EXPECT, value: "3" }
+            # In a partition, only the side with the majority goes on. docs/guarantees.md says when to leave this out.
+            - { name: SWIMRING_MAJORITY, value: "true" }
             - { name: SWIMRING_METRICS, value: "[::]:7948" }
             # For an application that keeps its sessions at redis://127.0.0.1:6379. It needs no SWIMRING_SESSION_COOKIE then.
             - { name: SWIMRING_REDIS, value: "127.0.0.1:6379" }
@@ -100,10 +103,15 @@ spec:
             - { name: identity-1, mountPath: /identities/swimring-1, readOnly: true }
             - { name: identity-2, mountPath: /identities/swimring-2, readOnly: true }
       volumes:
-        - { name: state, emptyDir: {} }
         - { name: identity-0, secret: { secretName: swimring-0, defaultMode: 0440 } }
         - { name: identity-1, secret: { secretName: swimring-1, defaultMode: 0440 } }
         - { name: identity-2, secret: { secretName: swimring-2, defaultMode: 0440 } }
+  # The state directory has the list of voters of the majority rule, which has to outlast the pod.
+  volumeClaimTemplates:
+    - metadata: { name: state }
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: { requests: { storage: 1Gi } }
 ---
 # The names of the nodes. They must exist before the nodes are ready, so that the nodes find each other.
 apiVersion: v1

@@ -6,7 +6,7 @@ metadata:
 spec:
   serviceName: swimring
   replicas: 3
-  # A node is ready only once it has found the others, so the nodes must start together.
+  # A node without a majority is not ready, so the nodes must start together.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: swimring }
@@ -47,6 +47,8 @@ spec:
             - { name: SWIMRING_LISTEN, value: "$(POD_IP):7946" }
             - { name: SWIMRING_SEED, value: "swimring-0.swimring:7946,swimring-1.swimring:7946,swimring-2.swimring:7946" }
             - { name: SWIMRING_EXPECT, value: "3" }
+            # In a partition, only the side with the majority goes on. docs/guarantees.md says when to leave this out.
+            - { name: SWIMRING_MAJORITY, value: "true" }
             # All addresses, of IPv4 and IPv6.
             - { name: SWIMRING_REDIS, value: "[::]:6379" }
             - { name: SWIMRING_REDIS_PASSWORD, valueFrom: { secretKeyRef: { name: swimring-redis, key: password } } }
