@@ -1,14 +1,14 @@
 //! Sells the seats of a theatre, each to the first who asks for it, at several instances.
 //!
 //! It looks right, and is as long as the instances reach each other: the owner of a seat decides, and a crash loses nothing. The
-//! tests below find what a partition does to it, and that one more line repairs it:
+//! tests below find what a partition does to it, and that the majority rule repairs it:
 //!
 //! ```text
 //! cargo test -p swimring --features test-kit --example seats
 //! ```
 //!
-//! To run an instance, create an identity for it first (`swimring certs ca`, `swimring certs issue`), then sell seats by typing
-//! them:
+//! To run it, create an identity for each instance (`swimring certs ca`, `swimring certs issue`), start at least three, and sell
+//! seats by typing them:
 //!
 //! ```text
 //! cargo run --example seats -- IDENTITY 127.0.0.1:7001 [127.0.0.1:7101]
@@ -16,7 +16,7 @@
 
 use std::error::Error;
 
-use swimring::{Builder, Copies, Map, MapError, Store, Swimring};
+use swimring::{Builder, Map, MapError, Store, Swimring};
 
 /// Who has which seat.
 type Seats = Map<str, String>;
@@ -24,6 +24,9 @@ type Seats = Map<str, String>;
 fn configure(builder: Builder) -> Builder {
     builder.store(Store::default())
 }
+
+/// How many instances there are in production.
+const INSTANCES: usize = 5;
 
 /// Sells a seat. Returns false if somebody has it already.
 async fn sell(seats: &Seats, seat: &str, buyer: &str) -> Result<bool, MapError> {
@@ -40,10 +43,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (Some(identity), Some(listen)) = (arguments.next(), arguments.next()) else {
         return Err("usage: seats IDENTITY LISTEN [SEED]".into());
     };
-    let builder = configure(Swimring::builder(identity)).listen(listen.parse()?);
+    let builder = configure(Swimring::builder(identity)).majority(INSTANCES).listen(listen.parse()?);
     let node = arguments.fold(builder, Builder::seed).start().await?;
     node.ready().await?;
-    let seats: Seats = node.map("seats").copies(Copies::Before(1));
+    let seats: Seats = node.map("seats");
     for seat in std::io::stdin().lines() {
         let seat = seat?;
         println!("{seat}: {}", if sell(&seats, &seat, node.name().as_str()).await? { "sold" } else { "taken" });
@@ -60,16 +63,18 @@ mod tests {
 
     use super::*;
 
-    /// Sells 30 seats at all three instances, while one of these cannot reach the others.
-    fn sell_during_a_partition(copies: Copies) {
-        test_kit::seeds(0..3).run(async |sim| {
-            let instances = sim.start(3, configure).await;
+    /// Offers 30 seats at all instances, while two of these cannot reach the others.
+    fn sell_during_a_partition(configure: fn(Builder) -> Builder) {
+        test_kit::seeds(0..2).run(async |sim| {
+            let instances = sim.start(INSTANCES, configure).await;
             let sold = Runs::default();
-            sim.partition(&[0], &[1, 2]);
+            sim.partition(&[0, 1], &[2, 3, 4]);
             for number in 0..30 {
                 for instance in &instances {
-                    let (seats, sold): (Seats, _) = (instance.map("seats").copies(copies), sold.clone());
-                    let (seat, buyer) = (format!("seat {number}"), instance.name().to_string());
+                    let seats: Seats = instance.map("seats");
+                    let sold = sold.clone();
+                    let seat = format!("seat {number}");
+                    let buyer = instance.name().to_string();
                     tokio::spawn(async move {
                         if let Ok(true) = sell(&seats, &seat, &buyer).await {
                             sold.note(seat);
@@ -88,12 +93,12 @@ mod tests {
     #[test]
     #[should_panic(expected = "more than once")]
     fn both_sides_of_a_partition_sell_the_same_seats() {
-        sell_during_a_partition(Copies::Before(1));
+        sell_during_a_partition(configure);
     }
 
-    /// Of three instances, only two can be the owner of a seat and have its copy, so only one side sells.
+    /// The small side stops, and the large one refuses the seats that the small one may have sold.
     #[test]
-    fn a_seat_that_needs_two_of_three_instances_is_sold_once() {
-        sell_during_a_partition(Copies::Exactly(1));
+    fn with_the_majority_rule_each_seat_is_sold_once() {
+        sell_during_a_partition(|builder| configure(builder).majority(INSTANCES));
     }
 }

@@ -11,12 +11,15 @@ const TAKEOVER_FACTOR: u64 = 2;
 const ENTRY_BYTES: u64 = 500;
 /// The tombstones of five seconds, at 100,000 evictions a second.
 const EVICTION_BYTES: u64 = 128 * MIB;
-/// The most that the log keeps for a disk that is behind: `BYTES_MAX` in `values/replica/saving/log.rs`.
-const LOG_BYTES_MAX: u64 = 256 * MIB;
 /// The log exists four times: what waits, the batch that is written, that batch as blocks, and what the allocator has not yet returned.
 const LOG_COPIES: u64 = 4;
 /// Limits shrink in so many steps. For the default limits, a step is 8 MiB.
 const STEPS: usize = 128;
+
+/// The most bytes of changes that wait for the disk, in a store with this limit of bytes.
+pub(crate) fn log_bytes_max(bytes_max: usize) -> usize {
+    (bytes_max / 4).clamp(32 << 20, 256 << 20)
+}
 
 /// The settings of a store that decide how much memory its node takes.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -49,7 +52,7 @@ impl Footprint {
         let values = held.saturating_add(held / 4);
         let entries = (self.entries_max as u64).saturating_mul(ENTRY_BYTES);
         let eviction = if self.evicts { EVICTION_BYTES } else { 0 };
-        let log = if self.saves { LOG_COPIES * LOG_BYTES_MAX } else { 0 };
+        let log = if self.saves { LOG_COPIES * log_bytes_max(self.bytes_max) as u64 } else { 0 };
         values.saturating_add(entries).saturating_add(PROCESS_BYTES + eviction + log)
     }
 

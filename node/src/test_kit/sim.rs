@@ -297,7 +297,8 @@ impl Sim {
     }
 
     /// Waits until all nodes that run and reach each other are ready and agree on the members, and all values are at their
-    /// owners and have their copies. During a partition, each part settles for itself. Paused nodes are left out.
+    /// owners and have their copies. During a partition, each part settles for itself. Paused nodes are left out, and so
+    /// are parts that have stopped for lack of a [majority](Builder::majority).
     ///
     /// # Panics
     /// If that takes more than ten minutes of virtual time.
@@ -361,7 +362,10 @@ impl Sim {
 
     /// Why the nodes are not settled yet.
     fn unsettled(&self) -> Option<String> {
-        self.parts().iter().find_map(|part| {
+        let parts = self.parts();
+        let has_stopped =
+            |part: &[usize]| parts.len() > 1 && !part.iter().any(|number| self.node(*number).has_majority());
+        parts.iter().filter(|part| !has_stopped(part)).find_map(|part| {
             let ids: BTreeSet<NodeId> = part.iter().map(|number| self.id(*number)).collect();
             part.iter().find_map(|number| {
                 let problem = unsettled(&self.node(*number), &ids)?;

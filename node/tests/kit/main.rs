@@ -12,6 +12,7 @@ mod faults;
 mod gaps;
 mod lifecycle;
 mod long_streams;
+mod majority;
 mod maps;
 mod pair;
 mod repetition;

@@ -175,6 +175,7 @@ impl<W> Replica<W> {
         }
         self.conflicts.forget_compared();
         self.saving.has_new_losses = true;
+        self.saving.has_caught_up |= self.owns_keys();
         self.check_guesses(now);
     }
 

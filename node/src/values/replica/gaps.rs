@@ -69,6 +69,11 @@ impl ToldOutage {
         Self { rings: vec![ring], lost: BTreeMap::new(), is_over: false, ends_in_s: 0 }
     }
 
+    /// When a member was last heard, if it is lost.
+    pub(super) fn heard_at(&self, node: NodeId) -> Option<u64> {
+        self.lost.get(&node).map(|lost| lost.heard_at)
+    }
+
     /// Whether it is ongoing, and this member has owned keys in it.
     pub(super) fn involves(&self, node: NodeId) -> bool {
         !self.is_over && self.rings.iter().flatten().any(|(id, ..)| *id == node)

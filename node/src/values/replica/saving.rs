@@ -30,8 +30,6 @@ const REWRITE_BATCH_BYTES_MIN: usize = 4 << 20;
 
 /// How long the files keep what has moved to other nodes. These have it in memory only at first.
 const KEPT_FOR: Duration = Duration::from_secs(3);
-/// Clocks that differ by less count as equal.
-const CLOCK_TOLERANCE_MS: u64 = 1_000;
 /// How far the files of a healthy node may lag behind what others know of it. It writes a mark every 20 s, and a lone node takes a
 /// minute to notice that it is lost.
 const LAG_MAX: Duration = Duration::from_secs(120);
@@ -54,7 +52,11 @@ impl Coverage {
     }
 
     pub(super) fn has(self, time: u64) -> bool {
-        (self.from..=self.until.saturating_add(LAG_MAX.as_nanos() as u64)).contains(&time)
+        self.from <= time && !self.ends_before(time)
+    }
+
+    fn ends_before(self, time: u64) -> bool {
+        self.until.saturating_add(LAG_MAX.as_nanos() as u64) < time
     }
 }
 
@@ -76,11 +78,18 @@ pub(crate) struct History {
 impl History {
     /// Learns the history of another store. The older of two counts: the other is that of a node that began without its files.
     pub(crate) fn hear(&mut self, other: Self) {
-        if other.since == self.since {
+        if self.is_related(other) {
+            self.since = self.since.min(other.since);
             self.forgotten = self.forgotten.max(other.forgotten);
         } else if self.since == 0 || (1..self.since).contains(&other.since) {
             *self = other;
         }
+    }
+
+    /// Whether both are the same history, or one has been [closed](Self::close_to_earlier) since the other began.
+    fn is_related(self, other: Self) -> bool {
+        let includes = |closed: Self, open: Self| closed.since == 1 && (1..=closed.forgotten).contains(&open.since);
+        self.since == other.since || includes(self, other) || includes(other, self)
     }
 
     /// Takes everything from before this history for deleted. It then is the oldest of all, and earlier files are outdated.
@@ -116,7 +125,11 @@ pub(super) struct Saving {
     logged_until: u64,
     /// Whether the next batch has to say which members are lost.
     pub(super) has_new_losses: bool,
+    /// The clock of the files minus the node's clock, in milliseconds. See [`Moment::file_time_ms`].
+    clock_offset_ms: Option<u64>,
     unset_clock: Option<UnsetClock>,
+    /// Whether the store has passed a barrier as an owner. Until then, it may lack deletions from the time in which its node was away.
+    pub(super) has_caught_up: bool,
     /// The members whose files a start of the whole cluster needs.
     members: BTreeMap<NodeId, String>,
 }
@@ -131,7 +144,7 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn hear_history(&mut self, now: Instant, other: History) {
-        if (1..self.saving.history.since).contains(&other.since) {
+        if (1..self.saving.history.since).contains(&other.since) && !self.saving.history.is_related(other) {
             self.saving.replaced_at = self.time(now);
         }
         self.saving.history.hear(other);
@@ -209,9 +222,8 @@ impl<W> Replica<W> {
     }
 
     /// Begins to add all entries to the log. Once they are written, earlier files are not needed.
-    pub(crate) fn begin_rewrite(&mut self, now: Instant, time_of_day: Duration) {
-        self.follow_clock(now, time_of_day);
-        self.entries.log.begin(now, time_of_day);
+    pub(crate) fn begin_rewrite(&mut self) {
+        self.entries.log.begin(self.saving.clock_offset_ms.expect("the store has resumed"));
         self.saving.rewrite = Some(0);
         self.saving.has_new_losses = true;
     }
@@ -219,19 +231,21 @@ impl<W> Replica<W> {
     /// Up to how many bytes a rewrite fills the next batch. It adds twice as much as the changes, so that it ends however fast they come.
     pub(crate) fn rewrite_batch_bytes(&self) -> usize {
         let changes = self.entries.log.len();
-        (changes + REWRITE_BATCH_BYTES_MIN.max(2 * changes)).min(log::BYTES_MAX / 4 * 3)
+        changes + (2 * changes).min(self.entries.log.changes_max / 4).max(REWRITE_BATCH_BYTES_MIN)
     }
 
     /// Does a little of a rewrite, unless the log has `bytes_max`. Returns whether it has done something.
     pub(crate) fn continue_rewrite(&mut self, bytes_max: usize) -> bool {
         let until = bytes_max.min(self.entries.log.len() + REWRITE_STEP_BYTES);
         let before = self.saving.rewrite;
+        self.entries.log.is_rewriting = true;
         while let Some(group) = self.saving.rewrite.filter(|group| *group < self.config.layout.groups())
             && self.entries.log.len() < until
         {
             self.entries.log_group(group);
             self.saving.rewrite = Some(group + 1);
         }
+        self.entries.log.is_rewriting = false;
         self.saving.rewrite != before
     }
 
@@ -264,7 +278,9 @@ impl<W> Replica<W> {
         self.entries.log_removal_of_moved(now, KEPT_FOR);
         let rewritten = self.saving.rewrite.map(|group| group == self.config.layout.groups());
         if rewritten == Some(true) {
+            self.entries.log.is_rewriting = true;
             self.entries.log_moved(now);
+            self.entries.log.is_rewriting = false;
         }
         if !self.entries.log.is_on() {
             self.abandon_log();
@@ -272,7 +288,7 @@ impl<W> Replica<W> {
         }
         let at = self.time(now).max(self.last_version);
         self.saving.is_exact &= !std::mem::take(&mut self.entries.log.has_omitted);
-        if self.saving.is_exact && self.owns_keys() {
+        if self.saving.is_exact && self.saving.has_caught_up && self.owns_keys() {
             self.saving.complete_until = at;
         }
         self.forget_members(now, copies);
@@ -285,7 +301,8 @@ impl<W> Replica<W> {
             // Other nodes go on without this one. Their marks count, and fewer nodes than usual may have saved their values.
             (mark.at, mark.copies) = (complete_until, 0);
         }
-        let written = Moment { time: at, time_of_day_ms: time_of_day.as_millis() as u64 };
+        let file_time_ms = now.as_millis().wrapping_add(self.saving.clock_offset_ms?);
+        let written = Moment { time: at, time_of_day_ms: time_of_day.as_millis() as u64, file_time_ms };
         if !self.entries.log.has_gap {
             self.saving.logged_until = at;
         }
@@ -293,7 +310,7 @@ impl<W> Replica<W> {
         let stamp = Stamp { written, coverage, files: Vec::new() };
         let has_new_losses = std::mem::take(&mut self.saving.has_new_losses);
         let losses = has_new_losses.then(|| Losses { outages: self.gaps.saved(now), missing: self.missing.told(now) });
-        Some(self.entries.log.take(now, time_of_day, Trailer { stamp, losses, mark, rewritten }))
+        Some(self.entries.log.take(Trailer { stamp, losses, mark, rewritten }))
     }
 
     /// Forgets the members that are gone, unless some values may be in their files only. A node without keys cannot know.

@@ -129,6 +129,7 @@ impl Files {
     fn remove_outdated(&self) -> io::Result<()> {
         let is_outdated = |name: &&String| name.strip_suffix(OUTDATED).and_then(FileName::parse).is_some();
         for name in self.directory.list()?.iter().filter(is_outdated) {
+            tracing::info!(file = name, "the node removes an outdated file with saved values");
             self.directory.remove(name)?;
         }
         Ok(())
@@ -188,9 +189,10 @@ impl Files {
         Ok(())
     }
 
-    /// Makes room for a rewrite on a disk that the node's own files have filled: removes the latest ones until the rest has at most
-    /// `bytes_max`. The rest is an earlier state of the store, and has the last complete rewrite.
-    pub(super) fn shorten(&mut self, bytes_max: u64) -> io::Result<()> {
+    /// Makes room for a rewrite on a disk that the node's own files may have filled. Removes the outdated ones, and then the latest
+    /// until the rest has at most `bytes_max`. The rest is an earlier state of the store, and has the last complete rewrite.
+    pub(super) fn make_room(&mut self, bytes_max: u64) -> io::Result<()> {
+        self.remove_outdated()?;
         while self.bytes() > bytes_max
             && let [_, .., last] = &self.files[..]
             && last.name.node == self.node

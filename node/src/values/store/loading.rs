@@ -228,8 +228,9 @@ impl Store {
         self.change(|replica| replica.continue_history(clock.now(), resumption));
         for mut series in series {
             let saved = series.saved();
+            let is_own = saved.node == node.name().as_str();
             let begin = |replica: &mut Replica| {
-                Some(replica.begin_taking(clock.now(), clock.time_of_day(), resumption, &saved))
+                Some(replica.begin_taking(clock.now(), clock.time_of_day(), resumption, &saved, is_own))
             };
             let Some(taking) = self.change(begin) else { return };
             let mut left_out = 0;

@@ -18,6 +18,9 @@ use crate::values::replica::saving::start::Saved;
 
 /// How often changes are written. With a disk that takes as long again, a power cut costs less than half a second.
 const WRITE_EVERY: Duration = Duration::from_millis(200);
+/// After a batch of so many bytes, the next one follows sooner. Otherwise a burst would overflow the log although the disk keeps up.
+const BURST_BYTES: usize = 2 << 20;
+const WRITE_EVERY_IN_BURST: Duration = Duration::from_millis(20);
 /// How often an idle store writes a mark. It has to be more often than deletions are forgotten, or its files would count as outdated.
 const MARK_EVERY: Duration = Duration::from_secs(20);
 /// How often a busy store looks whether its files are still there.
@@ -88,6 +91,12 @@ impl Saving {
     }
 }
 
+/// About how many bytes a rewrite takes.
+fn needed_bytes(replica: &Replica) -> usize {
+    let entries = replica.entries();
+    entries.bytes() + (entries.len() + entries.deleted()) * RECORD_BYTES + entries.deleted_bytes()
+}
+
 /// The task that writes.
 pub(super) struct Writer {
     store: Store,
@@ -97,6 +106,8 @@ pub(super) struct Writer {
     places: u64,
     files: Arc<Mutex<Files>>,
     size: Size,
+    /// Of the last batch.
+    batch_bytes: usize,
     /// When to look next whether the files are still there.
     look_at: Instant,
     /// The last mark that was written, and when.
@@ -109,7 +120,18 @@ impl Writer {
     pub(super) fn new(store: Store, saving: Arc<Saving>, clock: Clock, (files, places): (Files, u64)) -> Self {
         let size = files.size();
         let files = Arc::new(Mutex::new(files));
-        Self { store, saving, clock, places, files, size, look_at: Instant::ORIGIN, marked: None, retry_after: None }
+        Self {
+            store,
+            saving,
+            clock,
+            places,
+            files,
+            size,
+            batch_bytes: 0,
+            look_at: Instant::ORIGIN,
+            marked: None,
+            retry_after: None,
+        }
     }
 
     /// Writes until the node ends.
@@ -125,6 +147,7 @@ impl Writer {
                 Ok(is_rewriting) if is_rewriting && (has_unsaved || !is_last) => continue,
                 // The mark after a rewrite says that the files are complete.
                 Ok(is_rewriting) if has_unsaved || !is_rewriting && had_unsaved => continue,
+                Ok(_) if self.batch_bytes > BURST_BYTES => WRITE_EVERY_IN_BURST,
                 Ok(_) => WRITE_EVERY,
             };
             if is_last {
@@ -169,9 +192,8 @@ impl Writer {
     /// Whether the files are so much larger than the entries that a rewrite is due. It has to fit beside them into three times the
     /// limit of the store.
     fn is_large(&self, replica: &Replica) -> bool {
-        let entries = replica.entries();
-        let needed = entries.bytes() + (entries.len() + entries.deleted()) * RECORD_BYTES + entries.deleted_bytes();
-        let waste_max = needed.min(entries.limits().bytes_max / 2).max(needed / 4);
+        let needed = needed_bytes(replica);
+        let waste_max = needed.min(replica.entries().limits().bytes_max / 2).max(needed / 4);
         self.size.weight() > REWRITE_FROM_BYTES.max((needed + waste_max) as u64)
     }
 
@@ -181,7 +203,7 @@ impl Writer {
         let begins = store.change(|replica| {
             let begins = replica.needs_rewrite(self.is_large(replica)) && (!is_last || replica.has_unsaved());
             if begins {
-                replica.begin_rewrite(clock.now(), clock.time_of_day());
+                replica.begin_rewrite();
             }
             begins
         });
@@ -192,6 +214,7 @@ impl Writer {
         let now = clock.now();
         let batch = store.change(|replica| replica.take_batch(now, clock.time_of_day(), (self.places, store.copies())));
         let batch = batch.ok_or_else(|| io::Error::other("the disk is too slow for the changes"))?;
+        self.batch_bytes = batch.len();
         if !is_last && !self.is_needed(now, &batch) {
             return Ok(false);
         }
@@ -256,8 +279,9 @@ impl Writer {
             tracing::debug!(%problem, "cannot remove an unfinished file");
         }
         if !is_last && matches!(problem.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
-            let bytes_max = REWRITE_FROM_BYTES.max(self.store.limits().bytes_max.saturating_mul(2) as u64);
-            if let Err(problem) = self.on_disk(move |files| files.shorten(bytes_max)).await {
+            let values_max = self.store.with(needed_bytes).unwrap_or(0).max(self.store.limits().bytes_max);
+            let bytes_max = REWRITE_FROM_BYTES.max(values_max.saturating_mul(2) as u64);
+            if let Err(problem) = self.on_disk(move |files| files.make_room(bytes_max)).await {
                 tracing::debug!(%problem, "cannot remove a file to make room");
             }
         }

@@ -8,8 +8,8 @@ use swimring_membership::Instant;
 use swimring_membership::codec::{self, Slice};
 use swimring_ring::KeyHash;
 
+use super::History;
 use super::notes::{EarlierFile, Losses, Note, Stamp};
-use super::{CLOCK_TOLERANCE_MS, History};
 use crate::values::replica::GROUPS_LOG2;
 use crate::values::replica::entries::{Base, Entry};
 use crate::values::replica::message::Item;
@@ -20,8 +20,6 @@ pub(super) const VERSION: u8 = 1;
 pub(super) const HEAD_BYTES: usize = 16;
 /// A block ends after so many bytes. Damage costs a whole block.
 const BLOCK_BYTES: usize = 16 << 10;
-/// If more waits for the disk, the log is dropped, and all entries are written anew later.
-pub(super) const BYTES_MAX: usize = 256 << 20;
 /// Most memory that is reserved for the next batch.
 const ROOM_BYTES_MAX: usize = 16 << 20;
 
@@ -61,9 +59,14 @@ type Moved = VecDeque<(Instant, Vec<Entry>)>;
 /// Records that wait for the disk.
 #[derive(Debug, Default)]
 pub(in crate::values::replica) struct Log {
-    /// The time of day minus the node's clock, in milliseconds. `None`: nothing is logged.
+    /// The clock of the files minus the node's clock, in milliseconds. `None`: nothing is logged.
     clock_offset_ms: Option<u64>,
     bytes: Vec<u8>,
+    /// If more changes wait for the disk, the log is dropped, and all entries are written anew later.
+    pub(super) changes_max: usize,
+    /// Whether a rewrite is adding records, and how many bytes it has added. These do not count as changes, so a group of any size fits.
+    pub(super) is_rewriting: bool,
+    rewritten_bytes: usize,
     /// Where blocks end in `bytes`.
     ends: Vec<usize>,
     /// The group of the last record. A block ends only between groups, so it has a transaction as a whole.
@@ -79,18 +82,17 @@ pub(in crate::values::replica) struct Log {
 }
 
 impl Log {
-    pub(super) fn begin(&mut self, now: Instant, time_of_day: Duration) {
-        self.clock_offset_ms = Some(clock_offset_ms(now, time_of_day));
-    }
-
-    /// Whether the machine's clock was set since the last batch.
-    pub(super) fn has_clock_jumped(&self, now: Instant, time_of_day: Duration) -> bool {
-        let change_ms = |before: u64| clock_offset_ms(now, time_of_day).wrapping_sub(before) as i64;
-        self.clock_offset_ms.is_some_and(|before| change_ms(before).unsigned_abs() > CLOCK_TOLERANCE_MS)
+    pub(super) fn begin(&mut self, clock_offset_ms: u64) {
+        self.clock_offset_ms = Some(clock_offset_ms);
     }
 
     pub(super) fn abandon(&mut self) {
-        *self = Self { has_gap: true, omits_removals: self.omits_removals, ..Self::default() };
+        *self = Self {
+            has_gap: true,
+            omits_removals: self.omits_removals,
+            changes_max: self.changes_max,
+            ..Self::default()
+        };
     }
 
     pub(super) fn is_on(&self) -> bool {
@@ -157,22 +159,21 @@ impl Log {
         {
             self.ends.push(self.len());
         }
+        let before = self.len();
         codec::encode(record, &mut self.bytes);
-        if self.len() > BYTES_MAX {
+        if self.is_rewriting {
+            self.rewritten_bytes += self.len() - before;
+        } else if self.len() - self.rewritten_bytes > self.changes_max {
             self.abandon();
         }
     }
 
-    /// Takes all records, and follows the time of day.
-    pub(super) fn take(&mut self, now: Instant, time_of_day: Duration, trailer: Trailer) -> Batch {
-        self.begin(now, time_of_day);
+    /// Takes all records.
+    pub(super) fn take(&mut self, trailer: Trailer) -> Batch {
+        self.rewritten_bytes = 0;
         let room = Vec::with_capacity((self.len() + self.len() / 4).min(ROOM_BYTES_MAX));
         Batch { bytes: std::mem::replace(&mut self.bytes, room), ends: std::mem::take(&mut self.ends), trailer }
     }
-}
-
-fn clock_offset_ms(now: Instant, time_of_day: Duration) -> u64 {
-    (time_of_day.as_millis() as u64).wrapping_sub(now.as_millis())
 }
 
 fn item<'a>(entry: &'a Entry, value: &'a [u8], clock_offset_ms: u64) -> Item<'a> {

@@ -31,13 +31,15 @@ pub(crate) struct Stamp {
     pub(crate) files: Vec<EarlierFile>,
 }
 
-/// One moment by two clocks.
+/// One moment by three clocks.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Moment {
     /// The store time.
     pub(crate) time: u64,
-    /// The machine's time of day, in which the files give deadlines.
+    /// The machine's time of day.
     pub(crate) time_of_day_ms: u64,
+    /// The time of day by which the files give deadlines. It begins as the machine's, and follows none of its jumps.
+    pub(crate) file_time_ms: u64,
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -78,11 +80,11 @@ impl Moment {
         Some(self.time.saturating_add(passed_ms.saturating_mul(NANOS_PER_MILLI)))
     }
 
-    /// The present as the clock that wrote the files would show it. If the store time and the machine's clock disagree on how much
+    /// The present by the clock of the files. If the store time and the machine's clock disagree on how much
     /// time has passed, the shorter time counts: a wrong clock then expires no value early.
-    pub(crate) fn present_ms(self, now: Self) -> u64 {
-        let time = self.time_at(now.time_of_day_ms).map_or(now.time, |by_machine| by_machine.min(now.time));
-        self.time_of_day_ms + time.saturating_sub(self.time) / NANOS_PER_MILLI
+    pub(crate) fn present_ms(self, time: u64, time_of_day_ms: u64) -> u64 {
+        let time = self.time_at(time_of_day_ms).map_or(time, |by_machine| by_machine.min(time));
+        self.file_time_ms + time.saturating_sub(self.time) / NANOS_PER_MILLI
     }
 }
 
@@ -95,7 +97,7 @@ mod tests {
     /// All later releases have to read these.
     #[test]
     fn the_bytes_of_each_note_stay_the_same() {
-        let written = Moment { time: 1, time_of_day_ms: 2 };
+        let written = Moment { time: 1, time_of_day_ms: 2, file_time_ms: 8 };
         let stamp = Stamp {
             written,
             coverage: Coverage { from: 3, until: 7 },
@@ -105,16 +107,16 @@ mod tests {
         Note::Stamp(stamp.clone()).encode(&mut records);
         assert_eq!(Note::decode(&codec::decode_long(&records).unwrap()), Some(Note::Stamp(stamp)));
         Note::Losses(Losses::default()).encode(&mut records);
-        assert_eq!(records, [2, 0, 10, 0x80, 0, 1, 2, 3, 7, 1, 4, 5, 6, 2, 0, 4, 0x80, 1, 0, 0]);
+        assert_eq!(records, [2, 0, 11, 0x80, 0, 1, 2, 8, 3, 7, 1, 4, 5, 6, 2, 0, 4, 0x80, 1, 0, 0]);
     }
 
     #[test]
     fn one_wrong_clock_expires_nothing_early() {
-        let at = |time_ms: u64, time_of_day_ms| Moment { time: time_ms * NANOS_PER_MILLI, time_of_day_ms };
-        let saved = at(1_000, 5_000);
-        assert_eq!(saved.present_ms(at(1_030, 5_030)), 5_030);
-        assert_eq!(saved.present_ms(at(1_030, 9_000)), 5_030, "the machine's clock is ahead");
-        assert_eq!(saved.present_ms(at(1_030, 0)), 5_030, "the machine's clock is not set");
-        assert_eq!(saved.present_ms(at(8_000, 5_030)), 5_030, "the store time has jumped");
+        let saved = Moment { time: 1_000 * NANOS_PER_MILLI, time_of_day_ms: 5_000, file_time_ms: 7_000 };
+        let present_ms = |time_ms: u64, time_of_day_ms| saved.present_ms(time_ms * NANOS_PER_MILLI, time_of_day_ms);
+        assert_eq!(present_ms(1_030, 5_030), 7_030);
+        assert_eq!(present_ms(1_030, 9_000), 7_030, "the machine's clock is ahead");
+        assert_eq!(present_ms(1_030, 0), 7_030, "the machine's clock is not set");
+        assert_eq!(present_ms(8_000, 5_030), 7_030, "the store time has jumped");
     }
 }

@@ -11,7 +11,7 @@ use swimring_membership::{Instant, Name, NodeId, codec};
 
 use super::log::Mark;
 use super::notes::{Losses, Moment};
-use super::{Coverage, History, LAG_MAX};
+use super::{Coverage, History};
 use crate::values::replica::gaps::ToldOutage;
 
 /// How long to wait for members whose values all have copies at those that are there. They may have later ones.
@@ -115,12 +115,13 @@ pub(crate) struct Resumption {
     pub(crate) history: History,
     /// The latest time of the stores that have one. 0: there are none.
     pub(super) time_of_others: u64,
-    /// The time of the latest mark, and the present as the files and the machines' clocks give it. 0: there are no files.
-    pub(super) saved_at: u64,
+    /// Up to when the files show that the cluster has served. Nodes write marks for longer, as long as they run.
+    pub(super) served_until: u64,
+    /// The present as the files and the machines' clocks give it. 0: there are no files.
     pub(super) time_of_files: u64,
     /// See [`Mark::complete_until`].
     pub(super) complete_until: u64,
-    /// Of this node's own files. `None`: it has none, or they are damaged.
+    /// Of this node's own files. `None`: it has none, or they lack values.
     pub(super) coverage: Option<Coverage>,
     pub(super) losses: Losses,
     /// The members that the latest files name, and whose own files are not there, not whole or not current.
@@ -138,10 +139,9 @@ impl Resumption {
         saved.facts.is_damaged || self.is_outdated(&saved.mark)
     }
 
-    /// Whether these files have their node's changes up to the latest mark.
+    /// Whether these files have their node's changes for as long as the cluster has served.
     fn is_current(&self, saved: &Saved) -> bool {
-        let lag = Duration::from_nanos(self.saved_at.saturating_sub(saved.facts.coverage.until));
-        !self.is_outdated(&saved.mark) && lag <= LAG_MAX
+        !self.is_outdated(&saved.mark) && !saved.facts.coverage.ends_before(self.served_until)
     }
 }
 
@@ -244,7 +244,7 @@ impl Start {
         let saved_at = round.latest().map_or(0, |saved| saved.mark.at);
         let mut resumption = Resumption {
             time_of_others: round.others().map(|standing| standing.time).max().unwrap_or(0),
-            saved_at,
+            served_until: round.files().map(|saved| saved.mark.complete_until).max().unwrap_or(0),
             time_of_files: if round.is_running() { saved_at } else { saved_at.max(round.estimate_time()) },
             ..Resumption::default()
         };
@@ -258,22 +258,34 @@ impl Start {
         }
         let complete_until = round.own.saved.iter().map(|saved| saved.mark.complete_until).min();
         resumption.complete_until = complete_until.unwrap_or(resumption.time_of_others.max(saved_at));
-        let own = round.own.saved.iter().find(|saved| saved.node == self.name && !saved.facts.is_damaged);
-        resumption.coverage = own.map(|saved| saved.facts.coverage);
         if !round.is_continued() {
             resumption.lacking = self.without(round, |saved| resumption.is_current(saved) && !saved.facts.is_damaged);
             resumption.losses.outages.extend(self.saved_outages(round, &resumption.lacking));
             let losses = round.files().filter_map(|saved| saved.facts.losses.as_ref());
             resumption.losses.missing.extend(losses.flat_map(|losses| &losses.missing));
         }
+        resumption.coverage = self.own_coverage(round, &resumption);
         resumption
+    }
+
+    /// If the files end before the node was lost, later stamps must not hide that.
+    fn own_coverage(&self, round: &Round<'_>, resumption: &Resumption) -> Option<Coverage> {
+        let own = round.own.saved.iter().find(|saved| saved.node == self.name && !saved.facts.is_damaged)?;
+        let me = self.id_of(&self.name)?;
+        let lost_at = resumption.losses.outages.iter().filter_map(|outage| outage.heard_at(me));
+        let mut needed = lost_at.chain(resumption.lacking.contains_key(&me).then_some(resumption.served_until));
+        needed.all(|time| !own.facts.coverage.ends_before(time)).then_some(own.facts.coverage)
+    }
+
+    fn id_of(&self, name: &str) -> Option<NodeId> {
+        Some(NodeId::of(&self.cluster, &Name::new(name).ok()?))
     }
 
     /// The needed members that have no files which count.
     fn without(&self, round: &Round<'_>, counts: impl Fn(&Saved) -> bool) -> BTreeMap<NodeId, String> {
         let with: BTreeSet<&String> = round.files().filter(|saved| counts(saved)).map(|saved| &saved.node).collect();
         let without = round.needed().iter().filter(|name| !with.contains(name));
-        without.filter_map(|name| Some((NodeId::of(&self.cluster, &Name::new(name).ok()?), name.clone()))).collect()
+        without.filter_map(|name| Some((self.id_of(name)?, name.clone()))).collect()
     }
 
     /// The outages of the latest files. Those of 0.1.2 do not say which member had which keys.

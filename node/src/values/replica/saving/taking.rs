@@ -5,10 +5,11 @@ use std::time::Duration;
 use swimring_membership::codec::Slice;
 use swimring_membership::{Instance, Instant};
 
+use super::Coverage;
 use super::notes::Moment;
 use super::reading::Reader;
 use super::start::{Resumption, Saved};
-use super::{CLOCK_TOLERANCE_MS, Coverage};
+use crate::proto::footprint::log_bytes_max;
 use crate::values::replica::Replica;
 use crate::values::replica::entries::{Change, deletion_ends};
 use crate::values::replica::gaps::Lost;
@@ -21,13 +22,22 @@ use crate::values::replica::peer::VersionRef;
 #[derive(Debug)]
 pub(super) struct UnsetClock {
     saved: Moment,
-    /// Each entry, and its deadline as a time of day.
-    deadlines_ms: Vec<(VersionRef, u64)>,
-    /// A clock that is not set by then probably never will be.
-    awaited_until: Instant,
+    /// When they were taken, by the node's clock and in store time.
+    taken_at: Instant,
+    taken_time: u64,
+    /// What the machine's clock showed at the last look, minus the node's clock.
+    offset_ms: i64,
+    deadlines: Vec<(VersionRef, Instant)>,
 }
 
+/// A clock that is not set by then probably never will be.
 const CLOCK_SET_WITHIN: Duration = Duration::from_secs(3_600);
+/// A clock that goes forward by more between two looks has been set.
+const JUMP_MIN_MS: i64 = 1_000;
+
+fn offset_ms(now: Instant, time_of_day_ms: u64) -> i64 {
+    time_of_day_ms.wrapping_sub(now.as_millis()) as i64
+}
 
 /// How the entries of one node's files are taken.
 #[derive(Copy, Clone, Debug)]
@@ -61,7 +71,11 @@ impl<W> Replica<W> {
         }
         for (node, name) in &resumption.lacking {
             if resumption.losses.outages.iter().any(|outage| outage.involves(*node)) {
-                self.gaps.note_lost(now, *node, &Lost { name: name.clone(), life: 0, heard_at: resumption.saved_at });
+                self.gaps.note_lost(
+                    now,
+                    *node,
+                    &Lost { name: name.clone(), life: 0, heard_at: resumption.served_until },
+                );
             }
             if *node != self.config.me && !self.peers.contains_key(node) {
                 self.missing.note_down(now, Instance { node: *node, life: 0 });
@@ -70,24 +84,29 @@ impl<W> Replica<W> {
         self.begin_barrier(now);
     }
 
-    /// Decides how to take the entries of one node's files.
+    /// Decides how to take the entries of one node's files. `is_own`: the node goes on with them.
     pub(crate) fn begin_taking(
         &mut self,
         now: Instant,
         time_of_day: Duration,
         resumption: &Resumption,
         saved: &Saved,
+        is_own: bool,
     ) -> Taking {
         let time_of_day_ms = time_of_day.as_millis() as u64;
-        let present = Moment { time: self.time(now), time_of_day_ms };
+        let time = self.time(now);
         let written = saved.facts.written;
-        let present_ms = written.map_or(time_of_day_ms, |written| written.present_ms(present));
+        let present_ms = written.map_or(time_of_day_ms, |written| written.present_ms(time, time_of_day_ms));
+        if is_own {
+            self.saving.clock_offset_ms = Some(offset_ms(now, present_ms) as u64);
+        }
         if let Some(saved) = written.filter(|written| time_of_day_ms < written.time_of_day_ms) {
-            let awaited_until = now + CLOCK_SET_WITHIN;
-            self.saving.unset_clock.get_or_insert(UnsetClock { saved, deadlines_ms: Vec::new(), awaited_until });
+            let offset_ms = offset_ms(now, time_of_day_ms);
+            let clock = UnsetClock { saved, taken_at: now, taken_time: time, offset_ms, deadlines: Vec::new() };
+            self.saving.unset_clock.get_or_insert(clock);
         }
         let is_doubtful = resumption.is_doubtful(saved);
-        self.saving.is_exact &= !is_doubtful && present_ms.abs_diff(time_of_day_ms) <= CLOCK_TOLERANCE_MS;
+        self.saving.is_exact &= !is_doubtful;
         Taking { present_ms, began: now, doubted_until: is_doubtful.then_some(resumption.history.forgotten) }
     }
 
@@ -106,18 +125,18 @@ impl<W> Replica<W> {
                 // A value that has expired stays as a tombstone, so that no earlier version of its key comes back.
                 let left = Duration::from_millis(deadline_ms.saturating_sub(taking.present_ms));
                 change.expires = Some(taking.began + left);
-                self.remember_deadline(&change, deadline_ms);
+                self.remember_deadline(&change, taking.began + left);
             }
             self.take_saved_entry(now, change);
         }
         left_out
     }
 
-    fn remember_deadline(&mut self, change: &Change, deadline_ms: u64) {
+    fn remember_deadline(&mut self, change: &Change, deadline: Instant) {
         let group = self.group(change.place);
         if let Some(clock) = &mut self.saving.unset_clock {
             let key = self.entries.key_number(change.content.key());
-            clock.deadlines_ms.push((VersionRef { group, key, version: change.version }, deadline_ms));
+            clock.deadlines.push((VersionRef { group, key, version: change.version }, deadline));
         }
     }
 
@@ -143,28 +162,30 @@ impl<W> Replica<W> {
         self.saving.is_exact &= !has_files_to_replace;
         self.saving.has_files = false;
         self.saving.has_new_losses = true;
-        self.entries.log.begin(now, time_of_day);
+        self.entries.log.changes_max = log_bytes_max(self.config.limits.bytes_max);
+        let of_machine = offset_ms(now, time_of_day.as_millis() as u64) as u64;
+        self.entries.log.begin(*self.saving.clock_offset_ms.get_or_insert(of_machine));
         self.check_all(now);
     }
 
     /// Follows the machine's clock. If it was not set at the start and is now, the time for which the cluster was down passes.
     pub(super) fn follow_clock(&mut self, now: Instant, time_of_day: Duration) {
-        self.saving.unset_clock.take_if(|clock| clock.awaited_until <= now);
-        if !self.entries.log.has_clock_jumped(now, time_of_day) {
-            return;
-        }
-        // The deadlines in the files are times of day.
-        self.saving.is_exact = false;
-        self.saving.rewrite = None;
+        self.saving.unset_clock.take_if(|clock| clock.taken_at + CLOCK_SET_WITHIN <= now);
+        let Some(clock) = &mut self.saving.unset_clock else { return };
         let time_of_day_ms = time_of_day.as_millis() as u64;
-        let Some(time) = self.saving.unset_clock.as_ref().and_then(|clock| clock.saved.time_at(time_of_day_ms)) else {
-            return;
-        };
-        self.time.hear(now, time);
-        for (taken, deadline_ms) in self.saving.unset_clock.take().into_iter().flat_map(|clock| clock.deadlines_ms) {
-            let deadline = now + Duration::from_millis(deadline_ms.saturating_sub(time_of_day_ms));
-            self.entries.expire_by(taken.group.into(), taken.key, taken.version, deadline);
+        let offset_before_ms = std::mem::replace(&mut clock.offset_ms, offset_ms(now, time_of_day_ms));
+        let is_set = clock.offset_ms - offset_before_ms > JUMP_MIN_MS;
+        let Some(time) = clock.saved.time_at(time_of_day_ms).filter(|_| is_set) else { return };
+        let counted = Duration::from_nanos(clock.taken_time) + now.since(clock.taken_at);
+        let downtime = Duration::from_nanos(time).saturating_sub(counted);
+        for (taken, deadline) in std::mem::take(&mut clock.deadlines) {
+            self.entries.expire_by(taken.group.into(), taken.key, taken.version, deadline - downtime);
         }
+        self.saving.unset_clock = None;
+        self.time.hear(now, time);
+        // The files have the earlier deadlines.
+        self.saving.is_exact = false;
+        self.saving.rewrite = self.saving.rewrite.map(|_| 0);
         // Timers may be due.
         self.check_all(now);
     }

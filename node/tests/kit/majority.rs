@@ -1,0 +1,150 @@
+//! With the majority rule, at most one side of a partition goes on, and changes of the members need no operator.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use swimring::proto::redis::reply::Reply;
+use swimring::test_kit::{self, Sim};
+use swimring::{Builder, Map, MapError, Store, Swimring};
+use tokio::time::sleep;
+
+use super::sharing::ask;
+
+const KEYS: u64 = 40;
+const SECOND: Duration = Duration::from_secs(1);
+
+fn app(builder: Builder) -> Builder {
+    builder.store(Store::default()).majority(3)
+}
+
+fn numbers(node: &Swimring) -> Map<str, u64> {
+    node.map("numbers")
+}
+
+async fn write_all(node: &Swimring, value: u64) -> Vec<Result<u64, MapError>> {
+    join_all((0..KEYS).map(async |key| numbers(node).put(&key.to_string(), &value).await)).await
+}
+
+async fn read_all(node: &Swimring) -> Vec<Result<Option<u64>, MapError>> {
+    join_all((0..KEYS).map(async |key| numbers(node).get(&key.to_string()).await)).await
+}
+
+async fn start(sim: &Sim, count: usize) -> Vec<Swimring> {
+    let nodes = sim.start(count, app).await;
+    assert!(write_all(&nodes[0], 1).await.iter().all(Result::is_ok));
+    // The last joiners become voters.
+    sleep(2 * SECOND).await;
+    nodes
+}
+
+async fn assert_all_there(node: &Swimring) {
+    assert_eq!(read_all(node).await, vec![Ok(Some(1)); KEYS as usize]);
+}
+
+#[test]
+fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_absent() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = start(&sim, 5).await;
+        let (small, large) = nodes.split_at(2);
+        sim.partition(&[0, 1], &[2, 3, 4]);
+        let cut_at = sim.elapsed();
+        while small.iter().any(Swimring::is_ready) {
+            assert!(sim.elapsed() < cut_at + 5 * SECOND);
+            assert!(large.iter().all(|node| node.view().ring_members().len() == 5), "keys have two owners");
+            sleep(SECOND / 50).await;
+        }
+        let refusals = write_all(&small[0], 2).await;
+        assert!(refusals.iter().all(|written| written.as_ref().is_err_and(MapError::is_not_executed)), "{refusals:?}");
+
+        sim.settled().await;
+        let found = read_all(&large[0]).await;
+        assert!(found.iter().all(|found| matches!(found, Ok(Some(1)) | Err(MapError::MayBeMissing))), "{found:?}");
+        assert!(found.contains(&Ok(Some(1))) && found.contains(&Err(MapError::MayBeMissing)));
+        let get = async |key: u64| ask(&large[0], &[&["GET", &key.to_string()]]).await.unwrap().remove(0).unwrap();
+        let replies = join_all((0..KEYS).map(get)).await;
+        assert!(replies.iter().any(|reply| matches!(reply, Reply::Error(text) if text.starts_with("CLUSTERDOWN"))));
+
+        sim.heal();
+        sim.settled().await;
+        assert_all_there(&small[0]).await;
+    });
+}
+
+#[test]
+fn a_write_that_the_small_side_acknowledges_just_after_the_cut_is_never_overlooked() {
+    test_kit::seeds([1]).run(async |sim| {
+        let nodes = start(&sim, 5).await;
+        sim.partition(&[0, 1], &[2, 3, 4]);
+        let written = write_all(&nodes[0], 2).await;
+        sim.settled().await;
+        for (written, found) in written.iter().zip(read_all(&nodes[2]).await) {
+            assert!(written.is_err() || found == Err(MapError::MayBeMissing), "{found:?}");
+        }
+    });
+}
+
+#[test]
+fn of_two_equal_sides_one_goes_on() {
+    test_kit::seeds([2]).run(async |sim| {
+        let nodes = start(&sim, 4).await;
+        sim.partition(&[0, 1], &[2, 3]);
+        sim.settled().await;
+        let ready: Vec<bool> = nodes.iter().map(Swimring::is_ready).collect();
+        assert!(ready == [true, true, false, false] || ready == [false, false, true, true], "{ready:?}");
+    });
+}
+
+#[test]
+fn a_cluster_shrinks_to_one_node_even_if_most_leave_at_once() {
+    test_kit::seeds([3]).run(async |sim| {
+        let nodes = start(&sim, 6).await;
+        join_all([0, 1, 2, 3].map(|number| sim.leave(number))).await;
+        sim.leave(4).await;
+        sleep(10 * SECOND).await;
+        assert_all_there(&nodes[5]).await;
+    });
+}
+
+#[test]
+fn all_machines_can_be_replaced_one_after_the_other() {
+    test_kit::seeds([4]).run(async |sim| {
+        start(&sim, 3).await;
+        sim.restart_without_state(1).await;
+        sim.settled().await;
+        for number in 0..3 {
+            sim.start(1, app).await;
+            sleep(2 * SECOND).await;
+            sim.kill(number).await;
+            sim.settled().await;
+        }
+        sleep(10 * SECOND).await;
+        assert_all_there(&sim.node(5)).await;
+    });
+}
+
+#[test]
+fn a_node_that_restarts_on_the_small_side_remembers_the_voters() {
+    test_kit::seeds([5]).run(async |sim| {
+        start(&sim, 5).await;
+        sim.partition(&[0, 1], &[2, 3, 4]);
+        let restarted = join_all([0, 1].map(|number| sim.restart(number))).await;
+        sleep(30 * SECOND).await;
+        assert!(!restarted.iter().any(Swimring::has_majority));
+    });
+}
+
+#[test]
+fn an_operator_lets_the_last_node_go_on_and_it_knows_what_it_lacks() {
+    test_kit::seeds([6]).run(async |sim| {
+        let nodes = start(&sim, 3).await;
+        assert!(!nodes[0].reset_majority().await);
+        join_all([1, 2].map(|number| sim.kill(number))).await;
+        sleep(90 * SECOND).await;
+        assert!(!nodes[0].is_ready());
+        assert!(nodes[0].reset_majority().await);
+        sim.settled().await;
+        let found = read_all(&nodes[0]).await;
+        assert!(found.iter().all(|found| matches!(found, Ok(Some(1)) | Err(MapError::MayBeMissing))), "{found:?}");
+        assert!(found.contains(&Ok(Some(1))));
+    });
+}
