@@ -162,6 +162,8 @@ pub struct Membership {
     roster: Roster,
     rumours: Rumours,
     suspicions: BTreeMap<NodeId, Suspicion>,
+    /// See [`enforce_suspicion_floor`](Self::enforce_suspicion_floor).
+    enforces_floor: bool,
     observer_reports: ObserverReports,
     overlay: Overlay,
     prober: Prober,
@@ -206,6 +208,7 @@ impl Membership {
             roster,
             rumours: Rumours::default(),
             suspicions: BTreeMap::new(),
+            enforces_floor: false,
             last_heard: LastHeard::default(),
             health: 0,
             reconciler: Reconciler::default(),

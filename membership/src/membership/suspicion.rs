@@ -205,14 +205,26 @@ impl Membership {
         }
     }
 
+    /// Gives each suspect the whole [`suspicion_floor`](crate::Settings::suspicion_floor), even if another member reports it down.
+    /// Leases that are no longer than that have then ended before a member is removed.
+    pub fn enforce_suspicion_floor(&mut self) {
+        self.enforces_floor = true;
+    }
+
     /// Sends the suspect its final probe. If it does not answer, it is removed.
     pub(super) fn start_final_probe(&mut self, now: Instant, id: NodeId) {
         let Some(peer) = self.roster.get(id).map(|member| member.record.peer()) else {
             return;
         };
+        let period = self.config.period(self.roster.present_count());
         if let Some(suspicion) = self.suspicions.get_mut(&id)
             && !suspicion.final_probe
         {
+            let earliest = suspicion.started + self.config.suspicion_floor - period;
+            if self.enforces_floor && now < earliest {
+                self.timers.set(Timer::Suspicion(id), earliest);
+                return;
+            }
             suspicion.final_probe = true;
             let incarnation = suspicion.incarnation;
             self.timers.cancel(Timer::Suspicion(id));

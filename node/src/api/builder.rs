@@ -391,7 +391,7 @@ impl Builder {
         let mut control = Control::new(clock.now(), config, PeersConfig::default(), start, fingerprint)?;
         state.remind(clock.now(), &mut control);
         let majority = self.majority.map(|expected| {
-            control.command_majority(clock.now(), |majority| majority.obey(expected));
+            control.obey_majority(clock.now(), expected);
             metrics::observe_majority(false);
             Arc::default()
         });

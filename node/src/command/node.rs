@@ -166,6 +166,11 @@ async fn serve(
     }
     let (builder, front) =
         Front::attach(builder(&args, store.clone(), (&state, journal), (address, ports)), args.front.settings());
+    if args.majority && args.expect < 2 {
+        tracing::warn!(
+            "with --majority, set --expect to the number of nodes: otherwise a single new node is a majority of its own"
+        );
+    }
     let builder = if args.majority { builder.majority(args.expect) } else { builder };
     let node = builder.start().await.map_err(start_failure)?;
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));

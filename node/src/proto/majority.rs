@@ -31,6 +31,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 const RETRY_WITHOUT_LEASE_AFTER: Duration = Duration::from_millis(500);
 /// The shortest pause between two polls.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// When nobody has polled for so long, the rule is off, and a node forgets the voters. Nobody would keep them up to date.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 /// For how long an answer says what its sender is like.
 const ANSWER_COUNTS_FOR: Duration = Duration::from_secs(2);
 
@@ -39,6 +41,8 @@ pub(crate) trait Electorate {
     /// The other present members whose release can vote.
     fn candidates(&self) -> impl Iterator<Item = NodeId>;
     fn is_candidate(&self, node: NodeId) -> bool;
+    /// Members without a weight never own keys, and often come and go in numbers. They vote only if there are no others.
+    fn has_weight(&self, node: NodeId) -> bool;
     /// Whether a present member runs 0.1.2 or earlier.
     fn has_earlier_release(&self) -> bool;
     /// Whether this node has joined its cluster, or begun one.
@@ -81,6 +85,7 @@ pub(crate) struct Majority {
     lease_until: Instant,
     /// When the lease is renewed unless another node does so first.
     renew_at: Instant,
+    /// With the rule, when this node last polled. Without it, when another one did.
     polled_at: Instant,
     /// Whether the next poll should be sent as soon as it may.
     is_urgent: bool,
@@ -124,7 +129,8 @@ impl Majority {
     }
 
     /// Takes what the last process has stored.
-    pub(crate) fn remember(&mut self, stored: Remembered) {
+    pub(crate) fn remember(&mut self, now: Instant, stored: Remembered) {
+        self.polled_at = now;
         self.state = stored.clone();
         self.stored = stored;
     }
@@ -184,15 +190,16 @@ impl Majority {
                 !status.is_leaving && status.token == voter.token && status.edition == Some(voters.edition)
             })
         };
-        let all_leave = view.candidates().all(|node| status(node).is_some_and(|status| status.is_leaving));
+        let mut owners = view.candidates().filter(|node| view.has_weight(*node));
+        let all_leave = owners.all(|node| status(node).is_some_and(|status| status.is_leaving));
         2 * voters.members.iter().filter(stays).count() > voters.members.len() || all_leave
     }
 
     /// Makes the members that have just answered the voters, whatever has become of the earlier ones. Returns false if this node has a majority.
-    pub(crate) fn reset(&mut self, now: Instant) -> bool {
+    pub(crate) fn reset(&mut self, now: Instant, view: &impl Electorate) -> bool {
         let lacks_majority = self.expected.is_some() && !self.has_lease(now);
         if lacks_majority {
-            self.found(now);
+            self.found(now, view);
         }
         lacks_majority
     }
@@ -211,6 +218,7 @@ impl Majority {
         }
         let has_wish = match self.leaving_since {
             Some(_) => !self.may_leave(now, view),
+            None if !view.has_weight(self.me) => false,
             None => self.state.voters.as_ref().is_some_and(|voters| voters.has_room_for(self.as_voter())),
         };
         let has_succeeded = self.lease_until >= self.polled_at + LEASE;
@@ -222,7 +230,10 @@ impl Majority {
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant, view: &impl Electorate) {
-        if self.expected.is_none() || now < self.poll_at(now, view) {
+        if self.expected.is_none() {
+            return self.forget_unused_voters(now);
+        }
+        if now < self.poll_at(now, view) {
             return;
         }
         self.polled_at = now;
@@ -243,6 +254,13 @@ impl Majority {
         self.conclude(now, view, now);
     }
 
+    fn forget_unused_voters(&mut self, now: Instant) {
+        if self.state.voters.is_some() && now >= self.polled_at + FORGOTTEN_AFTER {
+            self.state = Remembered { token: self.rng.next_u64(), ..Remembered::default() };
+            self.is_unstored = true;
+        }
+    }
+
     pub(crate) fn poll_transmit(&mut self) -> Option<(NodeId, Message)> {
         self.outbox.pop_front()
     }
@@ -252,6 +270,9 @@ impl Majority {
         let Message { kind, sent, lease_ms, view: digest, status, members } = message;
         if let Some((edition, members)) = status.edition.zip(members) {
             self.hear_voters(now, Voters { edition, members }, lease_ms > 0);
+        }
+        if self.expected.is_none() {
+            self.polled_at = now;
         }
         let agrees = digest == view.digest();
         let (Kind::Answer(echo) | Kind::Grant(echo)) = kind else {
@@ -282,7 +303,7 @@ impl Majority {
     fn conclude(&mut self, now: Instant, view: &impl Electorate, asked: Instant) {
         self.heard.insert(self.me, Heard { asked: now, status: self.status(), agrees: true });
         if self.state.voters.is_none() && self.may_found(view, asked) {
-            self.found(now);
+            self.found(now, view);
         }
         self.advance_proposal(now, view);
         if self.lease_until < asked + LEASE && self.has_quorum(now, asked) {
@@ -339,9 +360,12 @@ impl Majority {
     }
 
     /// Makes this node and those that have just answered the first voters.
-    fn found(&mut self, now: Instant) {
+    fn found(&mut self, now: Instant, view: &impl Electorate) {
         let others = self.recent_answers(now).filter(|(voter, _)| voter.node != self.me).map(|(voter, _)| voter);
-        let members = [self.as_voter()].into_iter().chain(others).collect();
+        let mut members: Vec<Voter> = [self.as_voter()].into_iter().chain(others).collect();
+        if members.iter().any(|voter| view.has_weight(voter.node)) {
+            members.retain(|voter| view.has_weight(voter.node));
+        }
         let voters = Voters::founded(self.rng.next_u64(), members);
         self.adopt(voters);
         self.extend_lease(now + LEASE);

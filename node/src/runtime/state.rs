@@ -187,7 +187,7 @@ impl State {
             membership.remember_fence(self.fence());
         });
         if let Some(votes) = self.stored.votes.clone() {
-            control.command_majority(now, |majority| majority.remember(votes));
+            control.command_majority(now, |majority| majority.remember(now, votes));
         }
     }
 

@@ -17,7 +17,7 @@ use swimring_forwarder::{Outcome, Unsent, Why};
 use swimring_membership::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::kv::{ABSENT, Command, FULL, MISROUTED, MOVED, SERVICE};
+use super::kv::{ABSENT, Command, FULL, MAY_BE_MISSING, MISROUTED, MOVED, SERVICE};
 use crate::api::node::{CallRequest, Swimring};
 use crate::runtime::calls::CallResponse;
 use crate::telemetry::metrics;
@@ -270,8 +270,11 @@ fn respond(command: &Command, result: &CallResponse, room: &Arc<Semaphore>) -> R
             }
         }
         Outcome::Executed(error) => {
-            let is_full = error.as_ref() == FULL;
-            let status = if is_full { StatusCode::INSUFFICIENT_STORAGE } else { StatusCode::INTERNAL_SERVER_ERROR };
+            let status = match error.as_ref() {
+                FULL => StatusCode::INSUFFICIENT_STORAGE,
+                MAY_BE_MISSING => StatusCode::SERVICE_UNAVAILABLE,
+                _ => StatusCode::INTERNAL_SERVER_ERROR,
+            };
             (status, [error.as_ref(), b"\n"].concat()).into_response()
         }
         Outcome::NotExecuted(problem) => {

@@ -103,6 +103,7 @@ impl Store {
                 let stored = replica.put(now, place, content, Terms { expires, ..terms });
                 stored.map(|_| answer(FOUND | mark, &[])).map_err(|_| ServiceError(Bytes::from_static(FULL)))
             }
+            _ if replica.refuses(place, &key, terms.copies) => Err(ServiceError(Bytes::from_static(MAY_BE_MISSING))),
             (Command::Get, _) => Ok(match replica.get(now, place, &key) {
                 Some(entry) => answer(FOUND | mark, &[&Entry::writes(entry).to_le_bytes(), entry.content().value()]),
                 None => answer(ABSENT | mark, &[]),
@@ -134,5 +135,7 @@ fn answer(first: u8, rest: &[&[u8]]) -> Bytes {
     answer.into()
 }
 
+/// The error for a key in a gap, under the majority rule.
+pub(crate) const MAY_BE_MISSING: &[u8] = b"the value may be at members that cannot be reached";
 /// The error for a value that does not fit.
 pub(crate) const FULL: &[u8] = b"the store is full";

@@ -29,10 +29,11 @@ use self::copies::Pending;
 use self::counter::Writer;
 use self::deaths::Deaths;
 use self::entries::{Entries, Entry, KeyValue, PeerId, StoreLimits};
-use self::gaps::{Gaps, Lost};
+use self::gaps::Gaps;
 pub(crate) use self::guesses::Basis;
 use self::guesses::EARLIEST_TIME;
 use self::holders::KnownHolders;
+use self::losses::Trouble;
 pub use self::merging::Merger;
 use self::missing::Missing;
 use self::peer::Peer;
@@ -64,6 +65,7 @@ mod guesses;
 pub mod history;
 mod holders;
 mod invariants;
+mod losses;
 mod majority;
 mod merging;
 pub mod message;
@@ -187,6 +189,7 @@ pub struct Replica<W> {
     calm_at: Option<u64>,
     deaths: Deaths,
     gaps: Gaps,
+    trouble: Trouble,
     barrier: Barrier,
     conflicts: Conflicts,
     /// With the majority rule: when the node was last known to reach a majority, and whether callers wait for a later time.
@@ -237,6 +240,7 @@ impl<W> Replica<W> {
             calm_at: None,
             deaths: Deaths::default(),
             gaps: Gaps::default(),
+            trouble: Trouble::default(),
             barrier: Barrier::default(),
             conflicts: Conflicts::default(),
             majority_at: None,
@@ -278,15 +282,11 @@ impl<W> Replica<W> {
             let id = PeerId(self.peers_so_far + 1);
             let peer = self.peers.entry(node).or_insert_with(|| {
                 self.peers_so_far += 1;
-                let mut peer = Peer::new(id, process, joins, counts_since);
-                peer.apart_since = self.gaps.heard_at(process);
-                peer
+                Peer::new(id, process, joins, counts_since)
             });
             peer.joins = joins;
-            if surroundings.retaken {
-                peer.apart_since.get_or_insert(peer.heard_at);
-            }
         }
+        self.note_returns(surroundings.retaken);
         self.missing.observe(now, &surroundings);
         self.saving.has_new_losses = true;
         self.calm_at = None;
@@ -317,22 +317,6 @@ impl<W> Replica<W> {
         self.send_pending(now);
         self.check_all(now);
         self.assert_invariants();
-    }
-
-    /// Adds the processes that are gone without having left to the gaps, and a new ring. Called before the store follows a view.
-    fn note_losses(&mut self, now: Instant, seen: &Surroundings) {
-        let successors = seen.others.iter().map(|(process, _)| process);
-        let is_replaced =
-            |process: &&Instance| self.peers.get(&process.node).is_some_and(|peer| peer.process != **process);
-        for node in seen.down.iter().chain(successors.filter(is_replaced)).map(|process| process.node) {
-            if let Some(peer) = self.peers.get(&node) {
-                let lost = Lost { name: peer.name.clone(), life: peer.process.life, heard_at: peer.heard_at };
-                self.gaps.note_lost(now, node, &lost);
-            }
-        }
-        if self.surroundings.as_ref().is_none_or(|before| before.ring.digest() != seen.ring.digest()) {
-            self.gaps.note_ring(now, &seen.ring);
-        }
     }
 
     /// Learns the names of new members, for reports of gaps. To be called after [`observe`](Self::observe).
@@ -448,6 +432,7 @@ impl<W> Replica<W> {
         self.note_restored(now);
         if self.check_all_at <= now {
             self.note_settled();
+            self.trouble.end();
             self.gaps.give_up(Some(now));
             self.check_all(now);
             self.checks_routinely = true;

@@ -223,6 +223,11 @@ impl Store {
         self.majority().is_some()
     }
 
+    /// Whether the majority rule forbids to list or count keys, because some would be left out.
+    pub(crate) fn refuses_to_list(&self) -> bool {
+        self.majority().is_some_and(|majority| majority.is_lost() || !self.gap_members().is_empty())
+    }
+
     fn majority(&self) -> Option<&Arc<MajorityState>> {
         self.0.majority.get()
     }

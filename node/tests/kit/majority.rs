@@ -63,6 +63,11 @@ fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_
         let get = async |key: u64| ask(&large[0], &[&["GET", &key.to_string()]]).await.unwrap().remove(0).unwrap();
         let replies = join_all((0..KEYS).map(get)).await;
         assert!(replies.iter().any(|reply| matches!(reply, Reply::Error(text) if text.starts_with("CLUSTERDOWN"))));
+        assert_eq!(numbers(&large[0]).count().await, Err(MapError::MayBeMissing));
+        let lacking = replies.iter().position(|reply| matches!(reply, Reply::Error(_))).unwrap();
+        let sibling = format!("{{{lacking}}}other");
+        let together = ask(&large[0], &[&["INCR", &lacking.to_string()], &["SET", &sibling, "1"]]).await.unwrap();
+        assert!(together.iter().all(|reply| matches!(reply, Some(Reply::Error(_)))), "{together:?}");
 
         sim.heal();
         sim.settled().await;
@@ -102,6 +107,30 @@ fn a_cluster_shrinks_to_one_node_even_if_most_leave_at_once() {
         sim.leave(4).await;
         sleep(10 * SECOND).await;
         assert_all_there(&nodes[5]).await;
+    });
+}
+
+#[test]
+fn three_nodes_survive_a_crash_right_after_two_others_have_left() {
+    test_kit::seeds([7]).run(async |sim| {
+        let nodes = start(&sim, 5).await;
+        sim.leave(4).await;
+        sim.leave(3).await;
+        sim.kill(0).await;
+        sleep(10 * SECOND).await;
+        assert_all_there(&nodes[1]).await;
+    });
+}
+
+#[test]
+fn members_without_a_weight_do_not_count() {
+    test_kit::seeds([8]).run(async |sim| {
+        let nodes = start(&sim, 3).await;
+        sim.start(4, |builder| app(builder).weight(0)).await;
+        sleep(2 * SECOND).await;
+        join_all([3, 4, 5, 6].map(|number| sim.kill(number))).await;
+        sleep(10 * SECOND).await;
+        assert_all_there(&nodes[0]).await;
     });
 }
 

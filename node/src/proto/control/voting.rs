@@ -22,6 +22,10 @@ impl Electorate for Membership {
         node != self.id() && self.roster().present(node).is_some_and(can_vote)
     }
 
+    fn has_weight(&self, node: NodeId) -> bool {
+        self.member(node).is_some_and(|member| member.record.profile().weight > 0)
+    }
+
     fn has_earlier_release(&self) -> bool {
         self.roster().iter().any(|(_, member)| member.state.is_present() && !can_vote(member))
     }
@@ -49,6 +53,19 @@ impl Control {
         let result = run(&mut self.majority);
         self.process_events(now);
         result
+    }
+
+    /// See [`Majority::obey`].
+    pub(crate) fn obey_majority(&mut self, now: Instant, expected: usize) {
+        self.membership.enforce_suspicion_floor();
+        self.command_majority(now, |majority| majority.obey(expected));
+    }
+
+    /// See [`Majority::reset`].
+    pub(crate) fn reset_majority(&mut self, now: Instant) -> bool {
+        let is_reset = self.majority.reset(now, &self.membership);
+        self.process_events(now);
+        is_reset
     }
 
     /// See [`Majority::may_leave`].

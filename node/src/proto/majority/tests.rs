@@ -18,6 +18,10 @@ impl Electorate for View {
         self.0.contains(&node)
     }
 
+    fn has_weight(&self, _: NodeId) -> bool {
+        true
+    }
+
     fn has_earlier_release(&self) -> bool {
         false
     }
@@ -85,7 +89,7 @@ impl Cluster {
         let mut rule = Majority::new(id(number), Rng::new(self.rng.next_u64()));
         rule.obey(self.nodes.len());
         let node = &mut self.nodes[number];
-        rule.remember(node.disk.clone().expect("it has stored its voters"));
+        rule.remember(self.now, node.disk.clone().expect("it has stored its voters"));
         node.rule = rule;
         node.writing = None;
     }
@@ -150,6 +154,11 @@ impl Cluster {
             let chosen = self.chosen.entry(voters.edition).or_insert(voters.members.clone());
             assert_eq!(*chosen, voters.members, "two lists have one edition");
         }
+    }
+
+    fn reset(&mut self, number: usize) -> bool {
+        let node = &mut self.nodes[number];
+        node.rule.reset(self.now, &node.view)
     }
 
     fn with_lease(&self) -> Vec<usize> {
@@ -248,13 +257,11 @@ fn a_second_machine_with_the_name_of_a_voter_has_no_vote() {
 #[test]
 fn an_operator_can_go_on_without_the_majority_and_late_voters_follow() {
     let mut cluster = Cluster::start(5, 0);
-    let now = cluster.now;
-    assert!(!cluster.nodes[0].rule.reset(now), "it has a majority");
+    assert!(!cluster.reset(0), "it has a majority");
     cluster.cut(&[0, 0, 1, 2, 3]);
     cluster.run(2 * LEASE);
     assert_eq!(cluster.with_lease(), [0; 0]);
-    let now = cluster.now;
-    assert!(cluster.nodes[0].rule.reset(now));
+    assert!(cluster.reset(0));
     cluster.run(2 * LEASE);
     assert_eq!(cluster.with_lease(), [0, 1]);
     cluster.cut(&[0; 5]);

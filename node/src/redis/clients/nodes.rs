@@ -14,11 +14,13 @@ use crate::proto::view::View;
 use crate::redis::commands::outbox::LATE_AFTER;
 use crate::redis::commands::parser::number;
 use crate::redis::commands::reply::Reply;
+use crate::redis::commands::run::may_be_missing;
 use crate::redis::commands::split::Command;
 use crate::redis::commands::{DATABASES, table, tag};
 use crate::redis::service::{KEYS_SERVICE, Look, Seen, ask};
 use crate::values::encode;
 use crate::values::replica::GROUPS_LOG2;
+use crate::values::store::Store;
 
 /// Most keys that each node looks at for one answer, so that their names fit into it.
 const KEYS_AT_ONCE: u64 = 10_000;
@@ -132,7 +134,11 @@ async fn flush(node: &Swimring, databases: RangeInclusive<u8>) -> Result<Reply, 
 }
 
 async fn look(node: &Swimring, question: &Look<'_>) -> Result<Vec<Seen>, Reply> {
+    let check = || if node.store().is_some_and(Store::refuses_to_list) { Err(may_be_missing()) } else { Ok(()) };
+    check()?;
     let answers = ask_all(node, KEYS_SERVICE, &encode(question)).await?;
+    // Members may have been lost meanwhile.
+    check()?;
     let seen = answers.iter().map(|answer| codec::decode_long(answer));
     seen.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
 }

@@ -45,6 +45,7 @@ pub(super) async fn run(node: &Swimring, name: &str, database: u8, command: &Com
                 }
                 _ => return Err(other_release()),
             },
+            Some(error @ Reply::Error(_)) => return Err(error),
             _ => return Err(other_release()),
         };
         let mut restore = vec![RESTORE.into(), value.0.into(), left.to_string().into()];

@@ -61,22 +61,19 @@ impl<W> Database<'_, W> {
         let Some((name, arguments)) = arguments.split_first() else { return syntax_error() };
         let upper = name.iter().any(u8::is_ascii_lowercase).then(|| name.to_ascii_uppercase());
         let name = std::str::from_utf8(upper.as_deref().unwrap_or(name)).unwrap_or_default();
-        if self.refuses(name, arguments, basis) {
-            return may_be_missing();
-        }
         self.dispatch(name, arguments, basis).unwrap_or_else(|error| error)
     }
 
     /// Whether the command depends on a value that may be at lost members only, and the majority rule forbids to guess.
-    fn refuses(&self, name: &str, arguments: &[&[u8]], basis: Basis) -> bool {
-        if !self.store.may_refuse() {
-            return false;
-        }
+    pub(crate) fn is_refused(&self, basis: Basis, arguments: &[&[u8]]) -> bool {
+        let Some((name, arguments)) = arguments.split_first() else { return false };
+        let name = name.to_ascii_uppercase();
         let is_option = |word: &&[u8]| {
             ["NX", "XX", "GET", "KEEPTTL"].iter().any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
         };
-        let replaces = matches!(name, "SETEX" | "PSETEX") || name == "SET" && !arguments.iter().skip(2).any(is_option);
-        let mut keys = arguments.iter().take(count_keys(name.as_bytes()));
+        let replaces =
+            matches!(&*name, b"SETEX" | b"PSETEX") || name == b"SET" && !arguments.iter().skip(2).any(is_option);
+        let mut keys = arguments.iter().take(count_keys(&name));
         !(replaces && basis == Basis::Nothing)
             && keys.any(|key| self.store.refuses(self.place, &inline_key(self.number, key), self.copies))
     }

@@ -116,7 +116,7 @@ impl Driver {
     }
 
     fn reset_majority(&mut self, now: Instant) -> bool {
-        let is_reset = self.control.command_majority(now, |majority| majority.reset(now));
+        let is_reset = self.control.reset_majority(now);
         if is_reset {
             tracing::warn!(event = "majority_reset", "an operator has let this node go on without a majority");
             if !self.control.membership().is_joined() {

@@ -146,6 +146,9 @@ impl RawMap {
         let (calls, deadline, mut failures) = (&self.node.0.calls, self.deadline(), 0);
         self.require_entities().await?;
         loop {
+            if self.node.store().is_some_and(Store::refuses_to_list) {
+                return Err(MapError::MayBeMissing);
+            }
             let view = calls.view();
             let owners: Vec<_> =
                 view.ring().members().iter().filter(|member| member.weight > 0).map(|member| member.id).collect();

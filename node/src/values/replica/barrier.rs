@@ -173,6 +173,7 @@ impl<W> Replica<W> {
             peer.heard_at = time;
             peer.apart_since = None;
         }
+        self.trouble.end();
         self.conflicts.forget_compared();
         self.saving.has_new_losses = true;
         self.saving.has_caught_up |= self.owns_keys();

@@ -272,8 +272,12 @@ impl<W> Replica<W> {
         }
         let mut response =
             message::encode_long(&Response::Have { time, groups: held, items: items.list(now) }, 0, bytes);
-        let appended =
-            Appended { missing: self.missing.told(now), history: self.history(now), outages: self.gaps.told(now) };
+        let appended = Appended {
+            missing: self.missing.told(now),
+            history: self.history(now),
+            outages: self.gaps.told(now),
+            conflicts: Vec::new(),
+        };
         codec::encode(&appended, &mut response);
         response
     }

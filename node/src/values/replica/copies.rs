@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
-use swimring_membership::{Instance, Instant, NodeId};
+use swimring_membership::{Instance, Instant, NodeId, codec};
 use swimring_ring::KeyHash;
 
 use super::conflicts::Source;
 use super::entries::{Base, COPIES_MAX, Merged, PeerId};
-use super::message::{self, Item, Items, Response};
+use super::message::{self, Appended, Item, Items, Response};
 use super::peer::{Kind, VersionRef};
 use super::{Access, FRAME_BYTES, MESSAGE_BYTES, RETRY_AFTER, Replica, Sent};
 
@@ -38,6 +38,17 @@ pub(super) struct Pending<W> {
     sent: Instant,
     /// How many more nodes than necessary have got a copy.
     spread: usize,
+}
+
+impl<W> Pending<W> {
+    /// The highest version that enough of the processes which count have confirmed.
+    fn copied_until(&self, counts: impl Fn(PeerId) -> bool) -> u64 {
+        let Some(last) = self.needed.checked_sub(1) else { return u64::MAX };
+        let counted = self.confirmed.iter().filter(|(by, _)| counts(*by));
+        let mut versions: SmallVec<[u64; COPIES_MAX]> = counted.map(|(_, version)| *version).collect();
+        versions.sort_unstable_by_key(|version| std::cmp::Reverse(*version));
+        versions.get(last).copied().unwrap_or(0)
+    }
 }
 
 impl<W> Replica<W> {
@@ -90,7 +101,7 @@ impl<W> Replica<W> {
         for key in self.pending.numbers(|_| true) {
             self.resend(now, key, None);
             self.count_anew(key);
-            self.release_copied(key);
+            self.release_copied(now, key);
         }
     }
 
@@ -112,11 +123,9 @@ impl<W> Replica<W> {
     pub(super) fn spread_pending(&mut self, now: Instant) {
         let is_late = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER && !self.is_queued(now, pending);
         for key in self.pending.numbers(is_late) {
-            if self.pending.get(key).is_some_and(|pending| self.may_spread(pending.sent)) {
-                self.spread(now, key, None);
-            } else {
-                self.needs_majority = true;
-            }
+            // The majority may have been confirmed since a spare copy was.
+            self.release_copied(now, key);
+            self.spread(now, key, None);
         }
     }
 
@@ -153,13 +162,17 @@ impl<W> Replica<W> {
     }
 
     /// Lets those callers go on whose copies exist.
-    fn release_copied(&mut self, key: u64) {
-        let Some(pending) = self.pending.get_mut(key) else { return };
-        pending.confirmed.sort_unstable_by_key(|(_, version)| std::cmp::Reverse(*version));
-        let safe = match pending.needed.checked_sub(1) {
-            Some(last) => pending.confirmed.get(last).map_or(0, |(_, version)| *version),
-            None => u64::MAX,
-        };
+    fn release_copied(&mut self, now: Instant, key: u64) {
+        let Some(pending) = self.pending.get(key) else { return };
+        let mut safe = pending.copied_until(|_| true);
+        if let Some(majority_at) = self.majority_time(now).filter(|time| pending.spread > 0 && *time < safe) {
+            let holders = self.holders(pending.place, pending.copies);
+            let is_holder = |by: PeerId| holders.iter().any(|node| self.peers[node].id == by);
+            let at_holders = pending.copied_until(is_holder);
+            self.needs_majority |= at_holders < safe;
+            safe = at_holders.max(majority_at);
+        }
+        let pending = self.pending.get_mut(key).expect("it was just found");
         let done = pending.waiting.partition_point(|(version, _)| *version <= safe);
         self.released.extend(pending.waiting.drain(..done).map(|(_, caller)| caller));
         if pending.change.version <= safe {
@@ -168,7 +181,7 @@ impl<W> Replica<W> {
     }
 
     /// Notes that a process has this version of an entry, or a later one.
-    pub(super) fn note_confirmed(&mut self, version: VersionRef, peer: PeerId) {
+    pub(super) fn note_confirmed(&mut self, now: Instant, version: VersionRef, peer: PeerId) {
         let entry = self.entries.by_number(version.group.into(), version.key);
         entry.filter(|entry| entry.version() == version.version).into_iter().for_each(|entry| entry.note_at(peer));
         if let Some(pending) = self.pending.get_mut(version.key) {
@@ -176,7 +189,7 @@ impl<W> Replica<W> {
                 Some((_, held)) => *held = version.version.max(*held),
                 None => pending.confirmed.push((peer, version.version)),
             }
-            self.release_copied(version.key);
+            self.release_copied(now, version.key);
         }
     }
 
@@ -289,7 +302,9 @@ impl<W> Replica<W> {
         let peer = self.sender(from, time);
         self.time.hear(now, time);
         let apart_since = self.peers.get(&from.node).and_then(|peer| peer.apart_since);
-        let (mut refused, mut outdated) = (Vec::new(), Vec::new());
+        let mut refused = Vec::new();
+        let mut outdated = Vec::new();
+        let mut conflicts = Vec::new();
         self.entries.prefetch(items.iter().map(|item| (KeyHash(item.place), item.key.0)));
         // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
         let me = self.config.me;
@@ -307,10 +322,15 @@ impl<W> Replica<W> {
             if is_mine && !counts {
                 self.checks.add(now, self.group(place));
             }
+            let source = Source { holder: counts.then_some(peer), apart_since };
+            let is_conflict = !is_mine && self.is_conflict(item, source);
             let merged = match bases.binary_search_by_key(&number, |(of, _)| *of) {
                 Ok(at) => self.merge_edits(now, item, bases[at].1, counts.then_some(peer)),
-                Err(_) => self.merge(now, item, Source { holder: counts.then_some(peer), apart_since }),
+                Err(_) => self.merge(now, item, source),
             };
+            if is_conflict && merged == Ok(Merged::Newer) {
+                conflicts.push(number);
+            }
             match merged {
                 Ok(Merged::Newer) if is_mine || is_leaving => self.checks.add(now, self.group(place)),
                 // A spare copy gets no later versions, so it has to go as soon as the holder has caught up.
@@ -332,7 +352,11 @@ impl<W> Replica<W> {
                 Err(_) => refused.push(number),
             }
         }
-        message::encode(&Response::Copied { time: self.time(now), refused, outdated })
+        let mut response = message::encode(&Response::Copied { time: self.time(now), refused, outdated });
+        if !conflicts.is_empty() {
+            codec::encode(&Appended { conflicts, ..Appended::default() }, &mut response);
+        }
+        response
     }
 
     /// Whether all nodes that should have a copy of an entry have it.
@@ -351,7 +375,7 @@ impl<W> Replica<W> {
                 self.spread(now, entry.key, Some(sent.to));
                 continue;
             }
-            self.note_confirmed(*entry, sent.peer);
+            self.note_confirmed(now, *entry, sent.peer);
             let held = self.entries.get_by_number(entry.group.into(), entry.key).map(|held| held.place());
             if held.is_some_and(|place| self.access(place) == Access::Elsewhere && self.owner(place) == Some(sent.to)) {
                 if outdated.binary_search(&number).is_ok() {

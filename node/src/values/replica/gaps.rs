@@ -177,6 +177,16 @@ impl Gaps {
         losses.filter(|lost| lost.life == process.life).map(|lost| lost.heard_at).min()
     }
 
+    /// Whether it knows under which ring the values are.
+    pub(super) fn has_ring(&self) -> bool {
+        self.0.iter().any(|outage| !outage.is_over)
+    }
+
+    /// Forgets all that was lost together with this process.
+    pub(super) fn forget_outages_with(&mut self, process: Instance) {
+        self.0.retain(|outage| outage.lost.get(&process.node).is_none_or(|lost| lost.life != process.life));
+    }
+
     /// Forgets that other stores have lost this process. It still has its values.
     pub(super) fn forget_loss_of(&mut self, me: Instance) {
         for outage in &mut self.0 {
@@ -197,7 +207,7 @@ impl Gaps {
         for outage in self.ongoing() {
             outage.add_ring(ranking.clone());
         }
-        if self.ongoing().next().is_none() {
+        if !self.has_ring() {
             self.0.push(Outage { rings: vec![ranking], lost: BTreeMap::new(), is_over: false, ends: now });
         }
     }

@@ -1,6 +1,6 @@
 //! What a store does differently under the majority rule.
 //!
-//! It refuses keys in gaps instead of guessing. And it makes a spare copy only once it has reached a majority after the write. So each
+//! It refuses keys in gaps instead of guessing. And a spare copy counts only once the node has reached a majority after the write. So each
 //! acknowledged write is on the large side of a partition, or that side knows that it lacks the key.
 
 use swimring_membership::Instant;
@@ -24,9 +24,9 @@ impl<W> Replica<W> {
         self.may_refuse() && self.may_lack(place, key, copies)
     }
 
-    /// Whether other nodes than its holders may get a change that was sent at this time.
-    pub(super) fn may_spread(&self, sent: Instant) -> bool {
-        self.majority_at.is_none_or(|confirmed_at| sent <= confirmed_at)
+    /// With the rule: the store time at which the node was last known to reach a majority.
+    pub(super) fn majority_time(&self, now: Instant) -> Option<u64> {
+        self.majority_at.map(|at| self.time(now).saturating_sub(now.since(at).as_nanos() as u64))
     }
 
     /// Whether callers have begun to wait for a later confirmation of the majority.

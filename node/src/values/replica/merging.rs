@@ -40,16 +40,16 @@ impl<W> Replica<W> {
             self.checks.add(now, self.group(place));
             return Err(Full);
         }
-        let is_conflict = self.is_conflict(item, source);
         if let Some(joined) = self.join(now, item) {
             self.entries.take(now, joined)?;
+            self.note_compared(item, source);
             self.release_watchers(place);
             // The other copies have to get it, and the owner if that is another node.
             self.checks.add(now, self.group(place));
             return Ok(Merged::Older);
         }
-        if is_conflict {
-            self.note_lost_write(now, place);
+        if self.is_conflict(item, source) {
+            self.note_conflict(now, place, self.entries.key_number(key));
         }
         let merged = match self.compare_guess_with_deletion(now, item) {
             // Callers wait for copies of the deletion, and a lower version would not count for them.
@@ -58,6 +58,7 @@ impl<W> Replica<W> {
             None => self.entries.compare(place, key, (item.version, item.is_deleted, value)),
         };
         if merged == Merged::Newer {
+            self.note_compared(item, source);
             let content = self.content(key, value);
             let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
             let Item { version, writes, copies, is_deleted, .. } = *item;
@@ -66,7 +67,7 @@ impl<W> Replica<W> {
         }
         if let Some(from) = source.holder.filter(|_| merged != Merged::Older) {
             let (group, key) = (self.group(place), self.entries.key_number(key));
-            self.note_confirmed(VersionRef { group, key, version: item.version }, from);
+            self.note_confirmed(now, VersionRef { group, key, version: item.version }, from);
         }
         Ok(merged)
     }
@@ -102,7 +103,7 @@ impl<W> Replica<W> {
             }
         };
         let confirmed = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
-        from.into_iter().for_each(|from| self.note_confirmed(confirmed, from));
+        from.into_iter().for_each(|from| self.note_confirmed(now, confirmed, from));
         Ok(merged)
     }
 

@@ -259,21 +259,24 @@ pub fn decode_response(bytes: &[u8]) -> Result<(Response<'_>, Vec<Told>), Malfor
     decode_with_appended(bytes).map(|(response, appended)| (response, appended.missing))
 }
 
-/// What follows [`Response::Have`], as far as the responder's release knows it.
+/// What follows [`Response::Have`] and some [`Response::Copied`], as far as the responder's release knows it.
 #[derive(PartialEq, Debug, Default, Serialize)]
 pub(super) struct Appended {
     pub(super) missing: Vec<Told>,
     pub(super) history: History,
     /// Since 0.1.3.
     pub(super) outages: Vec<ToldOutage>,
+    /// The positions of the copies that have replaced a write of the other side of a partition.
+    pub(super) conflicts: Vec<u32>,
 }
 
 pub(super) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Appended), Malformed> {
     let (response, rest) = codec::decode_long_prefix(bytes)?;
     let (missing, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (history, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let outages = codec::decode_long(rest).unwrap_or_default();
-    Ok((response, Appended { missing, history, outages }))
+    let (outages, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let conflicts = codec::decode_long(rest).unwrap_or_default();
+    Ok((response, Appended { missing, history, outages, conflicts }))
 }
 
 #[cfg(test)]
@@ -317,7 +320,7 @@ mod tests {
         assert_eq!(decode_response(have).unwrap().1, []);
         assert_eq!(decode_response(&[&have[..], &appended].concat()).unwrap().1, missing);
         let history = History { since: 1, forgotten: 2 };
-        let of_0_1_2 = Appended { missing, history, outages: Vec::new() };
+        let of_0_1_2 = Appended { missing, history, ..Appended::default() };
         assert_eq!(decode_with_appended(&[&have[..], &appended, &[1, 2]].concat()).unwrap().1, of_0_1_2);
         let edits = encode(&(EDITS, Edits { time: 5, items: vec![item], bases: vec![(0, Base(8, 9))] }));
         assert_eq!(hex(&edits), format!("03{}01000809", &GOLDEN[1][2..]));

@@ -137,7 +137,7 @@ impl<W> Replica<W> {
             let is_sent = self.peers.get(&from.node).is_some_and(|peer| peer.sent.get(key).is_some());
             if holders.contains(&from.node) {
                 verdicts.push(Verdict::Keep);
-                self.note_confirmed(VersionRef { group, key, version: *version }, peer);
+                self.note_confirmed(now, VersionRef { group, key, version: *version }, peer);
             } else if is_copied && !is_sent {
                 verdicts.push(Verdict::Drop);
                 self.entries.by_number(group.into(), key).into_iter().for_each(|entry| entry.forget_at(peer));
@@ -171,7 +171,7 @@ impl<W> Replica<W> {
                         entry.forget_all();
                         (entry.place(), entry.copies())
                     });
-                    self.note_confirmed(*offered, sent.peer);
+                    self.note_confirmed(now, *offered, sent.peer);
                     if *verdict == Verdict::Drop {
                         self.forget(offered);
                     } else if place.is_some_and(|(place, copies)| !self.is_holder(place, copies)) {

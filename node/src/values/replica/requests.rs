@@ -134,7 +134,7 @@ impl<W> Replica<W> {
                 peer.sent.remove(entry.key);
             }
         }
-        let (response, Appended { missing, history, outages }) = match answer {
+        let (response, Appended { missing, history, outages, conflicts }) = match answer {
             Answer::Unable => return self.note_unable(now, sent.to),
             Answer::Body(body) if sent.kind == Kind::Barrier => return self.handle_barrier_answer(now, &sent, body),
             // It keeps nothing, and has nothing to give.
@@ -169,6 +169,7 @@ impl<W> Replica<W> {
             Some(Response::Copied { time, refused, outdated }) => {
                 let counts = counts(time);
                 self.time.hear(now, time);
+                self.note_reported_conflicts(now, &sent, &conflicts);
                 match counts {
                     true => self.note_copied(now, &sent, &refused, &outdated),
                     false => self.send_again(now, Duration::ZERO, sent),

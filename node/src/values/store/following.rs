@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::BoxFuture;
-use swimring_membership::{Formats, Instant, Record};
+use swimring_membership::{Formats, Instant, Record, State};
 use swimring_ring::KeyHash;
 
 use super::{Held, Replica, Store, content};
@@ -89,6 +89,7 @@ impl Store {
             replica.note_majority(majority.confirmed_at());
         }
         replica.observe(now, seen);
+        replica.observe_suspects(now, view.members().any(|member| member.state == State::Suspect));
         replica.name_peers(|node| Some(view.member(node)?.record.profile().name.to_string()));
         let present = || view.members().filter(|member| member.state.is_present()).map(|member| &member.record);
         let has_collections = |record: &Record| record.formats().contains(Formats::COLLECTIONS);
