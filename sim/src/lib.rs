@@ -16,6 +16,7 @@ mod compat;
 pub mod experiments;
 pub mod network;
 pub mod plan;
+mod scenarios;
 pub mod tools;
 pub mod world;
 

@@ -10,6 +10,7 @@ use swimring_sim::plan::Plan;
 use swimring_sim::plan::profile::{self, Profile};
 use swimring_sim::say;
 use swimring_sim::tools::mutants::{Mutant, Trial};
+use swimring_sim::tools::scenarios;
 use swimring_sim::tools::sweep::{Extent, Source};
 use swimring_sim::tools::{determinism, report, text};
 use swimring_sim::world::recording::Recording;
@@ -67,6 +68,21 @@ enum Command {
         /// Use a new file after a code change.
         #[arg(long)]
         progress: Option<PathBuf>,
+    },
+    /// Runs one scenario on whole nodes for each seed in a range, and checks what becomes of their values.
+    Scenarios {
+        /// The family of scenarios. Each seed generates its own.
+        #[arg(long, value_enum)]
+        family: scenarios::Family,
+        /// The seeds as a range A..B, without B.
+        #[arg(long, value_parser = seeds)]
+        seeds: std::ops::Range<u64>,
+        /// How many scenarios to run in parallel.
+        #[arg(long, default_value_t = 2)]
+        jobs: usize,
+        /// Stops at the first failure.
+        #[arg(long)]
+        until_failure: bool,
     },
     /// Checks that runs are reproducible: runs each seed here and in a second process, or compares with the hashes of another
     /// build. Also checks that one flipped bit or one extra random draw changes the hash.
@@ -259,6 +275,9 @@ fn run(cli: &Cli) -> Result<ExitCode, String> {
         Command::Sweep { plans, until_failure, progress } => {
             swimring_sim::tools::sweep::run(&plans.extent()?, *until_failure, progress.as_deref(), cli.json)
                 .map_err(|problem| problem.to_string())
+        }
+        Command::Scenarios { family, seeds, jobs, until_failure } => {
+            Ok(scenarios::sweep(*family, seeds.clone(), *jobs, *until_failure).print(cli.json))
         }
         Command::Determinism { plans, expect, write } => {
             compare(&plans.extent()?, write.as_deref(), expect.as_deref(), cli.json)

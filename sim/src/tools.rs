@@ -6,6 +6,7 @@ pub mod mutants;
 pub(crate) mod parallel;
 pub(crate) mod progress;
 pub mod report;
+pub mod scenarios;
 pub mod shrink;
 pub mod sweep;
 pub mod text;

@@ -27,6 +27,8 @@ struct Content {
     /// The directories that a process has open.
     open: Vec<PathBuf>,
     fault: Option<DiskFault>,
+    /// The directory in which the node last saved values.
+    saved_in: Option<PathBuf>,
 }
 
 impl Disk {
@@ -36,7 +38,7 @@ impl Disk {
 
     /// Another disk with the same files.
     pub fn copy(&self) -> Self {
-        Self(Arc::new(Mutex::new(Content { files: self.lock().files.clone(), open: Vec::new(), fault: None })))
+        Self(Arc::new(Mutex::new(Content { files: self.lock().files.clone(), ..Content::default() })))
     }
 
     pub(super) fn set_fault(&self, fault: Option<DiskFault>) {
@@ -47,6 +49,26 @@ impl Disk {
     pub(super) fn change_saved(&self, change: impl FnOnce(Vec<&mut Vec<u8>>)) {
         let is_saved = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "values");
         change(self.lock().files.iter_mut().filter(|(path, _)| is_saved(path)).map(|(_, bytes)| bytes).collect());
+    }
+
+    pub(super) fn saved_files(&self) -> BTreeMap<String, Vec<u8>> {
+        let content = self.lock();
+        let name_of = |path: &Path| Some(path.strip_prefix(content.saved_in.as_ref()?).ok()?.to_str()?.to_owned());
+        content.files.iter().filter_map(|(path, bytes)| Some((name_of(path)?, bytes.clone()))).collect()
+    }
+
+    pub(super) fn replace_saved_files(&self, files: BTreeMap<String, Vec<u8>>) {
+        let saved_in = self.lock().saved_in.clone();
+        let directory = saved_in.expect("the node has saved values on this disk");
+        let mut content = self.lock();
+        content.files.retain(|path, _| !path.starts_with(&directory));
+        content.files.extend(files.into_iter().map(|(name, bytes)| (directory.join(name), bytes)));
+    }
+
+    /// Like [`open`](Self::open), for the directory with the saved values.
+    pub(super) fn open_saved(&self, directory: &Path) -> io::Result<OpenDirectory> {
+        self.lock().saved_in = Some(directory.into());
+        self.open(directory)
     }
 
     pub(super) fn open(&self, directory: &Path) -> io::Result<OpenDirectory> {

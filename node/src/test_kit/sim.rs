@@ -1,6 +1,6 @@
 //! What a test does to its nodes, and asks of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -63,20 +63,43 @@ impl Sim {
         F: Future<Output = Result<Swimring, StartError>> + Send + 'static,
     {
         let app: App = Arc::new(move |builder| Box::pin(app(builder)));
+        let nodes = self.add(count, |_| Arc::clone(&app)).await;
+        self.settled().await;
+        nodes
+    }
+
+    /// Like [`start`](Self::start), but does not wait until the nodes are settled, so that a fault can hit them while they join. `app`
+    /// also gets the number of the node.
+    ///
+    /// # Panics
+    /// If a node does not start.
+    pub async fn launch(
+        &self,
+        count: usize,
+        app: impl Fn(usize, Builder) -> Builder + Send + Sync + 'static,
+    ) -> Vec<Swimring> {
+        let app = Arc::new(app);
+        let app_of = |number| -> App {
+            let app = Arc::clone(&app);
+            Arc::new(move |builder| Box::pin(app(number, builder).start()))
+        };
+        self.add(count, app_of).await
+    }
+
+    async fn add(&self, count: usize, app_of: impl Fn(usize) -> App) -> Vec<Swimring> {
         let first = self.0.lock().slots.len();
-        let slot = || Slot {
-            app: Arc::clone(&app),
+        let slot = |number| Slot {
+            app: app_of(number),
             disk: Disk::default(),
             ahead_ms: Arc::new(AtomicI64::new(0)),
             is_paused: false,
             running: None,
         };
-        self.0.lock().slots.extend(std::iter::repeat_with(slot).take(count));
+        self.0.lock().slots.extend((first..first + count).map(slot));
         let mut nodes = Vec::new();
         for starting in (first..first + count).map(|number| (number, self.begin(number))).collect::<Vec<_>>() {
             nodes.push(finish(starting).await);
         }
-        self.settled().await;
         nodes
     }
 
@@ -179,6 +202,21 @@ impl Sim {
         self.note(format!("the saved values of n{number} are damaged"));
         let disk = self.0.lock().slots[number].disk.clone();
         disk.change_saved(damage);
+    }
+
+    /// A copy of the directory in which a node [saves values](crate::Store::saved_in): the content of each file, by its name.
+    pub fn saved_files(&self, number: usize) -> BTreeMap<String, Vec<u8>> {
+        self.0.lock().slots[number].disk.saved_files()
+    }
+
+    /// Replaces all files in that directory, for example with an earlier [copy](Self::saved_files), or with none.
+    ///
+    /// # Panics
+    /// If the node has never saved values on its present disk.
+    pub fn replace_saved_files(&self, number: usize, files: BTreeMap<String, Vec<u8>>) {
+        self.note(format!("the saved files of n{number} are replaced with {:?}", files.keys()));
+        let disk = self.0.lock().slots[number].disk.clone();
+        disk.replace_saved_files(files);
     }
 
     /// Stops all tasks of a node until [`resume`](Self::resume), as a suspended virtual machine does.

@@ -84,7 +84,7 @@ impl System for SimulatedSystem {
     }
 
     fn saved(&self, directory: &Path) -> io::Result<Box<dyn SaveDirectory>> {
-        Ok(Box::new(self.disk.open(directory)?))
+        Ok(Box::new(self.disk.open_saved(directory)?))
     }
 
     fn memory_limit(&self) -> Option<u64> {

@@ -4,6 +4,7 @@
 //! A mutant is a patch in `sim/mutants`. Its first line says what it breaks; a unified diff follows. An optional second line names
 //! what detects the bug if the plans of the default profile do not:
 //! - `sweep --profile forward` or `sweep --plan sim/plans/FILE`: other plans;
+//! - `scenarios --family NAME`: a family of scenarios;
 //! - `test PACKAGE NAME`: a unit test, for bugs whose effects other code repairs before a property breaks.
 
 use std::ffi::OsString;
@@ -59,6 +60,8 @@ enum Detector {
     Profile(String),
     /// A sweep of one plan, a file in the repository.
     Plan(PathBuf),
+    /// A sweep of a family of scenarios.
+    Scenarios(String),
     /// A unit test of a package.
     Test { package: String, name: String },
 }
@@ -70,6 +73,7 @@ impl Detector {
         match (kind, first) {
             ("sweep", "--profile") => Some(Self::Profile(second.into())),
             ("sweep", "--plan") => Some(Self::Plan(second.into())),
+            ("scenarios", "--family") => Some(Self::Scenarios(second.into())),
             ("test", _) => Some(Self::Test { package: first.into(), name: second.into() }),
             _ => None,
         }
@@ -122,7 +126,7 @@ impl Mutant {
     /// Reads a patch.
     ///
     /// # Errors
-    /// If the file cannot be read, or its second line is neither empty nor a valid `sweep` or `test` line.
+    /// If the file cannot be read, or its second line is neither empty nor a valid `sweep`, `scenarios` or `test` line.
     pub fn read(path: &Path) -> Result<Self, MutantsError> {
         let text = std::fs::read_to_string(path).map_err(failed(path))?;
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
@@ -231,8 +235,9 @@ fn attempt(trial: &Trial, mutant: &Mutant, scratch: &Path) -> Result<Option<Row>
     let changes = mutant.changes(&trial.sources)?;
     changes.iter().try_for_each(|change| write(&copied.join(&change.path), &change.after))?;
     let result = match mutant.detector.clone().unwrap_or_else(|| Detector::Profile(trial.profile.clone())) {
-        Detector::Profile(profile) => sweep(trial, mutant, scratch, ["--profile".into(), profile.into()]),
-        Detector::Plan(plan) => sweep(trial, mutant, scratch, ["--plan".into(), trial.sources.join(plan).into()]),
+        Detector::Profile(profile) => sweep(trial, mutant, scratch, ["sweep", "--profile"], profile.into()),
+        Detector::Plan(plan) => sweep(trial, mutant, scratch, ["sweep", "--plan"], trial.sources.join(plan).into()),
+        Detector::Scenarios(family) => sweep(trial, mutant, scratch, ["scenarios", "--family"], family.into()),
         Detector::Test { package, name } => test(mutant, scratch, &package, &name),
     };
     changes.iter().try_for_each(|change| write(&copied.join(&change.path), &change.before))?;
@@ -281,14 +286,21 @@ fn test(mutant: &Mutant, scratch: &Path, package: &str, name: &str) -> Result<Op
     clippy::disallowed_types,
     reason = "the sweep of a mutant is another process, which may hang; no world sees this clock"
 )]
-fn sweep(trial: &Trial, mutant: &Mutant, scratch: &Path, plans: [OsString; 2]) -> Result<Option<Row>, MutantsError> {
+fn sweep(
+    trial: &Trial,
+    mutant: &Mutant,
+    scratch: &Path,
+    command: [&str; 2],
+    source: OsString,
+) -> Result<Option<Row>, MutantsError> {
     build(mutant, scratch, "build", &["--package", "swimring-sim"])?;
     let program = scratch.join("target/mutant/swimring-sim");
     let answer = scratch.join("answer.json");
     let file = |path: &Path| std::fs::File::create(path).map_err(failed(path));
     let mut child = Command::new(&program)
-        .args(["sweep", "--json", "--until-failure", "--seeds", &format!("0..{}", trial.seeds)])
-        .args(plans)
+        .args(command)
+        .arg(source)
+        .args(["--json", "--until-failure", "--seeds", &format!("0..{}", trial.seeds)])
         .stdin(Stdio::null())
         .stdout(file(&answer)?)
         .stderr(Stdio::null())
