@@ -173,7 +173,9 @@ impl Generator {
         match self.random.below(100) {
             0..35 => self.add_wait(1, 10),
             35..50 => self.add_wait(10, 20),
-            50..97 => self.add_wait(20, 26),
+            50..88 => self.add_wait(20, 26),
+            // A lone node of a larger cluster waits up to a minute before it takes all keys.
+            88..97 => self.add_wait(60, 70),
             // Longer than deletions are usually remembered.
             _ => self.add_wait(130, 150),
         }

@@ -221,7 +221,8 @@ impl Clients {
         let keys: Vec<Key> = Key::all().collect();
         // With less load, more keys stay untouched on one side.
         let pause = OPERATION_EVERY * pick(&mut random, &[1, 1, 2, 4]);
-        let busy_until = self.sim.elapsed() + 60 * SECOND;
+        // If overwrites end early, none of them hides what the merge has done.
+        let overwrites_end = self.sim.elapsed() + SECOND * pick(&mut random, &[15, 3_600]);
         loop {
             let at = self.sim.elapsed();
             let nodes = self.sim.numbers();
@@ -230,8 +231,7 @@ impl Clients {
             lock(&self.history).ready.extend(sightings);
             let node = pick(&mut random, &nodes);
             let key = pick(&mut random, &keys);
-            // Overwrites end early in a long cut, so that the stores have to remember old deletions.
-            let is_spared = at > busy_until && key.is_overwritten();
+            let is_spared = at > overwrites_end && key.is_overwritten();
             let action = if is_spared { Action::Read } else { draw_action(&mut random, &load, node, key) };
             self.begin(node, key, action);
             sleep(pause).await;
