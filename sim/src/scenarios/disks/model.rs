@@ -20,13 +20,13 @@ pub(super) struct Written {
     intact: Vec<usize>,
     /// Whether a holder has kept running, or has started with the value in its files.
     is_present: bool,
-    /// Whether the key has been in a gap that old or damaged files may have filled.
-    may_be_refilled: bool,
+    /// Whether the cluster has run without any intact holder. Old or damaged files may fill such a gap.
+    was_in_gap: bool,
 }
 
 impl Written {
     pub(super) fn new(value: Option<String>, expires: Option<Range<Duration>>, holders: Vec<usize>) -> Self {
-        Self { value, expires, intact: holders.clone(), holders, is_present: true, may_be_refilled: false }
+        Self { value, expires, intact: holders.clone(), holders, is_present: true, was_in_gap: false }
     }
 }
 
@@ -62,6 +62,7 @@ impl Model {
     pub(super) fn on_first_outage(&mut self, running: &[usize]) {
         for written in self.keys.values_mut() {
             written.is_present = written.holders.iter().any(|holder| running.contains(holder));
+            written.was_in_gap = !written.is_present && !running.is_empty();
         }
     }
 
@@ -86,13 +87,14 @@ impl Model {
     pub(super) fn check(&mut self, read: &Read, running: &[usize], report: &mut Report) {
         let written = self.keys.get_mut(&read.key).expect("only written keys are read");
         let lacks_holders = !written.intact.iter().any(|holder| running.contains(holder));
-        written.may_be_refilled |= lacks_holders && self.has_faults;
+        written.was_in_gap |= lacks_holders;
+        let may_be_refilled = written.was_in_gap && self.has_faults;
         let details = || format!("{read:?} after {written:?}");
         let expires = written.expires.clone().unwrap_or(Duration::MAX..Duration::MAX);
         let is_right = read.found == written.value;
         if written.value.is_none() {
             report.count("deleted values that returned in gaps", usize::from(!is_right && read.is_settled));
-            report.check(Property::FilesReviveNothing, is_right || lacks_holders || written.may_be_refilled, details);
+            report.check(Property::FilesReviveNothing, is_right || lacks_holders || may_be_refilled, details);
         } else if read.time.start > expires.end {
             report.check(Property::ExpiresOnTime, !is_right, details);
         } else if read.time.end >= expires.start {
