@@ -161,12 +161,12 @@ impl KeyHistory<'_> {
 
     /// Whether the final value shows a write.
     pub(super) fn shows(&self, write: &Operation) -> bool {
-        match write.action {
-            Action::Delete => {
-                self.after.first().is_none_or(|first| self.write(*first).is_some_and(|first| first.may_follow(write)))
-            }
-            _ => self.after.contains(&write.number),
+        if write.action != Action::Delete {
+            return self.after.contains(&write.number);
         }
+        let Some(first) = self.after.first() else { return true };
+        // A write without an answer may take effect at any later time, so a deletion may rightly have found nothing.
+        self.write(*first).is_some_and(|first| first.may_follow(write) || !first.is_done() && write.found_nothing())
     }
 
     /// Whether an acknowledged write is gone, although no client has overwritten it.

@@ -31,7 +31,8 @@ pub(super) fn check(history: &History, keys: &[KeyHistory<'_>], report: &mut Rep
                 report.check(Property::MajorityKeepsWrites, holds, || format!("{} is lost: {key:?}", answer.number));
             }
         }
-        let of_minority = || key.writes.iter().filter(|write| write.is_done() && is_in_minority(write));
+        let is_cut_off = |write: &Operation| minorities.iter().any(|minority| minority.has_answered(write));
+        let of_minority = || key.writes.iter().filter(|write| is_cut_off(write));
         report.count("acknowledged writes of small sides", of_minority().count());
         report.count(
             "acknowledged writes of small sides that are lost",
@@ -71,6 +72,12 @@ impl<'a> Minority<'a> {
     fn touches(&self, operation: &Operation) -> bool {
         let cut = &self.partition.time;
         self.nodes.contains(&operation.node) && cut.start < operation.time.end && operation.time.start < cut.end
+    }
+
+    /// Whether one of these nodes has acknowledged an operation during the cut.
+    fn has_answered(&self, operation: &Operation) -> bool {
+        let is_during_cut = self.partition.time.contains(&operation.time.end);
+        operation.is_done() && is_during_cut && self.nodes.contains(&operation.node)
     }
 
     fn confines(&self, operation: &Operation) -> bool {
