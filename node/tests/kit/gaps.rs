@@ -5,8 +5,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use swimring::proto::redis::reply::Reply;
 use swimring::test_kit::{self, Sim};
-use swimring::{Builder, Map, MapError, Method, Swimring};
+use swimring::{Builder, Map, MapError, Method, Store, Swimring};
 
+use super::Stores;
 use super::sharing::ask;
 
 const ADD: Method<u64, u64, u64> = Method::new("add");
@@ -174,5 +175,21 @@ fn a_map_that_refuses_in_gaps_never_calls_a_value_absent_and_refuses_nothing_aft
 
         heal(&sim).await;
         assert_eq!(read("empty").await, vec![Ok(None); KEYS]);
+    });
+}
+
+#[test]
+fn each_key_that_both_sides_have_written_counts_as_one_lost_write() {
+    test_kit::seeds([0]).run(async |sim| {
+        let stores = Stores::start(&sim, 4, Store::default).await;
+        run_on_all(&sim.node(0), &["SET", "KEY", "before"]).await;
+        cut(&sim, &[0, 1], &[2, 3]).await;
+        run_on_all(&sim.node(0), &["SET", "KEY", "one"]).await;
+        run_on_all(&sim.node(2), &["SET", "KEY", "other"]).await;
+        for key in keys() {
+            sim.node(0).map::<str, u64>("of one side").put(&key, &1).await.unwrap();
+        }
+        heal(&sim).await;
+        assert_eq!((0..4).map(|number| stores.of(number).lost_writes()).sum::<u64>(), KEYS as u64);
     });
 }

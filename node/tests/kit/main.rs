@@ -14,6 +14,7 @@ mod lifecycle;
 mod long_streams;
 mod majority;
 mod maps;
+mod old_copies;
 mod pair;
 mod repetition;
 mod router;
@@ -22,6 +23,8 @@ mod sharing;
 mod speed;
 mod values;
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use swimring::test_kit::{self, Sim};
@@ -29,6 +32,29 @@ use swimring::{Builder, Copies, Map, Store};
 
 fn app(builder: Builder) -> Builder {
     builder.store(Store::default())
+}
+
+/// The store of the latest process of each node.
+#[derive(Clone, Default)]
+struct Stores(Arc<Mutex<BTreeMap<usize, Store>>>);
+
+impl Stores {
+    async fn start(sim: &Sim, count: usize, new: fn() -> Store) -> Self {
+        let stores = Self::default();
+        let made = stores.clone();
+        let app = move |number, builder: Builder| {
+            let store = new();
+            made.0.lock().unwrap().insert(number, store.clone());
+            builder.store(store)
+        };
+        sim.launch(count, app).await;
+        sim.settled().await;
+        stores
+    }
+
+    fn of(&self, number: usize) -> Store {
+        self.0.lock().unwrap()[&number].clone()
+    }
 }
 
 /// The test of an application that keeps sessions.

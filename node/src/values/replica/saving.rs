@@ -325,3 +325,20 @@ impl<W> Replica<W> {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_import_shuts_out_earlier_files_and_forgets_nothing_that_other_stores_know() {
+        let retired =
+            Mark { at: 90, complete_until: 90, history: History { since: 10, forgotten: 0 }, ..Mark::default() };
+        let mut importer = History { since: 100, forgotten: 0 };
+        importer.close_to_earlier();
+        importer.hear(retired.history);
+        assert!(importer.covers(&retired) && importer.forgotten > retired.complete_until);
+        importer.hear(History { since: 100, forgotten: 500 });
+        assert_eq!(importer, History { since: 1, forgotten: 500 });
+    }
+}
