@@ -8,7 +8,7 @@ use swimring::test_kit::{self, Sim};
 use swimring::{Builder, Map, MapError, Store, Swimring};
 use tokio::time::sleep;
 
-use super::sharing::ask;
+use super::sharing::{ask, ask_together};
 
 const KEYS: u64 = 40;
 const SECOND: Duration = Duration::from_secs(1);
@@ -66,7 +66,8 @@ fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_
         assert_eq!(numbers(&large[0]).count().await, Err(MapError::MayBeMissing));
         let lacking = replies.iter().position(|reply| matches!(reply, Reply::Error(_))).unwrap();
         let sibling = format!("{{{lacking}}}other");
-        let together = ask(&large[0], &[&["INCR", &lacking.to_string()], &["SET", &sibling, "1"]]).await.unwrap();
+        let together =
+            ask_together(&large[0], &[&["INCR", &lacking.to_string()], &["SET", &sibling, "1"]]).await.unwrap();
         assert!(together.iter().all(|reply| matches!(reply, Some(Reply::Error(_)))), "{together:?}");
 
         sim.heal();

@@ -8,7 +8,17 @@ use swimring::{CallRequest, Outcome, Swimring, test_kit};
 
 /// Sends one command for each client to the owner of the first key, as the node of Redis clients does. `None`: there is no answer in time.
 pub(super) async fn ask(node: &Swimring, commands: &[&[&str]]) -> Option<Vec<Option<Reply>>> {
-    let (mut body, key, further_clients) = (Vec::new(), commands[0][1].to_owned(), Vec::from_iter(1..commands.len()));
+    send(node, commands, Vec::from_iter(1..commands.len())).await
+}
+
+/// Like [`ask`], for the commands of one client.
+pub(super) async fn ask_together(node: &Swimring, commands: &[&[&str]]) -> Option<Vec<Option<Reply>>> {
+    send(node, commands, Vec::new()).await
+}
+
+async fn send(node: &Swimring, commands: &[&[&str]], further_clients: Vec<usize>) -> Option<Vec<Option<Reply>>> {
+    let mut body = Vec::new();
+    let key = commands[0][1].to_owned();
     let commands: Vec<Vec<_>> =
         commands.iter().map(|command| command.iter().map(|word| Slice(word.as_bytes())).collect()).collect();
     codec::encode(&(0_u8, Vec::<u8>::new(), commands, None::<i64>, further_clients), &mut body);

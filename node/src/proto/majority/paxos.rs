@@ -10,15 +10,15 @@ use swimring_membership::Instant;
 use super::voters::{VOTERS_MAX, Voter};
 use super::{Electorate, Heard, Majority};
 
-/// How long an absent voter keeps its vote while the others are a majority without it. A restart then changes nothing, and a second
-/// crash is over when either node returns.
+/// With so many voters, the majority survives a crash, and absent ones are dropped at once.
+const VOTERS_ENOUGH: usize = 3;
+/// How long the third voter keeps its vote while it is absent. A restart then changes nothing, and a second crash is over when either
+/// node returns.
 const ABSENT_FOR_MAX: Duration = Duration::from_secs(120);
 /// A proposal that takes longer lacks a quorum.
 const PROPOSAL_TAKES_MAX: Duration = Duration::from_secs(3);
 /// How long the proposer waits then.
 const PAUSE_WITHOUT_QUORUM: Duration = Duration::from_secs(10);
-/// With so many voters, the majority survives a crash. A node that leaves then gives up its vote at once.
-const VOTERS_ENOUGH: usize = 3;
 /// How long a proposer waits after it has met a higher ballot, at most. Otherwise two would outbid each other for ever.
 const BACKOFF_MAX: Duration = Duration::from_millis(600);
 
@@ -141,21 +141,19 @@ impl Majority {
         let members = self.state.voters.as_ref().map_or(&[][..], |voters| &voters.members);
         let is_eligible =
             |voter: &Voter| (voter.node == self.me || view.is_candidate(voter.node)) && view.has_weight(voter.node);
-        let leaves = |voter: &Voter| self.heard.get(&voter.node).is_some_and(|heard| heard.status.is_leaving);
         let stays = |voter: &&Voter| {
             let status = self.heard.get(&voter.node).map(|heard| &heard.status);
             is_eligible(voter) && status.is_none_or(|status| !status.is_leaving && status.token == voter.token)
         };
         let mut wanted: Vec<Voter> = members.iter().filter(stays).copied().collect();
         let staying = wanted.len();
-        let can_release = staying >= VOTERS_ENOUGH && members.iter().any(leaves);
         let answered = self.recent_answers(now).filter(|(_, status)| !status.is_leaving).map(|(voter, _)| voter);
         wanted.extend(answered.filter(|voter| is_eligible(voter) && !members.contains(voter)));
         wanted.truncate(VOTERS_MAX);
 
         self.absent_since = (staying < members.len()).then(|| self.absent_since.unwrap_or(now));
         let is_brief = self.absent_since.is_some_and(|since| now < since + ABSENT_FOR_MAX);
-        let keeps_absent = is_brief && !can_release && wanted.len() == staying && 2 * staying > members.len();
+        let keeps_absent = is_brief && wanted.len() < VOTERS_ENOUGH && 2 * staying > members.len();
         if keeps_absent || wanted.is_empty() { members.to_vec() } else { wanted }
     }
 }

@@ -229,16 +229,17 @@ fn of_two_equal_sides_exactly_one_goes_on() {
 }
 
 #[test]
-fn an_absent_voter_is_dropped_after_minutes() {
+fn absent_voters_are_dropped_at_once_and_the_third_one_after_minutes() {
     let mut cluster = Cluster::start(5, 0);
     cluster.cut(&[0, 0, 0, 1, 2]);
-    cluster.run(Duration::from_secs(100));
-    assert_eq!(cluster.count_voters(0), 5);
-    cluster.run(Duration::from_secs(40));
+    cluster.run(LEASE);
     assert_eq!(cluster.count_voters(0), 3);
     cluster.cut(&[0, 0, 3, 1, 2]);
-    cluster.run(2 * LEASE);
+    cluster.run(Duration::from_secs(100));
     assert_eq!(cluster.with_lease(), [0, 1]);
+    assert_eq!(cluster.count_voters(0), 3);
+    cluster.run(Duration::from_secs(40));
+    assert_eq!(cluster.count_voters(0), 2);
 }
 
 #[test]

@@ -204,11 +204,16 @@ impl Gaps {
         if owners(&ranking).next().is_none() {
             return;
         }
-        for outage in self.ongoing() {
+        // What a lost member's next process gets is not lost with the first one.
+        let is_before = |outage: &&mut Outage| !owners(&ranking).any(|owner| outage.lost.contains_key(&owner.id));
+        let mut is_added = false;
+        for outage in self.ongoing().filter(is_before) {
             outage.add_ring(ranking.clone());
+            is_added = true;
         }
-        if !self.has_ring() {
+        if !is_added {
             self.0.push(Outage { rings: vec![ranking], lost: BTreeMap::new(), is_over: false, ends: now });
+            self.limit();
         }
     }
 
@@ -395,6 +400,13 @@ mod tests {
         gaps.note_lost(NOW, id('c'), &loss_of('c'));
         gaps.note_restored(NOW, &ring("abc"), |_, _| false);
         assert_eq!([0, 1].map(|copies| awaited(&gaps, copies)), ["bc", ""]);
+    }
+
+    #[test]
+    fn a_ring_after_the_return_of_a_lost_member_adds_nothing_to_its_gap() {
+        let mut gaps = after_losing("abc", "c");
+        gaps.note_ring(NOW, &ring("c"));
+        assert_eq!(awaited(&gaps, 1), "");
     }
 
     #[test]

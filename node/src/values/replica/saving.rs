@@ -47,6 +47,10 @@ impl Coverage {
     /// Of a directory that is empty or damaged, until the store has a time.
     const NOT_BEGUN: Self = Self { from: u64::MAX, until: 0 };
 
+    fn until(until: u64) -> Self {
+        Self { from: 0, until }
+    }
+
     fn begun_at(time: u64) -> Self {
         if time == 0 { Self::NOT_BEGUN } else { Self { from: time, until: time } }
     }

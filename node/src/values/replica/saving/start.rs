@@ -183,6 +183,18 @@ impl<'a> Round<'a> {
         self.latest().map_or(&[], |saved| &saved.mark.members)
     }
 
+    fn served_until(&self) -> u64 {
+        self.files().map(|saved| saved.mark.complete_until).max().unwrap_or(0)
+    }
+
+    /// The latest files, and those of the nodes that owned keys until the end. In a partition, they tell of different sides.
+    fn witnesses(&self) -> impl Iterator<Item = &'a Saved> + use<'a> {
+        let served_until = self.served_until();
+        let has_served =
+            move |mark: &Mark| mark.copies > 0 && !Coverage::until(mark.complete_until).ends_before(served_until);
+        self.files().filter(move |saved| saved.facts.losses.is_some() && has_served(&saved.mark)).chain(self.latest())
+    }
+
     /// Whether a member serves the values that the files belong to.
     fn is_continued(&self) -> bool {
         let mut serving = self.others().filter(|standing| standing.serves());
@@ -244,7 +256,7 @@ impl Start {
         let saved_at = round.latest().map_or(0, |saved| saved.mark.at);
         let mut resumption = Resumption {
             time_of_others: round.others().map(|standing| standing.time).max().unwrap_or(0),
-            served_until: round.files().map(|saved| saved.mark.complete_until).max().unwrap_or(0),
+            served_until: round.served_until(),
             time_of_files: if round.is_running() { saved_at } else { saved_at.max(round.estimate_time()) },
             ..Resumption::default()
         };
@@ -281,17 +293,19 @@ impl Start {
         Some(NodeId::of(&self.cluster, &Name::new(name).ok()?))
     }
 
-    /// The needed members that have no files which count.
+    /// The members that the witnesses name, and that have no files which count.
     fn without(&self, round: &Round<'_>, counts: impl Fn(&Saved) -> bool) -> BTreeMap<NodeId, String> {
         let with: BTreeSet<&String> = round.files().filter(|saved| counts(saved)).map(|saved| &saved.node).collect();
-        let without = round.needed().iter().filter(|name| !with.contains(name));
+        let named: BTreeSet<&String> = round.witnesses().flat_map(|saved| &saved.mark.members).collect();
+        let without = named.into_iter().filter(|name| !with.contains(name));
         without.filter_map(|name| Some((self.id_of(name)?, name.clone()))).collect()
     }
 
-    /// The outages of the latest files. Those of 0.1.2 do not say which member had which keys.
+    /// The outages that the witnesses have saved. The files of 0.1.2 do not say which member had which keys.
     fn saved_outages(&self, round: &Round<'_>, lacking: &BTreeMap<NodeId, String>) -> Vec<ToldOutage> {
-        if let Some(losses) = round.latest().and_then(|saved| saved.facts.losses.as_ref()) {
-            return losses.outages.clone();
+        if round.latest().is_some_and(|saved| saved.facts.losses.is_some()) {
+            let losses = round.witnesses().filter_map(|saved| saved.facts.losses.as_ref());
+            return losses.flat_map(|losses| &losses.outages).cloned().collect();
         }
         let has_gap = lacking.len() > usize::from(self.copies).min(round.needed().len().saturating_sub(1));
         has_gap.then(|| ToldOutage::of_unknown_ring(lacking.keys().copied())).into_iter().collect()
@@ -307,7 +321,7 @@ impl Start {
 
         let is_usable = |saved: &Saved| needed.contains(&saved.node) && !resumption.is_outdated(&saved.mark);
         let copies = round.files().filter(|saved| is_usable(saved)).map(|saved| saved.mark.copies).min();
-        let lacking = self.without(round, is_usable).len();
+        let lacking = self.without(round, is_usable).values().filter(|name| needed.contains(name)).count();
         let is_nearly_whole = lacking <= copies.unwrap_or(0).into() && 2 * lacking < needed.len();
         self.nearly_whole_since = is_nearly_whole.then(|| self.nearly_whole_since.unwrap_or(now));
         if !absent.is_empty() && self.nearly_whole_since.is_none_or(|since| now < since + PATIENCE) {
