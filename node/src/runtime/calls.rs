@@ -18,10 +18,10 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dashmap::DashMap;
 use quinn::Connection;
-use swimring_forwarder::wire::{CONTEXT_BYTES_MAX, Frame, LANE_BODY_BYTES_MAX, SERVICE_BYTES_MAX};
+use swimring_forwarder::wire::Frame;
 use swimring_forwarder::{Admission, Budget, NeverSent, Outcome, Unknown, Unsent, Why};
 use swimring_membership::{Instance, Instant, NodeId, Peer, Rng, State};
-use swimring_ring::{KEY_BYTES_MAX, KeyHash, KeyHasher};
+use swimring_ring::{KeyHash, KeyHasher};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
@@ -33,7 +33,7 @@ use super::gossip::{ControlRequest, Input, ToDial};
 use super::publisher::Behind;
 use super::service::{self, Services};
 use crate::proto::breaker::ASKED_AFTER;
-use crate::proto::link::{Link, LinkLimits, Outbound, Payload};
+use crate::proto::link::{Link, LinkLimits, Outbound};
 use crate::proto::outbound_call;
 use crate::proto::peers::{ConnId, DialId, Goodbye, Peers};
 use crate::proto::shutdown::Unfinished;
@@ -408,29 +408,6 @@ impl Calls {
             let lost = Outcome::Unknown(Unknown::Lost);
             task.await.unwrap_or(CallResponse { outcome: lost, owner: None, hops: 0, repeats: 0, fence: 0 })
         })
-    }
-
-    fn invalid_reason(&self, options: &CallOptions) -> Option<Why> {
-        let Payload { service, key, body, context, duplex, .. } = &options.payload;
-        if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            Some(Why::Invalid("a key has 1 to 1,024 bytes"))
-        } else if body.len() > self.body_bytes_max {
-            Some(Why::Invalid("the body is too long"))
-        } else if *duplex && body.len() > LANE_BODY_BYTES_MAX {
-            Some(Why::Invalid("the opening body of a duplex call has at most 64 KiB"))
-        } else if context.len() > CONTEXT_BYTES_MAX {
-            Some(Why::Invalid("a context has at most 1,024 bytes"))
-        } else if service.len() > SERVICE_BYTES_MAX {
-            Some(Why::Invalid("the name of a service has at most 64 bytes"))
-        } else if self.is_leaving() {
-            Some(Why::Leaving)
-        } else if self.counts.has_at_least(CALLS_MAX) {
-            Some(Why::Overloaded)
-        } else if !service::is_deep() && options.duplex.as_ref().is_some_and(|duplex| !duplex.make()) {
-            Some(Why::Invalid("a duplex call can be made only once"))
-        } else {
-            None
-        }
     }
 
     /// Whether this process is confirmed as the current holder of its name, and has not been paused since.

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_forwarder::wire::Scope;
+use swimring_forwarder::wire::{CONTEXT_BYTES_MAX, LANE_BODY_BYTES_MAX, SERVICE_BYTES_MAX, Scope};
 use swimring_forwarder::{NotExecuted, Outcome, Why};
+use swimring_ring::KEY_BYTES_MAX;
 
-use super::{CallOptions, CallResponse, Calls};
+use super::{CALLS_MAX, CallOptions, CallResponse, Calls};
+use crate::proto::link::Payload;
 use crate::runtime::gossip::{ControlRequest, Input};
 use crate::runtime::majority::Admits;
+use crate::runtime::service;
 use crate::telemetry::metrics;
 
 /// How often a waiting call looks whether the majority is back.
@@ -21,6 +24,29 @@ pub(super) fn refused(why: Why) -> CallResponse {
 }
 
 impl Calls {
+    pub(super) fn invalid_reason(&self, options: &CallOptions) -> Option<Why> {
+        let Payload { service, key, body, context, duplex, .. } = &options.payload;
+        if key.is_empty() || key.len() > KEY_BYTES_MAX {
+            Some(Why::Invalid("a key has 1 to 1,024 bytes"))
+        } else if body.len() > self.body_bytes_max {
+            Some(Why::Invalid("the body is too long"))
+        } else if *duplex && body.len() > LANE_BODY_BYTES_MAX {
+            Some(Why::Invalid("the opening body of a duplex call has at most 64 KiB"))
+        } else if context.len() > CONTEXT_BYTES_MAX {
+            Some(Why::Invalid("a context has at most 1,024 bytes"))
+        } else if service.len() > SERVICE_BYTES_MAX {
+            Some(Why::Invalid("the name of a service has at most 64 bytes"))
+        } else if self.is_leaving() {
+            Some(Why::Leaving)
+        } else if self.counts.has_at_least(CALLS_MAX) {
+            Some(Why::Overloaded)
+        } else if !service::is_deep() && options.duplex.as_ref().is_some_and(|duplex| !duplex.make()) {
+            Some(Why::Invalid("a duplex call can be made only once"))
+        } else {
+            None
+        }
+    }
+
     fn admits(&self) -> Admits {
         self.majority.as_ref().map_or(Admits::Now, |majority| majority.admits_calls(self.clock.now()))
     }
