@@ -61,16 +61,18 @@ impl<W> Replica<W> {
 
     /// Notes which peers were on another side of a partition. Called once the peers are those of the new view, and the ring is not yet.
     pub(super) fn note_returns(&mut self, retaken: bool) {
-        let mut owners_back = Vec::new();
+        let obeys_majority = self.majority_at.is_some();
+        let has_stopped = obeys_majority && !self.owns_keys();
         for peer in self.peers.values_mut().filter(|peer| peer.apart_since.is_none()) {
             let lost_at = self.gaps.heard_at(peer.process);
-            owners_back.extend(lost_at.filter(|_| !peer.joins).map(|_| peer.process));
-            peer.apart_since = lost_at.or(retaken.then(|| self.trouble.since.unwrap_or(peer.heard_at)));
-        }
-        // This node has stopped for lack of a majority. The side that has gone on knows better which of its members have handed over.
-        if self.majority_at.is_some() && !self.owns_keys() {
-            for process in owners_back {
-                self.gaps.forget_outages_with(process);
+            // What a side without a majority has written alone, it has not acknowledged.
+            let have_both_served = !obeys_majority || !has_stopped && !peer.joins;
+            if have_both_served {
+                peer.apart_since = lost_at.or(retaken.then(|| self.trouble.since.unwrap_or(peer.heard_at)));
+            }
+            // The side that has gone on knows better which of its members have handed over.
+            if has_stopped && lost_at.is_some() && !peer.joins {
+                self.gaps.forget_outages_with(peer.process);
             }
         }
     }
