@@ -84,6 +84,8 @@ struct Generator {
     order: Vec<usize>,
     faults: Vec<(usize, Fault)>,
     cut_off: Vec<usize>,
+    /// Whether some nodes start long after the others, unless a clock is wrong.
+    has_late_nodes: bool,
 }
 
 pub(super) fn generate(seed: u64) -> Scenario {
@@ -95,7 +97,9 @@ pub(super) fn generate(seed: u64) -> Scenario {
     let victims = pick(&mut random, &[0, 1, 1, 2, 2, 3]).min(setup.nodes - 1);
     let kinds = [Empty, Empty, Old, Old, CopiedTwice, Damaged, Damaged, FileRemoved, WasFull];
     let faults = order[..victims].iter().map(|node| (*node, pick(&mut random, &kinds))).collect();
-    let mut generator = Generator { random, setup, steps: Vec::new(), order, faults, cut_off: Vec::new() };
+    let has_late_nodes = percent(&mut random.fork(1), 30);
+    let mut generator =
+        Generator { random, setup, steps: Vec::new(), order, faults, cut_off: Vec::new(), has_late_nodes };
     generator.add_writes();
     let down = generator.add_outage();
     generator.add_recovery(down);
@@ -130,9 +134,10 @@ impl Generator {
         }
         self.steps.push(Step::Write { at, percent: 50 });
         self.add_churn();
+        let may_have_gaps = self.faults.len() + self.cut_off.len() + usize::from(self.has_late_nodes) > 1;
         if percent(&mut self.random, if self.faults.is_empty() { 10 } else { 35 }) {
             self.steps.push(Step::Wait(FORGOTTEN_AFTER));
-        } else if self.faults.len() + self.cut_off.len() > 1 {
+        } else if may_have_gaps {
             self.steps.push(Step::Wait(NOTICED_AFTER));
         }
         for node in copied_twice {
@@ -162,7 +167,7 @@ impl Generator {
             self.steps.push(Step::SetClock { node: pick(&mut self.random, &down), ahead_s });
         } else if !self.cut_off.is_empty() && percent(&mut self.random, 60) {
             late = self.cut_off.clone();
-        } else if self.cut_off.is_empty() && down.len() > 1 && percent(&mut self.random, 30) {
+        } else if self.cut_off.is_empty() && down.len() > 1 && self.has_late_nodes {
             late = down[..down.len().min(self.setup.nodes - 1)].to_vec();
             self.random.shuffle(&mut late);
             late.truncate(1 + self.random.index((late.len() - 1).clamp(1, 2)));

@@ -207,8 +207,8 @@ impl Generator {
     fn size_of(&self, side: &[usize], shape: Shape, sides: usize) -> Size {
         let new_here = self.newcomers.iter().filter(|node| side.contains(node)).count();
         let new_elsewhere = self.newcomers.len() - new_here;
-        let counted_at_worst = (self.running.len() - new_here + self.left + self.dead).max(self.setup.nodes);
-        let counted_at_best = (self.running.len() - new_elsewhere).max(self.setup.nodes);
+        let counted_at_worst = self.running.len() - new_here + self.left + self.dead;
+        let counted_at_best = self.running.len() - new_elsewhere;
         let is_certain = self.newcomers.is_empty() && self.left + self.dead == 0;
         if shape == Shape::Bridge {
             Size::Unknown
