@@ -1,6 +1,6 @@
 //! The `scenarios` command: runs a family of scenarios for a range of seeds, and prints failures and totals.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::ExitCode;
 
@@ -40,7 +40,7 @@ pub struct Summary {
 #[derive(Debug, Serialize)]
 struct Failure {
     seed: u64,
-    /// The first property that did not hold.
+    /// The properties that did not hold, joined by `+`.
     oracle: String,
     violations: Vec<String>,
     steps: Vec<String>,
@@ -72,8 +72,12 @@ impl Summary {
         for (what, count) in report.totals {
             *self.totals.entry(what).or_default() += count;
         }
-        let Some(first) = report.violations.first() else { return };
-        let oracle = format!("{:?}", first.property);
+        if report.violations.is_empty() {
+            return;
+        }
+        let broken: BTreeSet<_> = report.violations.iter().map(|violation| violation.property).collect();
+        let names: Vec<String> = broken.iter().map(|property| format!("{property:?}")).collect();
+        let oracle = names.join("+");
         eprintln!("seed {seed} fails: {oracle}");
         let violations = report.violations.iter().map(ToString::to_string).collect();
         self.failures.push(Failure { seed, oracle, violations, steps: report.steps });
