@@ -37,7 +37,7 @@ impl Key {
 
     /// Whether clients put and delete this key. They only append to most keys, because an overwrite hides earlier losses.
     pub(super) fn is_overwritten(self) -> bool {
-        self.number % 3 == 0
+        self.number.is_multiple_of(3)
     }
 
     pub(super) fn name(self) -> String {
