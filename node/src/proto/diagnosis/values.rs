@@ -79,9 +79,9 @@ impl Situation {
             ),
             nodes => (
                 format!("no values are served yet: the cluster waits for the saved values of {}", names(nodes)),
-                "start these nodes on their volumes, or copy their files into the --save directory of another node and restart that. If \
-                 they run already, their directories are empty or old. `swimring data resume` goes on without them; values that only \
-                 they have are missing then",
+                "start these nodes on their volumes: if they run already, their directories are empty or old. Or copy their files into the \
+                 --save directory of another node, and restart that. To go on without them, run `swimring data resume`; values that \
+                 only they have are missing then",
             ),
         };
         vec![problem(Severity::Error, "awaiting_nodes", &waiting.awaited, text, advice)]

@@ -50,7 +50,7 @@ impl<W> Replica<W> {
     /// What moves, and what is missing.
     pub fn progress(&self) -> Progress {
         let own = self.own_progress();
-        Progress { checking: own.checking + usize::from(!self.barrier.is_passed()), ..own }
+        Progress { checking: own.checking + usize::from(!self.barrier.is_passed() && !self.saving.has_files), ..own }
     }
 
     /// Like [`progress`](Self::progress), without the wait for other stores.
