@@ -30,9 +30,9 @@ const REWRITE_BATCH_BYTES_MIN: usize = 4 << 20;
 
 /// How long the files keep what has moved to other nodes. These have it in memory only at first.
 const KEPT_FOR: Duration = Duration::from_secs(3);
-/// How far the files of a healthy node may lag behind what others know of it. It writes a mark every 20 s, and is suspected some
+/// How far the files of a healthy node may lag behind what others know of it. It writes a mark every 10 s, and is suspected some
 /// seconds after its end.
-const LAG_MAX: Duration = Duration::from_secs(30);
+const LAG_MAX: Duration = Duration::from_secs(20);
 
 /// A span of store time. Saved files, and the process that has read them, have what their node had at any time within it.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

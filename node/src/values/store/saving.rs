@@ -22,7 +22,7 @@ const WRITE_EVERY: Duration = Duration::from_millis(200);
 const BURST_BYTES: usize = 2 << 20;
 const WRITE_EVERY_IN_BURST: Duration = Duration::from_millis(20);
 /// How often an idle store writes a mark. It has to be more often than deletions are forgotten, or its files would count as outdated.
-const MARK_EVERY: Duration = Duration::from_secs(20);
+const MARK_EVERY: Duration = Duration::from_secs(10);
 /// How often a busy store looks whether its files are still there.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Smaller files are not worth a rewrite.
