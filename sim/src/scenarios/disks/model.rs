@@ -91,6 +91,7 @@ impl Model {
         let may_be_refilled = written.was_in_gap && self.has_faults;
         let details = || format!("{read:?} after {written:?}");
         let expires = written.expires.clone().unwrap_or(Duration::MAX..Duration::MAX);
+        let is_complete = !lacks_holders && (read.is_settled || !read.has_gap);
         let is_right = read.found == written.value;
         if written.value.is_none() {
             report.count("deleted values that returned in gaps", usize::from(!is_right && read.is_settled));
@@ -99,7 +100,7 @@ impl Model {
             report.check(Property::ExpiresOnTime, !is_right, details);
         } else if read.time.end >= expires.start {
             // It expires about now.
-        } else if self.has_wrong_clock && written.expires.is_some() && !lacks_holders && read.is_settled {
+        } else if self.has_wrong_clock && written.expires.is_some() && is_complete {
             report.check(Property::ExpiresOnTime, is_right, details);
         } else if written.is_present && read.is_settled {
             report.check(Property::FilesAreUsed, is_right, details);
