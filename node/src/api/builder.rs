@@ -392,7 +392,6 @@ impl Builder {
         state.remind(clock.now(), &mut control);
         let majority = self.majority.map(|expected| {
             control.obey_majority(clock.now(), expected);
-            metrics::observe_majority(false);
             Arc::default()
         });
         control.withhold_keys(clock.now(), withholds_keys);

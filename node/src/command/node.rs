@@ -166,12 +166,7 @@ async fn serve(
     }
     let (builder, front) =
         Front::attach(builder(&args, store.clone(), (&state, journal), (address, ports)), args.front.settings());
-    if args.majority && args.expect < 2 {
-        tracing::warn!(
-            "with --majority, set --expect to the number of nodes: otherwise a single new node is a majority of its own"
-        );
-    }
-    let builder = if args.majority { builder.majority(args.expect) } else { builder };
+    let builder = with_majority(builder, &args);
     let node = builder.start().await.map_err(start_failure)?;
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
     alone::warn_if_unintended(&args, unused);
@@ -205,6 +200,18 @@ async fn serve(
         left = leave(&node, &store, ends, &args) => left,
         () = end_signals.received(signals_left) => Err(Failure(PROBLEM_FOUND, "a second signal ended the node before it had left the cluster".into())),
     }
+}
+
+fn with_majority(builder: Builder, args: &NodeArgs) -> Builder {
+    if !args.majority {
+        return builder;
+    }
+    if args.expect < 2 {
+        tracing::warn!(
+            "with --majority, set --expect to the number of nodes: otherwise a single new node is a majority of its own"
+        );
+    }
+    builder.majority(args.expect)
 }
 
 fn make_state_directory(path: &Path) -> anyhow::Result<()> {

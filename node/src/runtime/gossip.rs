@@ -255,6 +255,9 @@ impl Driver {
                 _ = observe.tick() => {
                     let membership = self.control.membership();
                     metrics::observe_membership(&mut reported, &membership.stats(), membership.roster());
+                    if let Some(majority) = &self.majority {
+                        metrics::observe_majority(majority.has_lease(self.clock.now()));
+                    }
                     metrics::observe_waiting(self.control.waiting().map(|(_, messages)| messages).sum());
                     metrics::observe_connections(Class::Gossip, self.control.peers().len());
                     true

@@ -44,7 +44,7 @@ impl Stores {
         let made = stores.clone();
         let app = move |number, builder: Builder| {
             let store = new();
-            made.0.lock().unwrap().insert(number, store.clone());
+            made.0.lock().expect("nothing panics under the lock").insert(number, store.clone());
             builder.store(store)
         };
         sim.launch(count, app).await;
@@ -53,7 +53,7 @@ impl Stores {
     }
 
     fn of(&self, number: usize) -> Store {
-        self.0.lock().unwrap()[&number].clone()
+        self.0.lock().expect("nothing panics under the lock")[&number].clone()
     }
 }
 

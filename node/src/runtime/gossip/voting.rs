@@ -7,7 +7,6 @@ use swimring_membership::Instant;
 use super::Driver;
 use crate::proto::majority::Majority;
 use crate::runtime::majority::Change;
-use crate::telemetry::metrics;
 
 impl Driver {
     /// Tells the rule which of its votes have reached the disk.
@@ -27,8 +26,7 @@ impl Driver {
             return Duration::MAX;
         };
         let voters = majority.count_voters();
-        let change = state.update(now, lease_until, voters, self.control.may_leave(now));
-        match change {
+        match state.update(now, lease_until, voters, self.control.may_leave(now)) {
             Some(Change::Gained) => tracing::info!(event = "majority", voters, "this node has a majority"),
             Some(Change::Lost) => {
                 tracing::error!(
@@ -39,9 +37,6 @@ impl Driver {
                 self.is_view_outdated = true;
             }
             None => {}
-        }
-        if change.is_some() {
-            metrics::observe_majority(change == Some(Change::Gained));
         }
         // Without keys, the node still answers what is addressed to members, such as the questions of `swimring status`.
         if now < lease_until { lease_until.since(now) } else { Duration::MAX }

@@ -161,8 +161,7 @@ impl<W> Replica<W> {
 
     /// What to tell a store that starts, apart from this node's files.
     pub(crate) fn standing(&self, now: Instant) -> Standing {
-        let mut standing = Standing::default();
-        standing.time = self.time(now);
+        let mut standing = Standing { time: self.time(now), ..Standing::default() };
         standing.addendum.members = Some(self.barrier.members());
         // A store that is just taking its files does not serve yet.
         if !self.saving.has_files {

@@ -95,7 +95,9 @@ fn is_free_of_conflicts(history: &History, key: &KeyHistory<'_>) -> bool {
     let are_all_kept = key.writes.iter().all(|write| write.action == Action::Append && key.shows(write));
     let is_overwritten_on_one_side = |partition: &Partition| {
         let sides: BTreeSet<Option<usize>> = key.writes.iter().map(|write| partition.side_of(write)).collect();
-        sides.len() == 1 && !sides.contains(&None) && key.writes_of(Action::Append).next().is_none()
+        // A write without an answer may reach the other side late, and then counts as a write of that side.
+        let are_all_done = key.writes.iter().all(|write| write.is_done());
+        sides.len() == 1 && !sides.contains(&None) && are_all_done && key.writes_of(Action::Append).next().is_none()
     };
     are_all_kept || history.partitions.iter().any(is_overwritten_on_one_side)
 }
