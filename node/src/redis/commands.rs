@@ -3,6 +3,7 @@
 //! The server splits commands by key, and sends each part to the owner. There, [`run::Database`] runs it.
 
 mod collections;
+pub(crate) mod gaps;
 pub mod glob;
 mod hashes;
 pub mod header;

@@ -13,6 +13,7 @@ use super::background;
 use super::channels::{Channels, Kind, Message};
 use super::lua::{self, Exceeded, Limits};
 use super::service::{Batch, unix_ms};
+use crate::redis::commands::gaps::may_be_missing;
 use crate::redis::commands::reply::Reply;
 use crate::redis::commands::run::{Database, full};
 use crate::redis::commands::split::{self, Command, split};
@@ -179,7 +180,7 @@ impl Script {
             let has_collections = store.has_collections();
             Some(Arc::new(Start { now, place, writer, limits, has_collections, databases: databases.to_vec(), keys }))
         })?;
-        let Some(start) = start else { return Ok(Ok(crate::redis::commands::run::may_be_missing())) };
+        let Some(start) = start else { return Ok(Ok(may_be_missing())) };
         let ran = if is_long {
             let (script, start, channels) = (Arc::clone(self), Arc::clone(&start), Arc::clone(channels));
             let run = move || Running::new(&script, &start, &channels).run(LONG);

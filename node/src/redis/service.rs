@@ -15,9 +15,10 @@ use swimring_ring::KeyHash;
 pub(crate) use self::shared::SharedBatch;
 use super::channels::Channels;
 use super::scripts::Script;
+use crate::redis::commands::gaps::may_be_missing;
 use crate::redis::commands::glob::Pattern;
 use crate::redis::commands::reply::Reply;
-use crate::redis::commands::run::{Database, kind_of, may_be_missing};
+use crate::redis::commands::run::{Database, kind_of};
 use crate::redis::commands::split::Command;
 use crate::redis::commands::table::count_keys;
 use crate::redis::commands::{inline_key, stored_key, tag};
@@ -194,7 +195,7 @@ fn run_all<'a>(
     }
     let (mut last, mut runs, mut count, mut bytes) = (None, false, 0, 0);
     let (before, mut further_clients) = (database.store.worked(), further_clients.iter().peekable());
-    let mut is_refused = false;
+    let mut basis_here = Some(basis);
     let run = |(at, (place, arguments)): (usize, (KeyHash, Few<&[u8]>))| {
         let worked = database.store.worked().wrapping_sub(before);
         if further_clients.next_if_eq(&&at).is_some() || last != Some(place) {
@@ -202,15 +203,13 @@ fn run_all<'a>(
             let has_room = count < COMMANDS_MAX && bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
             let delays_others = is_shared && shared::is_large(database, arguments[1]);
             runs = has_room && !delays_others && database.store.access(place) == Access::Served;
-            if database.store.may_refuse() {
+            if database.store.has_losses() {
                 let of_client = further_clients.peek().map_or(usize::MAX, |next| **next);
-                let mut together = commands.clone().take(of_client).skip(at).take_while(|(other, _)| *other == place);
-                is_refused = together.any(|(_, arguments)| database.is_refused(basis, &arguments));
+                let together = commands.clone().take(of_client).skip(at).take_while(|(other, _)| *other == place);
+                basis_here = database.basis_in_gaps(basis, together.map(|(_, arguments)| arguments));
             }
         }
-        if runs && is_refused {
-            return Some(may_be_missing());
-        }
+        let Some(basis) = basis_here else { return runs.then(may_be_missing) };
         let is_too_much = worked > TOGETHER_WORK_BYTES_MAX || bytes > TOGETHER_ANSWER_BYTES_MAX;
         let run = || if is_too_much { too_much() } else { database.run_on(basis, &arguments) };
         let reply = runs.then(run)?;

@@ -1,9 +1,10 @@
 //! What the gossip thread tells the rest of a node about its majority.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use swimring_membership::Instant;
+use swimring_membership::{Instant, NodeId};
 
 use crate::proto::majority::LEASE;
 
@@ -21,6 +22,8 @@ pub(crate) struct MajorityState {
     lapses: AtomicU64,
     voters: AtomicUsize,
     may_leave: AtomicBool,
+    /// The voters that were no members when the node first had a majority.
+    absent_at_first: OnceLock<Vec<NodeId>>,
 }
 
 /// What becomes of a call for a key.
@@ -70,6 +73,14 @@ impl MajorityState {
     /// How often the node has lost its majority.
     pub(crate) fn lapses(&self) -> u64 {
         self.lapses.load(Ordering::Acquire)
+    }
+
+    pub(super) fn note_absent(&self, voters: Vec<NodeId>) {
+        self.absent_at_first.get_or_init(|| voters);
+    }
+
+    pub(crate) fn absent_at_first(&self) -> &[NodeId] {
+        self.absent_at_first.get().map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn voters(&self) -> usize {

@@ -195,6 +195,7 @@ pub struct Replica<W> {
     /// With the majority rule: when the node was last known to reach a majority, and whether callers wait for a later time.
     majority_at: Option<Instant>,
     needs_majority: bool,
+    absent_voters: Vec<NodeId>,
     /// The groups that have to be checked when gaps close.
     groups_with_guesses: BTreeSet<u16>,
     wakeups: Wakeups<W>,
@@ -245,6 +246,7 @@ impl<W> Replica<W> {
             conflicts: Conflicts::default(),
             majority_at: None,
             needs_majority: false,
+            absent_voters: Vec::new(),
             groups_with_guesses: BTreeSet::new(),
             wakeups: Wakeups::default(),
             merger: None,

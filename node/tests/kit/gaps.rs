@@ -8,7 +8,7 @@ use swimring::test_kit::{self, Sim};
 use swimring::{Builder, Map, MapError, Method, Store, Swimring};
 
 use super::Stores;
-use super::sharing::ask;
+use super::sharing::{ask, ask_together};
 
 const ADD: Method<u64, u64, u64> = Method::new("add");
 const KEYS: usize = 24;
@@ -191,5 +191,41 @@ fn each_key_that_both_sides_have_written_counts_as_one_lost_write() {
         }
         heal(&sim).await;
         assert_eq!((0..4).map(|number| stores.of(number).lost_writes()).sum::<u64>(), KEYS as u64);
+    });
+}
+
+#[test]
+fn the_last_owner_leaves_a_gap_behind() {
+    test_kit::seeds([0]).run(async |sim| {
+        let stores = Stores::start(&sim, 2, Store::default).await;
+        run_on_all(&sim.node(0), &["SET", "KEY", "1"]).await;
+        sim.node(1).cordon(true).await;
+        sim.eventually("n1 has handed over", async || stores.of(1).is_empty()).await;
+        sim.settled().await;
+        sim.leave(0).await;
+        sim.node(1).uncordon().await;
+        sim.settled().await;
+        assert_eq!(stores.of(1).gap_members(), ["n0"]);
+    });
+}
+
+#[test]
+fn a_transaction_that_builds_on_a_missing_value_gives_way_as_a_whole() {
+    test_kit::seeds([0]).run(async |sim| {
+        let node = &sim.start(3, app).await[0];
+        let pairs = || keys().map(|key| [format!("{{{key}}}string"), format!("{{{key}}}hash")]);
+        let write_pairs = async |value: &str| {
+            for [string, hash] in pairs() {
+                ask_together(node, &[&["SET", &string, value], &["HSET", &hash, "field", value]]).await.unwrap();
+            }
+        };
+        write_pairs("before").await;
+        cut(&sim, &[0], &[1, 2]).await;
+        write_pairs("alone").await;
+        heal(&sim).await;
+        for [string, hash] in pairs() {
+            let found = ask_together(node, &[&["GET", &string], &["HGET", &hash, "field"]]).await.unwrap();
+            assert_eq!(found[0], found[1]);
+        }
     });
 }

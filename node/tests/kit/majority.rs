@@ -178,3 +178,18 @@ fn an_operator_lets_the_last_node_go_on_and_it_knows_what_it_lacks() {
         assert!(found.contains(&Ok(Some(1))));
     });
 }
+
+#[test]
+fn a_majority_that_has_restarted_calls_nothing_absent_that_the_third_node_may_have() {
+    test_kit::seeds([9]).run(async |sim| {
+        start(&sim, 3).await;
+        sim.partition(&[0], &[1, 2]);
+        join_all([1, 2].map(|number| sim.restart(number))).await;
+        sim.node(1).ready().await.unwrap();
+        assert_eq!(read_all(&sim.node(1)).await, vec![Err(MapError::MayBeMissing); KEYS as usize]);
+        sim.heal();
+        sim.settled().await;
+        let found = read_all(&sim.node(1)).await;
+        assert!(found.iter().all(Result::is_ok) && found.contains(&Ok(Some(1))), "{found:?}");
+    });
+}

@@ -42,7 +42,8 @@ impl Survey {
         let mut found = self.situation.problems();
         if let Some(lack) = self.lack_of_majority() {
             // A member without a majority is in the phase of a joiner.
-            found.retain(|problem| problem.kind != "joining" || problem.text.contains("no seed"));
+            let has_begun = self.supplements.values().any(|of| of.majority.is_some_and(|majority| majority.voters > 0));
+            found.retain(|problem| problem.kind != "joining" || !has_begun);
             found.insert(0, lack);
         }
         found.extend(self.members_without_rule());
@@ -62,8 +63,8 @@ impl Survey {
         }
         let lost = Vec::from_iter(lost);
         let text = format!("the values of some keys may be missing: they were only at {}", names(&lost));
-        let advice = "bring these members back; until then such keys read as absent, and what is built on that gives way to the real \
-                      values. If the members are lost for good, run `swimring data give-up`";
+        let advice = "bring these members back, with their saved files if they have any. Until then such keys read as absent, or are refused \
+                      with --majority. If the members or their files are lost for good, run `swimring data give-up`";
         Some(problem(Severity::Warning, "gaps", &lost, text, advice))
     }
 

@@ -8,7 +8,6 @@ use swimring_ring::KeyHash;
 use super::number::add;
 use super::parser::number;
 use super::reply::Reply;
-use super::table::count_keys;
 use super::{hashes, inline_key, lists, renames, sets, sorted_sets};
 use crate::values::replica::collection::Kind;
 use crate::values::replica::counter::{COUNTER, Counter, Writer};
@@ -24,11 +23,6 @@ pub const VERSION: &str = "SWIMRING.VERSION";
 
 /// The answer, or the error that ends the command early.
 pub(super) type Answer = Result<Reply, Reply>;
-
-/// The answer for a key in a gap, under the majority rule.
-pub(crate) fn may_be_missing() -> Reply {
-    Reply::Error("CLUSTERDOWN it has not run: the value may be at members that cannot be reached".into())
-}
 
 /// The keys of one database that this node owns at one place of the ring.
 #[derive(Debug)]
@@ -62,20 +56,6 @@ impl<W> Database<'_, W> {
         let upper = name.iter().any(u8::is_ascii_lowercase).then(|| name.to_ascii_uppercase());
         let name = std::str::from_utf8(upper.as_deref().unwrap_or(name)).unwrap_or_default();
         self.dispatch(name, arguments, basis).unwrap_or_else(|error| error)
-    }
-
-    /// Whether the command depends on a value that may be at lost members only, and the majority rule forbids to guess.
-    pub(crate) fn is_refused(&self, basis: Basis, arguments: &[&[u8]]) -> bool {
-        let Some((name, arguments)) = arguments.split_first() else { return false };
-        let name = name.to_ascii_uppercase();
-        let is_option = |word: &&[u8]| {
-            ["NX", "XX", "GET", "KEEPTTL"].iter().any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
-        };
-        let replaces =
-            matches!(&*name, b"SETEX" | b"PSETEX") || name == b"SET" && !arguments.iter().skip(2).any(is_option);
-        let mut keys = arguments.iter().take(count_keys(&name));
-        !(replaces && basis == Basis::Nothing)
-            && keys.any(|key| self.store.refuses(self.place, &inline_key(self.number, key), self.copies))
     }
 
     fn dispatch(&mut self, name: &str, arguments: &[&[u8]], basis: Basis) -> Answer {

@@ -27,7 +27,10 @@ impl Driver {
         };
         let voters = majority.count_voters();
         match state.update(now, lease_until, voters, self.control.may_leave(now)) {
-            Some(Change::Gained) => tracing::info!(event = "majority", voters, "this node has a majority"),
+            Some(Change::Gained) => {
+                tracing::info!(event = "majority", voters, "this node has a majority");
+                state.note_absent(majority.absent_voters(self.control.membership()));
+            }
             Some(Change::Lost) => {
                 tracing::error!(
                     event = "majority_lost",

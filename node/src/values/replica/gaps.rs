@@ -69,6 +69,13 @@ impl ToldOutage {
         Self { rings: vec![ring], lost: BTreeMap::new(), is_over: false, ends_in_s: 0 }
     }
 
+    /// The loss of a member that may have any key, and of which only the id is known.
+    pub(super) fn of_unknown_member(node: NodeId) -> Self {
+        let lost = Lost { name: format!("the node with the id {node}"), life: 0, heard_at: 0 };
+        let ring = vec![(node, 1, None)];
+        Self { rings: vec![ring], lost: [(node, lost)].into(), is_over: true, ends_in_s: LASTS.as_secs() }
+    }
+
     /// When a member was last heard, if it is lost.
     pub(super) fn heard_at(&self, node: NodeId) -> Option<u64> {
         self.lost.get(&node).map(|lost| lost.heard_at)

@@ -51,6 +51,11 @@ impl<W> Replica<W> {
         self.gaps.has_losses() && !self.entries.find(place, key).is_some_and(is_real) && self.gaps.cover(place, copies)
     }
 
+    /// Whether any member is lost. If not, no key is in a gap.
+    pub(crate) fn has_losses(&self) -> bool {
+        self.gaps.has_losses()
+    }
+
     /// The version for a write of this node.
     pub(super) fn version_for(&mut self, now: Instant, place: KeyHash, key: &[u8], copies: u8, basis: Basis) -> u64 {
         if basis == Basis::EarlierValue && self.may_lack(place, key, copies) && is_guess(self.time(now) / DIVISOR) {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use swimring_membership::{Instance, Instant};
+use swimring_membership::{Instance, Instant, NodeId};
 
-use super::gaps::Lost;
+use super::gaps::{Lost, ToldOutage};
+use super::saving::Coverage;
 use super::{Replica, Surroundings};
 
 /// About how long after a crash or a cut the first member is suspected.
@@ -16,6 +17,8 @@ pub(super) struct Trouble {
     has_suspects: bool,
     /// The store time at which they began.
     since: Option<u64>,
+    /// When the store had last heard any peer by the first suspicion. For a lone node, that is the time of the cut.
+    heard_at: u64,
 }
 
 impl Trouble {
@@ -30,6 +33,7 @@ impl<W> Replica<W> {
     pub(crate) fn observe_suspects(&mut self, now: Instant, has_suspects: bool) {
         if has_suspects && !self.trouble.has_suspects {
             self.trouble.since = Some(self.trouble_began(now));
+            self.trouble.heard_at = self.peers.values().map(|peer| peer.heard_at).max().unwrap_or(0);
         }
         self.trouble.has_suspects = has_suspects;
     }
@@ -44,7 +48,11 @@ impl<W> Replica<W> {
         let successors = seen.others.iter().map(|(process, _)| process);
         let is_replaced =
             |process: &&Instance| self.peers.get(&process.node).is_some_and(|peer| peer.process != **process);
-        for node in seen.down.iter().chain(successors.filter(is_replaced)).map(|process| process.node) {
+        let crashed = seen.down.iter().chain(successors.filter(is_replaced)).map(|process| process.node);
+        // A member that leaves while nobody owns keys hands nothing over. If this store has entries, the whole cluster is stopping.
+        let is_in_vain = seen.ring.members().is_empty() && self.entries.is_empty();
+        let has_left = |node: &NodeId| is_in_vain && seen.others.iter().all(|(process, _)| process.node != *node);
+        for node in crashed.chain(self.peers.keys().copied().filter(has_left)) {
             if let Some(peer) = self.peers.get(&node) {
                 let lost =
                     Lost { name: peer.name.clone(), life: peer.process.life, heard_at: peer.heard_at.max(lost_at) };
@@ -59,6 +67,20 @@ impl<W> Replica<W> {
         }
     }
 
+    /// Notes the voters that were absent when the node first had a majority.
+    pub(crate) fn note_absent_voters(&mut self, absent: &[NodeId]) {
+        self.absent_voters = absent.to_vec();
+    }
+
+    /// Called when the store begins to serve, and has heard of no other that does. Absent voters may be cut off, and have any key.
+    /// A store that saves its values knows more from its files.
+    pub(super) fn lose_absent_voters(&mut self, now: Instant) {
+        let Some(seen) = self.surroundings.as_ref().filter(|_| self.saving.coverage == Coverage::ALL) else { return };
+        let absent = self.absent_voters.iter().filter(|node| self.peers.get(node).is_none_or(|peer| peer.joins));
+        let outages = absent.map(|node| ToldOutage::of_unknown_member(*node)).collect();
+        self.gaps.hear(now, &seen.ring, outages);
+    }
+
     /// Notes which peers were on another side of a partition. Called once the peers are those of the new view, and the ring is not yet.
     pub(super) fn note_returns(&mut self, retaken: bool) {
         let obeys_majority = self.majority_at.is_some();
@@ -66,9 +88,9 @@ impl<W> Replica<W> {
         for peer in self.peers.values_mut().filter(|peer| peer.apart_since.is_none()) {
             let lost_at = self.gaps.heard_at(peer.process);
             // What a side without a majority has written alone, it has not acknowledged.
-            let have_both_served = !obeys_majority || !has_stopped && !peer.joins;
-            if have_both_served {
-                peer.apart_since = lost_at.or(retaken.then(|| self.trouble.since.unwrap_or(peer.heard_at)));
+            if !obeys_majority {
+                let cut_at = self.trouble.since.map_or(peer.heard_at, |since| since.max(self.trouble.heard_at));
+                peer.apart_since = lost_at.or(retaken.then_some(cut_at));
             }
             // The side that has gone on knows better which of its members have handed over.
             if has_stopped && lost_at.is_some() && !peer.joins {

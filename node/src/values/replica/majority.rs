@@ -14,14 +14,9 @@ impl<W> Replica<W> {
         self.majority_at = Some(confirmed_at);
     }
 
-    /// False if [`refuses`](Self::refuses) is false for all keys.
-    pub(crate) fn may_refuse(&self) -> bool {
-        self.majority_at.is_some() && self.gaps.has_losses()
-    }
-
     /// Whether operations that depend on the value of a key have to be refused.
     pub(crate) fn refuses(&self, place: KeyHash, key: &[u8], copies: u8) -> bool {
-        self.may_refuse() && self.may_lack(place, key, copies)
+        self.majority_at.is_some() && self.may_lack(place, key, copies)
     }
 
     /// With the rule: the store time at which the node was last known to reach a majority.

@@ -174,6 +174,7 @@ impl<W> Replica<W> {
     pub(super) fn begin_history(&mut self, now: Instant) {
         if self.saving.history.since == 0 {
             self.saving.history.since = self.time(now);
+            self.lose_absent_voters(now);
         }
         if self.saving.coverage == Coverage::NOT_BEGUN {
             self.saving.coverage = Coverage::begun_at(self.time(now));

@@ -87,6 +87,7 @@ impl Store {
         });
         if let Some(majority) = self.majority() {
             replica.note_majority(majority.confirmed_at());
+            replica.note_absent_voters(majority.absent_at_first());
         }
         replica.observe(now, seen);
         replica.observe_suspects(now, view.members().any(|member| member.state == State::Suspect));
