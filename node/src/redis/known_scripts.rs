@@ -14,6 +14,8 @@ use crate::values::encode;
 pub(crate) const SERVICE: &str = "swimring.redis.scripts";
 /// Most bytes of all scripts. Beyond that, all are forgotten, and clients send them again.
 const BYTES_MAX: usize = 16 << 20;
+/// About how much memory a script takes besides its text.
+const OVERHEAD_BYTES: usize = 160;
 
 /// What a node is asked about its scripts.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -57,13 +59,15 @@ impl KnownScripts {
     pub(crate) fn add(&self, text: &Bytes) -> String {
         let name = name_of(text);
         let mut known = self.lock();
-        if known.bytes + text.len() > BYTES_MAX {
+        if known.by_name.contains_key(&name) {
+            return name;
+        }
+        let bytes = OVERHEAD_BYTES + text.len();
+        if known.bytes + bytes > BYTES_MAX {
             *known = Known::default();
         }
-        if !known.by_name.contains_key(&name) {
-            known.bytes += text.len();
-            known.by_name.insert(name.clone(), Bytes::copy_from_slice(text));
-        }
+        known.bytes += bytes;
+        known.by_name.insert(name.clone(), Bytes::copy_from_slice(text));
         name
     }
 
@@ -132,5 +136,15 @@ mod tests {
         assert_eq!(scripts.get(name.to_ascii_uppercase().as_bytes()).as_deref(), Some(&b"return 1"[..]));
         scripts.add(&Bytes::from(vec![0; BYTES_MAX]));
         assert_eq!(scripts.get(name.as_bytes()), None, "too many bytes");
+    }
+
+    #[test]
+    fn a_known_script_that_is_sent_again_displaces_no_other() {
+        let scripts = KnownScripts::default();
+        let long = Bytes::from(vec![b' '; BYTES_MAX / 2 + 1]);
+        scripts.add(&long);
+        let name = scripts.add(&Bytes::from_static(b"return 1"));
+        scripts.add(&long);
+        assert!(scripts.get(name.as_bytes()).is_some());
     }
 }

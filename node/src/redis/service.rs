@@ -14,7 +14,7 @@ use swimring_ring::KeyHash;
 
 pub(crate) use self::shared::SharedBatch;
 use super::channels::Channels;
-use super::scripts::Script;
+use super::scripts::{Runner, Script};
 use crate::redis::commands::gaps::may_be_missing;
 use crate::redis::commands::glob::Pattern;
 use crate::redis::commands::reply::Reply;
@@ -65,7 +65,7 @@ impl<'a> Batch<'a> {
 
 /// The answers to a [`Batch`]. `None`: nothing has run, because a watched key has changed.
 ///
-/// Commands have none, and have not run, if this node does not serve their keys, or if the answers before them are long. The first command always
+/// Commands have none, and have not run, if this node does not serve their keys, if a script has reserved them, or if the answers before them are long. The first command always
 /// has one, except in a [`SharedBatch`].
 pub(crate) type Answers = Option<Vec<Option<Reply>>>;
 
@@ -113,13 +113,14 @@ pub(crate) enum Seen {
 
 /// The service that runs commands.
 pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
+    let runner = Arc::new(Runner::new(store.clone(), channels));
     let answer = move |request: Request| {
-        let (store, channels) = (store.clone(), Arc::clone(&channels));
+        let (store, runner) = (store.clone(), Arc::clone(&runner));
         async move {
             let (batch, unix_ms, further_clients) = Batch::decode(&request.body)?;
-            if let Some(script) = Script::of(&batch, unix_ms, &request.body) {
-                return match Box::pin(script.run(&store, &channels, &request)).await {
-                    Step::Done(answer) => Ok(encode(&Some(vec![Some(answer)]))),
+            if let Some(script) = Script::of(&batch, unix_ms, &request) {
+                return match Box::pin(runner.run(script, &request)).await {
+                    Step::Done(answer) => Ok(answer),
                     Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
                 };
             }
@@ -202,7 +203,8 @@ fn run_all<'a>(
             (last, database.place) = (Some(place), place);
             let has_room = count < COMMANDS_MAX && bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
             let delays_others = is_shared && shared::is_large(database, arguments[1]);
-            runs = has_room && !delays_others && database.store.access(place) == Access::Served;
+            let is_free = database.store.access(place) == Access::Served && !database.store.is_reserved(place);
+            runs = has_room && !delays_others && is_free;
             if database.store.has_losses() {
                 let of_client = further_clients.peek().map_or(usize::MAX, |next| **next);
                 let together = commands.clone().take(of_client).skip(at).take_while(|(other, _)| *other == place);

@@ -74,6 +74,7 @@ mod offers;
 mod peer;
 mod progress;
 mod requests;
+mod reservations;
 pub mod saving;
 mod surroundings;
 #[cfg(test)]
@@ -162,6 +163,8 @@ pub struct Replica<W> {
     /// Changes for whose copies callers wait, by the number of the key.
     pending: ByNumber<Pending<W>>,
     known_holders: KnownHolders,
+    /// Reserved key hashes, and the callers that wait for each.
+    reservations: BTreeMap<KeyHash, Vec<W>>,
     /// Callers that can go on.
     released: Vec<W>,
     requests: BTreeMap<u64, Sent>,
@@ -223,6 +226,7 @@ impl<W> Replica<W> {
             given: BTreeMap::new(),
             pending: ByNumber::default(),
             known_holders: KnownHolders::default(),
+            reservations: BTreeMap::new(),
             released: Vec::new(),
             worked: AtomicUsize::new(0),
             requests: BTreeMap::new(),

@@ -20,6 +20,7 @@ mod lifecycle;
 mod mistakes;
 mod redis;
 mod redis_peer;
+mod redis_scripts;
 mod redis_tls;
 mod refusals;
 mod released;

@@ -4,6 +4,7 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use swimring_membership::codec::{self, Slice};
+use swimring_ring::KEY_BYTES_MAX;
 
 use super::keyed::ask;
 use super::nodes::{NAMES_AT_ONCE_MAX, ask_in_time, is_flush_option};
@@ -72,8 +73,13 @@ pub(super) async fn run(node: &Swimring, name: &str, database: u8, mut command: 
     let Some(keys) = command.get(3..).and_then(|rest| rest.get(..count)) else {
         return Err(Reply::error("Number of keys can't be greater than number of args"));
     };
-    let place = keys.first().map_or(&b"script"[..], |key| tag(key)).to_vec();
-    if keys.iter().any(|key| tag(key) != place) {
+    if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
+        return Err(Reply::error("a key has 1 to 1,024 bytes"));
+    }
+    // Libraries pass their key prefix as a key, and it may be empty.
+    let mut tags = keys.iter().filter(|key| !key.is_empty()).map(|key| tag(key));
+    let place = tags.next().unwrap_or(b"script").to_vec();
+    if tags.any(|tag| tag != place) {
         return Err(Reply::Error("CROSSSLOT Keys in request don't hash to the same slot".into()));
     }
     if name.starts_with("EVALSHA") {

@@ -121,15 +121,20 @@ struct Matcher<'a, S> {
 type Step<T, S> = Result<T, Problem<S>>;
 
 impl<S> Matcher<'_, S> {
-    fn count_step(&mut self) -> Step<(), S> {
-        self.steps += 1;
-        if self.steps.is_multiple_of(STEPS) { Ok((self.go_on)()?) } else { Ok(()) }
+    /// Counts steps, each of which reads about a byte.
+    fn count_steps(&mut self, steps: usize) -> Step<(), S> {
+        self.steps += steps;
+        if self.steps >= STEPS {
+            self.steps = 0;
+            (self.go_on)()?;
+        }
+        Ok(())
     }
 
     /// Matches the pattern from `next` on with the text from `at` on. Returns where the match ends.
     fn run(&mut self, mut at: usize, mut next: usize) -> Step<Option<usize>, S> {
         loop {
-            self.count_step()?;
+            self.count_steps(1)?;
             let pattern = self.pattern;
             match pattern[next..] {
                 [] => return Ok(Some(at)),
@@ -147,6 +152,7 @@ impl<S> Matcher<'_, S> {
                         return Err(Problem::Pattern("missing '[' after '%f' in pattern"));
                     }
                     let end = self.item_end(next + 2)?;
+                    self.count_steps(end - next)?;
                     let byte = |at: Option<usize>| at.and_then(|at| self.text.get(at)).copied().unwrap_or(0);
                     let set = &pattern[next + 2..end];
                     if fits(set, byte(at.checked_sub(1))) || !fits(set, byte(Some(at))) {
@@ -155,19 +161,12 @@ impl<S> Matcher<'_, S> {
                     next = end;
                 }
                 [b'%', digit @ b'0'..=b'9', ..] => {
-                    let group = usize::from(digit - b'0').checked_sub(1).and_then(|number| self.groups.get(number));
-                    match group {
-                        Some(Group::Closed(Capture::Text(first, end)))
-                            if self.text[at..].starts_with(&self.text[*first..*end]) =>
-                        {
-                            (at, next) = (at + end - first, next + 2);
-                        }
-                        Some(Group::Closed(_)) => return Ok(None),
-                        _ => return Err(Problem::Pattern("invalid capture index")),
-                    }
+                    let Some(end) = self.repeated(at, usize::from(digit - b'0'))? else { return Ok(None) };
+                    (at, next) = (end, next + 2);
                 }
                 _ => {
                     let end = self.item_end(next)?;
+                    self.count_steps(end - next)?;
                     match pattern.get(end) {
                         Some(b'?') => {
                             if self.has(at, next..end)
@@ -230,7 +229,7 @@ impl<S> Matcher<'_, S> {
     fn longest(&mut self, at: usize, item: Range<usize>) -> Step<Option<usize>, S> {
         let mut end = at;
         while self.has(end, item.clone()) {
-            self.count_step()?;
+            self.count_steps(item.len())?;
             end += 1;
         }
         loop {
@@ -249,10 +248,23 @@ impl<S> Matcher<'_, S> {
             if let Some(found) = self.nested(at, item.end + 1)? {
                 return Ok(Some(found));
             }
+            self.count_steps(item.len())?;
             if !self.has(at, item.clone()) {
                 return Ok(None);
             }
             at += 1;
+        }
+    }
+
+    /// The end of a text that equals the capture with this number.
+    fn repeated(&mut self, at: usize, number: usize) -> Step<Option<usize>, S> {
+        match number.checked_sub(1).and_then(|index| self.groups.get(index)).copied() {
+            Some(Group::Closed(Capture::Text(first, end))) => {
+                self.count_steps(end - first)?;
+                Ok(self.text[at..].starts_with(&self.text[first..end]).then_some(at + end - first))
+            }
+            Some(Group::Closed(Capture::Position(_))) => Ok(None),
+            _ => Err(Problem::Pattern("invalid capture index")),
         }
     }
 
@@ -263,7 +275,7 @@ impl<S> Matcher<'_, S> {
         }
         let mut pairs = 1;
         for end in at + 1..self.text.len() {
-            self.count_step()?;
+            self.count_steps(1)?;
             let byte = self.text[end];
             if byte == close {
                 pairs -= 1;

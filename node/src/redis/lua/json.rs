@@ -2,7 +2,7 @@
 
 use mlua::{Error, Lua, Table, Value};
 
-use super::Timer;
+use super::meter::{Meter, Output};
 use crate::redis::commands::number::general;
 
 /// How deep values may be nested: in Redis 1,000 levels, for which the stack is too small here.
@@ -30,26 +30,26 @@ fn invalid<T>(reason: impl Into<String>) -> Result<T, Problem> {
 
 /// How a script wants values to be encoded.
 pub(super) struct Encoding<'a> {
-    pub(super) timer: &'a Timer,
+    pub(super) meter: &'a Meter,
     pub(super) depth_max: usize,
     /// What infinity and NaN become: an error (`false`), their names (`true`), or else `null`.
     pub(super) invalid_numbers: Value,
 }
 
 /// Appends a value.
-pub(super) fn encode(how: &Encoding<'_>, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<(), Problem> {
-    how.timer.check_now()?;
+pub(super) fn encode(how: &Encoding<'_>, value: &Value, depth: usize, out: &mut Output) -> Result<(), Problem> {
+    how.meter.check()?;
     match value {
-        Value::Nil | Value::LightUserData(_) => out.extend_from_slice(b"null"),
-        Value::Boolean(value) => out.extend_from_slice(if *value { b"true" } else { b"false" }),
-        Value::Integer(number) => out.extend_from_slice(general(*number as f64, 14).as_bytes()),
+        Value::Nil | Value::LightUserData(_) => out.push(b"null")?,
+        Value::Boolean(value) => out.push(if *value { b"true" } else { b"false" })?,
+        Value::Integer(number) => out.push(general(*number as f64, 14).as_bytes())?,
         Value::Number(number) if !number.is_finite() => match how.invalid_numbers {
             Value::Boolean(false) => return invalid("Cannot serialise number: must not be NaN or Inf"),
-            Value::Boolean(true) => out.extend_from_slice(number.to_string().to_ascii_lowercase().as_bytes()),
-            _ => out.extend_from_slice(b"null"),
+            Value::Boolean(true) => out.push(number.to_string().to_ascii_lowercase().as_bytes())?,
+            _ => out.push(b"null")?,
         },
-        Value::Number(number) => out.extend_from_slice(general(*number, 14).as_bytes()),
-        Value::String(text) => encode_text(&text.as_bytes(), out),
+        Value::Number(number) => out.push(general(*number, 14).as_bytes())?,
+        Value::String(text) => encode_text(&text.as_bytes(), out)?,
         Value::Table(_) if depth >= how.depth_max.min(DEPTH_MAX) => {
             return invalid(format!("Cannot serialise, excessive nesting ({})", depth + 1));
         }
@@ -59,43 +59,43 @@ pub(super) fn encode(how: &Encoding<'_>, value: &Value, depth: usize, out: &mut 
     Ok(())
 }
 
-fn encode_table(how: &Encoding<'_>, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<(), Problem> {
-    if let Some(length) = list_length(how.timer, table)? {
-        out.push(b'[');
+fn encode_table(how: &Encoding<'_>, table: &Table, depth: usize, out: &mut Output) -> Result<(), Problem> {
+    if let Some(length) = list_length(how.meter, table)? {
+        out.push(b"[")?;
         for at in 1..=length {
             if at > 1 {
-                out.push(b',');
+                out.push(b",")?;
             }
             encode(how, &table.raw_get(at)?, depth, out)?;
         }
-        out.push(b']');
+        out.push(b"]")?;
         return Ok(());
     }
-    out.push(b'{');
+    out.push(b"{")?;
     let mut is_first = true;
     for pair in table.pairs::<Value, Value>() {
         let (key, value) = pair?;
         if !std::mem::take(&mut is_first) {
-            out.push(b',');
+            out.push(b",")?;
         }
         match key {
-            Value::String(text) => encode_text(&text.as_bytes(), out),
-            Value::Integer(number) => encode_text(general(number as f64, 14).as_bytes(), out),
-            Value::Number(number) => encode_text(general(number, 14).as_bytes(), out),
+            Value::String(text) => encode_text(&text.as_bytes(), out)?,
+            Value::Integer(number) => encode_text(general(number as f64, 14).as_bytes(), out)?,
+            Value::Number(number) => encode_text(general(number, 14).as_bytes(), out)?,
             _ => return invalid("Cannot serialise table: table key must be a number or string"),
         }
-        out.push(b':');
+        out.push(b":")?;
         encode(how, &value, depth, out)?;
     }
-    out.push(b'}');
+    out.push(b"}")?;
     Ok(())
 }
 
 /// The highest position in a table that has nothing but positions, and at least one.
-fn list_length(timer: &Timer, table: &Table) -> Result<Option<usize>, Problem> {
+fn list_length(meter: &Meter, table: &Table) -> Result<Option<usize>, Problem> {
     let (mut last, mut count) = (0, 0);
     for pair in table.pairs::<Value, Value>() {
-        timer.check()?;
+        meter.check()?;
         match pair?.0 {
             Value::Integer(at) if at > 0 => last = last.max(at as usize),
             _ => return Ok(None),
@@ -108,26 +108,37 @@ fn list_length(timer: &Timer, table: &Table) -> Result<Option<usize>, Problem> {
     Ok((count > 0).then_some(last))
 }
 
-fn encode_text(text: &[u8], out: &mut Vec<u8>) {
-    out.push(b'"');
-    for byte in text {
-        match byte {
-            b'"' | b'\\' | b'/' => out.extend_from_slice(&[b'\\', *byte]),
-            b'\x08' => out.extend_from_slice(b"\\b"),
-            b'\t' => out.extend_from_slice(b"\\t"),
-            b'\n' => out.extend_from_slice(b"\\n"),
-            b'\x0c' => out.extend_from_slice(b"\\f"),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            0..=0x1f | 0x7f => out.extend_from_slice(format!("\\u{byte:04x}").as_bytes()),
-            _ => out.push(*byte),
+fn encode_text(text: &[u8], out: &mut Output) -> mlua::Result<()> {
+    let needs_escape = |byte: &u8| matches!(byte, b'"' | b'\\' | b'/' | 0..=0x1f | 0x7f);
+    out.push(b"\"")?;
+    for part in text.split_inclusive(needs_escape) {
+        match part.split_last() {
+            Some((last, plain)) if needs_escape(last) => {
+                out.push(plain)?;
+                escape(*last, out)?;
+            }
+            _ => out.push(part)?,
         }
     }
-    out.push(b'"');
+    out.push(b"\"")
+}
+
+fn escape(byte: u8, out: &mut Output) -> mlua::Result<()> {
+    let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
+    match byte {
+        b'"' | b'\\' | b'/' => out.push(&[b'\\', byte]),
+        b'\x08' => out.push(b"\\b"),
+        b'\t' => out.push(b"\\t"),
+        b'\n' => out.push(b"\\n"),
+        b'\x0c' => out.push(b"\\f"),
+        b'\r' => out.push(b"\\r"),
+        _ => out.push(&[b'\\', b'u', b'0', b'0', digit(byte >> 4), digit(byte & 15)]),
+    }
 }
 
 /// Reads a text.
-pub(super) fn decode(lua: &Lua, timer: &Timer, text: &[u8], depth_max: usize) -> Result<Value, Problem> {
-    let mut reader = Reader { lua, timer, text, at: 0, depth_max: depth_max.min(DEPTH_MAX) };
+pub(super) fn decode(lua: &Lua, meter: &Meter, text: &[u8], depth_max: usize) -> Result<Value, Problem> {
+    let mut reader = Reader { lua, meter, text, at: 0, depth_max: depth_max.min(DEPTH_MAX) };
     let value = reader.value(0)?;
     match reader.peek() {
         None => Ok(value),
@@ -137,7 +148,7 @@ pub(super) fn decode(lua: &Lua, timer: &Timer, text: &[u8], depth_max: usize) ->
 
 struct Reader<'a> {
     lua: &'a Lua,
-    timer: &'a Timer,
+    meter: &'a Meter,
     text: &'a [u8],
     at: usize,
     depth_max: usize,
@@ -169,7 +180,7 @@ impl Reader<'_> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Value, Problem> {
-        self.timer.check_now()?;
+        self.meter.check()?;
         match self.peek() {
             Some(b'{' | b'[') if depth >= self.depth_max => {
                 let at = self.at + 1;

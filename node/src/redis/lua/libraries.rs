@@ -4,30 +4,21 @@ use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 
-use mlua::chunk::ChunkMode;
-use mlua::{Error, IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value, Variadic};
+use mlua::{IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use super::json::{self, Problem};
-use super::{Exceeded, Timer};
+use super::meter::Meter;
 use crate::redis::commands::REDIS_VERSION;
 use crate::redis::known_scripts::name_of;
 
-/// The longest text that `cjson.encode` makes, in bytes.
-const TEXT_BYTES_MAX: usize = 32 << 20;
-
 /// Adds the functions to those for the prelude.
-pub(super) fn add(lua: &Lua, host: &Table, timer: &Rc<Timer>) -> mlua::Result<()> {
-    let timer_of = |timer: &Rc<Timer>| Rc::clone(timer);
-    let (encoding, decoding) = (timer_of(timer), timer_of(timer));
+pub(super) fn add(lua: &Lua, host: &Table, meter: &Rc<Meter>) -> mlua::Result<()> {
+    let (encoding, decoding) = (Rc::clone(meter), Rc::clone(meter));
     let encode = move |lua: &Lua, (value, depth_max, invalid_numbers): (Value, usize, Value)| {
-        let encoding = json::Encoding { timer: &encoding, depth_max, invalid_numbers };
-        let mut text = Vec::new();
-        returned(lua, json::encode(&encoding, &value, 0, &mut text).map(|()| text), |text| {
-            if text.len() > TEXT_BYTES_MAX {
-                return Err(Error::external(Exceeded::Memory));
-            }
-            lua.create_string(text).map(Value::String)
-        })
+        let encoding = json::Encoding { meter: &encoding, depth_max, invalid_numbers };
+        let mut text = encoding.meter.output();
+        let encoded = json::encode(&encoding, &value, 0, &mut text);
+        returned(lua, encoded, |()| lua.create_string(text.into_bytes()).map(Value::String))
     };
     let decode = move |lua: &Lua, (text, depth_max): (LuaString, usize)| {
         returned(lua, json::decode(lua, &decoding, &text.as_bytes(), depth_max), Ok)
@@ -37,7 +28,6 @@ pub(super) fn add(lua: &Lua, host: &Table, timer: &Rc<Timer>) -> mlua::Result<()
     host.raw_set("depth_max", json::DEPTH_MAX)?;
     host.raw_set("null", Value::NULL)?;
     host.raw_set("sha1hex", lua.create_function(|_, text: LuaString| Ok(name_of(&text.as_bytes())))?)?;
-    host.raw_set("load", lua.create_function(load)?)?;
     host.raw_set("version", REDIS_VERSION.0)?;
     host.raw_set("version_number", REDIS_VERSION.1)?;
     add_random(lua, host)?;
@@ -53,17 +43,6 @@ fn returned<T>(
         Ok(result) => value(result)?.into_lua_multi(lua),
         Err(Problem::Invalid(reason)) => (Value::Nil, reason).into_lua_multi(lua),
         Err(Problem::Stopped(problem)) => Err(problem),
-    }
-}
-
-/// `loadstring`: a function that runs the text, or nil and why there is none.
-fn load(lua: &Lua, (text, environment): (LuaString, Table)) -> mlua::Result<MultiValue> {
-    let text = text.as_bytes();
-    let chunk = lua.load(&*text).set_name("=load").set_mode(ChunkMode::Text);
-    match chunk.set_environment(environment).into_function() {
-        Ok(function) => function.into_lua_multi(lua),
-        Err(Error::SyntaxError { message, .. }) => (Value::Nil, message).into_lua_multi(lua),
-        Err(problem) => Err(problem),
     }
 }
 

@@ -1,10 +1,20 @@
 -- What the scripts of Redis clients find: Lua as Redis has it, without what could harm the node or later scripts.
 --
 -- Runs once in each interpreter. `host` has the functions that are written in Rust. Those that can fail return nil and the reason.
+--
+-- Scripts get a C function of Lua only if it is named here. Its work must be bounded by the memory of its arguments and results, or it must
+-- call a function in each step, which checks the time. All others are written in Lua or Rust.
 
-local host = ...
-local raw_pcall, raw_set, raw_setmetatable, raw_unpack = pcall, rawset, setmetatable, unpack
+local host, load_lists = ...
+local raw_load, raw_pcall, raw_set, raw_setmetatable = load, pcall, rawset, setmetatable
 local error, tostring, type = error, tostring, type
+
+-- The functions of a library that have these names.
+local function take(library, names)
+    local taken = {}
+    for _, name in ipairs(names) do taken[name] = assert(library[name], name) end
+    return taken
+end
 
 -- Tables that no script may change. Scripts see an empty table that passes reads on, so that every write is noticed.
 
@@ -21,7 +31,6 @@ local function lock(table)
 end
 
 closed = lock({})
-getmetatable("").__metatable = closed
 
 local function unlocked(table)
     if locked[table] then error(DENIED, 3) end
@@ -31,10 +40,9 @@ end
 -- Errors. A script cannot catch the end of its time or memory.
 
 local function caught(problem)
-    local reason = problem
-    if type(problem) == "userdata" then reason = host.reason(problem) end
-    if reason == "not enough memory" then reason = nil end
-    return reason or error(problem, 0)
+    if problem == "not enough memory" then error(problem, 0) end
+    if type(problem) ~= "userdata" or problem == host.null then return problem end
+    return host.reason(problem) or error(problem, 0)
 end
 
 local function outcome(is_ok, ...)
@@ -56,10 +64,13 @@ local function checked(...)
     return ...
 end
 
--- Texts. Lua's own search can run for hours, or until the stack is full.
+-- Strings
 
-local text, raw_rep = string, string.rep
+local text = take(string, { "byte", "char", "dump", "format", "len", "lower", "reverse", "sub", "upper" })
+raw_set(getmetatable(""), "__index", text)
+raw_set(getmetatable(""), "__metatable", closed)
 
+function text.rep(subject, count) return host.rep(subject, count) end
 function text.find(...) return checked(host.find(...)) end
 function text.match(...) return checked(host.match(...)) end
 
@@ -100,32 +111,18 @@ function text.gsub(subject, pattern, replacement, most)
     return table.concat(parts), count
 end
 
-function text.rep(subject, count)
-    -- Lua would count to the end.
-    if subject == "" then return "" end
-    return raw_rep(subject, count)
-end
-
 -- Lists
 
-local list, raw_insert, raw_remove, raw_sort = table, table.insert, table.remove, table.sort
-
-function list.insert(table, ...)
-    local position = ...
-    if select("#", ...) > 1 and not (position >= 0) then error("bad argument #2 to 'insert' (position out of bounds)", 2) end
-    return raw_insert(unlocked(table), ...)
-end
-
-function list.remove(table, ...) return raw_remove(unlocked(table), ...) end
-
-local function is_less(one, other) return one < other end
-
-function list.sort(table, comes_first)
-    -- The time is looked at whenever a function is called.
-    return raw_sort(unlocked(table), comes_first or is_less)
-end
+local lists = load_lists(unlocked)
+local list = take(table, { "concat", "foreach", "foreachi", "getn", "maxn", "setn" })
+list.insert, list.remove, list.sort = lists.insert, lists.remove, lists.sort
 
 -- Numbers
+
+local math = take(math, {
+    "abs", "acos", "asin", "atan", "atan2", "ceil", "cos", "cosh", "deg", "exp", "floor", "fmod", "frexp", "huge", "ldexp", "log", "log10",
+    "max", "min", "mod", "modf", "pi", "pow", "rad", "sin", "sinh", "sqrt", "tan", "tanh",
+})
 
 function math.random(low, high)
     local random = host.random()
@@ -150,13 +147,13 @@ local redis = {
 }
 
 function redis.call(...)
-    local answer, reason = run(...)
+    local answer, reason = run({ ... }, select("#", ...))
     if reason then error(failed(reason)) end
     return answer
 end
 
 function redis.pcall(...)
-    local answer, reason = run(...)
+    local answer, reason = run({ ... }, select("#", ...))
     if reason then return failed(reason) end
     return answer
 end
@@ -245,8 +242,8 @@ end
 local globals = {
     _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable, ipairs = ipairs, next = next, pairs = pairs,
     pcall = protected, rawequal = rawequal, rawget = rawget, select = select, tonumber = tonumber, tostring = tostring, type = type,
-    bit = lock(host.bit), cjson = lock(cjson), math = lock(math), redis = lock(redis), string = lock(string),
-    table = lock(table),
+    bit = lock(host.bit), cjson = lock(cjson), math = lock(math), redis = lock(redis), string = lock(text),
+    table = lock(list), unpack = lists.unpack,
 }
 
 function globals.xpcall(body, handler)
@@ -260,21 +257,38 @@ end
 function globals.rawset(table, ...) return raw_set(unlocked(table), ...) end
 function globals.setmetatable(table, ...) return raw_setmetatable(unlocked(table), ...) end
 
-function globals.unpack(table, ...)
-    local first, last = ...
-    if not ((last or #table) - (first or 1) < 8000) then error("too many results to unpack", 2) end
-    return raw_unpack(table, ...)
+-- The compiler gets its text in pieces of this length, and the time is checked for each. Some texts take it quadratic time.
+local PIECE = 1024
+
+-- Returns a function that runs the source, or nil and the reason.
+local function compile(source, name)
+    local from
+    local function read()
+        -- Lua would take a source that begins with an escape character for bytecode.
+        if not from then
+            from = 1
+            return " "
+        end
+        from = from + PIECE
+        return text.sub(source, from - PIECE, from - 1)
+    end
+    local compiled, problem = raw_load(read, name)
+    if not compiled then return nil, caught(problem) end
+    return setfenv(compiled, globals._G)
 end
 
--- Compiles a text.
-function globals.loadstring(text) return host.load(text, globals._G) end
+function globals.loadstring(source)
+    local kind = type(source)
+    if kind ~= "string" and kind ~= "number" then error("bad argument #1 to 'loadstring' (string expected, got " .. kind .. ")", 2) end
+    return compile(source, "=load")
+end
 
 function globals.load(parts)
     local all = {}
     repeat
         all[#all + 1] = parts()
     until (all[#all] or "") == ""
-    return host.load(table.concat(all), globals._G)
+    return compile(table.concat(all), "=load")
 end
 
 local raw_collectgarbage = collectgarbage
@@ -287,16 +301,16 @@ raw_setmetatable(globals, {
     end,
 })
 
--- Runs a script. Returns true and its answer, or false and the error.
-local function execute(script, command)
-    run = command
+-- Runs a script, and returns its answer.
+local function execute(script, keys, arguments, command)
+    globals.KEYS, globals.ARGV, run = keys, arguments, command
     encode_depth, decode_depth, invalid_numbers = host.depth_max, host.depth_max, false
     host.begin()
     local is_ok, answer = raw_pcall(script)
-    if is_ok then return true, answer end
+    if is_ok then return answer end
     answer = caught(answer)
-    if type(answer) == "table" and type(answer.err) == "string" then return false, answer.err end
-    return false, "ERR " .. tostring(answer)
+    if type(answer) == "table" and type(answer.err) == "string" then return failed(answer.err) end
+    return failed("ERR " .. tostring(answer))
 end
 
-return execute, globals
+return compile, execute

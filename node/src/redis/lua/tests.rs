@@ -1,16 +1,24 @@
 //! What scripts can do, and what they cannot.
 
+use std::time::Duration;
+
+use mlua::Variadic;
+
 use super::*;
 
-const LIMITS: Limits = Limits { time: Duration::from_millis(250), memory_bytes: 32 << 20 };
+pub(super) const LIMITS: Limits = Limits { time: Duration::from_millis(250), memory_bytes: 32 << 20 };
 
-fn eval(script: &str) -> Reply {
-    let (keys, arguments) = (["k".into()], ["a".into(), "7".into()]);
-    let answer = run(script.as_bytes(), (&keys, &arguments), LIMITS, |command| match &*command[0] {
-        b"FAIL" => Reply::error("no"),
-        _ => Reply::Array(command.into_iter().map(|word| Reply::text(&*word)).collect()),
-    });
-    answer.unwrap_or_else(Reply::error)
+pub(super) fn eval(script: &str) -> Reply {
+    eval_with(script, &["a".into(), "7".into()], LIMITS).unwrap_or_else(Reply::error)
+}
+
+/// Commands answer with their own words.
+pub(super) fn eval_with(script: &str, arguments: &[Bytes], limits: Limits) -> Result<Reply, Exceeded> {
+    let invocation = Invocation { source: script.as_bytes(), keys: &["k".into()], arguments };
+    run(Interpreter::Shared, invocation, limits, |command| match &*command[0] {
+        b"FAIL" => Ok(Reply::error("no")),
+        _ => Ok(Reply::Array(command.into_iter().map(|word| Reply::text(&*word)).collect())),
+    })
 }
 
 #[test]
@@ -48,6 +56,7 @@ fn errors_are_those_of_redis() {
     let texts = [
         ("local ok, why = pcall(redis.call, 'FAIL') return { tostring(ok), why }", ["false", "ERR no"]),
         ("local ok, why = pcall(error, 'x') return { tostring(ok), why }", ["false", "x"]),
+        ("local ok, why = pcall(error) return { tostring(ok), tostring(why) }", ["false", "nil"]),
         ("return { type(redis.pcall('FAIL')), redis.pcall('FAIL').err }", ["table", "ERR no"]),
         ("return { select(2, xpcall(function() error('x', 0) end, function(why) return why, 'y' end)) }", ["x", "y"]),
     ];
@@ -211,7 +220,7 @@ fn scripts_find_what_lua_finds() {
         let expected: String =
             expected.call(arguments.map(str::to_owned).to_vec().into_iter().collect::<Variadic<_>>()).unwrap();
         let given = arguments.map(|argument| Bytes::copy_from_slice(argument.as_bytes()));
-        let found = run(script.as_bytes(), (&[], &given), LIMITS, |_| Reply::Null);
+        let found = eval_with(&script, &given, LIMITS);
         assert_eq!(found, Ok(Reply::text(&*expected)), "{arguments:?}: {expected}");
     }
 }

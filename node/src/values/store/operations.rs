@@ -17,6 +17,8 @@ use crate::values::replica::Access;
 pub(crate) enum Mode {
     /// At the owner.
     Normal,
+    /// At the owner, for the caller that has reserved the key hash.
+    Reserved,
     /// Here, whoever the owner is.
     Anywhere,
 }
@@ -33,8 +35,8 @@ pub(crate) enum Step<T> {
 pub(crate) enum Retry {
     /// The key belongs to another node.
     Elsewhere,
-    /// This node does not serve the key yet.
-    Claiming(oneshot::Receiver<()>),
+    /// This node does not serve the key yet, or another operation has reserved it.
+    Waiting(oneshot::Receiver<()>),
     /// Another operation has changed a key since it was read.
     Changed,
 }
@@ -102,7 +104,7 @@ impl Store {
             };
             match retry {
                 Retry::Elsewhere => return Step::Elsewhere,
-                Retry::Claiming(served) => _ = served.await,
+                Retry::Waiting(served) => _ = served.await,
                 // Lets the deadline of the call end the attempts.
                 Retry::Changed => tokio::task::coop::consume_budget().await,
             }
@@ -168,7 +170,12 @@ impl Store {
             Access::Claiming if mode != Mode::Anywhere => {
                 let (caller, served) = caller();
                 replica.await_claim(request.hash, caller);
-                Err(Retry::Claiming(served))
+                Err(Retry::Waiting(served))
+            }
+            Access::Served if mode == Mode::Normal && replica.is_reserved(request.hash) => {
+                let (caller, free) = caller();
+                replica.await_end_of_reservation(request.hash, caller);
+                Err(Retry::Waiting(free))
             }
             _ => Ok((operation(replica, now), Copied::of(self, replica, keys))),
         };
