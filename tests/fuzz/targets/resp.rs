@@ -1,4 +1,4 @@
-//! What a Redis client may send: it is read in the same way however it arrives, and no command panics.
+//! What a Redis client may send: it is read in the same way however it arrives.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
