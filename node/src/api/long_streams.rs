@@ -60,8 +60,8 @@ impl Swimring {
     /// Opens a stream of bytes in both directions, without a deadline. The other node accepts it only if it owns the key.
     ///
     /// # Errors
-    /// Why no stream was opened in time. [`Why::Overloaded`] if this node has [`LONG_STREAMS_MAX`](crate::LONG_STREAMS_MAX) (512) open
-    /// to that node, or 4,096 in all.
+    /// Why no stream was opened in time. [`Why::Overloaded`] if this node has [`LONG_STREAMS_MAX`](crate::LONG_STREAMS_MAX) (32,768) open
+    /// to that node, or 65,536 in all.
     pub async fn open_stream(&self, request: StreamRequest) -> Result<LongStream, Why> {
         let StreamRequest { service, key, at, timeout, idle, drain } = request;
         if !(1..=KEY_BYTES_MAX).contains(&key.len()) || service.len() > SERVICE_BYTES_MAX {

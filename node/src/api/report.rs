@@ -112,7 +112,7 @@ impl Swimring {
             authority,
             trusts,
             findings: journal.problems(),
-            connections: client_places::counts(),
+            connections: client_places::counts().into_iter().chain(self.0.calls.long_stream_counts()).collect(),
             ..Report::of_others(&view, &ports)
         };
         if question.beliefs {

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Phase, State};
 
-use super::report::{ConnectionCounts, DataCounts, FILES, Report};
+use super::report::{DataCounts, Report};
 
 mod applications;
+mod limits;
 mod majority;
 mod memory;
 mod releases;
@@ -173,6 +174,7 @@ impl Situation {
             Self::broken_paths,
             Self::lost_values,
             Self::connections,
+            Self::full_applications,
             Self::clocks,
             Self::certificates,
             Self::views,
@@ -476,22 +478,6 @@ impl Situation {
         vec![problem(Severity::Error, "missing", [""; 0], text, "start the others, or change --expect")]
     }
 
-    fn connections(&self) -> Vec<Problem> {
-        let all = self.reports().flat_map(|(name, report)| report.connections.iter().map(move |counts| (name, counts)));
-        let full = all.filter(|(_, counts)| counts.open as f64 >= counts.max as f64 * NEARLY_FULL);
-        let found = full.map(|(name, ConnectionCounts { clients, open, max })| {
-            let (text, advice) = if clients == FILES {
-                let text = format!("{name} accepts no more connections: it may not open more than {max} files");
-                (text, "raise its limit of open files: LimitNOFILE in systemd, or ulimit -n")
-            } else {
-                let text = format!("{name} runs out of connections for {clients} clients: {open} of {max} are in use");
-                (text, "let clients share connections in pools and close idle ones, and spread them over all members")
-            };
-            problem(Severity::Warning, "connections", [name], text, advice)
-        });
-        found.collect()
-    }
-
     /// A node with a more patient preset than the others learns too late that they have declared it dead.
     fn presets(&self) -> Vec<Problem> {
         let mut periods: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
@@ -762,6 +748,7 @@ mod tests {
 
     #[test]
     fn connections_that_run_out_are_named() {
+        use crate::proto::report::{ConnectionCounts, FILES, LONG_STREAMS};
         let used = |clients: &str, open| {
             after(|all: &mut Situation| {
                 let counts = ConnectionCounts { clients: clients.into(), open, max: 1_000 };
@@ -771,6 +758,8 @@ mod tests {
         assert!(used("Redis", 500).starts_with("all well"));
         assert_eq!(used("Redis", 990), "b runs out of connections for Redis clients: 990 of 1000 are in use");
         assert_eq!(used(FILES, 1_000), "b accepts no more connections: it may not open more than 1000 files");
+        assert_eq!(used(FILES, 950), "b runs out of files: 950 of 1000 are open");
+        assert_eq!(used(LONG_STREAMS, 950), "b runs out of long streams between nodes: 950 of 1000 are in use");
     }
 
     #[test]

@@ -119,6 +119,9 @@ pub struct FrontReport {
     pub problem: Option<String>,
     /// The requests that the application runs for this member's clients, and the connections that other members have to it.
     pub running: usize,
+    /// The limit of `running`. `None`: it has no application, or runs 0.1.2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub running_max: Option<usize>,
     /// The requests of its clients since its start that an instance has answered.
     pub answered: u64,
     /// Those that were at fault themselves.
@@ -152,7 +155,7 @@ pub struct Unreachable {
 #[serde(default)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct ConnectionCounts {
-    /// Whose they are: `HTTP` or `Redis`. [`FILES`] if the process cannot open any more files.
+    /// Whose they are: `HTTP` or `Redis`. [`FILES`] stands for the open files of the process, and [`LONG_STREAMS`] for streams between nodes.
     pub clients: String,
     /// How many are open.
     pub open: usize,
@@ -162,6 +165,8 @@ pub struct ConnectionCounts {
 
 /// Stands for open files in [`ConnectionCounts::clients`].
 pub const FILES: &str = "files";
+/// Stands for long streams in [`ConnectionCounts::clients`]. The counts are those of the limit that is closest to being reached.
+pub const LONG_STREAMS: &str = "long streams";
 
 /// The calls that a member has made since its start, and those that it runs for others now.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -29,19 +29,27 @@ pub fn open(clients: &'static str, max: usize) -> Arc<Semaphore> {
     free
 }
 
-/// The listeners that have more than half of their places taken now. Also says if this process cannot open any more files.
+/// The listeners that have more than half of their places taken now. The same for the files of this process.
 pub(crate) fn counts() -> Vec<ConnectionCounts> {
     let listeners = LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
     let counts = listeners.iter().filter_map(|Places { clients, max, free }| {
         let open = max - free.upgrade()?.available_permits();
         (open > max / 2).then(|| ConnectionCounts { clients: (*clients).into(), open, max: *max })
     });
+    counts.chain(files()).collect()
+}
+
+/// The open files of this process, if they are more than half of its limit.
+fn files() -> Option<ConnectionCounts> {
+    let max = usize::try_from(getrlimit(Resource::Nofile).current?).ok()?;
     let has_no_file = |problem: std::io::Error| Errno::from_io_error(&problem) == Some(Errno::MFILE);
-    let files = File::open("/dev/null").is_err_and(has_no_file).then(|| {
-        let max = getrlimit(Resource::Nofile).current.and_then(|max| usize::try_from(max).ok()).unwrap_or(usize::MAX);
-        ConnectionCounts { clients: FILES.into(), open: max, max }
-    });
-    counts.chain(files).collect()
+    let open = if File::open("/dev/null").is_err_and(has_no_file) {
+        max
+    } else {
+        // Since Linux 6.2, the size of this directory is the number of its entries. Listing them would take milliseconds.
+        std::fs::metadata("/proc/self/fd").ok()?.len() as usize
+    };
+    (open > max / 2).then(|| ConnectionCounts { clients: FILES.into(), open, max })
 }
 
 #[cfg(test)]

@@ -302,10 +302,10 @@ fn transport(class: Class, idle: IdleTimeouts) -> TransportConfig {
         }
         Class::Calls => {
             config.max_idle_timeout(Some(timeout(idle.calls)));
-            // The first long stream of a connection raises them.
+            // Long streams raise them.
             let limits = ConnectionLimits::with_long_streams(0);
             config.max_concurrent_bidi_streams(int(limits.bidirectional_streams)).max_concurrent_uni_streams(int(16));
-            config.stream_receive_window(int(STREAM_WINDOW)).receive_window(int(limits.receive_window));
+            config.stream_receive_window(int(STREAM_WINDOW)).receive_window(limits.receive_window());
             config.send_window(limits.send_window);
             // A handler may run for longer than a connection may be silent.
             config.keep_alive_interval(Some(calls_interval(idle.calls)));

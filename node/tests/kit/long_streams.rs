@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::{join_all, try_join_all};
 use swimring::forwarder::wire::Refusal;
 use swimring::streaming::Cut;
 use swimring::test_kit::{self, Sim};
 use swimring::{Builder, CallRequest, LONG_STREAMS_MAX, LongStream, Request, StreamRequest, Why, handler};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -122,12 +123,24 @@ fn a_stream_is_cut_off_if_it_does_not_end_in_time_or_its_node_dies() {
 }
 
 #[test]
+fn thousands_of_streams_open_at_once_and_those_that_are_not_read_leave_the_others_alone() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(2, app).await;
+        let request = to(&sim, 1).1;
+        let mut streams = try_join_all((0..2_000).map(|_| nodes[0].open_stream(request.clone()))).await.unwrap();
+        let (unread, others) = streams.split_first_mut().unwrap();
+        assert!(timeout(10 * SECOND, unread.writer.write(vec![0; 16 << 20])).await.is_err());
+        assert!(join_all(others.iter_mut().map(echoes)).await.iter().all(|has_echoed| *has_echoed));
+    });
+}
+
+#[test]
 fn streams_have_a_limit_that_leaves_calls_alone() {
     test_kit::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;
         let ((key, request), mut streams) = (to(&sim, 1), Vec::new());
-        for _ in 0..LONG_STREAMS_MAX {
-            streams.push(nodes[0].open_stream(request.clone()).await.unwrap());
+        while streams.len() < LONG_STREAMS_MAX {
+            streams.extend(try_join_all((0..256).map(|_| nodes[0].open_stream(request.clone()))).await.unwrap());
         }
         assert_eq!(nodes[0].open_stream(request.clone()).await.err(), Some(Why::Overloaded));
         assert!(nodes[0].call(CallRequest::new("echo", key, "").duplex().0).await.into_result().is_ok());

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use self::pump::{Pump, Transport};
 use super::Calls;
 use super::connections::Lane;
+use crate::proto::report::{ConnectionCounts, LONG_STREAMS};
 use crate::runtime::publisher::Published;
 use crate::runtime::streaming::{LongStream, body};
 use crate::telemetry::metrics;
@@ -29,7 +30,9 @@ use crate::transport::stream_limits::{ConnectionLimits, LONG_STREAMS_MAX};
 mod pump;
 
 /// Most long streams that a node has opened, and most that it has accepted.
-const OF_NODE_MAX: usize = 4_096;
+const OF_NODE_MAX: usize = 65_536;
+/// The first long stream of a connection raises its limits to so many.
+const ALLOWED_MIN: usize = 512;
 /// The buffer between two ends in one process, in bytes.
 const LOCAL_BUFFER_BYTES: usize = 64 << 10;
 /// The first and the longest pause between two attempts to open a stream.
@@ -63,16 +66,37 @@ pub(super) struct Places {
     opened: Arc<Semaphore>,
     accepted: Arc<Semaphore>,
     max: usize,
+    /// The most streams that were open in one direction.
+    peak: AtomicUsize,
 }
 
 impl Places {
     pub(super) fn new(max: usize) -> Self {
-        Self { opened: Arc::new(Semaphore::new(max)), accepted: Arc::new(Semaphore::new(max)), max }
+        let places = || Arc::new(Semaphore::new(max));
+        Self { opened: places(), accepted: places(), max, peak: AtomicUsize::new(0) }
     }
 
     /// How many streams this node has opened, and how many it has accepted.
     pub(super) fn in_use(&self) -> [usize; 2] {
         [&self.opened, &self.accepted].map(|places| self.max - places.available_permits())
+    }
+
+    /// The number of streams in the busier direction.
+    fn most_in_use(&self) -> usize {
+        let [opened, accepted] = self.in_use();
+        opened.max(accepted)
+    }
+
+    /// Raises the limits of a connection of this link to at least twice its streams. quinn keeps memory for each allowed stream, and most
+    /// connections need few or none.
+    fn raise_limits(&self, connection: &Connection) {
+        let in_use = self.most_in_use();
+        let peak = self.peak.fetch_max(in_use, Ordering::Relaxed).max(in_use);
+        let allowed = (2 * peak).next_power_of_two().clamp(ALLOWED_MIN, LONG_STREAMS_MAX);
+        let limits = ConnectionLimits::with_long_streams(allowed);
+        connection.set_max_concurrent_bi_streams(limits.bidirectional_streams.into());
+        connection.set_receive_window(limits.receive_window());
+        connection.set_send_window(limits.send_window);
     }
 }
 
@@ -102,6 +126,15 @@ impl LongStreams {
 }
 
 impl Calls {
+    /// The limit of the node or of a link that has the fewest free places, if more than half of it is in use.
+    pub(crate) fn long_stream_counts(&self) -> Option<ConnectionCounts> {
+        let counts = |places: &Places| (places.most_in_use(), places.max);
+        let of_links = self.links.iter().map(|link| counts(&link.long_streams));
+        let busy = of_links.chain([counts(&self.long_streams.places)]).filter(|(open, max)| *open > max / 2);
+        let (open, max) = busy.min_by_key(|(open, max)| max - open)?;
+        Some(ConnectionCounts { clients: LONG_STREAMS.into(), open, max })
+    }
+
     /// Opens a stream to the owner of its key, or to the member `at`. Tries again while keys move or connections are made.
     pub(crate) async fn open_stream(
         self: &Arc<Self>,
@@ -172,7 +205,8 @@ impl Calls {
         let connection = self.conns.get(&conn)?.0.clone();
         let (mut send, recv) = connection.open_bi().await.ok()?;
         send.write_all(&header.encode()).await.ok()?;
-        Some(over_quic(&connection, send, recv))
+        link.long_streams.raise_limits(&connection);
+        Some(over_quic(send, recv))
     }
 
     /// Answers the header of a stream, and starts its handler.
@@ -237,14 +271,10 @@ impl Calls {
 
 /// Accepts a long stream of the peer.
 pub(super) async fn on_long_stream(lane: &Lane, header: StreamHeader<'_>, send: SendStream, recv: RecvStream) {
-    lane.calls.accept_stream(header, lane.from, over_quic(&lane.connection, send, recv)).await;
+    lane.link.long_streams.raise_limits(&lane.connection);
+    lane.calls.accept_stream(header, lane.from, over_quic(send, recv)).await;
 }
 
-/// Also raises the limits of the connection. Most connections never need that, and quinn keeps memory for each allowed stream.
-fn over_quic(connection: &Connection, send: SendStream, recv: RecvStream) -> Transport {
-    let limits = ConnectionLimits::with_long_streams(LONG_STREAMS_MAX);
-    connection.set_max_concurrent_bi_streams(limits.bidirectional_streams.into());
-    connection.set_receive_window(limits.receive_window.into());
-    connection.set_send_window(limits.send_window);
+fn over_quic(send: SendStream, recv: RecvStream) -> Transport {
     Transport { send: Box::new(send), recv: Box::new(recv) }
 }
