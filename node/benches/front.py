@@ -1,15 +1,17 @@
 #!/usr/bin/env python3
 """The front door beside nginx and HAProxy, before a server that answers at once; and what clients that misbehave cost a node.
 
-    cargo build --release && node/benches/front.py target/release/swimring [--rounds N] [--only speed strain idle]
+    cargo build --release && node/benches/front.py target/release/swimring [--rounds N] [--only speed strain sockets idle]
 
 Needs Linux; `speed` also needs wrk, nginx and haproxy. Each round measures all in turn; the figures are medians.
-`strain` takes a minute and a half. `idle` takes six, and runs only if it is named.
+`strain` takes a minute and a half. `sockets` needs a limit of 11,000 open files. `idle` takes six, and runs only if it is named.
 """
 import argparse
+import asyncio
 import contextlib
 import http.client
 import json
+import multiprocessing
 import os
 import re
 import resource
@@ -22,6 +24,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 CONNECTIONS, IDLE_CONNECTIONS, IDLE_SECONDS = 64, 10_000, 360
+SOCKETS = 10_000
 
 NGINX = """daemon off; pid {name}.pid; worker_processes {workers}; events {{ worker_connections 4096; }}
 http {{
@@ -288,6 +291,83 @@ def strain(site):
         waiting.result()
 
 
+def serve_sockets(server):
+    """An application that answers requests, and each ping on a WebSocket, without a thread for each connection."""
+
+    class Connection(asyncio.Protocol):
+        def connection_made(self, transport):
+            self.transport = transport
+
+        def data_received(self, data):
+            if data.startswith(b"GET /socket"):
+                self.transport.write(b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n")
+            elif data.startswith(b"GET"):
+                self.transport.write(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok")
+            else:
+                self.transport.write(b"\x8a\x00")
+
+    async def serve():
+        await (await asyncio.get_running_loop().create_server(Connection, sock=server, backlog=1024)).serve_forever()
+
+    asyncio.run(serve())
+
+
+def measure_requests(port, pipe):
+    """Sends a request every 10 ms. Answers each message on the pipe with the latencies since the last one, in milliseconds."""
+    client, latencies = http.client.HTTPConnection("127.0.0.1", port), []
+    while True:
+        since = time.monotonic()
+        client.request("GET", "/")
+        assert client.getresponse().read() == b"ok"
+        latencies.append((time.monotonic() - since) * 1e3)
+        if pipe.poll(0.01):
+            pipe.recv()
+            pipe.send(sorted(latencies))
+            latencies = []
+
+
+def sockets(site):
+    """10,000 WebSockets across one hop. The application and the client with the other requests have processes of their own."""
+
+    def start(function, *arguments):
+        process = multiprocessing.get_context("fork").Process(target=function, args=arguments)
+        process.start()
+        site.callback(process.terminate)
+
+    def report(phase):
+        pipe.send(None)
+        latencies = pipe.recv()
+        median, p99 = statistics.median(latencies), latencies[len(latencies) * 99 // 100]
+        requests = f"median {median:.1f} ms, p99 {p99:.1f} ms, at most {latencies[-1]:.0f} ms"
+        print(f"{phase:<42} {mebibytes(nodes, 'VmRSS'):>10} MiB; other requests: {requests}", flush=True)
+
+    server = socket.create_server(("127.0.0.1", 0))
+    start(serve_sockets, server)
+    port, nodes = site.nodes(server.getsockname()[1])["hop"]
+    pipe, other_end = multiprocessing.Pipe()
+    start(measure_requests, port, other_end)
+    other_end.close()
+    time.sleep(5)
+    report("no WebSockets")
+
+    since, clients = time.monotonic(), []
+    while len(clients) < SOCKETS:
+        batch = [connect(port, b"GET /socket HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n") for _ in range(50)]
+        assert all(b" 101 " in client.recv(4096) for client in batch), f"a WebSocket was refused after {len(clients)}"
+        clients += batch
+    report(f"{SOCKETS:,} open within {time.monotonic() - since:.1f} s")
+    time.sleep(5)
+    report("all are idle")
+
+    since = time.monotonic()
+    for first in range(0, SOCKETS, 10):
+        time.sleep(max(0, since + 5 * first / SOCKETS - time.monotonic()))
+        for client in clients[first : first + 10]:
+            client.sendall(b"\x89\x80mask")
+    assert all(client.recv(4096) == b"\x8a\x00" for client in clients), "a WebSocket was closed"
+    report(f"each answers a ping, all within {time.monotonic() - since:.1f} s")
+
+
 def idle(site):
     port, _ = site.nodes(start_application())["hop"]
     with connect(port, b"GET /socket HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n") as client:
@@ -299,12 +379,12 @@ def idle(site):
 
 
 def main():
-    parts = {part.__name__: part for part in [speed, strain, idle]}
+    parts = {part.__name__: part for part in [speed, strain, sockets, idle]}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", type=os.path.abspath)
     parser.add_argument("--nginx", default="nginx")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--only", choices=parts, nargs="+", default=["speed", "strain"])
+    parser.add_argument("--only", choices=parts, nargs="+", default=["speed", "strain", "sockets"])
     arguments = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     for name in arguments.only:

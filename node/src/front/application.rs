@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_io_timeout::TimeoutStream;
 
 use super::counts;
+use super::early_answers::ReadToEnd;
 use super::settings::{AppAddress, FrontSettings, HealthPath};
 use crate::Swimring;
 
@@ -32,6 +33,11 @@ const FAILURES_MAX: u32 = 2;
 const SESSIONS_STAY_FOR: Duration = Duration::from_secs(30);
 /// How often a node that leaves looks whether the application has finished.
 const DRAIN_LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// How much of a limit WebSockets and event streams may fill. They keep their places, so an eighth is reserved for other requests.
+pub(super) fn lasting_share(max: usize) -> usize {
+    (max - max.div_ceil(8)).max(1)
+}
 
 /// Whether an instance takes requests.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -73,7 +79,7 @@ pub(super) struct Application {
     health: watch::Sender<(Health, String)>,
     /// The requests of this node's clients, and the connections of other nodes.
     running: AtomicUsize,
-    running_max: usize,
+    pub(super) running_max: usize,
     /// When it last passed a check.
     last_well: Mutex<Option<Instant>>,
     /// How long it may read nothing of a request.
@@ -117,14 +123,15 @@ impl Application {
         self.running.load(Relaxed)
     }
 
-    /// Takes one more request, or connection of another node.
-    pub(super) fn admit(self: &Arc<Self>, has_session: bool) -> Result<Admitted, Unavailable> {
+    /// Takes one more request, or connection of another node. `is_lasting`: it is for a WebSocket or an event stream.
+    pub(super) fn admit(self: &Arc<Self>, has_session: bool, is_lasting: bool) -> Result<Admitted, Unavailable> {
+        let running_max = if is_lasting { lasting_share(self.running_max) } else { self.running_max };
         // Counted first, so that a drain that begins now waits for it.
         let (before, admitted) = (self.running.fetch_add(1, Relaxed), Admitted(Arc::clone(self)));
         match &*self.health.borrow() {
-            (Health::Well, _) if before < self.running_max => Ok(admitted),
+            (Health::Well, _) if before < running_max => Ok(admitted),
             (Health::Well, _) => Err(Unavailable::Busy),
-            (Health::Ill, _) if has_session && before < self.running_max && self.was_well_lately() => Ok(admitted),
+            (Health::Ill, _) if has_session && before < running_max && self.was_well_lately() => Ok(admitted),
             // The first check is not over, and the sessions of this instance may well be there.
             (Health::Ill, why) if why.is_empty() => Err(Unavailable::Busy),
             _ => Err(Unavailable::Refuses),
@@ -136,11 +143,11 @@ impl Application {
     }
 
     /// Opens a connection. If it is refused, the application is ill at once.
-    pub(super) async fn connect(&self) -> Result<Pin<Box<TimeoutStream<TcpStream>>>, Unavailable> {
+    pub(super) async fn connect(&self) -> Result<ReadToEnd<Pin<Box<TimeoutStream<TcpStream>>>>, Unavailable> {
         let limited = |stream| {
             let mut stream = TimeoutStream::new(stream);
             stream.set_write_timeout(Some(self.write_timeout));
-            Box::pin(stream)
+            ReadToEnd::new(Box::pin(stream))
         };
         self.open().await.map(limited).map_err(|problem| {
             if problem.kind() != ErrorKind::ConnectionRefused {

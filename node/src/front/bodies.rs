@@ -1,19 +1,23 @@
 //! Bodies on their way through the door, piece by piece. One that was cut off never ends as if it were complete.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::Request;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
+use hyper::{HeaderMap, Method, Request};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::connections::Lease;
-use super::fields::tells_of_client;
+use super::endings::Ending;
+use super::fields::{has_type, tells_of_client};
 use super::guarded::Running;
+use super::http2;
 use super::pages::Problem;
 
 /// How long a client may send nothing of its body. Each byte gives it some of that time back, so it has to send 250 bytes a second.
@@ -21,9 +25,15 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 const TIME_PER_BYTE: Duration = Duration::from_millis(4);
 /// How long the body of a request with `Expect` waits for the instance to ask for it. Some never do.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Most bytes of a body that are read before an instance gets the request.
+const AHEAD_BYTES_MAX: usize = 64 << 10;
+/// The types of bodies that are no streams, even without a length.
+const FORMS: [&str; 2] = ["application/x-www-form-urlencoded", "multipart/form-data"];
+/// How long an HTTP/2 request without a length waits for its first byte. Some clients end an empty body in a frame of its own.
+const EMPTY_BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
-type Wait = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
-type Piece = Option<Result<Frame<Bytes>, Cut>>;
+pub(super) type Wait = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
+pub(super) type Piece = Option<Result<Frame<Bytes>, Cut>>;
 
 /// A body has ended early.
 #[derive(Debug, thiserror::Error)]
@@ -57,6 +67,10 @@ impl std::fmt::Debug for Upload {
 
 struct Uploading {
     body: Incoming,
+    /// The data that was read ahead.
+    ahead: Vec<u8>,
+    /// What followed that data, if it was read too: trailers, an error or the end.
+    after: Option<Piece>,
     /// Reading the body would tell the client to send it.
     held_back: Option<Wait>,
     may_pause: bool,
@@ -89,6 +103,8 @@ impl Upload {
         let uploaded = Arc::new(Uploaded::default());
         request.body_mut().0 = Some(Box::new(Uploading {
             body,
+            ahead: Vec::new(),
+            after: None,
             held_back,
             may_pause,
             is_http2,
@@ -100,41 +116,83 @@ impl Upload {
     }
 }
 
+impl Upload {
+    /// Reads the beginning of a body before an instance is chosen. A request whose whole body has arrived by then gets its length.
+    ///
+    /// Small bodies and forms are read completely, so that a slow client does not occupy a worker of the application. Other bodies may be
+    /// streams whose client waits for the answer.
+    pub(super) async fn read_ahead(request: &mut Request<Self>) -> Result<(), Problem> {
+        let is_form = FORMS.iter().any(|form| has_type(request.headers(), form));
+        let Some(upload) = &mut request.body_mut().0 else {
+            // Some servers insist on a length, which HTTP/2 clients leave out.
+            if [Method::POST, Method::PUT, Method::PATCH].contains(request.method()) {
+                set_length(request.headers_mut(), 0);
+            }
+            return Ok(());
+        };
+        match upload.body.size_hint().exact() {
+            _ if upload.held_back.is_some() => {}
+            Some(length) if length <= AHEAD_BYTES_MAX as u64 => upload.read_ahead(AHEAD_BYTES_MAX).await,
+            None if is_form => upload.read_ahead(AHEAD_BYTES_MAX).await,
+            None if upload.is_http2 => _ = timeout(EMPTY_BODY_TIMEOUT, upload.read_ahead(0)).await,
+            _ => {}
+        }
+        if let Some(problem) = upload.uploaded.problem.get() {
+            return Err(*problem);
+        }
+        if matches!(upload.after, Some(None)) {
+            let length = upload.ahead.len();
+            set_length(request.headers_mut(), length);
+        }
+        Ok(())
+    }
+}
+
+fn set_length(headers: &mut HeaderMap, length: usize) {
+    headers.remove(TRANSFER_ENCODING);
+    headers.insert(CONTENT_LENGTH, length.into());
+}
+
 impl Uploading {
     fn fail(&self, problem: Problem) -> Poll<Piece> {
         self.uploaded.problem.get_or_init(|| problem);
         Poll::Ready(Some(Err(Cut)))
     }
-}
 
-impl Body for Upload {
-    type Data = Bytes;
-    type Error = Cut;
-
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Piece> {
-        let Some(upload) = &mut self.0 else { return Poll::Ready(None) };
-        if let Some(held_back) = &mut upload.held_back {
-            ready!(held_back.as_mut().poll(context));
-            upload.held_back = None;
+    /// Reads until the data ends, or more than `bytes` have arrived. Cancel-safe.
+    async fn read_ahead(&mut self, bytes: usize) {
+        while self.after.is_none() && self.ahead.len() <= bytes {
+            let piece = poll_fn(|context| self.poll_client(context)).await;
+            match piece.as_ref().and_then(|piece| piece.as_ref().ok()?.data_ref()) {
+                Some(data) => self.ahead.extend_from_slice(data),
+                None => self.after = Some(piece),
+            }
         }
-        let Poll::Ready(piece) = Pin::new(&mut upload.body).poll_frame(context) else {
-            if upload.may_pause {
+    }
+
+    fn poll_client(&mut self, context: &mut Context<'_>) -> Poll<Piece> {
+        if let Some(held_back) = &mut self.held_back {
+            ready!(held_back.as_mut().poll(context));
+            self.held_back = None;
+        }
+        let Poll::Ready(piece) = Pin::new(&mut self.body).poll_frame(context) else {
+            if self.may_pause {
                 return Poll::Pending;
             }
-            ready!(upload.silence.get_or_insert_with(|| Box::pin(sleep(upload.patience))).as_mut().poll(context));
-            return upload.fail(Problem::SlowBody);
+            ready!(self.silence.get_or_insert_with(|| Box::pin(sleep(self.patience))).as_mut().poll(context));
+            return self.fail(Problem::SlowBody);
         };
-        if let Some(silence) = upload.silence.take() {
-            upload.patience = silence.deadline().saturating_duration_since(Instant::now());
+        if let Some(silence) = self.silence.take() {
+            self.patience = silence.deadline().saturating_duration_since(Instant::now());
         }
-        upload.uploaded.last.lock().iter_mut().for_each(|last| **last = Some(Instant::now()));
-        let Ok(mut piece) = piece.transpose() else { return upload.fail(Problem::BrokenBody) };
+        self.uploaded.last.lock().iter_mut().for_each(|last| **last = Some(Instant::now()));
+        let Ok(mut piece) = piece.transpose() else { return self.fail(Problem::BrokenBody) };
         // hyper takes a reset with the code NO_ERROR for the end of the body.
-        if piece.is_none() && upload.is_http2 && !upload.body.is_end_stream() {
-            return upload.fail(Problem::BrokenBody);
+        if piece.is_none() && self.is_http2 && !self.body.is_end_stream() {
+            return self.fail(Problem::BrokenBody);
         }
         let bytes = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
-        upload.patience = (upload.patience + TIME_PER_BYTE * bytes as u32).min(BODY_TIMEOUT);
+        self.patience = (self.patience + TIME_PER_BYTE * bytes as u32).min(BODY_TIMEOUT);
         // Some servers add trailers to the fields of the head.
         if let Some(trailers) = piece.as_mut().and_then(Frame::trailers_mut) {
             trailers
@@ -147,75 +205,29 @@ impl Body for Upload {
         }
         Poll::Ready(piece.map(Ok))
     }
+}
+
+impl Body for Upload {
+    type Data = Bytes;
+    type Error = Cut;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Piece> {
+        let Some(upload) = &mut self.0 else { return Poll::Ready(None) };
+        if !upload.ahead.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut upload.ahead).into()))));
+        }
+        match upload.after.take() {
+            Some(piece) => Poll::Ready(piece),
+            None => upload.poll_client(context),
+        }
+    }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(|upload| upload.body.is_end_stream())
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map_or(SizeHint::with_exact(0), |upload| upload.body.size_hint())
-    }
-}
-
-/// How an answer without a length ends early.
-pub(super) struct Ending {
-    /// Ready when it has to end. Then `None`.
-    asked: Option<Wait>,
-    /// How long it may go on after that, and the timer.
-    drain: (Duration, Option<Pin<Box<Sleep>>>),
-    /// Set for an event stream, which can end between two events.
-    events: Option<Events>,
-}
-
-impl Ending {
-    pub(super) fn new(
-        asked: impl Future<Output = ()> + Send + Sync + 'static,
-        drain: Duration,
-        is_event_stream: bool,
-    ) -> Box<Self> {
-        Box::new(Self {
-            asked: Some(Box::pin(asked)),
-            drain: (drain, None),
-            events: is_event_stream.then(Events::default),
+        self.0.as_ref().is_none_or(|upload| match &upload.after {
+            _ if !upload.ahead.is_empty() => false,
+            Some(piece) => piece.is_none(),
+            None => upload.body.is_end_stream(),
         })
-    }
-
-    /// The end, once it has come.
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Piece> {
-        if let Some(asked) = &mut self.asked {
-            ready!(asked.as_mut().poll(context));
-            self.asked = None;
-        }
-        if self.events.as_ref().is_some_and(Events::is_between) {
-            return Poll::Ready(None);
-        }
-        let (drain, timer) = &mut self.drain;
-        ready!(timer.get_or_insert_with(|| Box::pin(sleep(*drain))).as_mut().poll(context));
-        // A client drops an event that is not complete, so that stream may end anywhere.
-        Poll::Ready(self.events.is_none().then_some(Err(Cut)))
-    }
-}
-
-/// The last bytes of an event stream.
-struct Events([u8; 4]);
-
-impl Default for Events {
-    fn default() -> Self {
-        Self([b'\n'; 4])
-    }
-}
-
-impl Events {
-    fn follow(&mut self, bytes: &[u8]) {
-        for byte in &bytes[bytes.len().saturating_sub(self.0.len())..] {
-            self.0.rotate_left(1);
-            self.0[3] = *byte;
-        }
-    }
-
-    /// Whether the last line was empty.
-    fn is_between(&self) -> bool {
-        matches!(&self.0, [.., b'\n', b'\n'] | [.., b'\r', b'\r'] | [.., b'\n', b'\r', b'\n'])
     }
 }
 
@@ -251,7 +263,7 @@ impl Body for Answer {
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Piece> {
         let answer = self.get_mut();
         let piece = answer.poll_piece(context);
-        answer.running.iter_mut().for_each(|running| running.note_waits_for_client(piece.is_ready()));
+        http2::note_waits_for_client(piece.is_ready());
         piece
     }
 
@@ -275,11 +287,12 @@ impl Answer {
             *passed = None;
             return Poll::Ready(end);
         }
-        let piece = ready!(Pin::new(&mut *body).poll_frame(context)).transpose().map_err(|_| Cut)?;
-        if let Some((events, bytes)) =
-            ending.as_mut().and_then(|ending| ending.events.as_mut()).zip(piece.as_ref().and_then(Frame::data_ref))
-        {
-            events.follow(bytes);
+        let Ok(mut piece) = ready!(Pin::new(&mut *body).poll_frame(context)).transpose() else {
+            *passed = None;
+            return Poll::Ready(ending.as_ref().map_or(Some(Err(Cut)), |ending| ending.broken()));
+        };
+        if let (Some(ending), Some(bytes)) = (ending, piece.as_mut().and_then(Frame::data_mut)) {
+            ending.follow(bytes);
         }
         if piece.as_ref().is_none_or(Frame::is_trailers) || body.is_end_stream() {
             passed.take().into_iter().for_each(|(_, lease)| lease.give_back());

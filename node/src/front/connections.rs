@@ -1,18 +1,22 @@
 //! The HTTP connections of this node to one instance of the application, near or behind another node.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
+use hyper::rt::Executor;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::Instant;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::application::{Admitted, Application, Unavailable};
 use super::bodies::Upload;
+use super::logins::{Login, Logins};
 use super::tunnel;
 use crate::{Swimring, membership};
 
@@ -21,18 +25,44 @@ use crate::{Swimring, membership};
 pub(super) const IDLE_MAX: Duration = Duration::from_millis(750);
 /// The largest head of an answer, and the most that is read from a connection at once.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
-/// How many bytes of an answer may be in flight over HTTP/2, and of all answers of a connection.
+/// The HTTP/2 windows of an answer and of its connection. h2 derives from the latter how many small frames may wait.
 const HTTP2_WINDOWS: (u32, u32) = (128 << 10, 64 << 20);
+/// How long a client's own connection may take to finish its previous request.
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Most requests that share a connection with HTTP/2. Usual servers run at least 100, and further ones would wait.
-const HTTP2_REQUESTS_MAX: usize = 64;
-
-/// Sends the requests of one connection.
+/// Sends the requests of one connection, one at a time. That holds for HTTP/2 too: calls that shared a connection would share the
+/// application's window and its limits, so one could stall or end the others.
 #[derive(Debug)]
-enum Sender {
+pub(super) enum Sender {
     Http1(http1::SendRequest<Upload>),
-    /// Each request has a reference.
-    Http2(Arc<http2::SendRequest<Upload>>),
+    Http2(http2::SendRequest<Upload>, Tasks),
+}
+
+impl Sender {
+    fn is_closed(&self) -> bool {
+        match self {
+            Self::Http1(sender) => sender.is_closed(),
+            Self::Http2(sender, _) => sender.is_closed(),
+        }
+    }
+
+    /// Whether it can send such a request now.
+    fn is_ready_for(&self, wanted: Wanted) -> bool {
+        match self {
+            Self::Http1(sender) => wanted != Wanted::Http2 && sender.is_ready(),
+            Self::Http2(sender, _) => wanted == Wanted::Http2 && sender.is_ready(),
+        }
+    }
+}
+
+/// Runs the tasks of an HTTP/2 connection until it is cancelled.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Tasks(CancellationToken);
+
+impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
+    fn execute(&self, task: F) {
+        tokio::spawn(self.0.clone().run_until_cancelled_owned(task));
+    }
 }
 
 /// What a request needs of its connection.
@@ -41,15 +71,16 @@ pub(super) enum Wanted {
     Any,
     /// A new one, for which the instance has to say that it takes requests.
     New,
+    /// One for a WebSocket or an event stream. The instance has to say that it has room for that.
+    Lasting,
     Http2,
 }
 
 #[derive(Debug, Default)]
 struct Idle {
-    /// With the time since when. The last one is the latest.
-    http1: Vec<(http1::SendRequest<Upload>, Instant)>,
-    /// The next requests that need HTTP/2 share it. With the time of the last one.
-    http2: Option<(Arc<http2::SendRequest<Upload>>, Instant)>,
+    /// The connections for any client, with the time since when they are idle. The last one is the latest.
+    shared: Vec<(Sender, Instant)>,
+    logins: Vec<Weak<Login>>,
 }
 
 /// One instance of the application.
@@ -69,6 +100,10 @@ pub(super) struct Instance {
 pub(super) struct Lease {
     pub(super) instance: Arc<Instance>,
     sender: Option<Sender>,
+    /// Set if the connection belongs to one client.
+    login: Option<Arc<Login>>,
+    /// The place of a WebSocket or an event stream among those of this node.
+    pub(super) place: Option<OwnedSemaphorePermit>,
     _admitted: Option<Admitted>,
 }
 
@@ -89,74 +124,93 @@ impl Instance {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes an idle connection, or opens one.
+    /// Takes an idle connection, or opens one. With `logins`, the connection belongs to their client.
     pub(super) async fn lease(
         self: &Arc<Self>,
         node: &Swimring,
         wanted: Wanted,
         has_session: bool,
+        logins: Option<&Logins>,
     ) -> Result<Lease, Unavailable> {
-        let admitted = self.near.as_ref().map(|near| near.admit(has_session)).transpose()?;
+        let admitted = self.near.as_ref().map(|near| near.admit(has_session, wanted == Wanted::Lasting)).transpose()?;
         self.running.fetch_add(1, Relaxed);
-        let mut lease = Lease { instance: Arc::clone(self), sender: self.take_idle(wanted), _admitted: admitted };
+        let login = logins.map(|logins| logins.at(self));
+        let mut lease = Lease { instance: Arc::clone(self), sender: None, login, place: None, _admitted: admitted };
+        lease.sender = match (&lease.login, wanted) {
+            (_, Wanted::New) | (None, Wanted::Lasting) => None,
+            (Some(login), _) => Box::pin(take_own(login, wanted)).await,
+            (None, _) => self.take_shared(wanted),
+        };
         if lease.sender.is_none() {
             lease.sender = Some(Box::pin(self.open(node, wanted, has_session)).await?);
         }
         Ok(lease)
     }
 
-    fn take_idle(&self, wanted: Wanted) -> Option<Sender> {
+    fn take_shared(&self, wanted: Wanted) -> Option<Sender> {
         let (mut idle, now) = (self.idle(), Instant::now());
-        match wanted {
-            Wanted::Any => {
-                let at = idle.http1.iter().rposition(|(sender, since)| sender.is_ready() && now < *since + IDLE_MAX)?;
-                Some(Sender::Http1(idle.http1.remove(at).0))
-            }
-            Wanted::New => None,
-            Wanted::Http2 => {
-                let (sender, used) = idle
-                    .http2
-                    .as_mut()
-                    .filter(|(sender, _)| sender.is_ready() && Arc::strong_count(sender) <= HTTP2_REQUESTS_MAX)?;
-                *used = now;
-                Some(Sender::Http2(Arc::clone(sender)))
-            }
-        }
+        let at =
+            idle.shared.iter().rposition(|(sender, since)| sender.is_ready_for(wanted) && now < *since + IDLE_MAX)?;
+        Some(idle.shared.remove(at).0)
     }
 
     async fn open(&self, node: &Swimring, wanted: Wanted, has_session: bool) -> Result<Sender, Unavailable> {
+        let is_lasting = wanted == Wanted::Lasting;
         let sender = match &self.near {
             Some(application) => handshake(application.connect().await?, wanted).await,
-            None => handshake(tunnel::open(node, self.process.node, has_session).await?, wanted).await,
+            None => handshake(tunnel::open(node, self.process.node, has_session, is_lasting).await?, wanted).await,
         };
-        let sender = sender.map_err(|_| Unavailable::Busy)?;
-        if let Sender::Http2(shared) = &sender {
-            self.idle().http2 = Some((Arc::clone(shared), Instant::now()));
-        }
-        Ok(sender)
+        sender.map_err(|_| Unavailable::Busy)
     }
 
-    /// Closes the connections that were idle for too long, or `all` idle ones. Requests that run over HTTP/2 go on.
+    pub(super) fn add_login(&self, login: &Arc<Login>) {
+        self.idle().logins.push(Arc::downgrade(login));
+    }
+
+    /// Closes the shared connections that were idle for too long, or `all` idle connections. A client's own connection has no such limit,
+    /// because its login would end.
     pub(super) fn close_idle(&self, all: bool) {
         let (mut idle, now) = (self.idle(), Instant::now());
-        idle.http1.retain(|(sender, since)| !all && !sender.is_closed() && now < *since + IDLE_MAX);
-        idle.http2.take_if(|(_, used)| all || *used + IDLE_MAX <= now && self.running() == 0);
+        idle.shared.retain(|(sender, since)| !all && !sender.is_closed() && now < *since + IDLE_MAX);
+        idle.logins.retain(|login| login.strong_count() > 0);
+        if all {
+            for login in idle.logins.iter().filter_map(Weak::upgrade) {
+                login.replace(None);
+            }
+        }
     }
+
+    /// Closes the idle connections that any client may use.
+    pub(super) fn close_shared(&self) {
+        self.idle().shared.clear();
+    }
+}
+
+/// Takes a client's own connection. No other one would do, so this waits until it is ready.
+async fn take_own(login: &Login, wanted: Wanted) -> Option<Sender> {
+    let mut sender = login.replace(None)?;
+    if let Sender::Http1(sender) = &mut sender {
+        timeout(READY_TIMEOUT, sender.ready()).await.ok()?.ok()?;
+    }
+    sender.is_ready_for(wanted).then_some(sender)
 }
 
 /// Starts the task of a connection. Its errors reach the request that it carries.
 async fn handshake(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, wanted: Wanted) -> hyper::Result<Sender> {
     if wanted == Wanted::Http2 {
-        let mut builder = http2::Builder::new(TokioExecutor::new());
+        let tasks = Tasks::default();
+        let mut builder = http2::Builder::new(tasks.clone());
         builder
             .initial_stream_window_size(HTTP2_WINDOWS.0)
             .initial_connection_window_size(HTTP2_WINDOWS.1)
             .max_send_buf_size(BUFFER_BYTES_MAX);
         let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
-        tokio::spawn(connection);
-        return Ok(Sender::Http2(Arc::new(sender)));
+        tasks.execute(connection);
+        return Ok(Sender::Http2(sender, tasks));
     }
-    let (sender, connection) = http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).handshake(TokioIo::new(io)).await?;
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(BUFFER_BYTES_MAX).preserve_header_case(true);
+    let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
     tokio::spawn(connection.with_upgrades());
     Ok(Sender::Http1(sender))
 }
@@ -169,14 +223,16 @@ impl Lease {
     ) -> Result<Response<Incoming>, TrySendError<Request<Upload>>> {
         match self.sender.as_mut().expect("a lease has its connection until it ends") {
             Sender::Http1(sender) => sender.try_send_request(request).await,
-            Sender::Http2(sender) => Box::pin(http2::SendRequest::clone(sender).try_send_request(request)).await,
+            Sender::Http2(sender, _) => Box::pin(sender.try_send_request(request)).await,
         }
     }
 
     /// Ends the lease after a complete answer, so that the next request can have the connection.
     pub(super) fn give_back(mut self) {
-        if let Some(Sender::Http1(sender)) = self.sender.take() {
-            self.instance.idle().http1.push((sender, Instant::now()));
+        let Some(sender) = self.sender.take() else { return };
+        match &self.login {
+            Some(login) => _ = login.replace(Some(sender)),
+            None => self.instance.idle().shared.push((sender, Instant::now())),
         }
     }
 }
@@ -184,5 +240,9 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         self.instance.running.fetch_sub(1, Relaxed);
+        // The call has not finished. hyper would go on sending its body, which keeps it open at both ends.
+        if let Some(Sender::Http2(_, tasks)) = &self.sender {
+            tasks.0.cancel();
+        }
     }
 }

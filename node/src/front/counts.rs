@@ -85,6 +85,7 @@ impl Shared {
             app: application.map(|application| application.health().name().into()),
             problem: application.and_then(|application| application.problem()),
             running: application.map_or(0, |application| application.running()),
+            running_max: application.map(|application| application.running_max),
             answered,
             refused,
             not_executed,

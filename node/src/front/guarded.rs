@@ -8,11 +8,15 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use rustix::net::sockopt::set_socket_linger;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Sleep, sleep};
+use tokio_io_timeout::TimeoutStream;
 
 use super::framing::{Flaw, Framing};
+use super::logins::Logins;
 
 /// How long a client may take for the head of a request, from its first byte on.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,54 +36,63 @@ pub(super) struct Progress {
     /// How many requests have begun, and how many of them are not answered completely.
     pub(super) begun: AtomicU64,
     pub(super) running: AtomicUsize,
-    /// How many answers wait for the client to take a piece, by whether they began to in an even or an odd round of [`has_stalled`](Self::has_stalled).
-    waiting: [AtomicUsize; 2],
-    round: AtomicUsize,
+    /// Whether the end of the connection marks the end of an answer, as with HTTP/1.0.
+    ends_answer: AtomicBool,
+    pub(super) logins: Logins,
 }
 
 /// A request runs until this is dropped.
 #[derive(Debug)]
-pub(super) struct Running(Arc<Progress>, Option<usize>);
+pub(super) struct Running(Arc<Progress>);
 
 impl Progress {
     pub(super) fn new(place: OwnedSemaphorePermit) -> Arc<Self> {
-        let (flaw, is_other_protocol, begun, running, waiting, round) = Default::default();
-        Arc::new(Self { _place: place, flaw, is_other_protocol, begun, running, waiting, round })
+        let (flaw, is_other_protocol, begun, running, ends_answer, logins) = Default::default();
+        Arc::new(Self { _place: place, flaw, is_other_protocol, begun, running, ends_answer, logins })
     }
 
     /// Counts the next request. Also says what is wrong with its framing.
     pub(super) fn begin(self: &Arc<Self>) -> (Running, Option<Flaw>) {
         let number = self.begun.fetch_add(1, Relaxed);
         self.running.fetch_add(1, Relaxed);
-        (Running(Arc::clone(self), None), self.flaw.get().filter(|(first, _)| *first <= number).map(|(_, flaw)| *flaw))
-    }
-
-    /// Whether an answer has waited for the client since before the last call. Over HTTP/2, a client can do that without blocking its socket.
-    pub(super) fn has_stalled(&self) -> bool {
-        let earlier = (self.round.fetch_add(1, Relaxed) + 1) % 2;
-        self.is_other_protocol.load(Relaxed) && self.waiting[earlier].load(Relaxed) > 0
+        (Running(Arc::clone(self)), self.flaw.get().filter(|(first, _)| *first <= number).map(|(_, flaw)| *flaw))
     }
 
     pub(super) fn note_other_protocol(&self) {
         self.is_other_protocol.store(true, Relaxed);
     }
-}
 
-impl Running {
-    /// Notes whether a piece of the answer waits for the client, or the answer for its instance.
-    pub(super) fn note_waits_for_client(&mut self, waits: bool) {
-        let Self(progress, since) = self;
-        since.take().into_iter().for_each(|round| _ = progress.waiting[round].fetch_sub(1, Relaxed));
-        *since = waits
-            .then(|| progress.round.load(Relaxed) % 2)
-            .inspect(|round| _ = progress.waiting[*round].fetch_add(1, Relaxed));
+    pub(super) fn note_close_delimited_answer(&self) {
+        self.ends_answer.store(true, Relaxed);
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.note_waits_for_client(false);
         self.0.running.fetch_sub(1, Relaxed);
+    }
+}
+
+/// The connection of a client, with any layers above TCP.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {
+    fn tcp(&self) -> &TcpStream;
+}
+
+impl Socket for TcpStream {
+    fn tcp(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Socket for tokio_rustls::server::TlsStream<TcpStream> {
+    fn tcp(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
+
+impl<S: Socket> Socket for Pin<Box<TimeoutStream<S>>> {
+    fn tcp(&self) -> &TcpStream {
+        self.get_ref().tcp()
     }
 }
 
@@ -90,11 +103,23 @@ pub(super) struct Guarded<S> {
     /// Runs while a head is incomplete. With the number of requests that had begun before.
     head_timer: Option<(u64, Pin<Box<Sleep>>)>,
     lingering: Option<Pin<Box<Sleep>>>,
+    /// Whether closing the socket resets the connection.
+    resets: bool,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Guarded<S> {
+impl<S: Socket> Guarded<S> {
     pub(super) fn new(stream: S, progress: Arc<Progress>) -> Self {
-        Self { stream, framing: Framing::default(), progress, head_timer: None, lingering: None }
+        Self { stream, framing: Framing::default(), progress, head_timer: None, lingering: None, resets: false }
+    }
+
+    /// Once a close-delimited answer begins, any end but a shutdown resets the connection. The client would take a regular end for the
+    /// end of the answer. This also holds if the process is killed.
+    fn prepare_write(&mut self) -> io::Result<()> {
+        if !self.resets && self.progress.ends_answer.load(Relaxed) {
+            set_socket_linger(self.stream.tcp(), Some(Duration::ZERO))?;
+            self.resets = true;
+        }
+        Ok(())
     }
 
     /// Whether the client has taken too long for a head that the node waits for.
@@ -111,7 +136,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Guarded<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Guarded<S> {
+impl<S: Socket> AsyncRead for Guarded<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -136,8 +161,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Guarded<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
+impl<S: Socket> AsyncWrite for Guarded<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.prepare_write()?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -146,6 +172,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.prepare_write()?;
         Pin::new(&mut self.stream).poll_write_vectored(context, parts)
     }
 
@@ -159,6 +186,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.lingering.is_none() {
+            if self.resets {
+                set_socket_linger(self.stream.tcp(), None)?;
+            }
             ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
         }
         let mut discarded = [0; 8 << 10];
@@ -170,28 +200,5 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
             }
         }
         Poll::Ready(Ok(()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::sync::Semaphore;
-
-    use super::*;
-
-    #[test]
-    fn a_connection_has_stalled_once_an_answer_has_waited_for_its_client_through_a_whole_round() {
-        let progress = Progress::new(Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap());
-        progress.note_other_protocol();
-        let (mut slow, mut idle, mut stalled) = (progress.begin().0, progress.begin().0, progress.begin().0);
-        idle.note_waits_for_client(true);
-        idle.note_waits_for_client(false);
-        for _ in 0..3 {
-            slow.note_waits_for_client(true);
-            assert!(!progress.has_stalled());
-        }
-        drop(slow);
-        stalled.note_waits_for_client(true);
-        assert_eq!([progress.has_stalled(), progress.has_stalled()], [false, true]);
     }
 }

@@ -10,9 +10,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use hyper_util::rt::TokioIo;
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -21,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::fields::Client;
 use super::framing::HEAD_BYTES_MAX;
-use super::guarded::{Guarded, Progress};
-use super::{Shared, proxy};
+use super::guarded::{Guarded, Progress, Socket};
+use super::{Shared, http2, proxy};
 use crate::server::{Acceptor, HandshakeError, ServerCertificate, client_places, client_tcp};
 
 /// Most connections of clients, WebSockets included. An idle one takes about 20 KiB.
@@ -35,9 +34,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait after accepting a connection has failed: too many files may be open.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// Most requests at once on a connection with HTTP/2, and how many bytes of one body and of all may be in flight there.
-const HTTP2_STREAMS_MAX: u32 = 100;
-const HTTP2_WINDOWS: (u32, u32) = (256 << 10, 1 << 20);
 
 const TOO_MANY: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 1\r\nx-swimring-outcome: not_executed\r\ncontent-length: 0\r\n\r\n";
@@ -143,23 +139,10 @@ async fn begin(
     }
 }
 
-async fn converse(
-    shared: Arc<Shared>,
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    client: Client,
-    progress: Arc<Progress>,
-) {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+async fn converse(shared: Arc<Shared>, stream: impl Socket + Send + 'static, client: Client, progress: Arc<Progress>) {
+    let mut builder = http2::server();
     // Longer than a head may be, so that the door explains what is wrong with one that is a little too long.
-    builder.http1().max_buf_size(2 * HEAD_BYTES_MAX).header_read_timeout(None);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .max_concurrent_streams(HTTP2_STREAMS_MAX)
-        .max_header_list_size(HEAD_BYTES_MAX as u32)
-        .initial_stream_window_size(HTTP2_WINDOWS.0)
-        .initial_connection_window_size(HTTP2_WINDOWS.1)
-        .max_send_buf_size(HEAD_BYTES_MAX);
+    builder.http1().max_buf_size(2 * HEAD_BYTES_MAX).header_read_timeout(None).preserve_header_case(true);
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(WRITE_TIMEOUT));
     let stream = TokioIo::new(Guarded::new(Box::pin(stream), Arc::clone(&progress)));
@@ -172,42 +155,28 @@ async fn converse(
     let (to_watch, watched) = (Arc::clone(&shared), Arc::clone(&progress));
     let mut ends = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
         tokio::select! {
-            why = unused(&watched) => why,
-            () = closed(&to_watch) => Unused::Idle,
+            () = unused(&watched) => {}
+            () = closed(&to_watch) => {}
         }
     }));
     // An error concerns only this client, which has seen it.
     tokio::select! {
         biased;
         _ = &mut serving => return,
-        why = &mut ends => match why {
-            Ok(Unused::Idle) => serving.as_mut().graceful_shutdown(),
-            Ok(Unused::Stalled) | Err(_) => return,
-        },
+        _ = &mut ends => serving.as_mut().graceful_shutdown(),
     }
     tokio::select! {
         _ = serving => {}
-        _ = unused(&progress) => {}
+        () = unused(&progress) => {}
     }
 }
 
-/// Why a connection has to end.
-enum Unused {
-    /// No request has begun or run for a while.
-    Idle,
-    /// The client takes nothing of an answer.
-    Stalled,
-}
-
-async fn unused(progress: &Progress) -> Unused {
+/// Waits until no request has begun or run for a while.
+async fn unused(progress: &Progress) {
     let mut quiet = Duration::ZERO;
     while quiet < IDLE_TIMEOUT {
         let before = (progress.begun.load(Relaxed), progress.running.load(Relaxed));
         sleep(WRITE_TIMEOUT).await;
-        if progress.has_stalled() {
-            return Unused::Stalled;
-        }
         quiet = if before == (progress.begun.load(Relaxed), 0) { quiet + WRITE_TIMEOUT } else { Duration::ZERO };
     }
-    Unused::Idle
 }

@@ -38,18 +38,23 @@ use self::instances::Instances;
 pub use self::listener::FrontListener;
 use self::pins::Pins;
 pub use self::settings::{AppAddress, CookieName, FrontSettings, HealthPath, InvalidSetting, KeyRule, Network};
-use crate::{Builder, Swimring};
+use crate::server::client_places;
+use crate::{Builder, LONG_STREAMS_MAX, Swimring};
 
 mod application;
 mod bodies;
 mod connections;
 mod counts;
+mod early_answers;
+mod endings;
 mod fields;
 #[doc(hidden)]
 pub mod framing;
 mod guarded;
+mod http2;
 mod instances;
 mod listener;
+mod logins;
 mod pages;
 mod pins;
 mod proxy;
@@ -74,9 +79,7 @@ impl Front {
         let application = settings.app.clone().map(|address| Arc::new(Application::new(address, &settings)));
         if let Some(application) = application.clone() {
             builder = builder.tag(application::TAG, application.health().name());
-            builder = builder.stream_service_everywhere(tunnel::SERVICE, move |stream| {
-                tunnel::serve(Arc::clone(&application), stream)
-            });
+            builder = tunnel::offer(builder, &application);
         }
         (builder, Self { settings, application })
     }
@@ -94,6 +97,7 @@ impl Front {
             node: node.clone(),
             counts: Counts::new(),
             waiting: Semaphore::new(WAITING_MAX),
+            lasting: client_places::open("WebSocket and event stream", application::lasting_share(LONG_STREAMS_MAX)),
             leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
             clients: TaskTracker::new(),
@@ -131,6 +135,8 @@ struct Shared {
     counts: Counts,
     /// For the requests that wait for an instance.
     waiting: Semaphore,
+    /// For WebSockets and event streams. They leave some client connections, and some streams to each member, to other requests.
+    lasting: Arc<Semaphore>,
     /// Cancelled when clients should open their next connection elsewhere, and when this node takes no more.
     leaving: CancellationToken,
     closing: CancellationToken,

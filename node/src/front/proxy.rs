@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, CONTENT_ENCODING, HeaderValue};
+use hyper::header::{ACCEPT, CONNECTION, CONTENT_ENCODING, HeaderValue};
+use hyper::http::response;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
@@ -13,10 +14,12 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::application::Unavailable;
-use super::bodies::{Answer, Ending, Upload, Uploaded};
+use super::bodies::{Answer, Upload, Uploaded};
 use super::connections::{Lease, Wanted};
+use super::endings::{Content, Ending, Events, Messages};
 use super::fields::{self, Client, Protocol};
 use super::guarded::Progress;
+use super::logins::Logins;
 use super::pages::{Form, Problem};
 use super::routing::Affinity;
 use super::{Shared, websocket};
@@ -28,11 +31,15 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const BOUND_PATIENCE: Duration = Duration::from_secs(10);
 /// The pause before it tries again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// The same for WebSockets and event streams, thousands of which may wait for a full instance.
+const LASTING_RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Where a request has been, and for how long it has looked for an instance.
-struct Search {
+struct Search<'a> {
     affinity: Affinity,
     wanted: Wanted,
+    /// Set if the request has to use connections that belong to its client.
+    logins: Option<&'a Logins>,
     since: Instant,
     passed: SmallVec<[NodeId; 2]>,
 }
@@ -44,7 +51,9 @@ pub(super) async fn answer(
     request: Request<Incoming>,
 ) -> Response<Answer> {
     let ((client, progress), (mut head, body)) = (&*connection, request.into_parts());
-    let ((mut running, flaw), is_http1) = (progress.begin(), head.version < Version::HTTP_2);
+    let (running, flaw) = progress.begin();
+    let version = head.version;
+    let is_http1 = version < Version::HTTP_2;
     if !is_http1 {
         progress.note_other_protocol();
     }
@@ -59,9 +68,9 @@ pub(super) async fn answer(
         let key = shared.settings.keys.iter().find_map(|rule| rule.find(&head.uri, &head.headers));
         let affinity =
             key.map(|key| Affinity::Key(shared.node.hash(&key))).or(pin.map(Affinity::Pin)).unwrap_or(Affinity::None);
-        let (response, lease) =
-            forward(&shared, Request::from_parts(head, Upload::default()), (body, !is_http1), (affinity, protocol))
-                .await?;
+        let logins = progress.logins.applies_to(&head.headers, is_http1).then_some(&progress.logins);
+        let request = Request::from_parts(head, Upload::default());
+        let (response, lease) = forward(&shared, request, (body, !is_http1), (affinity, protocol), logins).await?;
         span.iter_mut().for_each(|span| span.describe("swimring.instance", || lease.instance.process.node.to_string()));
         pass_on(&shared, (response, lease), (affinity, is_get), upgrade)
     };
@@ -75,7 +84,9 @@ pub(super) async fn answer(
     } else if is_http1 && (problem.is_some_and(Problem::is_of_client) || shared.leaving.is_cancelled()) {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    running.note_waits_for_client(true);
+    if version == Version::HTTP_10 && response.body().size_hint().exact().is_none() {
+        progress.note_close_delimited_answer();
+    }
     response.body_mut().running = Some(running);
     response
 }
@@ -95,20 +106,32 @@ async fn forward(
     mut request: Request<Upload>,
     (body, is_http2): (Incoming, bool),
     (affinity, protocol): (Affinity, Protocol),
+    logins: Option<&Logins>,
 ) -> Result<(Response<Incoming>, Lease), Problem> {
     let is_grpc = protocol == Protocol::Grpc;
     let uploaded = (!body.is_end_stream()).then(|| Upload::attach(&mut request, body, is_grpc, is_http2));
+    if !is_grpc {
+        Upload::read_ahead(&mut request).await?;
+    }
     // A request that may run twice is sent once more if its instance fails, but only if it has no body: that is not kept.
-    let mut spare = (uploaded.is_none() && request.method().is_idempotent())
-        .then(|| (request.method().clone(), request.uri().clone(), request.headers().clone()));
-    let wanted = if is_grpc { Wanted::Http2 } else { Wanted::Any };
-    let (mut search, mut may_have_run) =
-        (Search { affinity, wanted, since: Instant::now(), passed: SmallVec::new() }, false);
+    let mut spare = (uploaded.is_none() && request.method().is_idempotent()).then(|| copy_head(&request));
+    let wanted = wanted_for(&request, protocol);
+    let place = (wanted == Wanted::Lasting).then(|| Arc::clone(&shared.lasting).try_acquire_owned());
+    let place = place.transpose().map_err(|_| Problem::Busy)?;
+    let affinity = match (affinity, logins.and_then(Logins::latest)) {
+        (Affinity::None, Some(logged_in_at)) => Affinity::Pin(logged_in_at),
+        _ => affinity,
+    };
+    let mut search = Search { affinity, wanted, logins, since: Instant::now(), passed: SmallVec::new() };
+    let mut may_have_run = false;
     loop {
         let mut lease =
             search.next(shared).await.map_err(|problem| if may_have_run { Problem::NoAnswer } else { problem })?;
         let mut failed = match in_time(shared, uploaded.as_deref(), lease.send(request)).await? {
-            Ok(response) => return Ok((response, lease)),
+            Ok(response) => {
+                lease.place = place;
+                return Ok((response, lease));
+            }
             Err(failed) => failed,
         };
         request = match failed.take_message() {
@@ -117,25 +140,44 @@ async fn forward(
             }
             Some(unsent) => unsent,
             None => {
-                let Some((method, uri, headers)) = spare.take().filter(|_| !is_grpc) else {
+                let Some(again) = spare.take().filter(|_| !is_grpc) else {
                     tracing::debug!(problem = %failed.error(), instance = %lease.instance.process.node, "an instance has not answered");
                     return Err(uploaded
                         .and_then(|uploaded| uploaded.problem.get().copied())
                         .unwrap_or(Problem::NoAnswer));
                 };
-                let mut again = Request::new(Upload::default());
-                (*again.method_mut(), *again.uri_mut(), *again.headers_mut()) = (method, uri, headers);
                 (may_have_run, search.since) = (true, Instant::now());
                 again
             }
         };
         shared.counts.note_retry();
         // The other connections to that instance may be as broken.
-        lease.instance.close_idle(true);
-        if !is_grpc {
+        lease.instance.close_shared();
+        if search.wanted == Wanted::Any {
             search.wanted = Wanted::New;
         }
     }
+}
+
+fn wanted_for(request: &Request<Upload>, protocol: Protocol) -> Wanted {
+    let is_event_stream =
+        || request.method() == Method::GET && fields::has_element(request.headers(), &ACCEPT, "text/event-stream");
+    match protocol {
+        Protocol::Grpc => Wanted::Http2,
+        Protocol::Http if !is_event_stream() => Wanted::Any,
+        Protocol::Http | Protocol::WebSocket => Wanted::Lasting,
+    }
+}
+
+/// The same request without a body.
+fn copy_head(request: &Request<Upload>) -> Request<Upload> {
+    let mut copy = Request::new(Upload::default());
+    *copy.method_mut() = request.method().clone();
+    *copy.uri_mut() = request.uri().clone();
+    *copy.headers_mut() = request.headers().clone();
+    // They have the letter case of the header names.
+    *copy.extensions_mut() = request.extensions().clone();
+    copy
 }
 
 /// Waits for an answer. The time counts from the last piece of the request.
@@ -156,7 +198,7 @@ async fn in_time<T>(
     }
 }
 
-impl Search {
+impl Search<'_> {
     /// A connection to the best instance that takes the request.
     async fn next(&mut self, shared: &Shared) -> Result<Lease, Problem> {
         let mut problem = Problem::NoInstance;
@@ -169,7 +211,8 @@ impl Search {
             if let Some((route, instance)) = instances.choose(self.affinity, &self.passed).filter(|_| may_route) {
                 let wanted =
                     if self.wanted == Wanted::Any && !instances.is_well(route.to) { Wanted::New } else { self.wanted };
-                let why = match instance.lease(&shared.node, wanted, self.affinity == Affinity::Pin(route.to)).await {
+                let has_session = self.affinity == Affinity::Pin(route.to);
+                let why = match instance.lease(&shared.node, wanted, has_session, self.logins).await {
                     Ok(lease) => return Ok(lease),
                     Err(why) => why,
                 };
@@ -186,7 +229,8 @@ impl Search {
             }
             self.passed.clear();
             let _waiting = shared.waiting.try_acquire().map_err(|_| problem)?;
-            Box::pin(sleep(RETRY_AFTER)).await;
+            let pause = if self.wanted == Wanted::Lasting { LASTING_RETRY_AFTER } else { RETRY_AFTER };
+            Box::pin(sleep(pause)).await;
         }
     }
 }
@@ -203,6 +247,7 @@ fn pass_on(
     fields::prepare_answer(&mut head.headers, &shared.via)?;
     shared.pins.iter().for_each(|pins| pins.add(&mut head.headers, at));
     shared.counts.note_route(lease.instance.is_near());
+    let content = body.size_hint().exact().is_none().then(|| content_of(&head, is_get));
     // The client's connection does not end because the application speaks HTTP/1.0.
     head.version = Version::HTTP_11;
     if head.status == StatusCode::SWITCHING_PROTOCOLS {
@@ -218,12 +263,18 @@ fn pass_on(
         });
         return Ok(Response::from_parts(head, Answer::default()));
     }
+    let ending = content.map(|content| Ending::new(shared.ending(affinity, at), drain, content));
+    Ok(Response::from_parts(head, Answer::passed(body, lease, ending)))
+}
+
+fn content_of(head: &response::Parts, is_get: bool) -> Content {
+    if head.version == Version::HTTP_2 && fields::has_type(&head.headers, "application/grpc") {
+        return Content::Grpc(Messages::default());
+    }
     // In a compressed stream, the door cannot see where events end. It must not end in the middle, either. Nor must the answer to a
     // `POST`: its client does not connect again, and would take a part for the whole.
-    let is_event_stream = || {
-        is_get && fields::has_type(&head.headers, "text/event-stream") && !head.headers.contains_key(CONTENT_ENCODING)
-    };
-    let ending =
-        body.size_hint().exact().is_none().then(|| Ending::new(shared.ending(affinity, at), drain, is_event_stream()));
-    Ok(Response::from_parts(head, Answer::passed(body, lease, ending)))
+    if is_get && fields::has_type(&head.headers, "text/event-stream") && !head.headers.contains_key(CONTENT_ENCODING) {
+        return Content::Events(Events::default());
+    }
+    Content::Other
 }

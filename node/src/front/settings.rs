@@ -30,7 +30,8 @@ pub struct FrontSettings {
     pub drain: Duration,
     /// How long an instance may take to begin its answer, once it has the whole request. Default: 5 min, for long polls.
     pub answer_timeout: Duration,
-    /// With so many requests and WebSockets, the application beside this node is full. Default: 8,192.
+    /// With so many requests and WebSockets, the application beside this node is full. WebSockets and event streams are refused once seven
+    /// eighths are in use. Default: 16,384.
     pub requests_max: usize,
 }
 
@@ -38,7 +39,7 @@ impl Default for FrontSettings {
     fn default() -> Self {
         let (app, health, keys, session_cookie, trusted_proxies) = Default::default();
         let (drain, answer_timeout) = (Duration::from_secs(30), Duration::from_secs(300));
-        Self { app, health, keys, session_cookie, trusted_proxies, drain, answer_timeout, requests_max: 8_192 }
+        Self { app, health, keys, session_cookie, trusted_proxies, drain, answer_timeout, requests_max: 16_384 }
     }
 }
 

@@ -9,11 +9,14 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::application::{Application, Unavailable};
+use super::early_answers::ReadToEnd;
 use crate::forwarder::wire::Refusal;
 use crate::streaming::StreamIo;
-use crate::{LongStream, NodeId, StreamRequest, Swimring, Why};
+use crate::{Builder, LongStream, NodeId, StreamRequest, Swimring, Why};
 
-pub(super) const SERVICE: &str = "front.tunnel";
+const SERVICE: &str = "front.tunnel";
+/// The same for WebSockets and event streams. A node of 0.1.2 lacks it.
+const LASTING_SERVICE: &str = "front.tunnel.lasting";
 
 /// The key of a stream for a request with a pin. Other streams have any other key.
 const HAS_SESSION: &str = "session";
@@ -28,29 +31,47 @@ const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_s
 /// The least and the most that is read from the application at once. An idle WebSocket keeps the least.
 const READ_BYTES: (usize, usize) = (4 << 10, 64 << 10);
 
-/// Connects to the application beside a member.
-pub(super) async fn open(node: &Swimring, member: NodeId, has_session: bool) -> Result<StreamIo, Unavailable> {
+/// Connects to the application beside a member. `is_lasting`: for a WebSocket or an event stream.
+pub(super) async fn open(
+    node: &Swimring,
+    member: NodeId,
+    has_session: bool,
+    is_lasting: bool,
+) -> Result<ReadToEnd<StreamIo>, Unavailable> {
+    let key = if has_session { HAS_SESSION } else { "any" };
     // The door decides when its requests end. A stream also ends when one of the two nodes does.
-    let request = StreamRequest::new(SERVICE, if has_session { HAS_SESSION } else { "any" })
-        .at(member)
-        .timeout(TIMEOUTS.0)
-        .idle_timeout(Duration::MAX);
-    let stream = node.open_stream(request).await.map_err(|why| match why {
+    let request = |service| StreamRequest::new(service, key).at(member).timeout(TIMEOUTS.0).idle_timeout(Duration::MAX);
+    let mut stream = node.open_stream(request(if is_lasting { LASTING_SERVICE } else { SERVICE })).await;
+    if is_lasting && matches!(stream, Err(Why::Refused(Refusal::NoService))) {
+        stream = node.open_stream(request(SERVICE)).await;
+    }
+    let stream = stream.map_err(|why| match why {
         Why::Gone | Why::Refused(Refusal::NoService) => Unavailable::Refuses,
         _ => Unavailable::Busy,
     });
     let mut io = stream?.into_io();
     match tokio::time::timeout(TIMEOUTS.1, io.read_u8()).await {
-        Ok(Ok(CONNECTED)) => Ok(io),
+        Ok(Ok(CONNECTED)) => Ok(ReadToEnd::new(io)),
         Ok(Ok(REFUSES)) => Err(Unavailable::Refuses),
         _ => Err(Unavailable::Busy),
     }
 }
 
+/// Lets the other members connect to the application beside this node.
+pub(super) fn offer(mut builder: Builder, application: &Arc<Application>) -> Builder {
+    for service in [SERVICE, LASTING_SERVICE] {
+        let application = Arc::clone(application);
+        let handler = move |stream| serve(Arc::clone(&application), stream, service == LASTING_SERVICE);
+        builder = builder.stream_service_everywhere(service, handler);
+    }
+    builder
+}
+
 /// Passes bytes between another node and the application, until that node ends the stream.
-pub(super) async fn serve(application: Arc<Application>, LongStream { key, mut reader, mut writer, .. }: LongStream) {
-    let connected =
-        async { Ok::<_, Unavailable>((application.admit(key == HAS_SESSION)?, application.connect().await?)) }.await;
+async fn serve(application: Arc<Application>, stream: LongStream, is_lasting: bool) {
+    let LongStream { key, mut reader, mut writer, .. } = stream;
+    let admitted = application.admit(key == HAS_SESSION, is_lasting);
+    let connected = async { Ok::<_, Unavailable>((admitted?, application.connect().await?)) }.await;
     let verdict =
         connected.as_ref().map_or_else(|why| if *why == Unavailable::Refuses { REFUSES } else { BUSY }, |_| CONNECTED);
     let (Ok(()), Ok((_admitted, connection))) = (writer.write(vec![verdict]).await, connected) else { return };

@@ -7,8 +7,10 @@ use self::wire::{Message, Wire};
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
 
 mod app;
+mod bodies;
 mod fields;
 mod http2;
+mod logins;
 mod operating;
 mod outcomes;
 mod routing;

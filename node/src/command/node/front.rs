@@ -18,7 +18,7 @@ pub(super) struct FrontArgs {
     /// Path that the application answers with 2xx or 3xx while it is well; by default, it is well while it accepts connections
     #[arg(long, env = "SWIMRING_APP_HEALTH", value_name = "PATH", requires = "app")]
     app_health: Option<HealthPath>,
-    /// Most requests and WebSockets that the application beside this node gets at once
+    /// Most requests and WebSockets that the application beside this node gets at once; an eighth is reserved for requests
     #[arg(long, env = "SWIMRING_APP_MAX_REQUESTS", default_value_t = FrontSettings::default().requests_max, value_name = "N", value_parser = whole::<usize>(1..=usize::MAX))]
     app_max_requests: usize,
     /// Seconds that an application may take to begin its answer

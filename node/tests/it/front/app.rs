@@ -1,4 +1,5 @@
-//! An instance of a small application. It echoes bodies, says its name in `x-instance`, and adds the fields that a request has in `x-add`.
+//! An instance of a small application. It echoes bodies, says its name in `x-instance` and the number of the connection in `x-connection`,
+//! and adds the fields that a request has in `x-add`.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -62,9 +63,9 @@ impl App {
         self.listener = Some(Arc::clone(&listener));
         let state = Arc::clone(&self.state);
         std::thread::spawn(move || {
-            for stream in listener.incoming().map_while(Result::ok) {
+            for (number, stream) in listener.incoming().map_while(Result::ok).enumerate() {
                 let state = Arc::clone(&state);
-                std::thread::spawn(move || state.serve(Wire::new(stream)));
+                std::thread::spawn(move || state.serve(Wire::new(stream), number));
             }
         });
     }
@@ -97,7 +98,7 @@ impl App {
 }
 
 impl State {
-    fn serve(&self, mut wire: Wire) -> Option<()> {
+    fn serve(&self, mut wire: Wire, number: usize) -> Option<()> {
         loop {
             let request = wire.head()?;
             if request.line.starts_with("GET /healthz ") {
@@ -111,7 +112,9 @@ impl State {
             let request = wire.complete(request)?;
             let added: String = request.all("x-add").iter().map(|field| format!("{field}\r\n")).collect();
             let (name, length) = (self.name, request.body.len());
-            let head = format!("HTTP/1.1 200 OK\r\nx-instance: {name}\r\n{added}content-length: {length}\r\n\r\n");
+            let head = format!(
+                "HTTP/1.1 200 OK\r\nx-instance: {name}\r\nx-connection: {number}\r\n{added}content-length: {length}\r\n\r\n"
+            );
             wire.stream().write_all(&[head.as_bytes(), &request.body].concat()).ok()?;
         }
     }

@@ -153,7 +153,7 @@ fn trailers_pass_in_both_directions_but_cannot_name_another_client() {
 fn a_body_that_is_cut_off_never_arrives_as_if_it_were_complete() {
     let site = Site::near_and_far(&[]);
     for door in &site.nodes {
-        for (length, part) in [("content-length: 9", "milk"), (CHUNKED, "4\r\nmilk\r\n")] {
+        for (length, part) in [("content-length: 900000", "milk"), (CHUNKED, "4\r\nmilk\r\n")] {
             let (mut client, Held { request, mut wire }) = hold(door, &site.apps[0], "POST /", &[length]);
             client.send(part);
             assert!(!wire.ends());

@@ -10,21 +10,23 @@ use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use rustix::process::Signal;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
-use super::app::Held;
+use super::app::{HOLD, Held};
 use super::routing::log_in;
+use super::wire::Wire;
 use super::{Site, head, send};
 use crate::harness::{Node, TIMEOUT, Testbed, http_request};
 
 pub(super) const PREFACE: &str = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The kinds of frames.
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
+pub(super) const DATA: u8 = 0;
+pub(super) const HEADERS: u8 = 1;
 const RESET: u8 = 3;
 pub(super) const SETTINGS: u8 = 4;
 
@@ -86,6 +88,58 @@ fn an_upload_whose_stream_is_reset_never_arrives_as_if_it_were_complete() {
     }
 }
 
+/// Reads frames until one of this kind arrives for this stream. Returns its content.
+fn next_frame(client: &mut Wire, kind: u8, stream: u8) -> Vec<u8> {
+    loop {
+        let head = client.bytes(9).expect("the connection stays open");
+        let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+        let content = client.bytes(length as usize).expect("the frame is complete");
+        if (head[3], head[8]) == (kind, stream) {
+            return content;
+        }
+    }
+}
+
+#[test]
+fn a_client_may_cancel_all_its_requests_at_once() {
+    let site = Site::new(1, &[]);
+    // GET, http and / from the static table of HPACK, then the authority.
+    let get = |stream| frame(HEADERS, 5, stream, b"\x82\x86\x84\x01\x09shop.test");
+    let cancelled = (1..200).step_by(2).flat_map(|stream| [get(stream), frame(RESET, 0, stream, &[0, 0, 0, 8])]);
+    let frames = [vec![frame(SETTINGS, 0, 0, b"")], cancelled.collect(), vec![get(201)]].concat();
+    let mut client = send(&site.nodes[0], [PREFACE.as_bytes(), &frames.concat()].concat());
+    // The status 200.
+    assert_eq!(next_frame(&mut client, HEADERS, 201)[0], 0x88);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn uploads_that_their_instance_does_not_read_leave_other_requests_alone() {
+    let site = Site::near_and_far(&[]);
+    let (name, value) = HOLD.split_once(": ").unwrap();
+    let (endless, large) = (Bytes::from(vec![0; 64 << 20]), Bytes::from(vec![1; 16 << 20]));
+    for door in &site.nodes {
+        let mut client = speak_http2(connect(door.front.as_ref()).await).await;
+        let post = || Request::post("http://shop.test/");
+        let mut stall = || client.send_request(post().header(name, value).body(Full::new(endless.clone())).unwrap());
+        let _stalled: Vec<_> = (0..5).map(|_| (stall(), site.apps[0].held())).collect();
+        let answer = soon(client.send_request(post().body(Full::new(large.clone())).unwrap())).await.unwrap();
+        assert!(soon(answer.collect()).await.unwrap().to_bytes() == large);
+    }
+}
+
+#[tokio::test]
+async fn a_request_over_http2_inherits_no_login() {
+    let site = Site::new(1, &[]);
+    let mut client = speak_http2(connect(site.nodes[0].front.as_ref()).await).await;
+    let mut connection_of = async |name| {
+        let request = Request::get("http://shop.test/").header(name, "NTLM dXNlcg==").body(Full::default()).unwrap();
+        soon(client.send_request(request)).await.unwrap().headers()["x-connection"].clone()
+    };
+    let own = connection_of("authorization").await;
+    assert_ne!(connection_of("x-other").await, own);
+    assert_eq!(connection_of("authorization").await, own);
+}
+
 /// An application with HTTP/2 that sends back each message and the trailers of a call.
 async fn echo_calls(listener: TcpListener) {
     let echo = |request: Request<Incoming>| async {
@@ -98,13 +152,20 @@ async fn echo_calls(listener: TcpListener) {
     }
 }
 
-async fn converse(door: &Node) {
+/// Sends the frames of a call.
+type Frames = UnboundedSender<Result<Frame<Bytes>, Infallible>>;
+
+async fn begin_call(door: &Node) -> (Frames, Incoming) {
     let (messages, mut sent) = unbounded_channel::<Result<Frame<Bytes>, Infallible>>();
     let body = StreamBody::new(futures_util::stream::poll_fn(move |context| sent.poll_recv(context)));
     let call = Request::post("http://shop.test/shop.Cart/Watch").header("content-type", "application/grpc");
     let call = call.header("te", "trailers").body(body).expect("the request is valid");
     let mut client = speak_http2(connect(door.front.as_ref()).await).await;
-    let mut answer = client.send_request(call).await.expect("the door answers").into_body();
+    (messages, client.send_request(call).await.expect("the door answers").into_body())
+}
+
+async fn converse(door: &Node) {
+    let (messages, mut answer) = begin_call(door).await;
     let mut echo = async |frame| {
         messages.send(Ok(frame)).expect("the call runs");
         answer.frame().await.expect("the answer goes on").expect("it is not cut off")
@@ -116,16 +177,50 @@ async fn converse(door: &Node) {
     assert_eq!(echo(Frame::trailers(trailers.clone())).await.trailers_ref(), Some(&trailers));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_grpc_call_streams_in_both_directions_and_ends_with_its_trailers() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut site = Site::new(0, &[]);
-    site.add_node(&["--app", &listener.local_addr().unwrap().to_string()]);
+/// One instance of [`echo_calls`], and two doors.
+async fn grpc_site(options: &[&str]) -> Site {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    let mut site = Site::new(0, options);
+    site.add_node(&["--app", &listener.local_addr().expect("it is bound").to_string()]);
     tokio::spawn(echo_calls(listener));
     site.add_node(&[]);
     site.wait_for_health("a", "well");
+    site
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_grpc_call_streams_in_both_directions_and_ends_with_its_trailers() {
+    let site = grpc_site(&[]).await;
     for door in &site.nodes {
         soon(async { tokio::join!(converse(door), converse(door)) }).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_grpc_call_whose_answer_is_not_read_leaves_other_calls_alone() {
+    let site = grpc_site(&[]).await;
+    let message = Bytes::from([&[0, 4, 0, 0, 0][..], &vec![0; 64 << 20]].concat());
+    for door in &site.nodes {
+        let (stalled, _unread) = soon(begin_call(door)).await;
+        stalled.send(Ok(Frame::data(message.clone()))).unwrap();
+        let (other, mut answer) = soon(begin_call(door)).await;
+        let mut left = 16 << 20;
+        other.send(Ok(Frame::data(message.slice(..left)))).unwrap();
+        while left > 0 {
+            left -= soon(answer.frame()).await.unwrap().unwrap().into_data().unwrap().len();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_grpc_stream_ends_as_unavailable_when_its_instance_leaves_or_its_node_dies() {
+    for (signal, doors) in [(Signal::TERM, 0..2), (Signal::KILL, 1..2)] {
+        let site = grpc_site(&["--drain", "1"]).await;
+        let calls = soon(futures_util::future::join_all(site.nodes[doors].iter().map(begin_call))).await;
+        site.nodes[0].signal(signal);
+        for (_messages, answer) in calls {
+            assert_eq!(soon(answer.collect()).await.unwrap().trailers().unwrap()["grpc-status"], "14");
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::app::{DONE, Held};
+use super::app::{DONE, HOLD, Held};
 use super::{Site, ask, head, hold, send};
 use crate::harness::text;
 
@@ -15,8 +15,8 @@ fn a_request_that_may_have_run_is_repeated_only_if_that_does_no_harm() {
             // The request then gets a connection that was used before.
             ask(door, "GET /", &[]);
             let (before, length) = (app.seen().len(), format!("content-length: {}", body.len()));
-            let (mut client, Held { request, mut wire }) = hold(door, app, line, &[&length]);
-            client.send(body);
+            let mut client = send(door, head(line, &[&length, HOLD]) + body);
+            let Held { request, mut wire } = app.held();
             wire.complete(request).unwrap();
             drop(wire);
             assert_eq!(client.message().outcome(), (502, "unknown"), "{line}");

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use super::app::{App, DONE, Held};
 use super::wire::Wire;
 use super::{Site, ask, head, hold, send};
-use crate::harness::{Node, TIMEOUT, eventually, run};
+use crate::harness::{Node, TIMEOUT, eventually, run, text};
 
 const UPGRADE: [&str; 3] = ["connection: keep-alive, Upgrade", "upgrade: WebSocket", "sec-websocket-key: a2V5"];
 /// A close frame with the code 1012.
@@ -236,4 +236,21 @@ fn a_request_that_never_ends_keeps_a_node_only_for_the_time_to_drain() {
     assert!(client.complete(answer).is_none());
     assert_eq!(site.nodes[0].wait_for_exit(), Some(0));
     assert!(site.nodes[0].log().contains("app_drained"));
+}
+
+#[test]
+fn websockets_and_event_streams_leave_room_for_requests_and_status_names_the_limit() {
+    for door in [0, 1] {
+        let site = Site::near_and_far(&["--app-max-requests", "8"]);
+        let (door, app) = (&site.nodes[door], &site.apps[0]);
+        let mut sockets: Vec<Ends> = (0..7).map(|_| open_websocket(door, app, "GET /")).collect();
+        let waiting = [&UPGRADE[..], &["accept: text/event-stream"]].map(|fields| send(door, head("GET /", fields)));
+        let status = text(&run(&["status", "--admin", &door.admin.to_string_lossy()]).stdout);
+        assert!(status.contains("at a is nearly full") && status.contains("--app-max-requests"), "{status}");
+        assert_eq!(app.seen().len(), sockets.len());
+        assert_eq!(ask(door, "GET /", &[]).instance(), "a");
+
+        sockets.clear();
+        waiting.into_iter().for_each(|mut client| assert_eq!(client.message().instance(), "a"));
+    }
 }

@@ -11,6 +11,8 @@ pub(super) struct Message {
     pub(super) line: String,
     /// With names in lower case.
     pub(super) fields: Vec<(String, String)>,
+    /// The names of the fields as they were sent.
+    pub(super) names: Vec<String>,
     pub(super) body: Vec<u8>,
     pub(super) trailers: Vec<(String, String)>,
 }
@@ -106,7 +108,7 @@ impl Wire {
     fn fields(&mut self) -> Option<Vec<(String, String)>> {
         let mut fields = Vec::new();
         while let Some((name, value)) = self.line()?.split_once(':') {
-            fields.push((name.to_lowercase(), value.trim().to_owned()));
+            fields.push((name.to_owned(), value.trim().to_owned()));
         }
         Some(fields)
     }
@@ -114,7 +116,10 @@ impl Wire {
     /// The next message without its body. `None` if the connection ends first.
     #[track_caller]
     pub(super) fn head(&mut self) -> Option<Message> {
-        Some(Message { line: self.line()?, fields: self.fields()?, ..Message::default() })
+        let (line, fields) = (self.line()?, self.fields()?);
+        let names = fields.iter().map(|(name, _)| name.clone()).collect();
+        let fields = fields.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
+        Some(Message { line, fields, names, ..Message::default() })
     }
 
     /// The next chunk of a body. The last one is empty, and trailers follow it. `None` if the body is cut off.

@@ -1,0 +1,169 @@
+//! How an answer without a length ends when its key moves, its instance leaves or the node stops.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use hyper::body::Frame;
+use hyper::header::{HeaderName, HeaderValue};
+use tokio::time::{Sleep, sleep};
+
+use super::bodies::{Cut, Piece, Wait};
+
+/// What an answer consists of, which decides where it can end.
+pub(super) enum Content {
+    Events(Events),
+    Grpc(Messages),
+    Other,
+}
+
+pub(super) struct Ending {
+    /// Ready when the answer has to end at its next boundary. Then `None`.
+    due: Option<Wait>,
+    /// How long it may take to reach that boundary.
+    patience: Duration,
+    timer: Option<Pin<Box<Sleep>>>,
+    content: Content,
+}
+
+impl Ending {
+    /// The answer ends at most `drain` after `asked`.
+    pub(super) fn new(
+        asked: impl Future<Output = ()> + Send + Sync + 'static,
+        drain: Duration,
+        content: Content,
+    ) -> Box<Self> {
+        // A gRPC call may be about to finish, so it gets most of the time. The rest is for its last message.
+        let grace = if matches!(content, Content::Grpc(_)) { drain - drain / 10 } else { Duration::ZERO };
+        let due = Box::pin(async move {
+            asked.await;
+            if !grace.is_zero() {
+                sleep(grace).await;
+            }
+        });
+        Box::new(Self { due: Some(due), patience: drain - grace, timer: None, content })
+    }
+
+    /// The last piece of the answer, once it has to end.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Piece> {
+        if let Some(due) = &mut self.due {
+            ready!(due.as_mut().poll(context));
+            self.due = None;
+        }
+        let is_at_boundary = match &self.content {
+            Content::Events(events) => events.is_between(),
+            Content::Grpc(messages) => messages.is_between(),
+            Content::Other => false,
+        };
+        if !is_at_boundary {
+            ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(self.patience))).as_mut().poll(context));
+        }
+        Poll::Ready(match self.content {
+            // A client drops an event that is not complete, so that stream may end anywhere.
+            Content::Events(_) => None,
+            _ => self.broken(),
+        })
+    }
+
+    /// The last piece of an answer that breaks off. gRPC clients take a reset for `INTERNAL`, and connect again only after `UNAVAILABLE`.
+    pub(super) fn broken(&self) -> Piece {
+        if !matches!(self.content, Content::Grpc(_)) {
+            return Some(Err(Cut));
+        }
+        let trailers = [("grpc-status", "14"), ("grpc-message", "The instance no longer serves this call.")];
+        let trailers = trailers.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
+        Some(Ok(Frame::trailers(HeaderMap::from_iter(trailers))))
+    }
+
+    /// Follows the next bytes of the answer. Removes those behind the last gRPC message.
+    pub(super) fn follow(&mut self, bytes: &mut Bytes) {
+        match &mut self.content {
+            Content::Events(events) => events.follow(bytes),
+            Content::Grpc(messages) => bytes.truncate(messages.follow(bytes, self.due.is_none())),
+            Content::Other => {}
+        }
+    }
+}
+
+/// The last bytes of an event stream.
+pub(super) struct Events([u8; 4]);
+
+impl Default for Events {
+    fn default() -> Self {
+        Self([b'\n'; 4])
+    }
+}
+
+impl Events {
+    fn follow(&mut self, bytes: &[u8]) {
+        for byte in &bytes[bytes.len().saturating_sub(self.0.len())..] {
+            self.0.rotate_left(1);
+            self.0[3] = *byte;
+        }
+    }
+
+    /// Whether the last line was empty.
+    fn is_between(&self) -> bool {
+        matches!(&self.0, [.., b'\n', b'\n'] | [.., b'\r', b'\r'] | [.., b'\n', b'\r', b'\n'])
+    }
+}
+
+/// Where gRPC messages begin and end. Each has a prefix of one flag and a length of four bytes.
+#[derive(Default)]
+pub(super) struct Messages {
+    /// What has arrived of a prefix.
+    prefix: Vec<u8>,
+    /// The bytes of its message that have not.
+    left: usize,
+}
+
+impl Messages {
+    fn is_between(&self) -> bool {
+        self.prefix.is_empty() && self.left == 0
+    }
+
+    /// Follows bytes, and returns how many. With `stops`, only up to the end of the present message.
+    fn follow(&mut self, bytes: &[u8], stops: bool) -> usize {
+        let mut at = 0;
+        while at < bytes.len() && !(stops && self.is_between()) {
+            let skipped = self.left.min(bytes.len() - at);
+            self.left -= skipped;
+            if skipped == 0 {
+                self.prefix.push(bytes[at]);
+            }
+            if let [_, a, b, c, d] = self.prefix[..] {
+                self.left = u32::from_be_bytes([a, b, c, d]) as usize;
+                self.prefix.clear();
+            }
+            at += skipped.max(1);
+        }
+        at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{poll_fn, ready};
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_grpc_call_ends_as_unavailable_after_its_present_message() {
+        let drain = Duration::from_secs(30);
+        let mut ending = Ending::new(ready(()), drain, Content::Grpc(Messages::default()));
+        let mut passed = Bytes::from_static(b"\0\0\0\0\x01a\0\0\0\0\0\0\0");
+        ending.follow(&mut passed);
+        assert_eq!(passed.len(), 13);
+        assert!(timeout(drain - Duration::from_secs(1), poll_fn(|context| ending.poll(context))).await.is_err());
+
+        let mut passed = Bytes::from_static(b"\0\0\x02bc\0\0\0\0\x01d");
+        ending.follow(&mut passed);
+        assert_eq!(passed, &b"\0\0\x02bc"[..]);
+        let last = timeout(Duration::ZERO, poll_fn(|context| ending.poll(context))).await.unwrap();
+        assert_eq!(last.unwrap().unwrap().trailers_ref().unwrap()["grpc-status"], "14");
+    }
+}

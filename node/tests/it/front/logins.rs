@@ -1,0 +1,46 @@
+//! NTLM and Negotiate log a connection in, which then belongs to its client.
+
+use rustix::process::Signal;
+
+use super::wire::Wire;
+use super::{Site, ask, head, send};
+
+/// Sends a request, and returns the instance and the connection that it has reached.
+fn connection_of(client: &mut Wire, line: &str, fields: &[&str]) -> String {
+    client.send(head(line, fields));
+    let answer = client.message();
+    format!("{} {}", answer.instance(), answer.field("x-connection").expect("the application names it"))
+}
+
+#[test]
+fn a_connection_that_has_logged_in_serves_all_requests_of_its_client_and_no_others() {
+    let mut site = Site::new(2, &[]);
+    site.add_node(&[]);
+    for door in [&site.nodes[0], &site.nodes[2]] {
+        for login in ["authorization: NTLM dXNlcg==", "authorization: negotiate dXNlcg=="] {
+            let (mut user, mut visitor) = (send(door, ""), send(door, ""));
+            let own = connection_of(&mut user, "GET /", &[login]);
+            for fields in [&[login][..], &[], &["accept: text/event-stream"], &[]] {
+                assert_ne!(connection_of(&mut visitor, "GET /", &[]), own);
+                assert_ne!(connection_of(&mut send(door, ""), "GET /", &[login]), own);
+                assert_eq!(connection_of(&mut user, "POST /", fields), own);
+                assert_eq!(connection_of(&mut user, "GET /", fields), own);
+            }
+            drop(user);
+            assert_ne!(connection_of(&mut visitor, "GET /", &[]), own);
+        }
+    }
+}
+
+#[test]
+fn a_client_keeps_its_login_at_each_instance_and_does_not_delay_a_deploy() {
+    let mut site = Site::new(2, &["--key", "path:1", "--drain", "600"]);
+    let lines = ["a", "b"].map(|name| format!("GET /{}", site.key_of(name)));
+    let mut user = send(&site.nodes[0], "");
+    let own = lines.each_ref().map(|line| connection_of(&mut user, line, &["authorization: NTLM dXNlcg=="]));
+    assert_eq!(lines.each_ref().map(|line| connection_of(&mut user, line, &[])), own);
+
+    site.nodes[1].signal(Signal::TERM);
+    assert_eq!(site.nodes[1].wait_for_exit(), Some(0));
+    assert_eq!(ask(&site.nodes[0], &lines[1], &[]).instance(), "a");
+}
