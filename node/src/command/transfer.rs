@@ -15,6 +15,7 @@ use swimring::server::transfer::PATIENCE;
 use super::admin::read_token;
 use super::{At, Failure, INTERNAL_ERROR, REFUSED, WRONG_USAGE, client};
 
+mod destination;
 mod export;
 mod import;
 

@@ -11,6 +11,7 @@ use serde::Serialize;
 use swimring::rdb::{KeyParts, Writer};
 use swimring::server::transfer::{Page, Position};
 
+use super::destination::Destination;
 use super::{Endpoint, is_standard_stream};
 use crate::command::{EndSignals, Failure, PROBLEM_FOUND, REFUSED, WRONG_USAGE};
 
@@ -23,24 +24,25 @@ struct Exported {
 
 pub(super) async fn run(node: &Endpoint, file: &Path, allow_dead: bool, json: bool) -> Result<ExitCode, Failure> {
     let cannot_create = |problem| Failure(WRONG_USAGE, format!("cannot create {}: {problem}", file.display()));
-    let is_stream = is_standard_stream(file) || fs::metadata(file).is_ok_and(|held| !held.is_file());
-    let exported = if is_standard_stream(file) {
-        if io::stdout().is_terminal() {
+    let destination =
+        (!is_standard_stream(file)).then(|| Destination::find(file)).transpose().map_err(cannot_create)?;
+    let is_stream = !matches!(destination, Some(Destination::File(_)));
+    let exported = match destination {
+        None if io::stdout().is_terminal() => {
             return Err(Failure(WRONG_USAGE, "the export is binary: name a file, or redirect standard output".into()));
         }
-        write(node, allow_dead, io::stdout().lock()).await?
-    } else if is_stream {
-        // A pipe or a device must not be replaced by a file.
-        write(node, allow_dead, OpenOptions::new().write(true).open(file).map_err(cannot_create)?).await?
-    } else {
-        let mut signals = EndSignals::listen()?;
-        let draft = Draft::create(file).map_err(cannot_create)?;
-        let written = tokio::select! {
-            written = write(node, allow_dead, &draft.file) => written,
-            () = signals.received(1) => Err(Failure(PROBLEM_FOUND, "the export was interrupted".into())),
-        };
-        let renamed = written.and_then(|exported| draft.rename().map(|()| exported).map_err(cannot_write));
-        renamed.map_err(|Failure(code, why)| Failure(code, format!("{} was not written: {why}", file.display())))?
+        None => write(node, allow_dead, io::stdout().lock()).await?,
+        Some(Destination::Stream(stream)) => write(node, allow_dead, stream).await?,
+        Some(Destination::File(path)) => {
+            let mut signals = EndSignals::listen()?;
+            let draft = Draft::create(path).map_err(cannot_create)?;
+            let written = tokio::select! {
+                written = write(node, allow_dead, &draft.file) => written,
+                () = signals.received(1) => Err(Failure(PROBLEM_FOUND, "the export was interrupted".into())),
+            };
+            let renamed = written.and_then(|exported| draft.rename().map(|()| exported).map_err(cannot_write));
+            renamed.map_err(|Failure(code, why)| Failure(code, format!("{} was not written: {why}", file.display())))?
+        }
     };
     let Exported { redis_keys, other_values } = exported;
     let summary = match json {
@@ -88,9 +90,7 @@ struct Draft {
 }
 
 impl Draft {
-    fn create(destination: &Path) -> io::Result<Self> {
-        // A symbolic link stays, and the file that it names is replaced.
-        let destination = fs::canonicalize(destination).or_else(|_| std::path::absolute(destination))?;
+    fn create(destination: PathBuf) -> io::Result<Self> {
         // Not the id of the process: in containers, that of a killed export comes again.
         let mut path = destination.clone().into_os_string();
         path.push(format!(".{:08x}.partial", getrandom::u32()?));
