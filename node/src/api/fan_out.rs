@@ -132,7 +132,9 @@ impl Swimring {
         let view = self.view();
         let stays = |member: &&Member| member.state.is_present() && member.record.phase() != Phase::Draining;
         let nodes: Vec<NodeId> = view.members().filter(stays).map(|member| member.record.id()).collect();
-        let answered = self.each(nodes.iter().map(|node| request.at(*node, Scope::Members))).await;
+        // Collected first: with a closure over references across the `await`, the compiler would not take this future for `Send`.
+        let requests: Vec<CallOptions> = nodes.iter().map(|node| request.at(*node, Scope::Members)).collect();
+        let answered = self.each(requests.into_iter()).await;
         nodes.into_iter().zip(answered).collect()
     }
 }
