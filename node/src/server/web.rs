@@ -29,6 +29,9 @@ const REQUEST_BYTES_MAX: u64 = 17 << 20;
 /// Most clients that get this response at the same time. Further connections are closed without one.
 const TURNED_AWAY_MAX: usize = 256;
 
+/// Longer timeouts count as this one. Adding them to an instant could overflow.
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
+
 /// Limits for the connections of one listener.
 #[derive(Copy, Clone, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
@@ -59,7 +62,9 @@ pub async fn serve<L: Listener>(mut listener: L, router: Router, limits: WebLimi
     let turned_away = Arc::new(Semaphore::new(TURNED_AWAY_MAX));
     let connections = GracefulShutdown::new();
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(limits.head_timeout).max_buf_size(BUFFER_BYTES_MAX);
+    http.timer(TokioTimer::new())
+        .header_read_timeout(limits.head_timeout.min(TIMEOUT_MAX))
+        .max_buf_size(BUFFER_BYTES_MAX);
     while let Some((io, _)) = ending.run_until_cancelled(listener.accept()).await {
         let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
             metrics::http_refused("connections");
@@ -72,7 +77,7 @@ pub async fn serve<L: Listener>(mut listener: L, router: Router, limits: WebLimi
             continue;
         };
         let mut io = TimeoutStream::new(io);
-        io.set_write_timeout(Some(limits.write_timeout));
+        io.set_write_timeout(Some(limits.write_timeout.min(TIMEOUT_MAX)));
         let usage = Usage::new();
         let service = usage.serve(router.clone());
         let connection = connections.watch(http.serve_connection(TokioIo::new(Box::pin(io)), service));
@@ -169,6 +174,15 @@ mod tests {
             response.push_str(std::str::from_utf8(&bytes[..read]).unwrap());
         }
         response
+    }
+
+    #[tokio::test]
+    async fn the_largest_limits_mean_no_limit() {
+        let (head_timeout, write_timeout) = (Duration::MAX, Duration::MAX);
+        let clients = serving(WebLimits { connections_max: usize::MAX, head_timeout, write_timeout });
+        let mut io = clients.connect();
+        io.write_all(b"GET /long HTTP/1.1\r\nhost: here\r\nconnection: close\r\n\r\n").await.unwrap();
+        assert!(read_all(&mut io).await.len() > 1 << 20);
     }
 
     #[tokio::test]
