@@ -126,7 +126,7 @@ fn start_failure(problem: StartError) -> Failure {
 
 async fn serve(
     args: NodeArgs,
-    mut passed: PassedListeners,
+    passed: PassedListeners,
     unused: &[UnusedVariable],
     (dropped, journal, change_log): (ErrorCounter, Journal, Arc<ChangeLog>),
 ) -> Result<(), Failure> {
@@ -157,8 +157,8 @@ async fn serve(
     if args.state.is_some() || args.identity.is_dir() {
         make_state_directory(&state).map_err(Failure::with(REFUSED))?;
     }
-    let listeners = Listeners::open(&args, &mut passed).await.map_err(Failure::with(REFUSED))?;
-    passed.check_all_used().map_err(|problem| Failure(WRONG_USAGE, problem))?;
+    let passed = passed.assign(&listeners::services(&args)).map_err(|problem| Failure(WRONG_USAGE, problem))?;
+    let listeners = Listeners::open(&args, passed).await.map_err(Failure::with(REFUSED))?;
     listeners.check(&args).map_err(|problem| Failure(WRONG_USAGE, problem))?;
     if let Some(address) = listeners.reachable_http() {
         tracing::warn!(%address, "other machines can reach the --http address, and read and change all keys without a password: let a \

@@ -137,10 +137,10 @@ fn a_client_that_asks_for_it_is_told_to_move_before_the_node_stops() {
     assert_eq!(a.wait_for_exit(), Some(0), "{}", a.log());
 }
 
-/// Lets the first descriptor that a service manager would pass be this listener.
+/// Lets the first two descriptors that a service manager would pass be this listener.
 pub(crate) fn pass(listener: &TcpListener, command: &Command) -> Command {
     let mut passing = Command::new("sh");
-    passing.args(["-c", "exec 3<&0 </dev/null; export LISTEN_PID=$$; exec \"$@\"", "sh"]);
+    passing.args(["-c", "exec 3<&0 4<&0 </dev/null; export LISTEN_PID=$$; exec \"$@\"", "sh"]);
     passing.arg(command.get_program()).args(command.get_args()).env("LISTEN_FDS", "1").env("LISTEN_FDNAMES", "redis");
     for (name, value) in command.get_envs() {
         match value {
@@ -170,6 +170,17 @@ fn new_connections_wait_for_the_next_process_if_the_service_manager_holds_the_so
     let mut client = Client::connect(&address).expect("the connection waits");
     let _next = start();
     assert_eq!(client.ask("SET k v").as_deref(), Some("+OK"));
+}
+
+#[test]
+fn a_service_takes_all_sockets_with_its_name() {
+    let testbed = Testbed::new();
+    testbed.issue("ca", "a", "a", "2");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let mut command = pass(&listener, &testbed.node_command("a", "a", &[], &[]));
+    command.env("LISTEN_FDS", "2").env("LISTEN_FDNAMES", "redis:redis");
+    let a = Node::start(command, testbed.path.join("a.log")).expect("the node starts");
+    assert_eq!(talk(&a, "SET k v"), "+OK");
 }
 
 #[test]

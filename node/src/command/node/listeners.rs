@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::args::{LogFormat, NodeArgs};
-use super::passed_listeners::PassedListeners;
+use super::passed_listeners::Service;
 
 /// The longest path of a Unix socket, in bytes, that all systems accept.
 const SOCKET_PATH_BYTES_MAX: usize = 100;
@@ -34,40 +34,46 @@ const SOCKET_PATH_BYTES_MAX: usize = 100;
 const ID_DIGITS: usize = 8;
 
 /// Opened before the node starts. Otherwise a node that cannot listen would join, own keys, and have to leave at
-/// once.
+/// once. The service manager may pass several for one service, such as one for IPv4 and one for IPv6.
 pub(super) struct Listeners {
-    http: Option<TcpListener>,
-    metrics: Option<TcpListener>,
-    redis: Option<TcpListener>,
-    redis_tls: Option<TcpListener>,
-    front: Option<TcpListener>,
-    front_tls: Option<TcpListener>,
+    http: Vec<TcpListener>,
+    metrics: Vec<TcpListener>,
+    redis: Vec<TcpListener>,
+    redis_tls: Vec<TcpListener>,
+    front: Vec<TcpListener>,
+    front_tls: Vec<TcpListener>,
     /// From `--tls-cert` and `--tls-key`.
     certificate: Option<ServerCertificate>,
     /// `None` if `--admin` was not given.
     admin: Option<AdminListener>,
 }
 
+/// The services that listen on TCP.
+pub(super) fn services(args: &NodeArgs) -> [Service; 6] {
+    [
+        ("http", args.http),
+        ("metrics", args.metrics),
+        ("redis", args.redis),
+        ("redis-tls", args.redis_tls),
+        ("front", args.front.front),
+        ("front-tls", args.front.front_tls),
+    ]
+}
+
 impl Listeners {
     /// Opens those that the service manager has not `passed`.
-    pub(super) async fn open(args: &NodeArgs, passed: &mut PassedListeners) -> anyhow::Result<Self> {
-        let mut tcp = async |service, address: Option<SocketAddr>| match (passed.find(service, address), address) {
-            (Some(listener), _) => TcpListener::from_std(listener).map(Some).context(service),
-            (None, Some(address)) => {
-                let bound = match TcpListener::bind(address).await {
-                    // Without IPv6, `[::]` stands for all addresses as well.
-                    Err(_) if address.ip() == Ipv6Addr::UNSPECIFIED && !has_ipv6().await => {
-                        TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await
-                    }
-                    bound => bound,
-                };
-                bound.map(Some).with_context(|| format!("--{service}: cannot listen on {address} (TCP)"))
+    pub(super) async fn open(args: &NodeArgs, mut passed: Vec<(&str, std::net::TcpListener)>) -> anyhow::Result<Self> {
+        let mut all: [Vec<TcpListener>; 6] = Default::default();
+        for (listeners, (service, option)) in all.iter_mut().zip(services(args)) {
+            for (_, listener) in passed.extract_if(.., |(assigned, _)| *assigned == service) {
+                listeners.push(TcpListener::from_std(listener).context(service)?);
             }
-            (None, None) => Ok(None),
-        };
-        let (http, metrics) = (tcp("http", args.http).await?, tcp("metrics", args.metrics).await?);
-        let (redis_tls, redis) = (tcp("redis-tls", args.redis_tls).await?, tcp("redis", args.redis).await?);
-        let (front_tls, front) = (tcp("front-tls", args.front.front_tls).await?, tcp("front", args.front.front).await?);
+            if let Some(address) = option.filter(|_| listeners.is_empty()) {
+                let bound = bind(address).await;
+                listeners.push(bound.with_context(|| format!("--{service}: cannot listen on {address} (TCP)"))?);
+            }
+        }
+        let [http, metrics, redis, redis_tls, front, front_tls] = all;
         let files = args.tls_cert.as_ref().zip(args.tls_key.as_ref());
         let certificate = files.map(|(chain, key)| ServerCertificate::watch(chain, key)).transpose()?;
         let admin = match &args.admin {
@@ -79,15 +85,15 @@ impl Listeners {
 
     /// The address of the key-value service, if other machines can connect.
     pub(super) fn reachable_http(&self) -> Option<SocketAddr> {
-        let address = self.http.as_ref()?.local_addr().ok()?;
-        (!address.ip().is_loopback()).then_some(address)
+        let mut addresses = self.http.iter().filter_map(|listener| listener.local_addr().ok());
+        addresses.find(|address| !address.ip().is_loopback())
     }
 
     /// Checks that the options fit the listeners. Some of those may come from the service manager, without an option.
     pub(super) fn check(&self, args: &NodeArgs) -> Result<(), String> {
         let mut with_tls = [("--redis-tls", &self.redis_tls), ("--front-tls", &self.front_tls)]
             .into_iter()
-            .filter(|(_, is)| is.is_some());
+            .filter(|(_, listeners)| !listeners.is_empty());
         match with_tls.next() {
             Some((option, _)) if self.certificate.is_none() => {
                 return Err(format!(
@@ -100,9 +106,8 @@ impl Listeners {
             _ => {}
         }
         args.front.check(self.has_front())?;
-        for (option, listener) in [("--redis", &self.redis), ("--redis-tls", &self.redis_tls)] {
-            let is_reachable =
-                listener.as_ref().is_some_and(|listener| listener.local_addr().is_ok_and(needs_password));
+        for (option, listeners) in [("--redis", &self.redis), ("--redis-tls", &self.redis_tls)] {
+            let is_reachable = listeners.iter().any(|listener| listener.local_addr().is_ok_and(needs_password));
             if is_reachable && args.redis_password.is_none() {
                 return Err(format!(
                     "other machines can reach the {option} address: set SWIMRING_REDIS_PASSWORD, or listen on 127.0.0.1"
@@ -113,21 +118,21 @@ impl Listeners {
     }
 
     pub(super) fn has_front(&self) -> bool {
-        self.front.is_some() || self.front_tls.is_some()
+        !self.front.is_empty() || !self.front_tls.is_empty()
     }
 
     /// Takes the listeners of the front door.
     fn take_front(&mut self) -> Vec<FrontListener> {
-        let tls = self.front_tls.take().zip(self.certificate.as_ref());
+        let tls = self.front_tls.drain(..).zip(self.certificate.iter().cycle());
         let tls = tls.map(|(socket, certificate)| FrontListener::tls(socket, certificate));
-        self.front.take().map(FrontListener::plain).into_iter().chain(tls).collect()
+        self.front.drain(..).map(FrontListener::plain).chain(tls).collect()
     }
 
     /// The addresses of those for clients.
     fn addresses(&self) -> std::io::Result<Addresses> {
         let all = [&self.http, &self.metrics, &self.redis, &self.redis_tls, &self.front, &self.front_tls];
         let [http, metrics, redis, redis_tls, front, front_tls] =
-            all.map(|listener| listener.as_ref().map(TcpListener::local_addr).transpose());
+            all.map(|listeners| listeners.iter().map(TcpListener::local_addr).collect::<std::io::Result<_>>());
         Ok(Addresses {
             http: http?,
             metrics: metrics?,
@@ -140,20 +145,30 @@ impl Listeners {
 
     /// Takes the listeners for Redis clients.
     fn take_redis(&mut self) -> Vec<RedisListener> {
-        let tls = self.redis_tls.take().zip(self.certificate.as_ref());
+        let tls = self.redis_tls.drain(..).zip(self.certificate.iter().cycle());
         let tls = tls.map(|(socket, certificate)| RedisListener::tls(socket, certificate));
-        self.redis.take().map(RedisListener::plain).into_iter().chain(tls).collect()
+        self.redis.drain(..).map(RedisListener::plain).chain(tls).collect()
     }
 }
 
 /// Where a node serves clients.
 struct Addresses {
-    http: Option<SocketAddr>,
-    metrics: Option<SocketAddr>,
-    redis: Option<SocketAddr>,
-    redis_tls: Option<SocketAddr>,
-    front: Option<SocketAddr>,
-    front_tls: Option<SocketAddr>,
+    http: Vec<SocketAddr>,
+    metrics: Vec<SocketAddr>,
+    redis: Vec<SocketAddr>,
+    redis_tls: Vec<SocketAddr>,
+    front: Vec<SocketAddr>,
+    front_tls: Vec<SocketAddr>,
+}
+
+async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    match TcpListener::bind(address).await {
+        // Without IPv6, `[::]` stands for all addresses as well.
+        Err(_) if address.ip() == Ipv6Addr::UNSPECIFIED && !has_ipv6().await => {
+            TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await
+        }
+        bound => bound,
+    }
 }
 
 /// Whether this machine has IPv6.
@@ -224,7 +239,7 @@ pub(super) async fn announce(
     if let Some(door) = doors.front.clone() {
         doors.front_server.spawn(door.serve(for_front, doors.closing.clone()));
     }
-    if let Some(listener) = listeners.http {
+    for listener in listeners.http {
         let router = local_host::guard(http::router(node.clone()), listener.local_addr()?).merge(readiness());
         doors.servers.spawn(serve_web(listener, router, departure, doors.closing.clone()));
     }
@@ -232,7 +247,7 @@ pub(super) async fn announce(
         let settings = RedisSettings { password: args.redis_password.clone() };
         doors.servers.spawn(redis::serve_all(for_redis, node.clone(), settings, doors.closing.clone()));
     }
-    if let Some(listener) = listeners.metrics {
+    for listener in listeners.metrics {
         let overviews = Overviews::new(node.clone(), args.expect);
         let open = metrics_router(Arc::clone(render)).merge(overviews.router()).merge(dashboard::router());
         let open = local_host::guard(open, listener.local_addr()?);
@@ -252,19 +267,19 @@ pub(super) async fn announce(
 
 fn print_addresses(format: LogFormat, node: &Swimring, addresses: &Addresses, (admin, token): (&AdminAddress, &Path)) {
     let (gossip, calls) = (node.gossip_address(), node.calls_address());
-    let Addresses { http, metrics, redis, redis_tls, front, front_tls } = *addresses;
+    let Addresses { http, metrics, redis, redis_tls, front, front_tls } = addresses;
     match format {
         LogFormat::Json => {
             let line = serde_json::json!({
                 "event": "listening",
                 "gossip": gossip.to_string(),
                 "calls": calls.to_string(),
-                "http": http.map(|http| http.to_string()),
-                "metrics": metrics.map(|metrics| metrics.to_string()),
-                "redis": redis.map(|redis| redis.to_string()),
-                "redis_tls": redis_tls.map(|redis| redis.to_string()),
-                "front": front.map(|front| front.to_string()),
-                "front_tls": front_tls.map(|front| front.to_string()),
+                "http": http.first(),
+                "metrics": metrics.first(),
+                "redis": redis.first(),
+                "redis_tls": redis_tls.first(),
+                "front": front.first(),
+                "front_tls": front_tls.first(),
                 "admin": admin.to_string(),
             });
             outln!("{line}");
@@ -272,16 +287,16 @@ fn print_addresses(format: LogFormat, node: &Swimring, addresses: &Addresses, (a
         LogFormat::Text => {
             outln!("node {} of cluster {}", node.name(), node.cluster());
             outln!("gossip {gossip}  calls {calls}");
-            if let Some(http) = http {
+            for http in http {
                 outln!("http   http://{http}/kv/");
             }
-            if let Some(metrics) = metrics {
+            for metrics in metrics {
                 outln!("http   http://{metrics}/ (dashboard), http://{metrics}/metrics");
             }
-            if let Some(redis) = redis {
+            for redis in redis {
                 outln!("redis  redis://{redis}");
             }
-            if let Some(redis) = redis_tls {
+            for redis in redis_tls {
                 outln!("redis  rediss://{redis}");
             }
             front.iter().for_each(|front| outln!("front  http://{front}/"));

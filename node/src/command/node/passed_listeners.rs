@@ -6,10 +6,10 @@ use std::net::{SocketAddr, TcpListener};
 use anyhow::Context;
 use listenfd::ListenFd;
 
-/// The names that say what a socket is for.
-const SERVICES: [&str; 4] = ["redis", "redis-tls", "http", "metrics"];
+/// A service by the name of its option, and the address in that option.
+pub(super) type Service = (&'static str, Option<SocketAddr>);
 
-/// The listeners that were passed and not used yet.
+/// The listeners that were passed.
 pub(super) struct PassedListeners(Vec<Passed>);
 
 struct Passed {
@@ -33,27 +33,57 @@ impl PassedListeners {
         Ok(Self(passed))
     }
 
-    /// Returns the listener for a service: the one with its name, or with the address or the port of its option. A listener with the
-    /// name of another service is never taken: one that is meant for TLS must not be served without.
-    pub(super) fn find(&mut self, service: &str, option: Option<SocketAddr>) -> Option<TcpListener> {
-        let is_free = |passed: &Passed| !SERVICES.contains(&&*passed.name);
-        let has_address = |passed: &Passed| is_free(passed) && option == Some(passed.address);
-        let has_port =
-            |passed: &Passed| is_free(passed) && option.is_some_and(|option| option.port() == passed.address.port());
-        let named = self.0.iter().position(|passed| passed.name == service);
-        let found =
-            named.or_else(|| self.0.iter().position(has_address)).or_else(|| self.0.iter().position(has_port))?;
-        Some(self.0.swap_remove(found).listener)
-    }
-
-    /// Fails if a listener was not used. Its clients would wait for ever.
-    pub(super) fn check_all_used(&self) -> Result<(), String> {
-        match self.0.first() {
-            Some(Passed { address, .. }) => Err(format!(
-                "the service manager passes a socket that listens on {address}, but no option has this port: correct --redis, \
-                 --redis-tls, --front, --front-tls, --http or --metrics, or name the socket as the option, without dashes in front (FileDescriptorName=)"
+    /// Returns each listener with the name of its service. Fails if one has none: its clients would wait for ever.
+    pub(super) fn assign(self, services: &[Service]) -> Result<Vec<(&'static str, TcpListener)>, String> {
+        let assign = |Passed { name, address, listener }| match service_of(&name, address, services) {
+            Ok(service) => Ok((service, listener)),
+            Err(problem) => Err(format!(
+                "the service manager passes a socket that listens on {address}, but {problem}: correct --redis, --redis-tls, --front, \
+                 --front-tls, --http or --metrics, or name the socket as the option, without dashes in front (FileDescriptorName=)"
             )),
-            None => Ok(()),
+        };
+        self.0.into_iter().map(assign).collect()
+    }
+}
+
+/// The service that has the socket's name, or else its address, or else its port. It never guesses between two.
+fn service_of(name: &str, address: SocketAddr, services: &[Service]) -> Result<&'static str, &'static str> {
+    if let Some((service, _)) = services.iter().find(|(service, _)| *service == name) {
+        return Ok(service);
+    }
+    let options = services.iter().filter_map(|(service, option)| Some((*service, (*option)?)));
+    let mut fitting: Vec<_> = options.filter(|(_, option)| option.port() == address.port()).collect();
+    if fitting.iter().any(|(_, option)| *option == address) {
+        fitting.retain(|(_, option)| *option == address);
+    }
+    match fitting[..] {
+        [] => Err("no option has this port"),
+        [("http", option)] if option.ip().is_loopback() && !address.ip().is_loopback() => {
+            Err("--http, which has this port, keeps the values to this machine")
+        }
+        [(service, _)] => Ok(service),
+        _ => Err("several options have this port"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_socket_serves_the_option_with_its_name_or_address_or_the_only_one_with_its_port() {
+        let options = [("http", "127.0.0.1:80"), ("front", ""), ("redis", "10.0.0.1:90"), ("redis-tls", "10.0.0.2:90")];
+        let services = options.map(|(service, address)| (service, address.parse().ok()));
+        for (name, address, expected) in [
+            ("front", "127.0.0.1:80", Some("front")),
+            ("http", "0.0.0.0:1", Some("http")),
+            ("any.socket", "[::1]:80", Some("http")),
+            ("any.socket", "10.0.0.2:90", Some("redis-tls")),
+            ("any.socket", "0.0.0.0:80", None),
+            ("any.socket", "0.0.0.0:90", None),
+            ("any.socket", "127.0.0.1:1", None),
+        ] {
+            assert_eq!(service_of(name, address.parse().unwrap(), &services).ok(), expected, "{name} at {address}");
         }
     }
 }
