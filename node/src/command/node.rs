@@ -69,7 +69,8 @@ pub(super) fn run(args: NodeArgs, unused: &[UnusedVariable]) -> Result<ExitCode,
     let is_plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let layer =
         tracing_subscriber::fmt::layer().with_ansi(std::io::stderr().is_terminal() && !is_plain).with_writer(writer);
-    let (filter, handle) = reload::Layer::new(args.log.clone());
+    let has_access_log = args.front.access_log;
+    let (filter, handle) = reload::Layer::new(front::log_filter(args.log.clone(), has_access_log));
     let journal = Journal::default();
     let journaled = tracing_subscriber::registry().with(JournalLayer(journal.clone()).with_filter(LevelFilter::INFO));
     match args.log_format {
@@ -77,7 +78,7 @@ pub(super) fn run(args: NodeArgs, unused: &[UnusedVariable]) -> Result<ExitCode,
         LogFormat::Json => journaled.with(layer.json().with_filter(filter)).init(),
     }
     let change_log: Arc<ChangeLog> = Arc::new(move |level: &str| {
-        let filter = args::log(level)?;
+        let filter = front::log_filter(args::log(level)?, has_access_log);
         handle.reload(filter).map_err(|problem| problem.to_string())
     });
     unused.iter().for_each(|unused| tracing::warn!("{unused}"));

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -29,8 +29,8 @@ const CHECK_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// After so many failed checks in a row, an application is ill. One may be a pause of its garbage collector.
 const FAILURES_MAX: u32 = 2;
-/// How long an ill application still gets the requests of its sessions, if it accepts connections. Elsewhere, they would end.
-const SESSIONS_STAY_FOR: Duration = Duration::from_secs(30);
+/// How long an application that fails its checks keeps its keys and sessions, if it accepts connections. Other instances lack their state.
+const GRACE: Duration = Duration::from_secs(30);
 /// How often a node that leaves looks whether the application has finished.
 const DRAIN_LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -43,6 +43,8 @@ pub(super) fn lasting_share(max: usize) -> usize {
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Health {
     Well,
+    /// It fails its checks but accepts connections. It keeps its keys and sessions, and takes other requests if no instance is well.
+    Failing,
     Ill,
     Leaving,
 }
@@ -51,14 +53,20 @@ impl Health {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Well => "well",
+            Self::Failing => "failing",
             Self::Ill => "ill",
             Self::Leaving => "leaving",
         }
     }
 
+    /// The name in reports, where a failing application counts as ill.
+    pub(super) fn reported_name(self) -> &'static str {
+        if self == Self::Failing { Self::Ill.name() } else { self.name() }
+    }
+
     /// A name of a later release counts as ill.
     pub(super) fn of(name: &str) -> Self {
-        [Self::Well, Self::Leaving].into_iter().find(|health| health.name() == name).unwrap_or(Self::Ill)
+        [Self::Well, Self::Failing, Self::Leaving].into_iter().find(|health| health.name() == name).unwrap_or(Self::Ill)
     }
 }
 
@@ -71,6 +79,14 @@ pub(super) enum Unavailable {
     Busy,
 }
 
+/// Why a check has failed.
+enum Failure {
+    /// The application takes no connections.
+    Unreachable(String),
+    /// It answers late, or with an error.
+    Unhealthy(String),
+}
+
 #[derive(Debug)]
 pub(super) struct Application {
     pub(super) address: AppAddress,
@@ -80,8 +96,10 @@ pub(super) struct Application {
     /// The requests of this node's clients, and the connections of other nodes.
     running: AtomicUsize,
     pub(super) running_max: usize,
-    /// When it last passed a check.
-    last_well: Mutex<Option<Instant>>,
+    /// When it last passed a check, or was the last resort.
+    grace_began: Mutex<Option<Instant>>,
+    /// Whether no instance of the cluster is well.
+    is_last_resort: AtomicBool,
     /// How long it may read nothing of a request.
     write_timeout: Duration,
 }
@@ -105,7 +123,8 @@ impl Application {
             health,
             running: AtomicUsize::new(0),
             running_max: settings.requests_max,
-            last_well: Mutex::default(),
+            grace_began: Mutex::default(),
+            is_last_resort: AtomicBool::new(false),
             write_timeout: settings.answer_timeout,
         }
     }
@@ -128,18 +147,28 @@ impl Application {
         let running_max = if is_lasting { lasting_share(self.running_max) } else { self.running_max };
         // Counted first, so that a drain that begins now waits for it.
         let (before, admitted) = (self.running.fetch_add(1, Relaxed), Admitted(Arc::clone(self)));
-        match &*self.health.borrow() {
-            (Health::Well, _) if before < running_max => Ok(admitted),
-            (Health::Well, _) => Err(Unavailable::Busy),
-            (Health::Ill, _) if has_session && before < running_max && self.was_well_lately() => Ok(admitted),
+        let takes_it = match &*self.health.borrow() {
+            (Health::Well, _) => true,
+            (Health::Failing, _) => has_session || self.is_last_resort.load(Relaxed),
             // The first check is not over, and the sessions of this instance may well be there.
-            (Health::Ill, why) if why.is_empty() => Err(Unavailable::Busy),
-            _ => Err(Unavailable::Refuses),
+            (Health::Ill, why) if why.is_empty() => return Err(Unavailable::Busy),
+            // It may have restarted, with its sessions on disk.
+            (Health::Ill, _) => has_session && self.has_grace(),
+            (Health::Leaving, _) => false,
+        };
+        match takes_it {
+            true if before < running_max => Ok(admitted),
+            true => Err(Unavailable::Busy),
+            false => Err(Unavailable::Refuses),
         }
     }
 
-    fn was_well_lately(&self) -> bool {
-        self.last_well.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < SESSIONS_STAY_FOR)
+    fn has_grace(&self) -> bool {
+        self.grace_began.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < GRACE)
+    }
+
+    pub(super) fn set_last_resort(&self, is_last_resort: bool) {
+        self.is_last_resort.store(is_last_resort, Relaxed);
     }
 
     /// Opens a connection. If it is refused, the application is ill at once.
@@ -153,7 +182,7 @@ impl Application {
             if problem.kind() != ErrorKind::ConnectionRefused {
                 return Unavailable::Busy;
             }
-            self.note(Err(format!("{} refuses connections", self.address)));
+            self.note(Err(Failure::Unreachable(format!("{} refuses connections", self.address))));
             Unavailable::Refuses
         })
     }
@@ -164,11 +193,18 @@ impl Application {
         Ok(stream)
     }
 
-    fn note(&self, checked: Result<(), String>) {
-        if checked.is_ok() {
-            *self.last_well.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    fn note(&self, checked: Result<(), Failure>) {
+        let is_last_resort = matches!(checked, Err(Failure::Unhealthy(_))) && self.is_last_resort.load(Relaxed);
+        if checked.is_ok() || is_last_resort {
+            *self.grace_began.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
-        let new = checked.map_or_else(|problem| (Health::Ill, problem), |()| (Health::Well, String::new()));
+        // Keys that have moved away come back only to an application that is well.
+        let keeps_keys = is_last_resort || self.health() != Health::Ill && self.has_grace();
+        let new = match checked {
+            Ok(()) => (Health::Well, String::new()),
+            Err(Failure::Unhealthy(problem)) if keeps_keys => (Health::Failing, problem),
+            Err(Failure::Unhealthy(problem) | Failure::Unreachable(problem)) => (Health::Ill, problem),
+        };
         self.health.send_if_modified(|held| {
             let changes = held.0 != Health::Leaving && *held != new;
             if changes {
@@ -184,8 +220,7 @@ impl Application {
             let mut failures = 0;
             loop {
                 let checked = timeout(TIMEOUT, self.check()).await;
-                let checked =
-                    checked.unwrap_or_else(|_| Err(format!("{} does not answer within {TIMEOUT:?}", self.address)));
+                let checked = checked.unwrap_or_else(|_| Err(self.too_slow()));
                 failures = if checked.is_ok() { 0 } else { failures + 1 };
                 if checked.is_ok() || failures >= FAILURES_MAX || self.health() == Health::Ill {
                     self.note(checked);
@@ -211,6 +246,11 @@ impl Application {
                     Health::Well => {
                         tracing::info!(event = "app_well", app = %self.address, "the application takes requests")
                     }
+                    Health::Failing => tracing::info!(
+                        event = "app_ill",
+                        problem,
+                        "the application fails its checks: it keeps its keys and sessions for now, and gets other requests only if no instance is well"
+                    ),
                     Health::Ill => tracing::info!(
                         event = "app_ill",
                         problem,
@@ -232,18 +272,25 @@ impl Application {
         }
     }
 
-    async fn check(&self) -> Result<(), String> {
+    fn too_slow(&self) -> Failure {
+        Failure::Unhealthy(format!("{} does not answer within {TIMEOUT:?}", self.address))
+    }
+
+    async fn check(&self) -> Result<(), Failure> {
         let stream = self.open().await.map_err(|problem| match problem.kind() {
             ErrorKind::ConnectionRefused => {
                 let why = format!("{} refuses connections", self.address);
-                self.note(Err(why.clone()));
-                why
+                self.note(Err(Failure::Unreachable(why.clone())));
+                Failure::Unreachable(why)
             }
-            _ => format!("cannot connect to {}: {problem}", self.address),
+            // The queue of a busy application's socket may be full.
+            ErrorKind::TimedOut => self.too_slow(),
+            _ => Failure::Unreachable(format!("cannot connect to {}: {problem}", self.address)),
         })?;
         let Some(HealthPath(path)) = &self.path else { return Ok(()) };
-        let failed =
-            |problem: &dyn std::fmt::Display| format!("GET {} at {} fails: {problem}", path.path(), self.address);
+        let failed = |problem: &dyn std::fmt::Display| {
+            Failure::Unhealthy(format!("GET {} at {} fails: {problem}", path.path(), self.address))
+        };
         let request = Request::get(path.as_str())
             .header(HOST, self.address.0.as_str())
             .header(USER_AGENT, "swimring")
@@ -266,5 +313,49 @@ impl Application {
             sleep(DRAIN_LOOK_EVERY).await;
         }
         self.running()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn well_application(settings: FrontSettings) -> Arc<Application> {
+        let application = Application::new("app.test:1".parse().unwrap(), &settings.bounded());
+        application.note(Ok(()));
+        Arc::new(application)
+    }
+
+    async fn fail_after(application: &Application, time: Duration) -> Health {
+        tokio::time::advance(time).await;
+        application.note(Err(application.too_slow()));
+        application.health()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failing_application_keeps_its_keys_and_sessions_until_its_grace_ends() {
+        let application = well_application(FrontSettings::default());
+        assert_eq!(fail_after(&application, GRACE / 2).await, Health::Failing);
+        assert!(application.admit(true, false).is_ok() && application.admit(false, false).is_err());
+        assert_eq!(fail_after(&application, GRACE / 2).await, Health::Ill);
+        assert_eq!(application.admit(true, false).err(), Some(Unavailable::Refuses));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_application_that_has_refused_a_connection_gets_its_keys_back_only_when_it_is_well() {
+        let application = well_application(FrontSettings::default());
+        application.note(Err(Failure::Unreachable("refused".into())));
+        assert_eq!(fail_after(&application, Duration::ZERO).await, Health::Ill);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_resort_takes_all_requests_and_its_grace_begins_when_another_instance_is_well() {
+        let application = well_application(FrontSettings::default());
+        application.set_last_resort(true);
+        assert_eq!(fail_after(&application, 10 * GRACE).await, Health::Failing);
+        assert!(application.admit(false, false).is_ok());
+        application.set_last_resort(false);
+        assert_eq!(fail_after(&application, GRACE / 2).await, Health::Failing);
+        assert_eq!(fail_after(&application, GRACE / 2).await, Health::Ill);
     }
 }

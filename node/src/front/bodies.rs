@@ -15,10 +15,11 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::connections::Lease;
 use super::endings::Ending;
-use super::fields::{has_type, tells_of_client};
+use super::fields::{has_type, is_forbidden_trailer};
 use super::guarded::Running;
 use super::http2;
 use super::pages::Problem;
+use super::visit::Visit;
 
 /// How long a client may send nothing of its body. Each byte gives it some of that time back, so it has to send 250 bytes a second.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -193,11 +194,10 @@ impl Uploading {
         }
         let bytes = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
         self.patience = (self.patience + TIME_PER_BYTE * bytes as u32).min(BODY_TIMEOUT);
-        // Some servers add trailers to the fields of the head.
         if let Some(trailers) = piece.as_mut().and_then(Frame::trailers_mut) {
             trailers
                 .keys()
-                .filter(|name| tells_of_client(name.as_str()) || name.as_str().starts_with("x-swimring-"))
+                .filter(|name| is_forbidden_trailer(name.as_str()))
                 .cloned()
                 .collect::<Vec<_>>()
                 .iter()
@@ -238,6 +238,7 @@ pub(super) struct Answer {
     passed: Option<(Incoming, Lease)>,
     ending: Option<Box<Ending>>,
     pub(super) running: Option<Running>,
+    pub(super) visit: Option<Visit>,
 }
 
 impl Answer {
@@ -263,6 +264,9 @@ impl Body for Answer {
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Piece> {
         let answer = self.get_mut();
         let piece = answer.poll_piece(context);
+        if let (Some(visit), Poll::Ready(Some(Ok(frame)))) = (&mut answer.visit, &piece) {
+            visit.note_sent(frame.data_ref().map_or(0, Bytes::len));
+        }
         http2::note_waits_for_client(piece.is_ready());
         piece
     }

@@ -82,7 +82,7 @@ impl Shared {
             self.counts.outcomes.each_ref().map(|(_, count)| count.load(Relaxed));
         let application = self.application.as_deref();
         report.front = Some(FrontReport {
-            app: application.map(|application| application.health().name().into()),
+            app: application.map(|application| application.health().reported_name().into()),
             problem: application.and_then(|application| application.problem()),
             running: application.map_or(0, |application| application.running()),
             running_max: application.map(|application| application.running_max),
@@ -99,17 +99,18 @@ impl Shared {
     /// Where requests with this key or pin go.
     fn explain(&self, key: &str) -> Option<String> {
         let instances = self.instances();
-        let name = |id| instances.view.member(id).map(|member| member.record.profile().name.to_string());
-        let value = key.rsplit('=').next().unwrap_or(key).trim();
-        if let Some(pinned) = self.pins.as_ref().and_then(|pins| pins.read(value.as_bytes())) {
-            return Some(match name(pinned) {
-                Some(name) if instances.is_well(pinned) => {
+        let pins = self.sessions.as_ref().map(|sessions| &sessions.pins);
+        // The pin may follow the name of its cookie or header.
+        if let Some((pinned, _)) = key.split(['=', ':', ' ']).find_map(|word| pins?.decode(word.as_bytes())) {
+            let health = instances.routes.members.get(&pinned).map(|standing| standing.health);
+            return Some(match instances.name_of(pinned) {
+                Some(name) if matches!(health, Some(Health::Well | Health::Failing)) => {
                     format!("it is a pin: its requests go to the application at {name}")
                 }
                 Some(name) => format!(
-                    "it is a pin for the application at {name}, which takes no requests: they go to any other instance"
+                    "it is a pin for the application at {name}, which takes no requests: they go to another instance"
                 ),
-                None => "it is a pin for an instance that is gone: its requests go to any other one".into(),
+                None => "it is a pin for an instance that is gone: its requests go to another one".into(),
             });
         }
         self.settings.keys.first()?;
@@ -122,6 +123,6 @@ impl Shared {
         } else {
             ", because the owner has none that is well"
         };
-        Some(format!("requests with this key go to the application at {}{why}", name(route.to)?))
+        Some(format!("requests with this key go to the application at {}{why}", instances.name_of(route.to)?))
     }
 }

@@ -1,6 +1,6 @@
 //! The heads of requests and answers: what a proxy has to check, remove and add (RFC 9110, section 7.6).
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use hyper::header::{
     self, CONNECTION, COOKIE, FORWARDED, HOST, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE, VIA,
@@ -10,14 +10,55 @@ use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Method, Uri, Version};
 
 use super::pages::Problem;
+use super::settings::FrontSettings;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+/// Names the proxies that a request has passed (RFC 8586). With `Via` in a request, nginx and others would not compress the answer.
+const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+const CDN_ID: &str = "swimring";
+/// How often a request may pass a front door. An application that asks its own site often copies the headers of its request.
+const PASSES_MAX: usize = 8;
+
+/// Headers that servers and frameworks believe if they come from their proxy. A `*` stands for any ending.
+const PROXY_HEADERS: [&str; 26] = [
+    // The address of the client.
+    "forwarded*",
+    "x-forwarded*",
+    "x-real-ip*",
+    "client-ip",
+    "x-client-ip",
+    "x-cluster-client-ip",
+    "true-client-ip",
+    "cf-connecting-ip",
+    "fastly-client-ip",
+    "remote-addr",
+    // Who it is.
+    "remote-user",
+    "ssl-client-*",
+    "x-ssl-*",
+    "x-client-cert",
+    // The URL that it has asked for.
+    "script-name",
+    "x-script-name",
+    "path-info",
+    "x-original-url",
+    "x-original-uri",
+    "x-original-forwarded-*",
+    "x-rewrite-url",
+    "x-scheme",
+    "x-url-scheme",
+    "front-end-https",
+    // That the proxy sends files for the application.
+    "x-sendfile-type",
+    "x-accel-mapping",
+];
 
 /// What the requests of a connection say of their client.
 #[derive(Debug)]
 pub(super) struct Client {
+    ip: IpAddr,
     address: HeaderValue,
     scheme: &'static str,
     /// The beginning of its element of `Forwarded`.
@@ -27,33 +68,52 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(address: IpAddr, has_tls: bool, is_trusted: bool) -> Self {
+    pub(super) fn new(ip: IpAddr, has_tls: bool, is_trusted: bool) -> Self {
         let scheme = if has_tls { "https" } else { "http" };
-        let node = if address.is_ipv6() { format!("\"[{address}]\"") } else { address.to_string() };
-        let address = HeaderValue::try_from(address.to_string()).expect("an address is printable");
-        Self { address, scheme, forwarded: format!("for={node};proto={scheme};host=\""), is_trusted }
+        let node = if ip.is_ipv6() { format!("\"[{ip}]\"") } else { ip.to_string() };
+        let address = HeaderValue::try_from(ip.to_string()).expect("an address is printable");
+        Self { ip, address, scheme, forwarded: format!("for={node};proto={scheme};host=\""), is_trusted }
+    }
+
+    /// The address from which a request comes: the last one on its way that is no trusted proxy. A client can make up earlier ones.
+    pub(super) fn origin(&self, headers: &HeaderMap, settings: &FrontSettings) -> IpAddr {
+        if !self.is_trusted {
+            return self.ip;
+        }
+        let mut origin = self.ip;
+        for address in elements(headers, &FORWARDED_FOR).rev().map_while(parse_address) {
+            origin = address;
+            if !settings.trusts(address) {
+                break;
+            }
+        }
+        origin
     }
 }
 
-/// How this node names itself in `Via`. The name tells strangers nothing.
-pub(super) struct Via {
-    name: String,
-    value: HeaderValue,
+/// Reads an element of `X-Forwarded-For`. Some proxies add the port.
+fn parse_address(element: &[u8]) -> Option<IpAddr> {
+    let text = std::str::from_utf8(element).ok()?;
+    let address = text.parse().or_else(|_| text.parse().map(|address: SocketAddr| address.ip()));
+    Some(address.ok()?.to_canonical())
 }
+
+/// Whether the client of a prepared request uses HTTPS.
+pub(super) fn is_https(headers: &HeaderMap) -> bool {
+    has_element(headers, &FORWARDED_PROTO, "https")
+}
+
+/// How this node names itself in the `Via` of answers. The name tells strangers nothing.
+pub(super) struct Via(HeaderValue);
 
 impl Via {
     pub(super) fn new(number: u64) -> Self {
-        let name = format!("swimring-{:08x}", number as u32);
-        Self { value: HeaderValue::try_from(format!("1.1 {name}")).expect("it is printable"), name }
-    }
-
-    fn is_in(&self, headers: &HeaderMap) -> bool {
-        elements(headers, &VIA).any(|hop| hop.ends_with(self.name.as_bytes()))
+        Self(HeaderValue::try_from(format!("1.1 swimring-{:08x}", number as u32)).expect("it is printable"))
     }
 }
 
 /// The elements of a field that is a list.
-fn elements<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+fn elements<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
     headers
         .get_all(name)
         .into_iter()
@@ -120,13 +180,28 @@ fn remove_own(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     }
 }
 
-/// Whether an application may take a field for what a proxy says of the client. CGI and WSGI read `_` as `-`.
-pub(super) fn tells_of_client(name: &str) -> bool {
-    let begins = |start: &str| {
-        name.len() >= start.len()
-            && name.bytes().zip(start.bytes()).all(|(held, wanted)| held == wanted || (held, wanted) == (b'_', b'-'))
-    };
-    name == "forwarded" || begins("x-forwarded") || begins("x-real-ip")
+/// Whether a server may read a header's name as `pattern`. CGI, WSGI and PHP turn `-`, `.` and other signs into `_`.
+fn reads_as(name: &str, pattern: &str) -> bool {
+    let start = pattern.strip_suffix('*');
+    let has_length = start.map_or(name.len() == pattern.len(), |start| name.len() >= start.len());
+    let letters = name.bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' });
+    has_length && letters.zip(start.unwrap_or(pattern).bytes()).all(|(held, wanted)| held == wanted)
+}
+
+/// Whether only a trusted proxy may send a header.
+fn is_of_proxies(name: &str) -> bool {
+    PROXY_HEADERS.iter().any(|pattern| reads_as(name, pattern))
+}
+
+/// Whether no client may send a header. Some programs take `Proxy` for their own proxy, or `Content_Length` for the length of the body.
+fn is_reserved(name: &str) -> bool {
+    let poses_as = |real| name != real && reads_as(name, real);
+    name == "proxy" || reads_as(name, "x-swimring-*") || poses_as("content-length") || poses_as("transfer-encoding")
+}
+
+/// Whether a trailer of a request has to be removed. Some servers add trailers to the headers.
+pub(super) fn is_forbidden_trailer(name: &str) -> bool {
+    is_reserved(name) || is_of_proxies(name)
 }
 
 /// The one host that a request is for.
@@ -149,7 +224,6 @@ pub(super) fn prepare_request(
     head: &mut Parts,
     (protocol, has_body): (Protocol, bool),
     client: &Client,
-    via: &Via,
 ) -> Result<(), Problem> {
     if head.method == Method::CONNECT {
         return Err(Problem::Method);
@@ -160,14 +234,12 @@ pub(super) fn prepare_request(
         .path_and_query()
         .filter(|path| path.path().starts_with('/') || *path == "*" && head.method == Method::OPTIONS);
     let path = path.ok_or(Problem::Target)?.clone();
-    if via.is_in(headers) {
+    if elements(headers, &CDN_LOOP).filter(|proxy| *proxy == CDN_ID.as_bytes()).count() >= PASSES_MAX {
         return Err(Problem::Loop);
     }
     let takes_trailers = has_element(headers, &TE, "trailers");
-    // First, so that a client cannot name the fields below for removal. Some programs take `Proxy` for their own proxy.
-    remove_own(headers, |name| {
-        name.starts_with("x-swimring-") || name == "proxy" || !client.is_trusted && tells_of_client(name)
-    });
+    // First, so that a client cannot name the fields below for removal.
+    remove_own(headers, |name| is_reserved(name) || !client.is_trusted && is_of_proxies(name));
     headers.reserve(8);
     if head.version == Version::HTTP_2 {
         append(headers, COOKIE, "; ", None);
@@ -178,7 +250,7 @@ pub(super) fn prepare_request(
     append(headers, FORWARDED_FOR, ", ", Some(client.address.clone()));
     headers.entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static(client.scheme));
     headers.entry(FORWARDED_HOST).or_insert_with(|| host.clone());
-    headers.append(VIA, via.value.clone());
+    append(headers, CDN_LOOP, ", ", Some(HeaderValue::from_static(CDN_ID)));
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
@@ -236,6 +308,6 @@ pub(super) fn prepare_answer(headers: &mut HeaderMap, via: &Via) -> Result<(), P
     }
     // The application may pass on what another door has told it. That says nothing of this request.
     remove_own(headers, |name| name == "x-swimring-outcome");
-    headers.append(VIA, via.value.clone());
+    headers.append(VIA, via.0.clone());
     Ok(())
 }

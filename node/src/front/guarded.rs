@@ -15,8 +15,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Sleep, sleep};
 use tokio_io_timeout::TimeoutStream;
 
+use super::client_limits::ClientPermit;
 use super::framing::{Flaw, Framing};
 use super::logins::Logins;
+use super::visit::Visit;
 
 /// How long a client may take for the head of a request, from its first byte on.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,6 +32,10 @@ const LINGER: Duration = Duration::from_secs(2);
 pub(super) struct Progress {
     /// The place of the connection among those of all clients. A WebSocket keeps it.
     _place: OwnedSemaphorePermit,
+    /// The same among the connections of its client.
+    pub(super) client_permit: OnceLock<ClientPermit>,
+    /// The request that has made this connection a WebSocket. It ends with the connection.
+    pub(super) upgrade: OnceLock<Visit>,
     flaw: OnceLock<(u64, Flaw)>,
     /// Whether the bytes are no longer HTTP/1.
     is_other_protocol: AtomicBool,
@@ -48,7 +54,18 @@ pub(super) struct Running(Arc<Progress>);
 impl Progress {
     pub(super) fn new(place: OwnedSemaphorePermit) -> Arc<Self> {
         let (flaw, is_other_protocol, begun, running, ends_answer, logins) = Default::default();
-        Arc::new(Self { _place: place, flaw, is_other_protocol, begun, running, ends_answer, logins })
+        let (client_permit, upgrade) = Default::default();
+        Arc::new(Self {
+            _place: place,
+            client_permit,
+            upgrade,
+            flaw,
+            is_other_protocol,
+            begun,
+            running,
+            ends_answer,
+            logins,
+        })
     }
 
     /// Counts the next request. Also says what is wrong with its framing.

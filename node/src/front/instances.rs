@@ -53,6 +53,11 @@ impl Instances {
         self.routes.members.get(&id).is_some_and(|standing| standing.health == Health::Well)
     }
 
+    /// The name of the member beside an instance.
+    pub(super) fn name_of(&self, id: NodeId) -> Option<String> {
+        self.view.member(id).map(|member| member.record.profile().name.to_string())
+    }
+
     /// Closes connections that are not needed. With `all`, every idle one.
     pub(super) fn close_idle(&self, all: bool) {
         self.all.iter().for_each(|(id, instance)| instance.close_idle(all || !self.is_well(*id)));
@@ -68,6 +73,9 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             () = shared.node.ended() => return,
             Ok(()) = changes.changed() => {
                 let next = Instances::of(&shared.node, shared.application.as_ref(), Some(&shared.instances()));
+                if let Some(application) = &shared.application {
+                    application.set_last_resort(next.view.has_joined() && !next.routes.has_well());
+                }
                 shared.instances.send_replace(Arc::new(next));
             }
             _ = ticks.tick() => {}

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::fields::Client;
 use super::framing::HEAD_BYTES_MAX;
 use super::guarded::{Guarded, Progress, Socket};
-use super::{Shared, http2, proxy};
+use super::{Shared, http2, proxy, proxy_protocol};
 use crate::server::{Acceptor, HandshakeError, ServerCertificate, client_places, client_tcp};
 
 /// Most connections of clients, WebSockets included. An idle one takes about 20 KiB.
@@ -37,6 +37,10 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 const TOO_MANY: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 1\r\nx-swimring-outcome: not_executed\r\ncontent-length: 0\r\n\r\n";
+const TOO_MANY_OF_CLIENT: &[u8] =
+    b"HTTP/1.1 429 Too Many Requests\r\nconnection: close\r\nretry-after: 1\r\nx-swimring-outcome: not_executed\r\ncontent-length: 0\r\n\r\n";
+const NEEDS_PROXY_HEADER: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 55\r\n\r\nthis port needs the PROXY protocol from a trusted peer\n";
 const NEEDS_TLS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 22\r\n\r\nthis port needs HTTPS\n";
 
@@ -71,20 +75,16 @@ impl FrontListener {
             };
             let Ok(place) = Arc::clone(places).try_acquire_owned() else {
                 shared.counts.note_turned_away();
-                // A new connection has room for it. A client with TLS could not read it.
-                _ = stream
-                    .into_std()
-                    .map(|mut stream| self.tls.is_none().then(|| std::io::Write::write(&mut stream, TOO_MANY)));
+                turn_away(stream, self.tls.is_some(), TOO_MANY);
                 continue;
             };
+            let (address, progress) = (address.ip().to_canonical(), Progress::new(place));
+            if !admit_client(shared, address, &progress) {
+                turn_away(stream, self.tls.is_some(), TOO_MANY_OF_CLIENT);
+                continue;
+            }
             client_tcp::prepare(&stream);
-            let progress = Progress::new(place);
-            shared.clients.spawn(begin(
-                Arc::clone(shared),
-                (stream, address.ip().to_canonical()),
-                self.tls.clone(),
-                progress,
-            ));
+            shared.clients.spawn(begin(Arc::clone(shared), (stream, address), self.tls.clone(), progress));
         }
     }
 }
@@ -112,19 +112,65 @@ async fn closed(shared: &Shared) {
     sleep(LAST_REQUEST_TIMEOUT).await;
 }
 
+/// Counts a connection against the limit of its client. Returns false if that is reached.
+fn admit_client(shared: &Shared, address: IpAddr, connection: &Progress) -> bool {
+    let Ok(permit) = shared.client_connections.admit(address) else {
+        shared.counts.note_turned_away();
+        return false;
+    };
+    if let Some(permit) = permit {
+        connection.client_permit.get_or_init(|| permit);
+    }
+    true
+}
+
+/// Closes a new connection at once. Its buffer has room for the answer, which a client with TLS could not read.
+fn turn_away(stream: TcpStream, has_tls: bool, answer: &[u8]) {
+    if !has_tls && let Ok(mut stream) = stream.into_std() {
+        // An error means that the client has gone.
+        _ = std::io::Write::write(&mut stream, answer);
+    }
+}
+
+/// Waits for a byte, and says whether one has arrived in time.
+async fn speaks(shared: &Shared, stream: &TcpStream) -> bool {
+    let mut first = [0];
+    tokio::select! {
+        peeked = stream.peek(&mut first) => matches!(peeked, Ok(1)),
+        () = sleep(IDLE_TIMEOUT) => false,
+        () = closed(shared) => false,
+    }
+}
+
 /// Serves a connection from its first byte on. Until then it takes no buffers.
 async fn begin(
     shared: Arc<Shared>,
-    (stream, address): (TcpStream, IpAddr),
+    (mut stream, mut address): (TcpStream, IpAddr),
     tls: Option<Arc<Acceptor>>,
     progress: Arc<Progress>,
 ) {
-    tokio::select! {
-        _ = stream.readable() => {}
-        () = sleep(IDLE_TIMEOUT) => return,
-        () = closed(&shared) => return,
+    let mut is_trusted = shared.settings.trusts(address);
+    if is_trusted && shared.settings.proxy_protocol {
+        if !speaks(&shared, &stream).await {
+            return;
+        }
+        let client = match Box::pin(proxy_protocol::read_client(&mut stream)).await {
+            Ok(client) => client,
+            Err(problem) => {
+                tracing::debug!(%problem, proxy = %address, "a connection does not begin with a PROXY header");
+                return turn_away(stream, tls.is_some(), NEEDS_PROXY_HEADER);
+            }
+        };
+        // A TCP load balancer passes on the headers of its client, so they count only if that client is trusted too.
+        is_trusted = client.is_some_and(|client| shared.settings.trusts(client));
+        address = client.unwrap_or(address);
+        if !admit_client(&shared, address, &progress) {
+            return turn_away(stream, tls.is_some(), TOO_MANY_OF_CLIENT);
+        }
     }
-    let is_trusted = shared.settings.trusted_proxies.iter().any(|network| network.0.contains(&address));
+    if !speaks(&shared, &stream).await {
+        return;
+    }
     let client = Client::new(address, tls.is_some(), is_trusted);
     let Some(tls) = tls else { return Box::pin(converse(shared, stream, client, progress)).await };
     match Box::pin(tls.accept(stream)).await {

@@ -32,17 +32,24 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::affinity::Sessions;
 use self::application::Application;
+use self::client_limits::ClientLimit;
 use self::counts::Counts;
 use self::instances::Instances;
 pub use self::listener::FrontListener;
 use self::pins::Pins;
-pub use self::settings::{AppAddress, CookieName, FrontSettings, HealthPath, InvalidSetting, KeyRule, Network};
+use self::recent_sessions::RecentSessions;
+pub use self::settings::{
+    AppAddress, CookieName, FrontSettings, HealthPath, InvalidSetting, KeyRule, Network, SessionHeader,
+};
 use crate::server::client_places;
 use crate::{Builder, LONG_STREAMS_MAX, Swimring};
 
+mod affinity;
 mod application;
 mod bodies;
+mod client_limits;
 mod connections;
 mod counts;
 mod early_answers;
@@ -58,10 +65,16 @@ mod logins;
 mod pages;
 mod pins;
 mod proxy;
+mod proxy_protocol;
+mod recent_sessions;
 mod routing;
 mod settings;
 mod tunnel;
+mod visit;
 mod websocket;
+
+/// The `tracing` target of the [access log](FrontSettings::access_log).
+pub const ACCESS_LOG_TARGET: &str = "swimring::access";
 
 /// Most requests that wait for an instance. Further ones get 503 at once.
 const WAITING_MAX: usize = 2_048;
@@ -71,28 +84,35 @@ const WAITING_MAX: usize = 2_048;
 pub struct Front {
     settings: FrontSettings,
     application: Option<Arc<Application>>,
+    /// Set if the application has sessions.
+    recent_sessions: Option<Arc<RecentSessions>>,
 }
 
 impl Front {
     /// Lets the node offer the application beside it to the other members, if `settings` name one. That takes the tag `swimring.app`.
     pub fn attach(mut builder: Builder, settings: FrontSettings) -> (Builder, Self) {
+        let settings = settings.bounded();
         let application = settings.app.clone().map(|address| Arc::new(Application::new(address, &settings)));
         if let Some(application) = application.clone() {
             builder = builder.tag(application::TAG, application.health().name());
             builder = tunnel::offer(builder, &application);
         }
-        (builder, Self { settings, application })
+        let recent_sessions = settings.has_sessions().then(RecentSessions::new);
+        if let Some(recent) = &recent_sessions {
+            builder = recent.offer(builder);
+        }
+        (builder, Self { settings, application, recent_sessions })
     }
 
     /// Begins to watch the application and the members, until the node ends.
     pub fn start(self, node: &Swimring) -> Door {
-        let Self { settings, application } = self;
+        let Self { settings, application, recent_sessions } = self;
+        let pins = Pins::new(&settings, node.derive_key("swimring front door pins"));
         let shared = Arc::new(Shared {
             instances: watch::Sender::new(Arc::new(Instances::of(node, application.as_ref(), None))),
-            pins: settings
-                .session_cookie
-                .as_ref()
-                .map(|cookie| Pins::new(cookie, node.derive_key("swimring front door pins"))),
+            sessions: recent_sessions.map(|recent| Sessions { pins, recent }),
+            client_connections: ClientLimit::new(settings.client_connections_max, &settings),
+            client_requests: ClientLimit::new(settings.client_requests_max, &settings),
             via: fields::Via::new(node.hash(&node.id().to_bytes()).0),
             node: node.clone(),
             counts: Counts::new(),
@@ -130,7 +150,9 @@ struct Shared {
     /// The one beside this node.
     application: Option<Arc<Application>>,
     instances: watch::Sender<Arc<Instances>>,
-    pins: Option<Pins>,
+    sessions: Option<Sessions>,
+    client_connections: Arc<ClientLimit>,
+    client_requests: Arc<ClientLimit>,
     via: fields::Via,
     counts: Counts,
     /// For the requests that wait for an instance.

@@ -17,6 +17,7 @@ pub(super) enum Problem {
     Target,
     Method,
     Loop,
+    ClientLimit,
     NoInstance,
     Busy,
     /// After these, the request may have run.
@@ -36,6 +37,11 @@ impl Problem {
         self.described().0.is_client_error() || self == Self::Method
     }
 
+    /// A word for programs.
+    pub(super) fn kind(self) -> &'static str {
+        self.described().1
+    }
+
     /// The status, a word for programs, and a sentence for people.
     fn described(self) -> (StatusCode, &'static str, &'static str) {
         let bad = StatusCode::BAD_REQUEST;
@@ -52,8 +58,9 @@ impl Problem {
             Self::Host => (bad, "host", "The request needs exactly one valid Host."),
             Self::Target => (bad, "target", "The target of the request is not a path."),
             Self::Method => (StatusCode::NOT_IMPLEMENTED, "method", "This server does not take CONNECT."),
-            Self::Loop => {
-                (StatusCode::LOOP_DETECTED, "loop", "The request has come back to a server that it had passed already.")
+            Self::Loop => (StatusCode::LOOP_DETECTED, "loop", "The request has come back to this site too often."),
+            Self::ClientLimit => {
+                (StatusCode::TOO_MANY_REQUESTS, "client_limit", "Your address has too many requests at once.")
             }
             Self::NoInstance => {
                 (StatusCode::SERVICE_UNAVAILABLE, "no_instance", "The application is not available at the moment.")
@@ -77,9 +84,10 @@ impl Problem {
     /// The answer. It repeats nothing that the client has sent.
     pub(super) fn answer(self, form: Form) -> Response<Answer> {
         let (status, kind, sentence) = self.described();
+        let is_transient = matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS);
         let (outcome, advice) = match self.may_have_run() {
             true => ("unknown", "Your request may have been carried out. Check that before you send it again."),
-            false if status == StatusCode::SERVICE_UNAVAILABLE => {
+            false if is_transient => {
                 ("not_executed", "Your request was not carried out. Please try again in a moment.")
             }
             false => ("not_executed", "Your request was not carried out."),
@@ -101,7 +109,7 @@ impl Problem {
         [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "no-store"), (OUTCOME, outcome)]
             .into_iter()
             .for_each(|(name, value)| set(name, value));
-        if status == StatusCode::SERVICE_UNAVAILABLE {
+        if is_transient {
             set(RETRY_AFTER, "1");
         }
         if form == Form::Grpc {

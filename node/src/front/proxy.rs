@@ -22,6 +22,7 @@ use super::guarded::Progress;
 use super::logins::Logins;
 use super::pages::{Form, Problem};
 use super::routing::Affinity;
+use super::visit::Visit;
 use super::{Shared, websocket};
 use crate::{NodeId, trace};
 
@@ -61,16 +62,17 @@ pub(super) async fn answer(
     let (form, is_get) = (Form::of(protocol, &head.headers), head.method == Method::GET);
     let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| protocol == Protocol::WebSocket);
     let mut span = begin_span(&mut head.headers);
+    let mut visit = Visit::begin(&shared, client, &head);
     let answered = async {
         flaw.filter(|_| is_http1).map_or(Ok(()), |flaw| Err(Problem::Flawed(flaw)))?;
-        fields::prepare_request(&mut head, (protocol, !body.is_end_stream()), client, &shared.via)?;
-        let pin = shared.pins.as_ref().and_then(|pins| pins.take(&mut head.headers));
-        let key = shared.settings.keys.iter().find_map(|rule| rule.find(&head.uri, &head.headers));
-        let affinity =
-            key.map(|key| Affinity::Key(shared.node.hash(&key))).or(pin.map(Affinity::Pin)).unwrap_or(Affinity::None);
+        fields::prepare_request(&mut head, (protocol, !body.is_end_stream()), client)?;
+        visit.admit(&shared)?;
+        let (affinity, session) = shared.take_affinity(&mut head).await;
         let logins = progress.logins.applies_to(&head.headers, is_http1).then_some(&progress.logins);
         let request = Request::from_parts(head, Upload::default());
-        let (response, lease) = forward(&shared, request, (body, !is_http1), (affinity, protocol), logins).await?;
+        let (mut response, lease) = forward(&shared, request, (body, !is_http1), (affinity, protocol), logins).await?;
+        shared.pin(response.headers_mut(), session, lease.instance.process.node);
+        visit.note_instance(&shared, lease.instance.process.node);
         span.iter_mut().for_each(|span| span.describe("swimring.instance", || lease.instance.process.node.to_string()));
         pass_on(&shared, (response, lease), (affinity, is_get), upgrade)
     };
@@ -87,6 +89,7 @@ pub(super) async fn answer(
     if version == Version::HTTP_10 && response.body().size_hint().exact().is_none() {
         progress.note_close_delimited_answer();
     }
+    visit.end_with(&mut response, problem, progress);
     response.body_mut().running = Some(running);
     response
 }
@@ -119,7 +122,7 @@ async fn forward(
     let place = (wanted == Wanted::Lasting).then(|| Arc::clone(&shared.lasting).try_acquire_owned());
     let place = place.transpose().map_err(|_| Problem::Busy)?;
     let affinity = match (affinity, logins.and_then(Logins::latest)) {
-        (Affinity::None, Some(logged_in_at)) => Affinity::Pin(logged_in_at),
+        (Affinity::None, Some(logged_in_at)) => Affinity::Pin { at: logged_in_at, session: None },
         _ => affinity,
     };
     let mut search = Search { affinity, wanted, logins, since: Instant::now(), passed: SmallVec::new() };
@@ -205,14 +208,13 @@ impl Search<'_> {
         loop {
             let instances = shared.instances();
             // A node that is still joining does not know where sessions are, and others would not know its pins.
-            let knows_members = instances.view.has_joined() || shared.pins.is_none();
+            let knows_members = instances.view.has_joined() || shared.sessions.is_none();
             let may_route = knows_members && shared.node.has_majority();
             let mut patience = PATIENCE;
             if let Some((route, instance)) = instances.choose(self.affinity, &self.passed).filter(|_| may_route) {
                 let wanted =
                     if self.wanted == Wanted::Any && !instances.is_well(route.to) { Wanted::New } else { self.wanted };
-                let has_session = self.affinity == Affinity::Pin(route.to);
-                let why = match instance.lease(&shared.node, wanted, has_session, self.logins).await {
+                let why = match instance.lease(&shared.node, wanted, route.is_bound, self.logins).await {
                     Ok(lease) => return Ok(lease),
                     Err(why) => why,
                 };
@@ -245,7 +247,6 @@ fn pass_on(
     let ((mut head, body), at, drain) = (response.into_parts(), lease.instance.process.node, shared.settings.drain);
     let is_websocket = fields::has_element(&head.headers, &hyper::header::UPGRADE, "websocket");
     fields::prepare_answer(&mut head.headers, &shared.via)?;
-    shared.pins.iter().for_each(|pins| pins.add(&mut head.headers, at));
     shared.counts.note_route(lease.instance.is_near());
     let content = body.size_hint().exact().is_none().then(|| content_of(&head, is_get));
     // The client's connection does not end because the application speaks HTTP/1.0.

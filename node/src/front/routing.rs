@@ -11,8 +11,11 @@ use crate::NodeId;
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Affinity {
     Key(KeyHash),
-    /// Its session is at this member.
-    Pin(NodeId),
+    /// Its session is `at` this member. The hash of the session says where it goes if that instance is gone.
+    Pin {
+        at: NodeId,
+        session: Option<KeyHash>,
+    },
     None,
 }
 
@@ -50,23 +53,34 @@ impl Routes {
         load: impl Fn(NodeId) -> L,
     ) -> Option<Route> {
         let standing = |id: &NodeId| self.members.get(id).filter(|_| !passed.contains(id));
-        let is_well = |id: &NodeId| standing(id).is_some_and(|standing| standing.health == Health::Well);
+        let health = |id: &NodeId| standing(id).map(|standing| standing.health);
+        let keeps_keys = |id: &NodeId| matches!(health(id), Some(Health::Well | Health::Failing));
+        let takes_any = |id: &NodeId| health(id) == Some(Health::Well) || keeps_keys(id) && !self.has_well();
+        let bound = |to| Route { to, is_bound: true };
         match affinity {
-            Affinity::Key(hash) => {
-                let next = || ring.explain(hash).into_iter().map(|owner| owner.id).find(is_well);
-                return ring.owner(hash).ok().filter(is_well).or_else(next).map(|to| Route { to, is_bound: true });
-            }
+            Affinity::Key(hash) => return first_owner(ring, hash, keeps_keys).map(bound),
             // Also if it is said to be ill. Its node knows better than gossip, and a session must not end by mistake.
-            Affinity::Pin(to) if standing(&to).is_some_and(|standing| standing.health != Health::Leaving) => {
-                return Some(Route { to, is_bound: true });
+            Affinity::Pin { at, .. } if health(&at).is_some_and(|health| health != Health::Leaving) => {
+                return Some(bound(at));
             }
-            Affinity::Pin(_) | Affinity::None => {}
+            // All doors choose alike, because a browser sends several requests before it has a new pin.
+            Affinity::Pin { session: Some(hash), .. } => {
+                if let Some(successor) = first_owner(ring, hash, takes_any) {
+                    return Some(bound(successor));
+                }
+            }
+            Affinity::Pin { .. } | Affinity::None => {}
         }
         let rank =
             |id: &NodeId| self.members.get(id).map(|of| (of.is_cordoned, of.is_suspect, *id != self.me, load(*id)));
-        let near = Some(self.me).filter(|me| is_well(me) && !self.members[me].is_cordoned);
-        near.or_else(|| self.members.keys().copied().filter(is_well).min_by_key(rank))
+        let near = Some(self.me).filter(|me| takes_any(me) && !self.members[me].is_cordoned);
+        near.or_else(|| self.members.keys().copied().filter(takes_any).min_by_key(rank))
             .map(|to| Route { to, is_bound: false })
+    }
+
+    /// Whether any instance passes its health checks. If none does, the failing ones are used.
+    pub(super) fn has_well(&self) -> bool {
+        self.members.values().any(|standing| standing.health == Health::Well)
     }
 
     /// Whether a stream may stay at an instance.
@@ -77,6 +91,12 @@ impl Routes {
     }
 }
 
+/// The first of a hash's owners that `fits`.
+fn first_owner(ring: &Ring, hash: KeyHash, fits: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
+    let next = || ring.explain(hash).into_iter().map(|owner| owner.id).find(&fits);
+    ring.owner(hash).ok().filter(&fits).or_else(next)
+}
+
 #[cfg(test)]
 mod tests {
     use swimring_ring::{Placement, RingMember};
@@ -85,6 +105,10 @@ mod tests {
 
     fn id(number: u128) -> NodeId {
         NodeId::from_u128(number)
+    }
+
+    fn pin(number: u128) -> Affinity {
+        Affinity::Pin { at: id(number), session: None }
     }
 
     fn ring(members: &[u128]) -> Ring {
@@ -114,21 +138,43 @@ mod tests {
     }
 
     #[test]
+    fn a_failing_instance_keeps_its_keys_and_takes_other_requests_only_if_none_is_well() {
+        let ring = ring(&[1, 2, 3]);
+        let mut hashes = (0..256).map(|arc| KeyHash(arc << 56));
+        let key = Affinity::Key(hashes.find(|hash| ring.owner(*hash) == Ok(id(2))).unwrap());
+        let to = |routes: &Routes, affinity, passed: &[NodeId]| {
+            routes.choose(&ring, affinity, passed, |_| 0).map(|route| route.to.to_u128())
+        };
+        let one_well = routes(&[Health::Ill, Health::Failing, Health::Well]);
+        assert_eq!([key, Affinity::None].map(|affinity| to(&one_well, affinity, &[])), [Some(2), Some(3)]);
+        assert_eq!(to(&one_well, Affinity::None, &[id(3)]), None, "the well one is only full");
+        assert!(one_well.keeps(&ring, key, id(2)));
+        assert_eq!(to(&routes(&[Health::Ill, Health::Failing, Health::Leaving]), Affinity::None, &[]), Some(2));
+    }
+
+    #[test]
+    fn all_doors_move_a_session_to_the_same_instance() {
+        let (ring, mut routes) = (ring(&[1, 2, 3]), routes(&[Health::Well; 3]));
+        let orphan = Affinity::Pin { at: id(9), session: Some(KeyHash(7)) };
+        for door in 1..=4 {
+            routes.me = id(door);
+            assert_eq!(routes.choose(&ring, orphan, &[], |_| 0).map(|route| route.to), ring.owner(KeyHash(7)).ok());
+        }
+    }
+
+    #[test]
     fn a_session_stays_until_its_instance_refuses_and_other_requests_go_to_the_nearest_or_least_busy() {
         let (ring, mut routes) =
             (ring(&[1]), routes(&[Health::Well, Health::Ill, Health::Well, Health::Well, Health::Leaving]));
         let to = |routes: &Routes, affinity, passed: &[NodeId]| {
             routes.choose(&ring, affinity, passed, |of| of == id(3)).map(|route| (route.to.to_u128(), route.is_bound))
         };
-        assert_eq!(to(&routes, Affinity::Pin(id(2)), &[]), Some((2, true)));
-        assert_eq!(to(&routes, Affinity::Pin(id(2)), &[id(2)]), Some((1, false)));
-        assert_eq!([5, 9].map(|gone| to(&routes, Affinity::Pin(id(gone)), &[])), [Some((1, false)); 2]);
+        assert_eq!(to(&routes, pin(2), &[]), Some((2, true)));
+        assert_eq!(to(&routes, pin(2), &[id(2)]), Some((1, false)));
+        assert_eq!([5, 9].map(|gone| to(&routes, pin(gone), &[])), [Some((1, false)); 2]);
         assert_eq!(to(&routes, Affinity::None, &[id(1)]), Some((4, false)));
         routes.members.entry(id(1)).and_modify(|own| own.is_cordoned = true);
-        assert_eq!(
-            (to(&routes, Affinity::None, &[]), to(&routes, Affinity::Pin(id(1)), &[])),
-            (Some((4, false)), Some((1, true)))
-        );
+        assert_eq!((to(&routes, Affinity::None, &[]), to(&routes, pin(1), &[])), (Some((4, false)), Some((1, true))));
         assert_eq!(to(&routes, Affinity::None, &[id(3), id(4)]), Some((1, false)));
         assert_eq!(to(&routes, Affinity::None, &[id(1), id(3), id(4)]), None);
     }

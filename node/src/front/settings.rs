@@ -11,7 +11,10 @@ use hyper::{HeaderMap, Uri};
 use ipnet::IpNet;
 use percent_encoding::percent_decode;
 
-/// What a front door does. Give all nodes the same `keys` and `session_cookie`.
+/// Longer times count as this one. Adding them to an instant could overflow.
+const DURATION_MAX: Duration = Duration::from_secs(365 * 86_400);
+
+/// What a front door does. Give all nodes the same `keys`, `session_cookie` and `session_header`. Times above a year count as a year.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct FrontSettings {
@@ -23,8 +26,22 @@ pub struct FrontSettings {
     pub keys: Vec<KeyRule>,
     /// The cookie of the application's sessions. A request without a key goes to the instance that has set it. Default: none.
     pub session_cookie: Option<CookieName>,
+    /// The header in which the application hands out sessions, and its clients send them back. Clients get its value with a pin in front,
+    /// which the application never sees. Default: none.
+    pub session_header: Option<SessionHeader>,
     /// The proxies whose `Forwarded` and `X-Forwarded-*` fields are passed on. Default: none.
     pub trusted_proxies: Vec<Network>,
+    /// Whether each connection from `trusted_proxies` begins with a header of the PROXY protocol, version 1 or 2. The address in it then
+    /// counts as that of the connection. Default: no.
+    pub proxy_protocol: bool,
+    /// Most connections of one client address, or one IPv6 /64 network, to this node. Trusted proxies are exempt. Default: no limit,
+    /// because many users may share an address.
+    pub client_connections_max: Option<usize>,
+    /// The same for requests and WebSockets at once. Behind a trusted proxy, `X-Forwarded-For` names the client. Default: no limit.
+    pub client_requests_max: Option<usize>,
+    /// Whether each request is logged when it ends, at the level `INFO` with the target [`ACCESS_LOG_TARGET`](super::ACCESS_LOG_TARGET).
+    /// Default: no.
+    pub access_log: bool,
     /// How long requests may go on once their instance or this node leaves, or their key has moved. A shorter time cuts off long requests, a
     /// longer one slows deploys. Default: 30 s.
     pub drain: Duration,
@@ -37,9 +54,36 @@ pub struct FrontSettings {
 
 impl Default for FrontSettings {
     fn default() -> Self {
-        let (app, health, keys, session_cookie, trusted_proxies) = Default::default();
-        let (drain, answer_timeout) = (Duration::from_secs(30), Duration::from_secs(300));
-        Self { app, health, keys, session_cookie, trusted_proxies, drain, answer_timeout, requests_max: 16_384 }
+        Self {
+            app: None,
+            health: None,
+            keys: Vec::new(),
+            session_cookie: None,
+            session_header: None,
+            trusted_proxies: Vec::new(),
+            proxy_protocol: false,
+            client_connections_max: None,
+            client_requests_max: None,
+            access_log: false,
+            drain: Duration::from_secs(30),
+            answer_timeout: Duration::from_secs(300),
+            requests_max: 16_384,
+        }
+    }
+}
+
+impl FrontSettings {
+    /// The same settings with times that are safe to compute with.
+    pub(super) fn bounded(self) -> Self {
+        Self { drain: self.drain.min(DURATION_MAX), answer_timeout: self.answer_timeout.min(DURATION_MAX), ..self }
+    }
+
+    pub(super) fn has_sessions(&self) -> bool {
+        self.session_cookie.is_some() || self.session_header.is_some()
+    }
+
+    pub(super) fn trusts(&self, address: IpAddr) -> bool {
+        self.trusted_proxies.iter().any(|network| network.contains(address))
     }
 }
 
@@ -100,9 +144,44 @@ impl FromStr for CookieName {
     }
 }
 
+/// The name of a header that carries sessions, such as `Mcp-Session-Id`. It is displayed in lower case.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SessionHeader(pub(super) HeaderName);
+
+impl FromStr for SessionHeader {
+    type Err = InvalidSetting;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSetting> {
+        let Ok(name) = text.trim().parse::<HeaderName>() else {
+            return Err(InvalidSetting("give the name of the header alone, such as Mcp-Session-Id"));
+        };
+        match name.as_str() {
+            "cookie" | "set-cookie" => Err(InvalidSetting("for a session in a cookie, use --session-cookie NAME")),
+            "host" | "connection" | "upgrade" | "transfer-encoding" | "content-length" | "content-type" => {
+                Err(InvalidSetting(
+                    "HTTP needs this header unchanged; name the one that carries the application's sessions",
+                ))
+            }
+            _ => Ok(Self(name)),
+        }
+    }
+}
+
+impl std::fmt::Display for SessionHeader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
 /// An IP address, or a network such as `10.0.0.0/8`.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct Network(pub(super) IpNet);
+pub struct Network(IpNet);
+
+impl Network {
+    pub(super) fn contains(&self, address: IpAddr) -> bool {
+        self.0.contains(&address)
+    }
+}
 
 impl FromStr for Network {
     type Err = InvalidSetting;

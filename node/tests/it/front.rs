@@ -8,8 +8,10 @@ use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
 
 mod app;
 mod bodies;
+mod clients;
 mod fields;
 mod http2;
+mod library;
 mod logins;
 mod operating;
 mod outcomes;

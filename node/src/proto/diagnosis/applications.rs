@@ -8,8 +8,8 @@ impl Situation {
         let fronts = || self.reports().filter_map(|(name, report)| Some((name, report.front.as_ref()?)));
         let has_well = fronts().any(|(_, front)| front.app.as_deref() == Some("well"));
         let (severity, effect) = match has_well {
-            true => (Severity::Warning, "its requests go to other instances"),
-            false => (Severity::Error, "no instance takes requests"),
+            true => (Severity::Warning, "new requests go to other instances"),
+            false => (Severity::Error, "no instance is well"),
         };
         let ill = fronts().filter_map(|(name, front)| {
             let text = format!("the application at {name} is ill, and {effect}: {}", front.problem.as_ref()?);

@@ -52,15 +52,37 @@ fn forwarding_fields_count_only_from_a_trusted_proxy() {
 }
 
 #[test]
-fn an_absolute_target_replaces_the_host_and_a_request_in_a_circle_gets_508() {
+fn a_stranger_cannot_send_what_servers_believe_of_their_proxy_in_any_spelling() {
+    let site = Site::new(1, &[]);
+    let removed = "script_name path_info remote_user x.real.ip x~forwarded~for client-ip x-original-url x-accel-mapping \
+        x_swimring_outcome content_length transfer.encoding";
+    let kept = "api_key script-names x-request-id";
+    let fields: Vec<String> = removed.split(' ').chain(kept.split(' ')).map(|name| format!("{name}: 1")).collect();
+    ask(&site.nodes[0], "GET /", &fields.iter().map(String::as_str).collect::<Vec<_>>());
+    let seen = site.apps[0].last_seen();
+    removed.split(' ').for_each(|name| assert_eq!(seen.field(name), None, "{name}"));
+    kept.split(' ').for_each(|name| assert_eq!(seen.field(name), Some("1"), "{name}"));
+}
+
+#[test]
+fn an_absolute_target_replaces_the_host_and_only_answers_get_a_via() {
     let site = Site::new(1, &[]);
     let answer = ask(&site.nodes[0], "GET http://other.test:81/a%2Fb/../c?d=e", &["via: 1.1 outer"]);
     let seen = site.apps[0].last_seen();
     assert_eq!((&*seen.line, seen.all("host")), ("GET /a%2Fb/../c?d=e HTTP/1.1", vec!["other.test:81"]));
-    let via = answer.field("via").unwrap();
-    assert_eq!(seen.all("via"), ["1.1 outer", via]);
-    assert_eq!(ask(&site.nodes[0], "GET /", &[&format!("via: {via}, 1.1 inner")]).outcome(), (508, "not_executed"));
-    assert_eq!(site.apps[0].seen().len(), 1);
+    assert_eq!(seen.all("via"), ["1.1 outer"]);
+    assert!(answer.field("via").unwrap().starts_with("1.1 swimring-"));
+}
+
+#[test]
+fn a_request_may_come_back_a_few_times_and_then_gets_508() {
+    let site = Site::new(1, &[]);
+    let mut passed = "cdn-loop: outer".to_owned();
+    for _ in 0..8 {
+        ask(&site.nodes[0], "GET /", &[&passed]).instance();
+        passed = format!("cdn-loop: {}", site.apps[0].last_seen().field("cdn-loop").unwrap());
+    }
+    assert_eq!(ask(&site.nodes[0], "GET /", &[&passed]).outcome(), (508, "not_executed"));
 }
 
 #[test]

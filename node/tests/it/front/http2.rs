@@ -58,7 +58,7 @@ async fn cookies_that_http2_has_split_find_their_session_and_arrive_as_one_field
         let request = cookies.iter().fold(request, |request, cookie| request.header("cookie", *cookie));
         let answer = soon(client.send_request(request.body(Full::from("milk")).unwrap())).await.unwrap();
         assert_eq!(soon(answer.collect()).await.unwrap().to_bytes(), "milk");
-        let seen = site.apps[usize::from(cookies.contains(&pin))].last_seen();
+        let seen = site.apps[1].last_seen();
         assert_eq!((&*seen.line, seen.field("host")), ("POST /cart?a=b HTTP/1.1", Some("shop.test")));
         assert_eq!(seen.all("cookie"), ["sid=1; theme=dark"]);
     }

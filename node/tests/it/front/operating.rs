@@ -15,7 +15,9 @@ fn a_node_with_wrong_options_exits_and_says_why() {
     for (options, reason) in [
         ("--front 127.0.0.1:0 --key cookie:sid", "use --session-cookie"),
         ("--front 127.0.0.1:0 --key path:0", "from 1 on"),
-        ("--front 127.0.0.1:0 --key path:1 --session-cookie sid", "cannot be used with"),
+        ("--front 127.0.0.1:0 --key header:x-id --session-header X-Id", "remove it"),
+        ("--front 127.0.0.1:0 --session-header Cookie", "use --session-cookie"),
+        ("--front 127.0.0.1:0 --proxy-protocol", "needs --trust-proxy"),
         ("--front 127.0.0.1:0 --session-cookie sid=1", "name of the cookie"),
         ("--front 127.0.0.1:0 --trust-proxy everybody", "an IP address"),
         ("--front 127.0.0.1:0 --app-health /healthz", "--app <"),

@@ -31,8 +31,14 @@ fn a_session_stays_at_its_instance_through_every_door_until_that_instance_dies()
     check(&site, 3);
 
     drop(site.nodes.remove(2));
-    assert_eq!(ask(&site.nodes[0], "GET /", &[&sessions[2]]).instance(), "a");
     check(&site, 2);
+    let moved = ask(&site.nodes[0], "GET /", &[&sessions[2]]);
+    let (pin, _attributes) = moved.field("set-cookie").unwrap().split_once(';').unwrap();
+    for door in &site.nodes {
+        assert_eq!(ask(door, "GET /", &[&sessions[2]]).instance(), moved.instance(), "before the new pin arrives");
+        let answer = ask(door, "GET /", &[&format!("{}; {pin}", sessions[2])]);
+        assert_eq!((answer.instance(), answer.field("set-cookie")), (moved.instance(), None));
+    }
 }
 
 #[test]
@@ -43,7 +49,8 @@ fn only_the_session_cookie_brings_a_pin_and_a_forged_one_counts_for_nothing() {
 
     let (at_a, at_b) = (log_in(a), log_in(b));
     let ((instance, _), (_, signature)) = (at_b.split_once('-').unwrap(), at_a.split_once('-').unwrap());
-    for forged in [format!("{instance}-{signature}"), format!("{instance}-"), instance.to_owned()] {
+    let instance = instance.replace("sid=1", "sid=unknown");
+    for forged in [format!("{instance}-{signature}"), format!("{instance}-"), instance.clone()] {
         assert_eq!(ask(a, "GET /", &[&forged]).instance(), "a", "{forged}");
     }
 
@@ -51,6 +58,30 @@ fn only_the_session_cookie_brings_a_pin_and_a_forged_one_counts_for_nothing() {
     let pin = answer.all("set-cookie")[1];
     assert_eq!(answer.instance(), "b");
     assert!(pin.starts_with("sid.swimring=") && pin.ends_with("; Path=/; Max-Age=0"), "{pin}");
+}
+
+#[test]
+fn a_page_that_asks_its_own_site_with_the_visitors_cookies_reaches_the_session_through_every_door() {
+    let site = Site::new(3, &SESSIONS);
+    let session = log_in(&site.nodes[1]);
+    let (_visitor, page) = hold(&site.nodes[0], &site.apps[1], "GET /page", &[&session]);
+    let cookies = format!("cookie: {}", page.request.field("cookie").unwrap());
+    for door in site.nodes.iter().rev() {
+        assert_eq!(ask(door, "GET /api", &[&cookies]).instance(), "b");
+    }
+}
+
+#[test]
+fn a_session_in_a_header_stays_at_its_instance_unless_the_request_has_a_key() {
+    let site = Site::new(2, &["--session-header", "Mcp-Session-Id", "--key", "query:room"]);
+    let begun = ask(&site.nodes[1], "POST /", &["x-add: mcp-session-id: 7"]);
+    let session = format!("mcp-session-id: {}", begun.field("mcp-session-id").unwrap());
+    for door in &site.nodes {
+        let answer = ask(door, "POST /", &[&session, "x-add: mcp-session-id: 7"]);
+        assert_eq!((answer.instance(), answer.field("mcp-session-id")), ("b", begun.field("mcp-session-id")));
+        assert_eq!(ask(door, &format!("GET /?room={}", site.key_of("a")), &[&session]).instance(), "a");
+        site.apps.iter().for_each(|app| assert_eq!(app.last_seen().all("mcp-session-id"), ["7"]));
+    }
 }
 
 #[test]
@@ -69,21 +100,20 @@ fn a_key_leads_to_its_owner_through_every_door_wherever_the_request_has_it() {
 }
 
 #[test]
-fn the_keys_of_an_instance_that_fails_its_health_check_go_to_one_other_until_it_is_well() {
-    let site = Site::new(3, &["--key", "path:1", "--app-health", "/healthz"]);
-    let line = format!("GET /{}", site.key_of("b"));
-    let instances = || site.nodes.iter().map(|door| ask(door, &line, &[]).instance().to_owned()).collect::<Vec<_>>();
-    assert_eq!(instances(), ["b"; 3]);
-
+fn a_failing_instance_keeps_its_keys_and_sessions_and_gets_other_requests_only_if_all_fail() {
+    let site = Site::new(2, &[&SESSIONS[..], &["--key", "query:room", "--app-health", "/healthz"]].concat());
+    let (session, keyed) = (log_in(&site.nodes[1]), format!("GET /?room={}", site.key_of("b")));
+    let instances = |door| {
+        [ask(door, "GET /", &[&session]), ask(door, &keyed, &[]), ask(door, "GET /", &[])]
+            .map(|answer| answer.instance().to_owned())
+    };
     site.apps[1].set_well(false);
-    site.wait_for_health("b", "ill");
-    let moved = instances();
-    assert!(moved == ["a"; 3] || moved == ["c"; 3], "{moved:?}");
-    assert_ne!(ask(&site.nodes[1], "GET /", &[]).instance(), "b");
+    site.wait_for_health("b", "failing");
+    site.nodes.iter().for_each(|door| assert_eq!(instances(door), ["b", "b", "a"]));
 
-    site.apps[1].set_well(true);
-    site.wait_for_health("b", "well");
-    assert_eq!(instances(), ["b"; 3]);
+    site.apps[0].set_well(false);
+    site.wait_for_health("a", "failing");
+    site.nodes.iter().zip(NAMES).for_each(|(door, near)| assert_eq!(instances(door), ["b", "b", near]));
 }
 
 #[test]
@@ -119,16 +149,5 @@ fn a_full_instance_keeps_its_keys_and_other_requests_go_elsewhere() {
         held.wire.send(DONE);
         site.apps[0].held().wire.send(DONE);
         assert_eq!([first.message().body, waiting.message().body], [b"done"; 2]);
-    }
-}
-
-#[test]
-fn a_session_outlasts_a_short_illness_of_its_instance() {
-    let site = Site::new(2, &[&SESSIONS[..], &["--app-health", "/healthz"]].concat());
-    let session = log_in(&site.nodes[1]);
-    site.apps[1].set_well(false);
-    site.wait_for_health("b", "ill");
-    for door in &site.nodes {
-        assert_eq!((ask(door, "GET /", &[&session]).instance(), ask(door, "GET /", &[]).instance()), ("b", "a"));
     }
 }

@@ -1,0 +1,94 @@
+//! Finds the instance of a session that arrives without its pin, as it does when a page asks its own site with the visitor's cookies.
+//!
+//! Each node remembers the sessions of its latest requests in memory, and the other nodes ask it.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use swimring_ring::KeyHash;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::typed::typed;
+use crate::{Builder, CallRequest, NodeId, Swimring};
+
+const SERVICE: &str = "front.sessions";
+/// A node remembers at least so many sessions, and at most twice as many, in about 3 MiB.
+const GENERATION_MAX: usize = 16_384;
+/// A node that has seen a session this recently does not ask the others. Some clients never send a pin.
+const FRESH_FOR: Duration = Duration::from_secs(10);
+/// How long a request waits for the other nodes.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+/// Most lookups at once. Strangers can make up sessions, and each costs a call to every member.
+const LOOKUPS_MAX: usize = 64;
+
+/// The instance of a session, and how long ago a node has seen it there.
+type Sighting = (NodeId, Duration);
+
+#[derive(Debug, Default)]
+struct Generations {
+    young: HashMap<KeyHash, (NodeId, Instant)>,
+    old: HashMap<KeyHash, (NodeId, Instant)>,
+}
+
+#[derive(Debug)]
+pub(super) struct RecentSessions {
+    generations: Mutex<Generations>,
+    lookups: Semaphore,
+}
+
+impl RecentSessions {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self { generations: Mutex::default(), lookups: Semaphore::new(LOOKUPS_MAX) })
+    }
+
+    /// Lets the node answer the lookups of other members.
+    pub(super) fn offer(self: &Arc<Self>, builder: Builder) -> Builder {
+        let recent = Arc::clone(self);
+        let answer = move |_, session: u64| std::future::ready(Ok::<_, String>(recent.recall(KeyHash(session))));
+        builder.service_everywhere(SERVICE, typed(answer))
+    }
+
+    pub(super) fn note(&self, session: KeyHash, instance: NodeId) {
+        let mut generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
+        if generations.young.len() >= GENERATION_MAX {
+            generations.old = std::mem::take(&mut generations.young);
+        }
+        generations.young.insert(session, (instance, Instant::now()));
+    }
+
+    fn recall(&self, session: KeyHash) -> Option<Sighting> {
+        let generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
+        let (instance, seen) = generations.young.get(&session).or_else(|| generations.old.get(&session))?;
+        Some((*instance, seen.elapsed()))
+    }
+
+    /// The instance at which any node has last seen the session.
+    pub(super) async fn find(&self, node: &Swimring, session: KeyHash) -> Option<NodeId> {
+        let mut sightings = Vec::from_iter(self.recall(session));
+        let is_fresh = sightings.iter().any(|(_, age)| *age < FRESH_FOR);
+        if !is_fresh && let Ok(_permit) = self.lookups.try_acquire() {
+            let lookup = CallRequest::with_value(SERVICE, "session", &session.0).expect("a number can be encoded");
+            let responses = node.call_members(lookup.timeout(LOOKUP_TIMEOUT).idempotent()).await;
+            // Members of earlier releases, and those without a front door, refuse the call.
+            let answers = responses.into_iter().filter_map(|(_, response)| response.value::<Option<Sighting>>().ok());
+            sightings.extend(answers.flatten());
+        }
+        sightings.into_iter().min_by_key(|(_, age)| *age).map(|(instance, _)| instance)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_latest_sessions_are_remembered() {
+        let (recent, instance) = (RecentSessions::new(), NodeId::from_u128(1));
+        let count = 2 * GENERATION_MAX as u64 + 1;
+        (0..count).for_each(|session| recent.note(KeyHash(session), instance));
+        assert_eq!(recent.recall(KeyHash(0)), None);
+        assert!((count - GENERATION_MAX as u64..count).all(|session| recent.recall(KeyHash(session)).is_some()));
+    }
+}
