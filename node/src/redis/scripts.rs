@@ -10,7 +10,7 @@ use swimring_ring::KeyHash;
 use self::running::{Done, Running};
 use self::turns::Turns;
 use self::workspace::Transaction;
-use super::background;
+use super::background::{self, Priority};
 use super::channels::{Channels, Message};
 use super::lua::{self, Interpreter, Limits};
 use super::service::Batch;
@@ -95,12 +95,13 @@ impl Runner {
         let mut is_long = script.text.len() > QUICK_TEXT_BYTES_MAX;
         let mut turn = None;
         loop {
-            let done = if is_long { self.run_long(&script).await } else { self.run_quick(&script) };
+            let (priority, mode) =
+                if turn.is_some() { (Priority::Urgent, Mode::Reserved) } else { (Priority::Normal, Mode::Normal) };
+            let done = if is_long { self.run_long(&script, priority).await } else { self.run_quick(&script) };
             if done.is_cut_off && !is_long {
                 is_long = true;
                 continue;
             }
-            let mode = if turn.is_some() { Mode::Reserved } else { Mode::Normal };
             let Step::Done((commit, copied)) = self.commit(request, mode, &done.transaction).await else {
                 return Step::Elsewhere;
             };
@@ -127,10 +128,10 @@ impl Runner {
     }
 
     /// Only this run can fail at a limit, so it gets an interpreter that no earlier script has used.
-    async fn run_long(self: &Arc<Self>, script: &Arc<Script>) -> Done {
+    async fn run_long(self: &Arc<Self>, script: &Arc<Script>, priority: Priority) -> Done {
         let (runner, script) = (Arc::clone(self), Arc::clone(script));
         let run = move || Running::new(&script, &runner.store, &runner.channels, LONG).run(Interpreter::Fresh);
-        background::run(run).await.unwrap_or_else(|| Done::only(&failed(), Transaction::default()))
+        background::run(priority, run).await.unwrap_or_else(|| Done::only(&failed(), Transaction::default()))
     }
 
     /// Also needed without changes: the script has read its keys one after another, and before this node may have served them.
@@ -170,7 +171,7 @@ fn encode_answer(answer: &Reply) -> Bytes {
 /// The answer, if it is not.
 pub(crate) async fn check(text: Bytes) -> Result<(), Reply> {
     let check = move || lua::check(header::parse(&text)?.script, LONG);
-    background::run(check).await.unwrap_or_else(|| Err(failed()))
+    background::run(Priority::Normal, check).await.unwrap_or_else(|| Err(failed()))
 }
 
 fn failed() -> Reply {
