@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-use self::requests::Request;
+use self::requests::{KEYS, Request};
 
 mod lua;
 mod requests;
@@ -61,11 +61,20 @@ async fn talk(address: SocketAddr, requests: &[u8]) -> Vec<u8> {
     answers
 }
 
+/// Deletes the usual keys, and checks that the store works. `FLUSHALL` takes longer than most inputs, so it waits until the store is full.
+async fn clear_and_check(address: SocketAddr) {
+    let check = format!("DEL {KEYS}\r\nEVAL 'return redis.call(\"INCRBY\", KEYS[1], 4711)' 1 t\r\n");
+    if talk(address, check.as_bytes()).await.ends_with(b":4711\r\n") {
+        return;
+    }
+    let answers = talk(address, format!("FLUSHALL\r\n{check}").as_bytes()).await;
+    assert_eq!(String::from_utf8_lossy(&answers), "+OK\r\n:0\r\n:4711\r\n");
+}
+
 fuzz_target!(|requests: Vec<Request<'_>>| {
     let (runtime, address) = &*NODE;
     let mut bytes = Vec::new();
     requests.iter().take(REQUESTS_MAX).for_each(|request| request.encode(&mut bytes));
     runtime.block_on(talk(*address, &bytes));
-    let answers = runtime.block_on(talk(*address, b"FLUSHALL\r\nEVAL 'return redis.call(\"INCR\", KEYS[1])' 1 n\r\n"));
-    assert_eq!(String::from_utf8_lossy(&answers), "+OK\r\n:1\r\n");
+    runtime.block_on(clear_and_check(*address));
 });

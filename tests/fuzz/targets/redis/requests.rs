@@ -7,7 +7,7 @@ use swimring::proto::redis::table::COMMANDS;
 use crate::lua::Script;
 
 /// Few, so that commands meet the values of earlier ones. All but the last two live together.
-const KEYS: &str = "{t}a {t}b {t}c t other {u}a";
+pub(crate) const KEYS: &str = "{t}a {t}b {t}c t other {u}a";
 const NUMBERS: &str = "0 1 2 -1 -2 33 1000 1.5 (1 1e308 inf -inf nan 2147483647 2147483648 -2147483649 4294967297 \
     9223372036854775807 -9223372036854775808 18446744073709551615";
 const OPTIONS: &str = "NX XX GT LT CH INCR GET EX PX EXAT PXAT KEEPTTL PERSIST REPLACE DB BEFORE AFTER BYSCORE BYLEX REV LIMIT \
