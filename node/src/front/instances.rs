@@ -53,6 +53,11 @@ impl Instances {
         self.routes.members.get(&id).is_some_and(|standing| standing.health == Health::Well)
     }
 
+    /// Whether clients keep their own connections to an instance. Like sessions, their logins outlast failed checks.
+    pub(super) fn keeps_logins(&self, id: NodeId) -> bool {
+        self.routes.members.get(&id).is_some_and(|standing| matches!(standing.health, Health::Well | Health::Failing))
+    }
+
     /// The name of the member beside an instance.
     pub(super) fn name_of(&self, id: NodeId) -> Option<String> {
         self.view.member(id).map(|member| member.record.profile().name.to_string())
@@ -60,7 +65,12 @@ impl Instances {
 
     /// Closes connections that are not needed. With `all`, every idle one.
     pub(super) fn close_idle(&self, all: bool) {
-        self.all.iter().for_each(|(id, instance)| instance.close_idle(all || !self.is_well(*id)));
+        for (id, instance) in &self.all {
+            instance.close_idle(all || !self.keeps_logins(*id));
+            if !self.is_well(*id) {
+                instance.close_shared();
+            }
+        }
     }
 }
 

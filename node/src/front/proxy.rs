@@ -212,8 +212,9 @@ impl Search<'_> {
             let may_route = knows_members && shared.node.has_majority();
             let mut patience = PATIENCE;
             if let Some((route, instance)) = instances.choose(self.affinity, &self.passed).filter(|_| may_route) {
-                let wanted =
-                    if self.wanted == Wanted::Any && !instances.is_well(route.to) { Wanted::New } else { self.wanted };
+                let may_reuse =
+                    instances.is_well(route.to) || self.logins.is_some() && instances.keeps_logins(route.to);
+                let wanted = if self.wanted == Wanted::Any && !may_reuse { Wanted::New } else { self.wanted };
                 let why = match instance.lease(&shared.node, wanted, route.is_bound, self.logins).await {
                     Ok(lease) => return Ok(lease),
                     Err(why) => why,

@@ -44,3 +44,14 @@ fn a_client_keeps_its_login_at_each_instance_and_does_not_delay_a_deploy() {
     assert_eq!(site.nodes[1].wait_for_exit(), Some(0));
     assert_eq!(ask(&site.nodes[0], &lines[1], &[]).instance(), "a");
 }
+
+#[test]
+fn a_login_outlasts_failed_health_checks() {
+    let mut site = Site::new(0, &[]);
+    site.add_instance(&["--app-health", "/healthz"]);
+    let mut user = send(&site.nodes[0], "");
+    let own = connection_of(&mut user, "GET /", &["authorization: NTLM dXNlcg=="]);
+    site.apps[0].set_well(false);
+    site.wait_for_health("a", "failing");
+    assert_eq!(connection_of(&mut user, "GET /", &[]), own);
+}
