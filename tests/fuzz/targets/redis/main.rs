@@ -5,8 +5,9 @@
 
 use std::net::SocketAddr;
 use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
-use libfuzzer_sys::fuzz_target;
+use libfuzzer_sys::{Corpus, fuzz_target};
 use swimring::server::redis::{RedisSettings, serve};
 use swimring::{Name, Store, StoreLimits, Swimring, certs};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -21,6 +22,8 @@ mod requests;
 
 /// So few that all of them can run into their time limit before the fuzzer's.
 const REQUESTS_MAX: usize = 12;
+/// Slower inputs are not mutated further. Otherwise scripts that run into their time limit take nearly all of the time.
+const SLOW: Duration = Duration::from_millis(10);
 const STORE: StoreLimits = StoreLimits { entries_max: 10_000, bytes_max: 32 << 20 };
 
 /// One node for all inputs, because starting one takes far longer than an input.
@@ -71,10 +74,13 @@ async fn clear_and_check(address: SocketAddr) {
     assert_eq!(String::from_utf8_lossy(&answers), "+OK\r\n:0\r\n:4711\r\n");
 }
 
-fuzz_target!(|requests: Vec<Request<'_>>| {
+fuzz_target!(|requests: Vec<Request<'_>>| -> Corpus {
     let (runtime, address) = &*NODE;
     let mut bytes = Vec::new();
     requests.iter().take(REQUESTS_MAX).for_each(|request| request.encode(&mut bytes));
+    let began = Instant::now();
     runtime.block_on(talk(*address, &bytes));
+    let took = began.elapsed();
     runtime.block_on(clear_and_check(*address));
+    if took < SLOW { Corpus::Keep } else { Corpus::Reject }
 });
