@@ -198,7 +198,7 @@ impl Application {
         if checked.is_ok() || is_last_resort {
             *self.grace_began.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
-        // Keys that have moved away come back only to an application that is well.
+        // While another instance is well, keys that have moved away come back only once this one is well too.
         let keeps_keys = is_last_resort || self.health() != Health::Ill && self.has_grace();
         let new = match checked {
             Ok(()) => (Health::Well, String::new()),
