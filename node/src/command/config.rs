@@ -88,6 +88,12 @@ fn check(node: &Command, name: &str, values: &[String]) -> Result<(), String> {
         let nearest = nearest(name, &known).map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
         return Err(format!("there is no option {name:?}{nearest}"));
     }
+    let is_flag =
+        node.get_arguments().any(|option| option.get_long() == Some(name) && !option.get_action().takes_values());
+    if is_flag {
+        let is_valid = matches!(values, [value] if value == "true" || value == "false");
+        return if is_valid { Ok(()) } else { Err(format!("{name:?} takes true or false")) };
+    }
     let given = values.iter().map(|value| format!("--{name}={value}"));
     let arguments = [NODE.to_owned(), "--identity=.".into()].into_iter().chain(given);
     // The identity may be given twice here, which does not concern the user.

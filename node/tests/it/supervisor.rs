@@ -61,6 +61,7 @@ fn mistakes_in_a_configuration_file_are_named_with_their_line() {
         ("\nlisten = \"everywhere\"\n", "line 2: invalid value 'everywhere' for '--listen"),
         ("weight = 9999999\n", "line 1: invalid value '9999999' for '--weight"),
         ("seed = [\"a:1\", 5.5]\n", "line 1: \"seed\" takes a text"),
+        ("majority = \"maybe\"\n", "line 1: \"majority\" takes true or false"),
         ("weight = \n", "line 1: "),
     ] {
         std::fs::write(&file, content).expect("the file can be written");

@@ -21,7 +21,7 @@ pub(super) struct FrontArgs {
     #[arg(long, env = "SWIMRING_APP", value_name = "HOST:PORT")]
     pub(super) app: Option<AppAddress>,
     /// Path that the application answers with 2xx or 3xx while it is well; by default, it is well while it accepts connections
-    #[arg(long, env = "SWIMRING_APP_HEALTH", value_name = "PATH", requires = "app")]
+    #[arg(long, env = "SWIMRING_APP_HEALTH", value_name = "PATH")]
     app_health: Option<HealthPath>,
     /// Most requests and WebSockets that the application beside this node gets at once; an eighth is reserved for requests
     #[arg(long, env = "SWIMRING_APP_MAX_REQUESTS", default_value_t = FrontSettings::default().requests_max, value_name = "N", value_parser = whole::<usize>(1..=usize::MAX))]
@@ -102,6 +102,10 @@ impl FrontArgs {
             && let Some((option, _)) = options.iter().find(|(_, is_given)| *is_given)
         {
             return Err(format!("{option} has no effect without --front or --front-tls"));
+        }
+        // Not clap's `requires`, which does not see the configuration file.
+        if self.app_health.is_some() && self.app.is_none() {
+            return Err("--app-health needs --app <HOST:PORT>".into());
         }
         if self.proxy_protocol && self.trust_proxy.is_empty() {
             return Err("--proxy-protocol needs --trust-proxy with the addresses of the load balancers".into());

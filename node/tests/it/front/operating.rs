@@ -1,5 +1,6 @@
 //! What operators see of the door: its options, `status`, `explain` and the metrics.
 
+use super::app::App;
 use super::routing::log_in;
 use super::{Site, ask};
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, text};
@@ -31,6 +32,18 @@ fn a_node_with_wrong_options_exits_and_says_why() {
         assert_eq!(output.status.code(), Some(2), "{options}");
         assert!(text(&output.stderr).contains(reason), "{options}: {}", text(&output.stderr));
     }
+}
+
+#[test]
+fn a_configuration_file_may_hold_flags_and_options_that_need_each_other() {
+    let (testbed, app) = (Testbed::new(), App::start("a"));
+    testbed.issue("ca", "a", "a", "2");
+    let file = testbed.path_to("node.toml");
+    let options = "app-health = '/healthz'\nfront = '127.0.0.1:0'\naccess-log = true\nproxy-protocol = false";
+    std::fs::write(&file, format!("app = '{}'\n{options}", app.address)).unwrap();
+    let door = testbed.start_with("a", "a", &[], &["--config", &file]).unwrap();
+    ask(&door, "GET /logged", &[]).instance();
+    door.wait_for_log("/logged");
 }
 
 #[test]
