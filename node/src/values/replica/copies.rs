@@ -9,7 +9,7 @@ use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::{Instance, Instant, NodeId, codec};
 use swimring_ring::KeyHash;
 
-use super::conflicts::Source;
+use super::conflicts::{Replaced, Source};
 use super::entries::{Base, COPIES_MAX, Merged, PeerId};
 use super::message::{self, Appended, Item, Items, Response};
 use super::peer::{Kind, VersionRef};
@@ -326,13 +326,13 @@ impl<W> Replica<W> {
                 self.checks.add(now, self.group(place));
             }
             let source = Source { holder: counts.then_some(peer), apart_since };
-            let is_conflict = !is_mine && self.is_conflict(item, source);
+            let rival = if is_mine { None } else { self.rival_of(item, source) };
             let merged = match bases.binary_search_by_key(&number, |(of, _)| *of) {
                 Ok(at) => self.merge_edits(now, item, bases[at].1, counts.then_some(peer)),
                 Err(_) => self.merge(now, item, source),
             };
-            if is_conflict && merged == Ok(Merged::Newer) {
-                conflicts.push(number);
+            if let Some(version) = rival.filter(|_| merged == Ok(Merged::Newer)) {
+                conflicts.push(Replaced { number, version });
             }
             match merged {
                 Ok(Merged::Newer) if is_mine || is_leaving => self.checks.add(now, self.group(place)),

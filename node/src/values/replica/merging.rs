@@ -8,7 +8,7 @@ use std::time::Duration;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
-use super::conflicts::Source;
+use super::conflicts::{Source, Theirs};
 use super::entity::{self, Entity};
 use super::entries::{Base, Change, Edited, Entry, Full, Merged, PeerId};
 use super::guesses::{is_guess, written_at};
@@ -48,8 +48,9 @@ impl<W> Replica<W> {
             self.checks.add(now, self.group(place));
             return Ok(Merged::Older);
         }
-        if self.is_conflict(item, source) {
-            self.note_conflict(now, place, self.entries.key_number(key));
+        if self.rival_of(item, source).is_some() {
+            let theirs = Theirs { holder: source.holder, version: item.version };
+            self.note_conflict(now, place, self.entries.key_number(key), theirs);
         }
         let merged = match self.compare_guess_with_deletion(now, item) {
             // Callers wait for copies of the deletion, and a lower version would not count for them.
@@ -103,7 +104,9 @@ impl<W> Replica<W> {
             }
         };
         let confirmed = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
-        from.into_iter().for_each(|from| self.note_confirmed(now, confirmed, from));
+        if let Some(from) = from {
+            self.note_confirmed(now, confirmed, from);
+        }
         Ok(merged)
     }
 

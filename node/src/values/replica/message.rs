@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
 use swimring_membership::codec::{self, Malformed, Slice};
 
+use super::conflicts::Replaced;
 use super::entries::{Base, Entry, Lacked};
 use super::gaps::ToldOutage;
 pub use super::missing::Told;
@@ -266,8 +267,7 @@ pub(super) struct Appended {
     pub(super) history: History,
     /// Since 0.1.3.
     pub(super) outages: Vec<ToldOutage>,
-    /// The positions of the copies that have replaced a write of the other side of a partition.
-    pub(super) conflicts: Vec<u32>,
+    pub(super) conflicts: Vec<Replaced>,
 }
 
 pub(super) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Appended), Malformed> {

@@ -182,7 +182,7 @@ impl Run<'_> {
         }
         checks::check_values(&history, &keys, self.report);
         let counted = (self.cluster.lost_writes() - self.lost_before) as usize;
-        checks::check_losses_are_counted(&history, &keys, counted, self.report);
+        checks::check_losses_are_counted(self.setup.mode, &history, &keys, counted, self.report);
         if !self.setup.has_timers {
             checks::check_no_false_loss(&history, &keys, counted, self.report);
         }
