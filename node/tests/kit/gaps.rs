@@ -94,6 +94,24 @@ fn a_node_that_joins_the_small_side_erases_no_balance() {
 }
 
 #[test]
+fn a_member_that_returns_empty_closes_no_gap_while_another_has_the_values() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(4, app).await;
+        add_to_all(&nodes[0], "wallets", BALANCE).await;
+        sim.kill(2).await;
+        cut(&sim, &[0, 1, 2], &[3]).await;
+        sim.restart(2).await;
+        sim.settled().await;
+
+        let sums = add_to_all(&nodes[0], "wallets", 1).await;
+        assert!(sums.contains(&1), "this side has all values");
+        heal(&sim).await;
+        let balances = read_all(&nodes[0], "wallets").await;
+        assert!(balances.iter().all(|balance| *balance >= Some(BALANCE)), "{balances:?}");
+    });
+}
+
+#[test]
 fn what_a_lone_node_begins_stays_if_nothing_contradicts_it_and_is_real_in_the_next_partition() {
     test_kit::seeds([0]).run(async |sim| {
         let nodes = sim.start(3, app).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instance, Instant, NodeId};
 
-use super::gaps::{Lost, ToldOutage};
+use super::gaps::{Lost, Return, ToldOutage};
 use super::peer::Kind;
 use super::saving::Coverage;
 use super::{Replica, Sent, message};
@@ -56,8 +56,8 @@ struct Answer {
     stage: Stage,
     /// The sides of a partition may meet without claims, which would carry these.
     outages: Vec<ToldOutage>,
-    /// Of the sender, and of the present members that it still counts as lost.
-    coverages: Vec<(NodeId, Coverage)>,
+    /// Of the sender, and of the present members that it still counts as lost. `None`: the member saves nothing.
+    coverages: Vec<(NodeId, Option<Coverage>)>,
 }
 
 #[derive(Debug, Default)]
@@ -90,6 +90,15 @@ impl Barrier {
     }
 }
 
+/// What the next process of a lost member has brought, if it has started with files of this coverage.
+fn return_of_successor(coverage: Option<Coverage>, lost: &Lost) -> Return {
+    match coverage {
+        None => Return::Empty,
+        Some(coverage) if coverage.has(lost.heard_at) => Return::WithValues,
+        Some(_) => Return::Awaited,
+    }
+}
+
 impl<W> Replica<W> {
     /// Begins anew if the ring or a process has changed, or if other nodes have owned this node's keys for a time.
     pub(super) fn follow_members(&mut self, now: Instant) {
@@ -109,7 +118,7 @@ impl<W> Replica<W> {
         for peer in self.peers.values_mut() {
             peer.stage = Stage::Busy;
             peer.is_to_be_asked = false;
-            peer.coverage = Coverage::ALL;
+            peer.coverage = Some(Coverage::ALL);
         }
     }
 
@@ -162,12 +171,14 @@ impl<W> Replica<W> {
     fn pass_barrier(&mut self, now: Instant) {
         self.barrier.next_look = None;
         let Some(seen) = &self.surroundings else { return };
-        let is_back = |node: NodeId, lost: &Lost| match self.peers.get(&node) {
+        let return_of = |node: NodeId, lost: &Lost| match self.peers.get(&node) {
+            Some(peer) if peer.process.life == lost.life => Return::WithValues,
             // Another process that is still joining may not have read its saved values yet.
-            Some(peer) => peer.process.life == lost.life || !peer.joins && peer.coverage.has(lost.heard_at),
-            None => node == self.config.me && self.saving.coverage.has(lost.heard_at),
+            Some(peer) if !peer.joins => return_of_successor(peer.coverage, lost),
+            None if node == self.config.me => return_of_successor(self.saving.coverage, lost),
+            _ => Return::Awaited,
         };
-        self.gaps.note_restored(now, &seen.ring, is_back);
+        self.gaps.note_restored(now, &seen.ring, return_of);
         let time = self.time(now);
         for peer in self.peers.values_mut() {
             peer.heard_at = time;
@@ -255,9 +266,9 @@ mod tests {
             &Ring::build(Placement { arcs_log2: 8 }, [RingMember { id: node, weight: 2, zone: Some("z".into()) }]),
         );
         gaps.note_lost(Instant::ORIGIN, node, &Lost { name: "a".into(), life: 8, heard_at: 9 });
-        let coverages = vec![(node, Coverage { from: 5, until: 6 })];
+        let coverages = vec![(node, Some(Coverage { from: 5, until: 6 }))];
         let answer = Answer { stage: Stage::Passed, outages: gaps.told(Instant::ORIGIN), coverages };
         let outages = b"\x01\x01\x01\x07\x02\x01\x01z\x01\x07\x01a\x08\x09\x00\xfc\x80\x3a\x09\x00";
-        assert_eq!(message::encode(&answer), [&[2][..], outages, &[1, 7, 5, 6]].concat());
+        assert_eq!(message::encode(&answer), [&[2][..], outages, &[1, 7, 1, 5, 6]].concat());
     }
 }

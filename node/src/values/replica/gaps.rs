@@ -39,6 +39,17 @@ impl Lost {
     }
 }
 
+/// What has become of a lost member.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum Return {
+    /// It is away, or lacks the files that it has saved.
+    Awaited,
+    /// It has restarted and saves nothing, so it will never bring its values.
+    Empty,
+    /// It has handed over what it had.
+    WithValues,
+}
+
 /// The members that were lost together, and where values were until then.
 #[derive(Debug)]
 struct Outage {
@@ -232,16 +243,17 @@ impl Gaps {
         }
     }
 
-    /// Notes that all values are where this ring wants them, including those that the members which `are_back` had.
-    pub(super) fn note_restored(&mut self, now: Instant, ring: &Ring, are_back: impl Fn(NodeId, &Lost) -> bool) {
+    /// Notes that all values are where this ring wants them, including those that members have brought back.
+    pub(super) fn note_restored(&mut self, now: Instant, ring: &Ring, return_of: impl Fn(NodeId, &Lost) -> Return) {
         // Without owners, no value has been restored.
         if ring.members().is_empty() {
             return;
         }
         for mut outage in std::mem::take(&mut self.0) {
             outage.is_over = true;
-            outage.lost.retain(|node, lost| !are_back(*node, lost));
-            if !outage.lost.is_empty() {
+            outage.lost.retain(|node, lost| return_of(*node, lost) != Return::WithValues);
+            // A member that has returned empty stays lost while another one may still have its values.
+            if outage.lost.iter().any(|(node, lost)| return_of(*node, lost) == Return::Awaited) {
                 self.add(outage);
             }
         }
@@ -356,6 +368,11 @@ mod tests {
         Lost { name: name.into(), life: 1, heard_at: 1 }
     }
 
+    /// These members are still away. All others are back with their values.
+    fn away(names: &str) -> impl Fn(NodeId, &Lost) -> Return {
+        move |_, lost| if names.contains(&lost.name) { Return::Awaited } else { Return::WithValues }
+    }
+
     /// The gaps of a node in the cluster `names` that loses these members, one right after the other.
     fn after_losing(names: &str, lost: &str) -> Gaps {
         let mut gaps = Gaps::default();
@@ -395,7 +412,7 @@ mod tests {
     #[test]
     fn losses_do_not_add_up_once_the_copies_exist_again() {
         let mut gaps = after_losing("abc", "c");
-        gaps.note_restored(NOW, &ring("ab"), |node, _| node != id('c'));
+        gaps.note_restored(NOW, &ring("ab"), away("c"));
         gaps.note_lost(NOW, id('b'), &loss_of('b'));
         assert_eq!([0, 1].map(|copies| awaited(&gaps, copies)), ["bc", ""]);
     }
@@ -403,9 +420,9 @@ mod tests {
     #[test]
     fn disks_that_are_lost_one_after_the_other_leave_no_gap() {
         let mut gaps = after_losing("abc", "b");
-        gaps.note_restored(NOW, &ring("abc"), |_, _| false);
+        gaps.note_restored(NOW, &ring("abc"), away("bc"));
         gaps.note_lost(NOW, id('c'), &loss_of('c'));
-        gaps.note_restored(NOW, &ring("abc"), |_, _| false);
+        gaps.note_restored(NOW, &ring("abc"), away("bc"));
         assert_eq!([0, 1].map(|copies| awaited(&gaps, copies)), ["bc", ""]);
     }
 
@@ -428,13 +445,13 @@ mod tests {
     fn a_gap_lasts_until_a_member_has_returned_or_it_is_given_up() {
         let lone = || {
             let mut gaps = after_losing("abc", "bc");
-            gaps.note_restored(NOW, &ring("a"), |node, _| node == id('a'));
+            gaps.note_restored(NOW, &ring("a"), away("bc"));
             gaps
         };
         let mut gaps = lone();
         gaps.note_ring(NOW, &ring("ab"));
         assert_eq!(awaited(&gaps, 1), "bc", "b has not handed over its values yet");
-        gaps.note_restored(NOW, &ring("ab"), |node, _| node != id('c'));
+        gaps.note_restored(NOW, &ring("ab"), away("c"));
         assert_eq!(awaited(&gaps, 1), "");
 
         for (ended_by, left) in [(Some(NOW + LASTS / 2), "bc"), (Some(NOW + LASTS), ""), (None, "")] {
@@ -442,6 +459,16 @@ mod tests {
             gaps.give_up(ended_by);
             assert_eq!(awaited(&gaps, 1), left);
         }
+    }
+
+    #[test]
+    fn a_member_that_returns_empty_closes_a_gap_only_once_no_other_is_awaited() {
+        let mut gaps = after_losing("abc", "bc");
+        let only_b_is_back = |node, _: &Lost| if node == id('b') { Return::Empty } else { Return::Awaited };
+        gaps.note_restored(NOW, &ring("ab"), only_b_is_back);
+        assert_eq!(awaited(&gaps, 1), "bc");
+        gaps.note_restored(NOW, &ring("abc"), |_, _| Return::Empty);
+        assert!(!gaps.has_losses());
     }
 
     #[test]

@@ -75,7 +75,8 @@ impl<W> Replica<W> {
     /// Called when the store begins to serve, and has heard of no other that does. Absent voters may be cut off, and have any key.
     /// A store that saves its values knows more from its files.
     pub(super) fn lose_absent_voters(&mut self, now: Instant) {
-        let Some(seen) = self.surroundings.as_ref().filter(|_| self.saving.coverage == Coverage::ALL) else { return };
+        let knows_more = self.saving.coverage.is_some_and(|coverage| coverage != Coverage::ALL);
+        let Some(seen) = self.surroundings.as_ref().filter(|_| !knows_more) else { return };
         let absent = self.absent_voters.iter().filter(|node| self.peers.get(node).is_none_or(|peer| peer.joins));
         let outages = absent.map(|node| ToldOutage::of_unknown_member(*node)).collect();
         self.gaps.hear(now, &seen.ring, outages);

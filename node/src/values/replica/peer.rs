@@ -73,8 +73,8 @@ pub(super) struct Peer {
     pub(super) heard_at: u64,
     /// Until the next barrier: the store time since which it was on another side of a partition.
     pub(super) apart_since: Option<u64>,
-    /// Which earlier values of its node it has, by its answer to the barrier.
-    pub(super) coverage: Coverage,
+    /// Which earlier values of its node it has, by its answer to the barrier. `None`: it saves nothing.
+    pub(super) coverage: Option<Coverage>,
     /// Whether its release can keep copies. Assumed until it refuses a request.
     pub(super) is_able: bool,
     /// Whether its release takes the edits of collections instead of whole values.
@@ -120,7 +120,7 @@ impl Peer {
             counts_since,
             heard_at: counts_since,
             apart_since: None,
-            coverage: Coverage::ALL,
+            coverage: Some(Coverage::ALL),
             is_able: true,
             takes_edits: false,
             has_earlier_values: false,

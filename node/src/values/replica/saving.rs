@@ -42,7 +42,7 @@ pub(crate) struct Coverage {
 }
 
 impl Coverage {
-    /// Of a process that saves nothing, because no later one could bring more, and of the files of 0.1.2.
+    /// Of the files of 0.1.2, and of a member that is known to be back.
     pub(super) const ALL: Self = Self { from: 0, until: u64::MAX };
     /// Of a directory that is empty or damaged, until the store has a time.
     const NOT_BEGUN: Self = Self { from: u64::MAX, until: 0 };
@@ -123,8 +123,8 @@ pub(super) struct Saving {
     is_exact: bool,
     /// The next group of a rewrite.
     rewrite: Option<usize>,
-    /// Of the files with which the process has started.
-    pub(super) coverage: Coverage,
+    /// Of the files with which the process has started. `None`: it saves nothing.
+    pub(super) coverage: Option<Coverage>,
     /// Up to this time, the files lack no change.
     logged_until: u64,
     /// Whether the next batch has to say which members are lost.
@@ -176,8 +176,8 @@ impl<W> Replica<W> {
             self.saving.history.since = self.time(now);
             self.lose_absent_voters(now);
         }
-        if self.saving.coverage == Coverage::NOT_BEGUN {
-            self.saving.coverage = Coverage::begun_at(self.time(now));
+        if self.saving.coverage == Some(Coverage::NOT_BEGUN) {
+            self.saving.coverage = Some(Coverage::begun_at(self.time(now)));
         }
     }
 
@@ -310,7 +310,7 @@ impl<W> Replica<W> {
         if !self.entries.log.has_gap {
             self.saving.logged_until = at;
         }
-        let coverage = Coverage { from: self.saving.coverage.from, until: self.saving.logged_until };
+        let coverage = Coverage { until: self.saving.logged_until, ..self.saving.coverage.unwrap_or_default() };
         let stamp = Stamp { written, coverage, files: Vec::new() };
         let has_new_losses = std::mem::take(&mut self.saving.has_new_losses);
         let losses = has_new_losses.then(|| Losses { outages: self.gaps.saved(now), missing: self.missing.told(now) });

@@ -60,7 +60,7 @@ impl<W> Replica<W> {
         self.time.hear(now, resumption.time_of_files);
         self.saving.history.hear(resumption.history);
         self.saving.complete_until = resumption.complete_until;
-        self.saving.coverage = resumption.coverage.unwrap_or(Coverage::begun_at(self.time(now)));
+        self.saving.coverage = resumption.coverage.or(Some(Coverage::begun_at(self.time(now))));
         self.saving.logged_until = self.time(now);
         self.saving.is_exact = self.entries.is_empty() && self.entries.deleted() == 0;
 
