@@ -198,6 +198,7 @@ pub struct Replica<W> {
     /// With the majority rule: when the node was last known to reach a majority, and whether callers wait for a later time.
     majority_at: Option<Instant>,
     needs_majority: bool,
+    ring_changed_at: Instant,
     absent_voters: Vec<NodeId>,
     /// The groups that have to be checked when gaps close.
     groups_with_guesses: BTreeSet<u16>,
@@ -250,6 +251,7 @@ impl<W> Replica<W> {
             conflicts: Conflicts::default(),
             majority_at: None,
             needs_majority: false,
+            ring_changed_at: Instant::ORIGIN,
             absent_voters: Vec::new(),
             groups_with_guesses: BTreeSet::new(),
             wakeups: Wakeups::default(),
@@ -299,14 +301,15 @@ impl<W> Replica<W> {
         let before = self.surroundings.replace(surroundings);
         self.forget_holders();
         self.give_up_to(&have_served);
-        let now_seen = self.surroundings.as_ref().expect("it was just set");
         if is_outdated {
-            self.serving.clear();
-            self.claims.values_mut().for_each(|claim| claim.restart());
+            self.stop_serving();
         }
+        let now_seen = self.surroundings.as_ref().expect("it was just set");
         let before = before.map(|before| before.ring).filter(|_| !is_outdated);
         if before.as_ref().is_none_or(|before| before.digest() != now_seen.ring.digest()) {
             self.given.clear();
+            self.ring_changed_at = now;
+            self.needs_majority = self.majority_at.is_some();
             self.peers.values_mut().for_each(|peer| peer.counts_since = counts_since);
             self.writer_id = self.writer_id.wrapping_add(1);
             self.expects_claims_until = now + CLAIMED_WITHIN;

@@ -103,6 +103,8 @@ struct Held {
     version: u64,
     /// The cells that the node owns by its latest ring, and the digest of that.
     owned: Option<(u128, Arc<Cells>)>,
+    /// How often the node had lost its majority by that view.
+    lapses: u64,
     /// When the timers are looked at next.
     planned: Instant,
     /// Whether the task that sends requests is about to look for some.

@@ -47,14 +47,15 @@ pub(super) struct Claim<W> {
     waiting: Vec<W>,
 }
 
-impl<W> Claim<W> {
-    /// Forgets all answers: other nodes may have owned the keys in the meantime.
-    pub(super) fn restart(&mut self) {
-        self.cells.clear();
-    }
-}
-
 impl<W> Replica<W> {
+    /// Forgets what it serves, and all answers to its claims: other nodes may have owned the keys in the meantime.
+    pub(super) fn stop_serving(&mut self) {
+        self.serving.clear();
+        for claim in self.claims.values_mut() {
+            claim.cells.clear();
+        }
+    }
+
     /// Claims what this node owns and does not serve. `before`: the last ring, whose owners are asked first.
     pub(super) fn renew_claims(&mut self, now: Instant, before: Option<&Ring>) {
         let Some(seen) = &self.surroundings else { return };

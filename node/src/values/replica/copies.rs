@@ -165,13 +165,14 @@ impl<W> Replica<W> {
     fn release_copied(&mut self, now: Instant, key: u64) {
         let Some(pending) = self.pending.get(key) else { return };
         let mut safe = pending.copied_until(|_| true);
-        if let Some(majority_at) = self.majority_time(now).filter(|time| pending.spread > 0 && *time < safe) {
+        let is_in_doubt = pending.spread > 0 || self.is_ring_unconfirmed();
+        if let Some(majority_at) = self.majority_time(now).filter(|time| is_in_doubt && *time < safe) {
             // The key may have moved, and this node may be a holder itself.
             let holders = self.holders(pending.place, pending.copies);
             let nodes = holders.iter().copied().chain(self.owner(pending.place));
             let is_holder =
                 |by: PeerId| nodes.clone().any(|node| self.peers.get(&node).is_some_and(|peer| peer.id == by));
-            let at_holders = pending.copied_until(is_holder);
+            let at_holders = if self.is_ring_unconfirmed() { 0 } else { pending.copied_until(is_holder) };
             self.needs_majority |= at_holders < safe;
             safe = at_holders.max(majority_at);
         }

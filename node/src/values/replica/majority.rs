@@ -1,7 +1,8 @@
 //! What a store does differently under the majority rule.
 //!
-//! It refuses keys in gaps instead of guessing. And a spare copy counts only once the node has reached a majority after the write. So each
-//! acknowledged write is on the large side of a partition, or that side knows that it lacks the key.
+//! It refuses keys in gaps instead of guessing. A spare copy counts only once the node has reached a majority after the write, and any
+//! copy only once it has reached one under its present ring. So each acknowledged write is on the large side of a partition, or that side
+//! knows that it lacks the key.
 
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
@@ -12,6 +13,19 @@ impl<W> Replica<W> {
     /// Notes when the node was last known to reach a majority. The first call turns the rule on.
     pub(crate) fn note_majority(&mut self, confirmed_at: Instant) {
         self.majority_at = Some(confirmed_at);
+    }
+
+    /// Notes that the node has lost its majority. The other side may take its keys over, so it has to claim them again.
+    ///
+    /// It does not always hear that it was removed: the record with which it has given up its keys overrides that news.
+    pub(crate) fn note_majority_lost(&mut self) {
+        self.stop_serving();
+        self.given.clear();
+    }
+
+    /// With the rule: whether the ring has changed since the node last reached a majority. The large side may not know that ring.
+    pub(super) fn is_ring_unconfirmed(&self) -> bool {
+        self.majority_at.is_some_and(|at| at < self.ring_changed_at)
     }
 
     /// Whether operations that depend on the value of a key have to be refused.

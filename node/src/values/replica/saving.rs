@@ -196,8 +196,7 @@ impl<W> Replica<W> {
         let Some(peer) = self.peers.get_mut(&process.node).filter(|_| began_without) else { return };
         self.saving.awaits_files |= is_waiting;
         if !std::mem::replace(&mut peer.has_earlier_values, true) {
-            self.serving.clear();
-            self.claims.values_mut().for_each(|claim| claim.restart());
+            self.stop_serving();
             self.renew_claims(now, None);
         }
     }

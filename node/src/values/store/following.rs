@@ -70,6 +70,8 @@ impl Store {
         }
         held.version = view.version().max(held.version);
         held.owned = Some((digest, Arc::clone(&seen.owned)));
+        let lapses = self.majority().map_or(0, |majority| majority.lapses());
+        let has_lost_majority = std::mem::replace(&mut held.lapses, lapses) != lapses;
         let replica = held.replica.get_or_insert_with(|| {
             let clock = calls.as_ref().map(|calls| calls.clock());
             let mut replica = Replica::new(StoreConfig {
@@ -88,6 +90,9 @@ impl Store {
         if let Some(majority) = self.majority() {
             replica.note_majority(majority.confirmed_at());
             replica.note_absent_voters(majority.absent_at_first());
+        }
+        if has_lost_majority {
+            replica.note_majority_lost();
         }
         replica.observe(now, seen);
         replica.observe_suspects(now, view.members().any(|member| member.state == State::Suspect));
