@@ -443,7 +443,7 @@ impl Swimring {
         }
     }
 
-    /// Waits until the node has ended, because it was closed or its gossip thread has failed.
+    /// Waits until the node has ended, because it was closed, or because its gossip thread or its store has panicked.
     pub async fn ended(&self) {
         self.0.gossip.inbox.closed().await;
     }

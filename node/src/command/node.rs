@@ -251,7 +251,7 @@ async fn wait_for_hangup(node: &Swimring, mut hangups: Signal) {
 /// Waits until the node ends without being told to, and returns the reason.
 async fn wait_for_failure(node: &Swimring) -> Failure {
     tokio::select! {
-        () = node.ended() => Failure(INTERNAL_ERROR, "the gossip thread of this node has failed".into()),
+        () = node.ended() => Failure(INTERNAL_ERROR, "the gossip thread or the store of this node has failed".into()),
         lost = node.name_lost() => Failure(REFUSED, lost.to_string()),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -20,6 +20,7 @@ use crate::telemetry::log_dedup::Once;
 use crate::transport::client_tcp;
 use crate::transport::client_tls::{Acceptor, HandshakeError, ServerCertificate};
 
+mod backlog;
 mod connection;
 mod info;
 mod keyed;
@@ -27,10 +28,12 @@ mod list;
 mod messages;
 mod nodes;
 mod pacing;
-mod renames;
+mod quota;
+pub(super) mod renames;
 mod scripts;
 mod session;
 pub(super) mod sharing;
+pub(super) mod statistics;
 mod stream;
 
 /// Most clients that are connected at the same time.
@@ -111,6 +114,8 @@ struct Shared {
     log_dedup: Once,
     /// How many clients are connected.
     places: Arc<Semaphore>,
+    /// The memory of all clients that do not read their answers.
+    backlog_bytes: Arc<AtomicUsize>,
     /// Whether clients have asked to be told when the node stops.
     has_listeners: AtomicBool,
     /// Cancelled when handshakes have to end, because all connections are closed.
@@ -152,6 +157,7 @@ pub async fn serve_all(
         failed_logins,
         log_dedup,
         places,
+        backlog_bytes: Arc::default(),
         has_listeners,
         closing,
     });

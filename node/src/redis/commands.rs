@@ -21,6 +21,7 @@ pub mod split;
 pub mod table;
 
 use smallvec::SmallVec;
+use swimring_ring::KEY_BYTES_MAX;
 
 use self::reply::Reply;
 use crate::values::replica::counter::KEYS_WITH_KINDS;
@@ -40,6 +41,11 @@ pub fn database_of(number: &[u8]) -> Result<u8, Reply> {
     let number = parser::number(number).ok_or_else(invalid)?;
     let database = u8::try_from(number).ok().filter(|database| *database < DATABASES);
     database.ok_or_else(|| Reply::error("DB index is out of range"))
+}
+
+/// Refuses a key that is empty or too long.
+pub(crate) fn check_key(key: &[u8]) -> Result<(), Reply> {
+    if (1..=KEY_BYTES_MAX).contains(&key.len()) { Ok(()) } else { Err(Reply::error("a key has 1 to 1,024 bytes")) }
 }
 
 /// The part of a key that decides where the key lives: between the first `{` and the next `}`, if there is something.

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use super::channels::{self, Channels};
+use super::clients::renames;
 use super::clients::sharing::Sharing;
+use super::clients::statistics::Statistics;
+use super::keyspace::{self, Recent};
 use super::known_scripts::{self, KnownScripts};
 use super::service;
 use super::transfer::{export, import};
@@ -21,6 +24,10 @@ pub(crate) struct Redis {
     pub(super) scripts: Arc<KnownScripts>,
     /// The commands that wait for a call to their owner.
     pub(super) sharing: Sharing,
+    pub(super) statistics: Statistics,
+    /// The last counts of the keys of this node, and of the cluster.
+    pub(super) own_keys: Arc<Recent>,
+    pub(super) all_keys: Recent,
 }
 
 impl Extension for Redis {
@@ -32,6 +39,8 @@ impl Extension for Redis {
         if let Some(store) = &all.get::<Values>().store {
             services.push((service::SERVICE, service::service(store.clone(), Arc::clone(&self.channels))));
             services.push((service::KEYS_SERVICE, service::keys_service(store.clone())));
+            services.push((renames::SERVICE, renames::service(store.clone())));
+            services.push((keyspace::SERVICE, keyspace::service(store.clone(), Arc::clone(&self.own_keys))));
             services.push((export::SERVICE, export::service(store.clone())));
             services.push((import::SERVICE, import::service(store.clone())));
         }

@@ -12,6 +12,8 @@ pub mod clients;
 #[cfg(feature = "runtime")]
 pub(crate) mod extension;
 #[cfg(feature = "runtime")]
+mod keyspace;
+#[cfg(feature = "runtime")]
 mod known_scripts;
 #[cfg(feature = "runtime")]
 mod lua;

@@ -18,7 +18,7 @@ use super::scripts::{Runner, Script};
 use crate::redis::commands::gaps::may_be_missing;
 use crate::redis::commands::glob::Pattern;
 use crate::redis::commands::reply::Reply;
-use crate::redis::commands::run::{Database, kind_of};
+use crate::redis::commands::run::{Database, is_internal, kind_of};
 use crate::redis::commands::split::Command;
 use crate::redis::commands::table::count_keys;
 use crate::redis::commands::{inline_key, stored_key, tag};
@@ -65,7 +65,7 @@ impl<'a> Batch<'a> {
 
 /// The answers to a [`Batch`]. `None`: nothing has run, because a watched key has changed.
 ///
-/// Commands have none, and have not run, if this node does not serve their keys, if a script has reserved them, or if the answers before them are long. The first command always
+/// Commands have none, and have not run, if this node does not serve their keys, if a script or a rename has reserved them, or if the answers before them are long. The first command always
 /// has one, except in a [`SharedBatch`].
 pub(crate) type Answers = Option<Vec<Option<Reply>>>;
 
@@ -147,12 +147,18 @@ async fn run_batch(
     let (number, calls) = (batch.database, store.calls().ok_or("the node has ended")?);
     let places: Few<_> = batch.commands.iter().map(|command| calls.hash(tag(command[1].0))).collect();
     let is_shared = !further_clients.is_empty();
-    let (mode, bytes_max) = if is_shared { (Mode::Anywhere, calls.body_bytes_max) } else { (Mode::Normal, usize::MAX) };
+    let bytes_max = if is_shared { calls.body_bytes_max } else { usize::MAX };
+    let mode = match is_shared {
+        true => Mode::Anywhere,
+        false if is_internal(batch.commands[0][0].0) => Mode::Reserved,
+        false => Mode::Normal,
+    };
     drop(calls);
     // A client that watches keys has read them, and builds on what it has found.
     let basis = if batch.watched.is_empty() { Basis::Nothing } else { Basis::EarlierValue };
     let run = |replica: &mut Replica, now| {
         let (place, copies) = (request.hash, store.copies());
+        let unix_ms = store.unix_ms_at(now, unix_ms);
         let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer: None };
         if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
             let keys = batch.watched.iter().map(|(key, _)| inline_key(number, key.0));
@@ -172,7 +178,8 @@ async fn run_batch(
 
 /// Runs commands for keys that this node serves, without a call. The answers have to wait for what stands beside them.
 pub(crate) fn run_now(store: &Store, number: u8, commands: &[(KeyHash, &Command)]) -> (Vec<Option<Reply>>, Copied) {
-    let (unix_ms, copies, now) = (unix_ms(), store.copies(), store.now().unwrap_or_default());
+    let (copies, now) = (store.copies(), store.now().unwrap_or_default());
+    let unix_ms = store.unix_ms_at(now, unix_ms());
     store.change(|replica| {
         let mut database = Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies, writer: None };
         let split =
@@ -203,7 +210,8 @@ fn run_all<'a>(
             (last, database.place) = (Some(place), place);
             let has_room = count < COMMANDS_MAX && bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
             let delays_others = is_shared && shared::is_large(database, arguments[1]);
-            let is_free = database.store.access(place) == Access::Served && !database.store.is_reserved(place);
+            let has_to_wait = database.store.is_reserved(place) && !is_internal(arguments[0]);
+            let is_free = database.store.access(place) == Access::Served && !has_to_wait;
             runs = has_room && !delays_others && is_free;
             if database.store.has_losses() {
                 let of_client = further_clients.peek().map_or(usize::MAX, |next| **next);
@@ -216,7 +224,7 @@ fn run_all<'a>(
         let run = || if is_too_much { too_much() } else { database.run_on(basis, &arguments) };
         let reply = runs.then(run)?;
         count += 1;
-        bytes += reply.bytes();
+        bytes += reply.memory();
         Some(reply)
     };
     let replies: Vec<_> = commands.clone().enumerate().map(run).collect();

@@ -16,8 +16,11 @@ use swimring_ring::KeyHash;
 use tokio::sync::{Notify, oneshot};
 
 pub use self::contents::StoredData;
+use self::locking::Locked;
 pub(crate) use self::operations::{Copied, Mode, Retry, Step};
+pub(crate) use self::reserving::Reservation;
 use self::saving::Saving;
+use self::time_of_day::DayOffset;
 use super::replica::GROUPS_LOG2;
 use super::replica::cells::Cells;
 use super::replica::entries::{Eviction, KeyValue, StoreLimits};
@@ -32,8 +35,11 @@ mod files;
 mod following;
 pub(super) mod gaps;
 pub(super) mod loading;
+mod locking;
 mod operations;
+mod reserving;
 mod saving;
+mod time_of_day;
 
 /// How long to wait before a call for a key that has just moved is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(5);
@@ -58,7 +64,7 @@ pub(crate) type Replica = crate::values::replica::Replica<Caller>;
 #[derive(Clone, Debug)]
 pub struct Store(Arc<Shared>);
 
-// A panic elsewhere leaves the entries whole, because nothing panics while it holds their lock.
+// A panic elsewhere leaves the entries whole, and one under their lock ends the node.
 impl UnwindSafe for Store {}
 impl RefUnwindSafe for Store {}
 
@@ -79,6 +85,7 @@ struct Shared {
     majority: OnceLock<Arc<MajorityState>>,
     /// Whether everything was here once.
     was_complete: AtomicBool,
+    day_offset: DayOffset,
     /// Another store of the same node.
     next: OnceLock<Store>,
     /// Notified when something may have to be done earlier than planned.
@@ -144,6 +151,7 @@ impl Store {
             node,
             majority: OnceLock::new(),
             was_complete,
+            day_offset: DayOffset::default(),
             next,
             timers,
             requests,
@@ -188,10 +196,6 @@ impl Store {
 
     fn settings(&self) -> MutexGuard<'_, Settings> {
         self.0.settings.lock().expect("nothing panics while it holds the lock")
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Held> {
-        self.0.held.lock().expect("nothing panics while it holds the lock")
     }
 
     /// Looks at the entries, if there are any.
@@ -245,7 +249,7 @@ impl Store {
     }
 
     /// Wakes the callers that can go on, and the tasks that have something to do. Called after every change.
-    fn release(&self, now: Instant, mut held: MutexGuard<'_, Held>) {
+    fn release(&self, now: Instant, mut held: Locked<'_>) {
         let Held { replica: Some(replica), planned, is_sending, .. } = &mut *held else { return };
         let released: SmallVec<[Caller; 32]> = std::iter::from_fn(|| replica.poll_released()).collect();
         self.0.awaits_files.store(replica.awaits_files(), Relaxed);

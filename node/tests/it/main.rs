@@ -19,6 +19,7 @@ mod library;
 mod lifecycle;
 mod mistakes;
 mod redis;
+mod redis_limits;
 mod redis_peer;
 mod redis_scripts;
 mod redis_tls;

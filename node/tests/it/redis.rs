@@ -360,7 +360,9 @@ fn strangers_and_web_pages_are_turned_away() {
     assert_eq!(talk(&a, "AUTH secret\nGET n"), "+OK $1 1");
     assert!(!a.log().contains("secret"));
     assert_eq!(a.log().matches("wrong user name or password").count(), 1, "{}", a.log());
-    assert_eq!(silent.read(&mut [0; 9]).expect("the connection is closed"), 0, "who does not log in has to go");
+    eventually("a client that does not log in has to go, even if it resets", TIMEOUT, || {
+        (silent.write_all(b"RESET\r\n").is_err() || !matches!(silent.read(&mut [0; 99]), Ok(1..))).then_some(())
+    });
     assert!(
         String::from_utf8_lossy(&swimring().args(["node", "--help"]).output().expect("it runs").stdout)
             .contains("--redis")

@@ -68,8 +68,8 @@ async fn write(node: &Endpoint, allow_dead: bool, sink: impl Write) -> Result<Ex
         for record in &records {
             writer.write(record).map_err(cannot_write)?;
             match KeyParts::of(&record.key.0) {
-                Some(KeyParts::Redis(..)) => exported.redis_keys += 1,
-                _ => exported.other_values += 1,
+                Some(KeyParts::Map(..)) => exported.other_values += 1,
+                _ => exported.redis_keys += 1,
             }
         }
         from = next;

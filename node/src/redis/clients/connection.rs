@@ -8,6 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
+use super::backlog::{self, Backlog, Sent};
 use super::list::Stage;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
 use super::session::{Event, Session};
@@ -32,78 +33,168 @@ const REST_TIMEOUT: Duration = Duration::from_secs(30);
 const REST_PAUSE: Duration = Duration::from_secs(1);
 /// The buffers of an idle client.
 const BUFFER_BYTES: usize = 4 << 10;
+/// A connection that has had a longer input gets a new buffer when it is idle.
+const KEPT_INPUT_BYTES_MAX: usize = 1 << 20;
 
-/// Serves a client until it goes, or is sent away.
-pub(super) async fn serve(mut stream: impl Stream, session: &mut Session) {
-    answer_all(&mut stream, session).await;
-    stream.close();
+struct Connection<'a, S> {
+    stream: S,
+    session: &'a mut Session,
+    parser: Parser,
+    input: BytesMut,
+    /// The most bytes that `input` has had in its present buffer.
+    input_peak: usize,
+    /// The commands that were parsed, and have not run.
+    commands: Vec<Command>,
+    /// Why what follows them is no command.
+    malformed: Option<Malformed>,
+    output: Vec<u8>,
+    backlog: Backlog,
 }
 
-async fn answer_all(stream: &mut impl Stream, session: &mut Session) {
-    let (mut parser, mut input, mut commands, mut output) =
-        (Parser::default(), BytesMut::new(), Vec::new(), Vec::new());
-    loop {
-        let malformed = take_commands(&mut parser, &mut input, session, &mut commands);
-        let has_commands = !commands.is_empty();
-        if let [command] = &*commands
-            && let Some(reply) = session.run_single(command).await
+/// Serves a client until it goes, or is sent away.
+pub(super) async fn serve(stream: impl Stream, session: &mut Session) {
+    let mut connection = Connection {
+        stream,
+        backlog: session.new_backlog(),
+        session,
+        parser: Parser::default(),
+        input: BytesMut::new(),
+        input_peak: 0,
+        commands: Vec::new(),
+        malformed: None,
+        output: Vec::new(),
+    };
+    connection.answer_all().await;
+    connection.stream.close();
+}
+
+impl<S: Stream> Connection<'_, S> {
+    async fn answer_all(&mut self) {
+        loop {
+            let has_run = self.run_commands().await;
+            let malformed = self.malformed.filter(|_| self.commands.is_empty());
+            if let Some(malformed) = malformed {
+                Reply::error(malformed).write(false, &mut self.output);
+            }
+            let stage = self.session.stage();
+            if self.is_sent_away(stage, has_run) || self.session.is_over() || malformed.is_some() {
+                let is_too_long = matches!(malformed, Some(Malformed::Length | Malformed::Count));
+                return Box::pin(self.finish(is_too_long && self.session.is_trusted())).await;
+            }
+            match self.send().await {
+                Sent::All => {}
+                Sent::Overflowed => {
+                    Reply::error(backlog::OVERFLOWED).write(false, &mut self.output);
+                    return Box::pin(self.finish(true)).await;
+                }
+                Sent::NoRoom | Sent::Failed => return,
+            }
+            let has_more = !self.commands.is_empty() || has_run && !self.input.is_empty();
+            if !has_more && !self.wait_for_input(stage).await {
+                return;
+            }
+        }
+    }
+
+    /// Runs the next commands that have arrived, and appends their answers to the output. Returns whether there were any.
+    async fn run_commands(&mut self) -> bool {
+        self.input_peak = self.input_peak.max(self.input.len());
+        if self.commands.is_empty() {
+            self.malformed = take_commands(&mut self.parser, &mut self.input, self.session, &mut self.commands);
+        }
+        let has_commands = !self.commands.is_empty();
+        if let [command] = &*self.commands
+            && let Some(reply) = self.session.run_single(command).await
         {
-            reply.write(session.is_third(), &mut output);
-            commands.clear();
+            reply.write(self.session.is_third(), &mut self.output);
+            self.commands.clear();
         } else if has_commands {
             // On the heap, so that the memory that a client needs for single commands is small, and stays in the processor's cache.
-            Box::pin(answer(session, std::mem::take(&mut commands), &mut output)).await;
-        } else if parser.is_within_command() {
+            Box::pin(answer(self.session, &mut self.commands, &mut self.output)).await;
+        } else if self.parser.is_within_command() {
             // Reading a long command must not keep other clients waiting.
             yield_now().await;
         }
-        if let Some(malformed) = malformed {
-            Reply::error(malformed).write(false, &mut output);
-        }
-        let stage = session.stage();
-        let is_sent_away = match stage {
+        has_commands
+    }
+
+    /// Whether the connection ends after the output, because the node stops.
+    fn is_sent_away(&mut self, stage: Stage, has_run: bool) -> bool {
+        match stage {
             Stage::Serves => false,
             Stage::ClosesAll => true,
             // A client that was told goes by itself.
-            _ if session.expects_notice() => {
-                session.take_notice().into_iter().for_each(|notice| notice.write(true, &mut output));
+            _ if self.session.expects_notice() => {
+                if let Some(notice) = self.session.take_notice() {
+                    notice.write(true, &mut self.output);
+                }
                 false
             }
             Stage::Announces => false,
-            Stage::ClosesAfterAnswers => has_commands && !expects_more(stream, &parser, &mut input, session),
-        };
-        let is_over = is_sent_away || session.is_over() || malformed.is_some();
-        if is_over {
-            send_with_end(stream.tcp());
+            Stage::ClosesAfterAnswers => has_run && !self.expects_more(),
         }
-        if !output.is_empty() && !stream.send(&output).await || is_over && output.is_empty() {
+    }
+
+    /// Whether the client has sent more than was answered, or is in the middle of a transaction.
+    fn expects_more(&mut self) -> bool {
+        self.input.reserve(BUFFER_BYTES);
+        self.stream.read_arrived(&mut self.input);
+        let has_input = self.parser.is_within_command() || !self.input.is_empty() || !self.commands.is_empty();
+        has_input || self.session.is_in_transaction()
+    }
+
+    /// Sends the output, and clears it.
+    async fn send(&mut self) -> Sent {
+        let mut rest = &self.output[..];
+        let sent = if rest.is_empty() || self.stream.send_now(&mut rest) {
+            Sent::All
+        } else if self.session.is_trusted() {
+            Box::pin(self.backlog.send(&mut self.stream, rest, &mut self.input)).await
+        } else {
+            // Answers before the login are short. A stranger that does not read them gets no memory.
+            Sent::Failed
+        };
+        if matches!(sent, Sent::Overflowed | Sent::NoRoom) {
+            self.session.warn_of_backlog();
+        }
+        self.output.clear();
+        self.output.shrink_to(BUFFER_BYTES);
+        sent
+    }
+
+    /// Sends the last output, and closes the connection. `is_still_sending`: the client reads only after it has sent much more.
+    async fn finish(&mut self, is_still_sending: bool) {
+        send_with_end(self.stream.tcp());
+        if self.output.is_empty() || matches!(self.send().await, Sent::NoRoom | Sent::Failed) {
             return;
         }
-        if is_over {
-            if matches!(malformed, Some(Malformed::Length | Malformed::Count)) && session.is_trusted() {
-                shut_down(stream).await;
-                _ = tokio::time::timeout(REST_TIMEOUT, discard_rest(stream)).await;
-            }
-            return end(stream).await;
+        if is_still_sending {
+            shut_down(&mut self.stream).await;
+            _ = tokio::time::timeout(REST_TIMEOUT, discard_rest(&mut self.stream)).await;
         }
-        output.clear();
-        output.shrink_to(BUFFER_BYTES);
-        if has_commands && !input.is_empty() {
-            continue;
+        end(&mut self.stream).await;
+    }
+
+    /// Waits for input or an event. Returns whether the connection goes on.
+    async fn wait_for_input(&mut self, stage: Stage) -> bool {
+        if self.input_peak > KEPT_INPUT_BYTES_MAX && self.input.len() <= BUFFER_BYTES {
+            self.input = BytesMut::from(&self.input[..]);
+            self.input_peak = 0;
         }
-        input.reserve(BUFFER_BYTES);
-        let login_deadline = session.login_deadline();
+        self.backlog.resize(0);
+        self.input.reserve(BUFFER_BYTES);
+        let login_deadline = self.session.login_deadline();
         tokio::select! {
-            read = stream.read_buf(&mut input) => match read {
-                Ok(count) if count > 0 => {}
-                _ => return,
+            read = self.stream.read_buf(&mut self.input) => matches!(read, Ok(1..)),
+            event = self.session.next_event(stage) => match event {
+                Event::Message(message) => {
+                    message.write(self.session.is_third(), &mut self.output);
+                    true
+                }
+                Event::Stage => true,
+                Event::End => false,
             },
-            event = session.next_event(stage) => match event {
-                Event::Message(message) => message.write(session.is_third(), &mut output),
-                Event::Stage => {}
-                Event::End => return,
-            },
-            () = wait_until(login_deadline) => return,
+            () = wait_until(login_deadline) => false,
         }
     }
 }
@@ -129,12 +220,12 @@ async fn shut_down(stream: &mut impl Stream) -> bool {
 }
 
 /// Runs commands, and appends their answers.
-async fn answer(session: &mut Session, commands: Vec<Command>, output: &mut Vec<u8>) {
+async fn answer(session: &mut Session, commands: &mut Vec<Command>, output: &mut Vec<u8>) {
     // A deep pipeline yields to other clients, although its input never runs out.
     for _ in 1..commands.len() {
         consume_budget().await;
     }
-    let is_long = session.weight(&commands) > SHORT_WEIGHT_MAX;
+    let is_long = session.weight(commands) > SHORT_WEIGHT_MAX;
     let run = pin!(async {
         for reply in session.run(commands).await {
             reply.write(session.is_third(), output);
@@ -147,13 +238,6 @@ async fn answer(session: &mut Session, commands: Vec<Command>, output: &mut Vec<
 async fn discard_rest(stream: &mut impl Stream) {
     let mut rest = vec![0; 64 << 10];
     while let Ok(Ok(1..)) = tokio::time::timeout(REST_PAUSE, stream.read(&mut rest)).await {}
-}
-
-/// Whether the client has sent more than was answered, or is in the middle of a transaction.
-fn expects_more(stream: &mut impl Stream, parser: &Parser, input: &mut BytesMut, session: &Session) -> bool {
-    input.reserve(BUFFER_BYTES);
-    stream.read_arrived(input);
-    parser.is_within_command() || !input.is_empty() || session.is_in_transaction()
 }
 
 /// Takes the next commands that have arrived completely, as many as run together. If what follows them is no command, returns why.
@@ -186,5 +270,9 @@ fn take_commands(
 pub(super) async fn refuse(stream: &mut impl Stream, why: &str) {
     let mut output = Vec::new();
     Reply::error(why).write(false, &mut output);
-    stream.send(&output).await;
+    let send = async {
+        stream.write_all(&output).await?;
+        stream.flush().await
+    };
+    _ = tokio::time::timeout(WRITE_TIMEOUT, send).await;
 }

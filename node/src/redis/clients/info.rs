@@ -1,18 +1,24 @@
 //! What a server says of itself: `INFO`, `CONFIG GET`, `HELLO` and `COMMAND`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::CLIENTS_MAX;
 use super::connection::LIMITS;
+use super::statistics::Statistics;
 use crate::proto::report::SavingReport;
 use crate::redis::commands::glob::Pattern;
 use crate::redis::commands::reply::Reply;
 use crate::redis::commands::table::{COMMANDS, Keys, Spec};
 use crate::redis::commands::{DATABASES, REDIS_VERSION};
+use crate::redis::keyspace::{KeyCount, Keyspace};
 use crate::values::replica::entries::Eviction;
 use crate::values::store::{Store, StoredData};
+
+/// Most names for `COMMAND INFO`. Redis has about 400 commands.
+const NAMES_MAX: usize = 1_000;
 
 /// What `INFO` tells of this node.
 pub(super) struct About<'a> {
@@ -23,6 +29,9 @@ pub(super) struct About<'a> {
     pub(super) data: Data,
     /// How many scripts this node knows.
     pub(super) scripts: usize,
+    pub(super) statistics: &'a Statistics,
+    /// Of the whole cluster.
+    pub(super) keyspace: Keyspace,
 }
 
 /// What `INFO` and `CONFIG GET` say of the store.
@@ -62,7 +71,7 @@ pub(super) fn info(sections: &[String], about: &About<'_>) -> Reply {
     let (policy, evicted) = (about.data.eviction.name(), about.data.evicted);
     let (version, process, days) = (env!("CARGO_PKG_VERSION"), std::process::id(), seconds / 86_400);
     let (used, most) = (human(bytes), human(bytes_max));
-    let all: [(&str, String); 8] = [
+    let all: [(&str, String); 9] = [
         (
             "Server",
             format!(
@@ -84,18 +93,33 @@ pub(super) fn info(sections: &[String], about: &About<'_>) -> Reply {
             ),
         ),
         ("Persistence", about.data.persistence()),
-        ("Stats", format!("total_connections_received:{clients_so_far}\nevicted_keys:{evicted}\n")),
+        (
+            "Stats",
+            format!(
+                "total_connections_received:{clients_so_far}\nevicted_keys:{evicted}\n{}",
+                about.statistics.lines()
+            ),
+        ),
         ("Replication", "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n".into()),
         ("Cluster", "cluster_enabled:0\n".into()),
         ("Swimring", format!("keys_on_this_node:{keys}\n")),
+        ("Keyspace", keyspace_lines(&about.keyspace)),
     ];
-    let names_all = |name: &String| ["ALL", "DEFAULT", "EVERYTHING"].contains(&&**name);
-    let is_wanted = |name: &str| {
-        sections.is_empty() || sections.iter().any(|section| names_all(section) || section.eq_ignore_ascii_case(name))
-    };
-    let wanted = all.iter().filter(|(name, _)| is_wanted(name));
+    let wanted = all.iter().filter(|(name, _)| is_wanted(sections, name));
     let parts: Vec<String> = wanted.map(|(name, lines)| format!("# {name}\n{lines}")).collect();
     Reply::text(parts.join("\n").replace('\n', "\r\n"))
+}
+
+/// Whether `INFO` with these arguments shows a section.
+pub(super) fn is_wanted(sections: &[String], name: &str) -> bool {
+    let names_all = |section: &str| ["ALL", "DEFAULT", "EVERYTHING"].contains(&section);
+    sections.is_empty() || sections.iter().any(|section| names_all(section) || section.eq_ignore_ascii_case(name))
+}
+
+fn keyspace_lines(keyspace: &Keyspace) -> String {
+    let used = keyspace.0.iter().enumerate().filter(|(_, count)| count.keys > 0);
+    used.map(|(number, KeyCount { keys, expiring })| format!("db{number}:keys={keys},expires={expiring},avg_ttl=0\n"))
+        .collect()
 }
 
 /// A number of bytes as Redis shows it, such as `1.50M`.
@@ -107,7 +131,6 @@ fn human(bytes: usize) -> String {
 
 /// The answer to `CONFIG GET`: the settings that clients ask for, as they are here.
 pub(super) fn config(patterns: &[Bytes], data: &Data) -> Reply {
-    let patterns: Vec<Pattern> = patterns.iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())).collect();
     let (bytes_max, clients_max) = (data.stored.bytes_max.to_string(), CLIENTS_MAX.to_string());
     let (databases, command_max) = (DATABASES.to_string(), LIMITS.bytes_max.to_string());
     let settings = [
@@ -122,9 +145,11 @@ pub(super) fn config(patterns: &[Bytes], data: &Data) -> Reply {
         ("save", ""),
         ("timeout", "0"),
     ];
-    let is_wanted = |(name, _): &(&str, &str)| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
-    let pair = |(name, value): (&str, &str)| (Reply::text(name), Reply::text(value));
-    Reply::Map(settings.into_iter().filter(is_wanted).map(pair).collect())
+    let mut wanted = BTreeMap::new();
+    for pattern in patterns.iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())) {
+        wanted.extend(settings.into_iter().filter(|(name, _)| pattern.matches(name.as_bytes())));
+    }
+    Reply::Map(wanted.into_iter().map(|(name, value)| (Reply::text(name), Reply::text(value))).collect())
 }
 
 /// The answer to `HELLO`.
@@ -165,6 +190,7 @@ pub(super) fn commands(arguments: &[String]) -> Reply {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => Reply::Array(COMMANDS.iter().map(describe).collect()),
         ["COUNT"] => Reply::Integer(COMMANDS.len() as i64),
+        ["INFO", ref names @ ..] if names.len() > NAMES_MAX => Reply::error("COMMAND INFO takes at most 1,000 names"),
         ["INFO", ref names @ ..] => {
             let found = names.iter().map(|name| COMMANDS.iter().find(|spec| spec.name == *name));
             Reply::Array(found.map(|spec| spec.map_or(Reply::NullArray, describe)).collect())

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -9,16 +10,18 @@ use smallvec::SmallVec;
 use swimring_forwarder::{Outcome, Unknown, Why};
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
-use swimring_ring::{KEY_BYTES_MAX, KeyHash};
+use swimring_ring::KeyHash;
 
 use super::pacing::{self, SHORT_WEIGHT_MAX};
 use super::sharing::{self, Route};
-use crate::api::node::{CALL_TIMEOUT, CallRequest, Swimring};
+use crate::api::node::{CALL_TIMEOUT, Swimring};
 use crate::redis::commands::reply::Reply;
+use crate::redis::commands::run::is_internal;
 use crate::redis::commands::split::{self, Command, Join, split};
 use crate::redis::commands::table::{Spec, count_keys};
 use crate::redis::commands::tag;
 use crate::redis::service::{Answers, Batch, COMMANDS_MAX, SERVICE, run_now};
+use crate::runtime::calls::{CallOptions, Calls};
 use crate::values::store::Copied;
 
 /// A command on keys.
@@ -59,7 +62,7 @@ const MESSAGES_PER_STEP: usize = 4;
 /// Once a message has so many bytes, or [`COMMANDS_MAX`], only commands at the same place are added.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Most bytes of answers before the next messages are sent.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// A command for one key, and the number of its answer.
 struct Part<'a> {
@@ -87,16 +90,16 @@ struct Progress<'a> {
 }
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
-pub(super) async fn run(node: &Swimring, database: u8, commands: &[Keyed]) -> Vec<Reply> {
+pub(super) async fn run<'a>(node: &'a Swimring, database: u8, commands: &'a [Keyed]) -> Vec<Reply> {
     let parts = commands.iter().flat_map(|of| of.parts.iter().map(|part| (part, of.spec.is_read)));
-    let (mut answers, mut left) = (Vec::with_capacity(commands.len()), Vec::with_capacity(commands.len()));
-    for (answer, (command, is_read)) in parts.enumerate() {
-        let is_valid = has_valid_keys(command);
-        answers.push(if is_valid { Reply::Null } else { Reply::error("a key has 1 to 1,024 bytes") });
-        if is_valid {
-            left.push(Part { place: node.hash(tag(&command[1])), command, is_read, answer });
-        }
-    }
+    let part = |(answer, (command, is_read)): (usize, (&'a Command, bool))| Part {
+        place: node.hash(tag(&command[1])),
+        command,
+        is_read,
+        answer,
+    };
+    let mut left: Vec<Part<'a>> = parts.enumerate().map(part).collect();
+    let answers = vec![Reply::Null; left.len()];
     // Commands at one place stay together, in their order.
     left.sort_by_key(|part| part.place);
     let mut progress = Progress { node, database, answers, answer_bytes: 0, left, is_retry: false, copied: Vec::new() };
@@ -107,13 +110,9 @@ pub(super) async fn run(node: &Swimring, database: u8, commands: &[Keyed]) -> Ve
     commands.iter().map(|command| command.answer(&mut answers)).collect()
 }
 
-fn has_valid_keys(command: &Command) -> bool {
-    command[1..].iter().take(count_keys(&command[0])).all(|key| (1..=KEY_BYTES_MAX).contains(&key.len()))
-}
-
 /// Runs one short command, as most clients send them, without splitting and joining. `None`: it has not run.
 pub(super) async fn run_single(node: &Swimring, database: u8, command: &Command, is_read: bool) -> Option<Reply> {
-    if !has_valid_keys(command) || !sharing::takes(node, [command].into_iter()) {
+    if !sharing::takes(node, [command].into_iter()) {
         return None;
     }
     let (view, place) = (node.view(), node.hash(tag(&command[1])));
@@ -183,7 +182,7 @@ impl<'a> Progress<'a> {
             let is_shared = !is_retry && sharing::takes(node, commands.clone());
             let replies = match owner.filter(|_| is_shared) {
                 Some(owner) => sharing::ask(node, Route { owner, database, is_read }, commands).await,
-                None => Box::pin(ask(node, (database, tag(&parts[0].command[1])), &[], commands, is_read))
+                None => Box::pin(ask(calls, (database, tag(&parts[0].command[1])), &[], commands, is_read))
                     .await
                     .map(|answers| answers.unwrap_or_default().into()),
             };
@@ -201,7 +200,10 @@ impl<'a> Progress<'a> {
         for part in parts {
             match replies.next().flatten() {
                 Some(reply) => {
-                    self.answer_bytes += reply.bytes();
+                    if part.is_read && !is_internal(&part.command[0]) {
+                        self.node.redis().statistics.count_read(&reply);
+                    }
+                    self.answer_bytes += reply.memory();
                     self.answers[part.answer] = reply;
                 }
                 None => self.left.push(part),
@@ -232,7 +234,7 @@ async fn wait(node: &Swimring, copied: Vec<Copied>) -> Result<(), Reply> {
     result(outcome).map(|_| ())
 }
 
-fn too_long() -> Reply {
+pub(super) fn too_long() -> Reply {
     Reply::Error("TRYAGAIN a part has not run: the answers before it have more than 64 MiB".into())
 }
 
@@ -266,7 +268,7 @@ pub(super) async fn run_watched(
 ) -> Reply {
     let parts = commands.iter().flat_map(|command| &command.parts);
     let weight = pacing::weight(parts.clone()) + watched.len();
-    match pacing::run_whole(weight, pin!(ask(node, (database, tag), watched, parts, false))).await {
+    match pacing::run_whole(weight, pin!(ask(&node.0.calls, (database, tag), watched, parts, false))).await {
         Ok(None) => Reply::NullArray,
         Ok(Some(replies)) => {
             let mut replies = replies.into_iter().map(Option::unwrap_or_default);
@@ -279,7 +281,7 @@ pub(super) async fn run_watched(
 
 /// Sends commands to the owner of their keys.
 pub(super) async fn ask<'a>(
-    node: &Swimring,
+    calls: &Arc<Calls>,
     (database, tag): (u8, &[u8]),
     watched: &[(Bytes, u64)],
     commands: impl Iterator<Item = &'a Command>,
@@ -288,17 +290,16 @@ pub(super) async fn ask<'a>(
     let watched = watched.iter().map(|(key, version)| (Slice(key), *version)).collect();
     let commands = commands.map(|command| command.iter().map(|argument| Slice(argument)).collect()).collect();
     let answers =
-        call(node, Bytes::copy_from_slice(tag), Batch { database, watched, commands }.encode(), is_read).await?;
+        call(calls, Bytes::copy_from_slice(tag), Batch { database, watched, commands }.encode(), is_read).await?;
     // Without the first answer, asking again could go on for ever.
     let is_valid = answers.as_ref().is_none_or(|answers| answers.first().is_some_and(Option::is_some));
     if is_valid { Ok(answers) } else { Err(other_release()) }
 }
 
 /// Sends an encoded [`Batch`] to the owner of `tag`.
-pub(super) async fn call(node: &Swimring, tag: Bytes, batch: Bytes, is_read: bool) -> Result<Answers, Reply> {
-    let call = CallRequest::new(SERVICE, tag, batch);
-    let call = if is_read { call.idempotent() } else { call };
-    codec::decode_long(&result(node.call(call).await.outcome)?).map_err(|_| other_release())
+pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: bool) -> Result<Answers, Reply> {
+    let call = CallOptions::new(SERVICE, tag, batch, CALL_TIMEOUT).idempotent(is_read);
+    codec::decode_long(&result(calls.call(call).await.outcome)?).map_err(|_| other_release())
 }
 
 pub(super) fn other_release() -> Reply {

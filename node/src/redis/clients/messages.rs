@@ -7,6 +7,7 @@ use swimring_membership::codec::{self, Slice};
 use tokio::task::coop::consume_budget;
 
 use super::nodes::{NAMES_AT_ONCE_MAX, ask_all};
+use super::quota::{LIMITS_IN_WORDS, Quota};
 use crate::api::node::Swimring;
 use crate::redis::channels::{Heard, Inbox, Kind, Message, Notice, SERVICE};
 use crate::redis::commands::reply::Reply;
@@ -19,6 +20,7 @@ pub(super) struct Subscriptions {
     names: BTreeSet<(Kind, Bytes)>,
     /// How many of the names are of each kind.
     counts: [usize; 3],
+    quota: Quota,
     /// Made with the first subscription.
     inbox: Option<Inbox>,
 }
@@ -31,7 +33,7 @@ impl Drop for Subscriptions {
 
 impl Subscriptions {
     pub(super) fn new(node: Swimring, client: u64) -> Self {
-        Self { node, client, names: BTreeSet::new(), counts: [0; 3], inbox: None }
+        Self { node, client, names: BTreeSet::new(), counts: [0; 3], quota: Quota::default(), inbox: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -58,6 +60,7 @@ impl Subscriptions {
             consume_budget().await;
         }
         self.counts = [0; 3];
+        self.quota = Quota::default();
     }
 
     /// Runs `SUBSCRIBE`, `UNSUBSCRIBE` or one of their relatives. There is an answer for each name.
@@ -72,11 +75,17 @@ impl Subscriptions {
         let names: Vec<Bytes> = if names.is_empty() { all() } else { names.to_vec() };
         let mut answers = Vec::new();
         for name in &names {
-            if is_new {
-                self.counts[kind as usize] += usize::from(self.names.insert((kind, Bytes::copy_from_slice(name))));
+            if is_new && !self.names.contains(&(kind, name.clone())) {
+                if !self.quota.take(&[name]) {
+                    answers.push(Reply::error(format_args!("the subscriptions of a client have {LIMITS_IN_WORDS}")));
+                    break;
+                }
+                self.names.insert((kind, Bytes::copy_from_slice(name)));
+                self.counts[kind as usize] += 1;
                 let inbox = self.inbox.get_or_insert_with(Inbox::new);
                 self.node.redis().channels.subscribe(self.client, inbox, kind, name);
-            } else if self.names.remove(&(kind, name.clone())) {
+            } else if !is_new && self.names.remove(&(kind, name.clone())) {
+                self.quota.give_back(name);
                 self.counts[kind as usize] -= 1;
                 self.node.redis().channels.unsubscribe(self.client, kind, name);
             }

@@ -15,8 +15,9 @@ use crate::redis::commands::gaps::may_be_missing;
 use crate::redis::commands::outbox::LATE_AFTER;
 use crate::redis::commands::parser::number;
 use crate::redis::commands::reply::Reply;
-use crate::redis::commands::split::Command;
+use crate::redis::commands::split::{Command, after_first_parts};
 use crate::redis::commands::{DATABASES, table, tag};
+use crate::redis::keyspace::{self, Keyspace};
 use crate::redis::service::{KEYS_SERVICE, Look, Seen, ask};
 use crate::values::encode;
 use crate::values::replica::GROUPS_LOG2;
@@ -114,23 +115,48 @@ async fn count(node: &Swimring, question: &Look<'_>) -> Result<u64, Reply> {
 
 /// Deletes all keys, each at its owner.
 async fn flush(node: &Swimring, databases: RangeInclusive<u8>) -> Result<Reply, Reply> {
-    let delete = table::find(b"DEL").ok_or_else(Reply::default)?;
+    let mut has_deleted = false;
     for database in databases {
-        let mut from = 0;
-        loop {
-            let (names, next) = keys(node, database, (from, KEYS_AT_ONCE), (b"*", "")).await?;
-            let command = std::iter::once(Bytes::from_static(b"DEL")).chain(names.into_iter().map(Bytes::from));
-            let answers = keyed::run(node, database, &[Keyed::new(delete, command.collect())]).await;
-            if let Some(error) = answers.into_iter().find(|answer| matches!(answer, Reply::Error(_))) {
-                return Err(error);
-            }
-            if next == 0 {
-                break;
-            }
-            from = next;
+        if let Err(error) = flush_database(node, database, &mut has_deleted).await {
+            return Err(if has_deleted { after_first_parts(error) } else { error });
         }
     }
     Ok(Reply::ok())
+}
+
+async fn flush_database(node: &Swimring, database: u8, has_deleted: &mut bool) -> Result<(), Reply> {
+    let delete = table::find(b"DEL").ok_or_else(Reply::default)?;
+    let mut from = 0;
+    loop {
+        let (names, next) = keys(node, database, (from, KEYS_AT_ONCE), (b"*", "")).await?;
+        let command = std::iter::once(Bytes::from_static(b"DEL")).chain(names.into_iter().map(Bytes::from));
+        match keyed::run(node, database, &[Keyed::new(delete, command.collect())]).await.pop() {
+            Some(error @ Reply::Error(_)) => return Err(error),
+            deleted => *has_deleted |= deleted != Some(Reply::Integer(0)),
+        }
+        if next == 0 {
+            return Ok(());
+        }
+        from = next;
+    }
+}
+
+/// The keys of all members that answer in time.
+pub(super) async fn keyspace(node: &Swimring) -> Keyspace {
+    let count = async {
+        let redis = node.redis();
+        let own = async {
+            let Some(store) = node.store() else { return Keyspace::default() };
+            redis.own_keys.or_count(keyspace::count_own(store)).await
+        };
+        let question = Bytes::new();
+        let (mut sum, answers) = tokio::join!(own, ask_in_time(node, keyspace::SERVICE, &question));
+        for of_member in answers.iter().filter_map(|answer| codec::decode_long(answer).ok()) {
+            sum.add(of_member);
+        }
+        sum
+    };
+    node.redis().all_keys.or_count(count).await
 }
 
 async fn look(node: &Swimring, question: &Look<'_>) -> Result<Vec<Seen>, Reply> {

@@ -1,19 +1,55 @@
-//! `RENAME`, `RENAMENX` and `COPY` between keys that do not live together. Meanwhile, others may see the value under both names, and
-//! after a crash it may stay there, but it is never missing.
+//! `RENAME`, `RENAMENX` and `COPY` between keys that do not live together.
+//!
+//! The owner of the old name reserves it, stores the value under the new name, and then deletes the old one. So of several clients only one
+//! moves the value, and no write to the old name gets in between. No step is ever undone: after a crash both names may stay, but never none.
 
 use std::slice::from_ref;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use swimring_forwarder::wire::Refusal;
+use swimring_forwarder::{Outcome, Why};
+use swimring_membership::codec::{self, Blob};
 
-use super::keyed::{ask, other_release};
-use crate::api::node::Swimring;
+use super::keyed::{ask, other_release, result};
+use crate::api::node::CALL_TIMEOUT;
 use crate::redis::commands::renames::{DUMP, RESTORE, no_such_key};
 use crate::redis::commands::reply::Reply;
+use crate::redis::commands::run::VERSION;
 use crate::redis::commands::split::Command;
 use crate::redis::commands::{database_of, tag};
+use crate::runtime::calls::{CallOptions, Calls};
+use crate::runtime::service::{Entry, Request, ServiceError, handler};
+use crate::values::encode;
+use crate::values::store::{Step, Store};
+
+/// The service that runs a [`Transfer`] at the owner of its source. Since 0.1.3.
+pub(crate) const SERVICE: &str = "swimring.redis.rename";
 
 /// A key of a database.
-type Place<'a> = (u8, &'a Bytes);
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Key {
+    database: u8,
+    name: Blob,
+}
+
+/// Gives one key the value of another.
+#[derive(Serialize, Deserialize)]
+struct Transfer {
+    source: Key,
+    target: Key,
+    /// Whether the target may have a value already.
+    replaces: bool,
+}
+
+/// What has become of a copy.
+enum Copying {
+    NoSource,
+    TargetExists,
+    /// The target has the value that the source had in this version.
+    Done(u64),
+}
 
 /// Whether the command has to run in parts.
 pub(super) fn is_apart(command: &Command) -> bool {
@@ -21,64 +57,127 @@ pub(super) fn is_apart(command: &Command) -> bool {
     tag(&command[1]) != tag(&command[2]) || names_database
 }
 
-pub(super) async fn run(node: &Swimring, name: &str, database: u8, command: &Command) -> Result<Reply, Reply> {
-    let (mut replaces, mut target) = (name == "RENAME", (database, &command[2]));
-    let mut options = command[3..].iter();
-    while let Some(option) = options.next() {
-        match &*option.to_ascii_uppercase() {
-            b"REPLACE" => replaces = true,
-            b"DB" => target.0 = database_of(options.next().ok_or_else(|| Reply::error("syntax error"))?)?,
-            _ => return Err(Reply::error("syntax error")),
-        }
+pub(super) async fn run(calls: &Arc<Calls>, name: &str, database: u8, command: &Command) -> Result<Reply, Reply> {
+    let transfer = Transfer::parse(name, database, command)?;
+    if name == "COPY" {
+        let is_copied = matches!(transfer.copy(calls).await?, Copying::Done(_));
+        return Ok(Reply::Integer(is_copied.into()));
     }
-    let source = (database, &command[1]);
-    if source == target {
-        return Err(Reply::error("source and destination objects are the same"));
-    }
-    loop {
-        let (value, left, version) = match one(node, source, &[], &[DUMP.into()], true).await? {
-            Some(Reply::Null) if name == "COPY" => return Ok(Reply::Integer(0)),
-            Some(Reply::Null) => return Err(no_such_key()),
-            Some(Reply::Array(parts)) => match <[Reply; 3]>::try_from(parts) {
-                Ok([Reply::Text(value), Reply::Integer(left), Reply::Integer(version)]) => {
-                    (value, left, version as u64)
-                }
-                _ => return Err(other_release()),
-            },
-            Some(error @ Reply::Error(_)) => return Err(error),
-            _ => return Err(other_release()),
-        };
-        let mut restore = vec![RESTORE.into(), value.0.into(), left.to_string().into()];
-        restore.extend((!replaces).then_some(Bytes::from_static(b"NX")));
-        let new = match one(node, target, &[], &restore, false).await? {
-            Some(Reply::Integer(0)) => return Ok(Reply::Integer(0)),
-            Some(Reply::Integer(new)) => new as u64,
-            Some(error @ Reply::Error(_)) => return Err(error),
-            _ => return Err(other_release()),
-        };
-        if name == "COPY" || delete(node, source, version).await? {
-            return Ok(if name == "RENAME" { Reply::ok() } else { Reply::Integer(1) });
+    let key = Bytes::copy_from_slice(tag(&command[1]));
+    match calls.call(CallOptions::new(SERVICE, key, encode(&transfer), CALL_TIMEOUT)).await.outcome {
+        // An owner with 0.1.2 or earlier cannot reserve the key.
+        Outcome::NotExecuted(refusal) if refusal.why() == Why::Refused(Refusal::NoService) => {
+            transfer.rename(calls).await
         }
-        // The value has changed meanwhile, so this one is outdated. If somebody has changed that as well, it is not ours any more.
-        delete(node, target, new).await?;
+        outcome => codec::decode_long(&result(outcome)?).map_err(|_| other_release()),
     }
 }
 
-/// Deletes a key, unless it has changed since this version.
-async fn delete(node: &Swimring, key: Place<'_>, version: u64) -> Result<bool, Reply> {
-    let watched = (key.1.clone(), version);
-    Ok(one(node, key, from_ref(&watched), &["DEL".into()], false).await?.is_some())
+pub(crate) fn service(store: Store) -> Entry {
+    let answer = move |request: Request| {
+        let store = store.clone();
+        async move {
+            let transfer: Transfer = codec::decode_long(&request.body).map_err(|_| "this is not a rename")?;
+            let reservation = store.reserve(&request).await;
+            if matches!(reservation, Step::Elsewhere)
+                && let Some(answer) = store.pass_on(SERVICE, &request, false).await?
+            {
+                return Ok(answer);
+            }
+            let calls = store.calls().ok_or("the node has ended")?;
+            let reply = transfer.rename(&calls).await.unwrap_or_else(|error| error);
+            Ok::<_, ServiceError>(encode(&reply))
+        }
+    };
+    Entry::new(handler(answer))
 }
 
-/// Runs a command, given without the key, which is its first argument. `None`: a watched key has changed.
-async fn one(
-    node: &Swimring,
-    (database, key): Place<'_>,
-    watched: &[(Bytes, u64)],
-    command: &[Bytes],
-    is_read: bool,
-) -> Result<Option<Reply>, Reply> {
-    let command: Command = [&command[..1], from_ref(key), &command[1..]].concat();
-    let answers = ask(node, (database, tag(key)), watched, std::iter::once(&command), is_read).await?;
-    Ok(answers.map(|answers| answers.into_iter().next().flatten().unwrap_or_default()))
+impl Transfer {
+    fn parse(name: &str, database: u8, command: &Command) -> Result<Self, Reply> {
+        let key = |name: &Bytes| Key { database, name: Blob(name.to_vec()) };
+        let mut transfer = Self { source: key(&command[1]), target: key(&command[2]), replaces: name == "RENAME" };
+        let syntax_error = || Reply::error("syntax error");
+        let mut options = command[3..].iter();
+        while let Some(option) = options.next() {
+            match &*option.to_ascii_uppercase() {
+                b"REPLACE" => transfer.replaces = true,
+                b"DB" => transfer.target.database = database_of(options.next().ok_or_else(syntax_error)?)?,
+                _ => return Err(syntax_error()),
+            }
+        }
+        if transfer.source == transfer.target {
+            return Err(Reply::error("source and destination objects are the same"));
+        }
+        Ok(transfer)
+    }
+
+    async fn rename(&self, calls: &Arc<Calls>) -> Result<Reply, Reply> {
+        let version = match self.copy(calls).await? {
+            Copying::NoSource => return Err(no_such_key()),
+            Copying::TargetExists => return Ok(Reply::Integer(0)),
+            Copying::Done(version) => version,
+        };
+        let half_done =
+            |_| Reply::Error("UNKNOWN the new name has the value, and the old one may still have it".into());
+        self.source.delete_unless_changed(calls, version).await.map_err(half_done)?;
+        Ok(if self.replaces { Reply::ok() } else { Reply::Integer(1) })
+    }
+
+    async fn copy(&self, calls: &Arc<Calls>) -> Result<Copying, Reply> {
+        let dump = match self.source.run(calls, DUMP, Vec::new()).await? {
+            Reply::Null => return Ok(Copying::NoSource),
+            Reply::Array(parts) => <[Reply; 3]>::try_from(parts).ok(),
+            _ => None,
+        };
+        let Some([Reply::Text(value), Reply::Integer(left_ms), Reply::Integer(version)]) = dump else {
+            return Err(other_release());
+        };
+        let mut arguments: Vec<Bytes> = vec![value.0.into(), left_ms.to_string().into()];
+        if !self.replaces {
+            arguments.push("NX".into());
+        }
+        match self.target.run(calls, RESTORE, arguments).await? {
+            Reply::Integer(0) => Ok(Copying::TargetExists),
+            Reply::Integer(_) => Ok(Copying::Done(version as u64)),
+            _ => Err(other_release()),
+        }
+    }
+}
+
+impl Key {
+    fn command(&self, name: &'static str) -> Command {
+        vec![name.into(), self.name.0.clone().into()]
+    }
+
+    /// Runs a command at the owner. The key is its first argument.
+    async fn run(&self, calls: &Arc<Calls>, name: &'static str, arguments: Vec<Bytes>) -> Result<Reply, Reply> {
+        let command = [self.command(name), arguments].concat();
+        let answers = ask(calls, (self.database, tag(&self.name.0)), &[], [&command].into_iter(), name == DUMP).await?;
+        match answers.into_iter().flatten().next().flatten() {
+            Some(error @ Reply::Error(_)) => Err(error),
+            reply => reply.ok_or_else(other_release),
+        }
+    }
+
+    /// A later value stays. Despite the reservation, another rename can have stored one, or a client after the key has moved.
+    async fn delete_unless_changed(&self, calls: &Arc<Calls>, version: u64) -> Result<(), Reply> {
+        let watched = (Bytes::from(self.name.0.clone()), version);
+        // The first command lets both pass the reservation.
+        let commands = [self.command(VERSION), self.command("DEL")];
+        let is_idempotent = true;
+        ask(calls, (self.database, tag(&self.name.0)), from_ref(&watched), commands.iter(), is_idempotent).await?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes of all later releases have to read these.
+    #[test]
+    fn the_bytes_of_a_rename_stay_the_same() {
+        let transfer = Transfer::parse("RENAME", 3, &["RENAME", "a", "b"].map(Bytes::from).into()).unwrap();
+        assert_eq!(&*encode(&transfer), b"\x03\x01a\x03\x01b\x01");
+    }
 }

@@ -89,7 +89,7 @@ pub(super) async fn run(node: &Swimring, name: &str, database: u8, mut command: 
         node.redis().scripts.add(&command[1]);
     }
     command[0] = Bytes::from_static(b"EVAL");
-    let asked = pin!(ask(node, (database, &place), &[], std::iter::once(&command), false));
+    let asked = pin!(ask(&node.0.calls, (database, &place), &[], std::iter::once(&command), false));
     let answers = pacing::run_whole(pacing::weight([&command]), asked).await?;
     Ok(answers.and_then(|answers| answers.into_iter().next()).flatten().unwrap_or_default())
 }

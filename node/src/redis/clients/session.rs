@@ -1,30 +1,28 @@
 //! What a server remembers of a client: its database, its transaction, and whether it has sent the password.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
-use tokio::time::timeout;
 
+use self::transactions::{Transaction, Watched};
+use super::backlog::Backlog;
 use super::keyed::{self, Keyed};
 use super::list::{Client, Seen, Stage};
 use super::messages::{self, Subscriptions};
-use super::{
-    CLIENTS_MAX, FAILED_LOGIN_PAUSE, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts,
-};
-use crate::redis::commands::database_of;
+use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts};
 use crate::redis::commands::parser::HTTP;
 use crate::redis::commands::reply::Reply;
 use crate::redis::commands::run::VERSION;
 use crate::redis::commands::split::Command;
-use crate::redis::commands::table::{self, Keys, Spec};
+use crate::redis::commands::table::{self, Keys, Spec, count_keys};
+use crate::redis::commands::{check_key, database_of};
+use crate::redis::keyspace::Keyspace;
 use crate::telemetry::metrics;
 
+mod identity;
 mod transactions;
 
-/// The longest transaction, in bytes: the commands for one owner have to fit into one call.
-const TRANSACTION_BYTES_MAX: usize = 15 << 20;
 /// How much of the arguments an error for an unknown command repeats.
 const SHOWN_MAX: usize = 128;
 
@@ -44,8 +42,7 @@ pub(super) struct Session {
     is_over: bool,
     subscriptions: Subscriptions,
     transaction: Option<Transaction>,
-    /// The database, the key and the version of each.
-    watched: Vec<(u8, Bytes, u64)>,
+    watched: Watched,
     notice: Notice,
     answers: Answers,
 }
@@ -78,17 +75,6 @@ enum Notice {
     Sent,
 }
 
-/// The commands since `MULTI`.
-#[derive(Default)]
-struct Transaction {
-    commands: Vec<Command>,
-    bytes: usize,
-    /// See [`pacing::weight`].
-    weight: usize,
-    /// Whether one of them was refused.
-    is_invalid: bool,
-}
-
 static VERSION_SPEC: Spec = Spec { name: VERSION, arity: 2, keys: Keys::One, is_read: true };
 
 impl Session {
@@ -107,7 +93,7 @@ impl Session {
             since: Instant::now(),
             is_over: false,
             transaction: None,
-            watched: Vec::new(),
+            watched: Watched::default(),
             notice: Notice::default(),
             answers: Answers::default(),
         }
@@ -120,6 +106,21 @@ impl Session {
     /// When the connection is closed unless the client has logged in by then.
     pub(super) fn login_deadline(&self) -> Option<Instant> {
         (!self.is_trusted).then(|| self.since + LOGIN_TIMEOUT)
+    }
+
+    pub(super) fn new_backlog(&self) -> Backlog {
+        Backlog::new(Arc::clone(&self.shared.backlog_bytes))
+    }
+
+    /// Logs why the node closes the connection, once in a while for each machine.
+    pub(super) fn warn_of_backlog(&self) {
+        let client = self.client.machine();
+        if self.shared.log_dedup.is_new(self.shared.node.0.calls.clock.now(), format!("{client} backlog")) {
+            tracing::warn!(
+                client,
+                "closed the connection of a Redis client: it does not read its answers, and they take too much memory"
+            );
+        }
     }
 
     pub(super) fn is_third(&self) -> bool {
@@ -144,7 +145,7 @@ impl Session {
 
     /// Whether the client is about to run a transaction, which would end with the connection.
     pub(super) fn is_in_transaction(&self) -> bool {
-        self.transaction.is_some() || !self.watched.is_empty()
+        self.transaction.is_some() || !self.watched.versions.is_empty()
     }
 
     /// Whether the client is told when the node stops, and then goes by itself.
@@ -172,7 +173,8 @@ impl Session {
 
     /// The [weight](pacing::weight) of commands, including what they take up from earlier ones.
     pub(super) fn weight(&self, commands: &[Command]) -> usize {
-        let queued = self.transaction.as_ref().map_or(0, |transaction| transaction.weight) + self.watched.len();
+        let queued =
+            self.transaction.as_ref().map_or(0, |transaction| transaction.weight) + self.watched.versions.len();
         let subscribed: usize = self.subscriptions.counts().iter().sum();
         let bare = commands.iter().filter(|command| command.len() == 1).filter_map(|command| table::find(&command[0]));
         let earlier = bare.map(|spec| match spec.name {
@@ -189,21 +191,27 @@ impl Session {
         let is_plain = self.is_trusted && self.transaction.is_none() && self.answers == Answers::All;
         self.check_known(spec, command).ok().filter(|()| is_plain)?;
         let reply = keyed::run_single(&self.shared.node, self.database, command, spec.is_read).await?;
-        self.shared.commands.increment(1);
+        self.count_commands(1);
+        if spec.is_read {
+            self.shared.node.redis().statistics.count_read(&reply);
+        }
         count_full(std::slice::from_ref(&reply));
         self.client.note_command(spec.name);
         Some(reply)
     }
 
-    /// Runs commands that have arrived together, and returns their answers.
-    pub(super) async fn run(&mut self, commands: Vec<Command>) -> Vec<Reply> {
+    /// Runs commands that have arrived together, and returns their answers. If these get too long, the last commands are left.
+    pub(super) async fn run(&mut self, commands: &mut Vec<Command>) -> Vec<Reply> {
         if commands.is_empty() {
             return Vec::new();
         }
-        let (mut replies, mut keyed, mut last) =
-            (Vec::with_capacity(commands.len()), Vec::with_capacity(commands.len()), "");
-        self.shared.commands.increment(commands.len() as u64);
-        for command in commands {
+        let mut replies = Vec::with_capacity(commands.len());
+        let mut keyed = Vec::with_capacity(commands.len());
+        let mut last = "";
+        let mut reply_bytes = 0;
+        let arrived = commands.len();
+        let mut left = std::mem::take(commands).into_iter();
+        for command in left.by_ref() {
             let spec = self.check(&command);
             last = spec.as_ref().map_or("", |spec| spec.name);
             if let Ok(spec) = spec
@@ -214,22 +222,39 @@ impl Session {
                 keyed.push(Keyed::new(spec, command));
                 continue;
             }
+            let counted = replies.len();
             replies.extend(self.run_keyed(&mut keyed).await);
-            let wanted = self.answers;
-            if wanted == Answers::AllButNext {
-                self.answers = Answers::All;
-            }
-            let reply = Box::pin(self.run_one(spec, command)).await;
-            if wanted == Answers::All || wanted == Answers::None && self.answers == Answers::All {
-                replies.push(reply);
-            }
-            if self.is_over {
+            replies.extend(Box::pin(self.answer_one(spec, command)).await);
+            reply_bytes += replies[counted..].iter().map(Reply::memory).sum::<usize>();
+            if self.is_over || reply_bytes > keyed::ANSWER_BYTES_MAX {
                 break;
             }
         }
         replies.extend(self.run_keyed(&mut keyed).await);
+        self.count_commands(arrived - left.len());
+        if !self.is_over {
+            commands.extend(left);
+        }
         self.note(last, &replies);
         replies
+    }
+
+    fn count_commands(&self, commands: usize) {
+        self.shared.commands.increment(commands as u64);
+        self.shared.node.redis().statistics.count_commands(commands);
+    }
+
+    /// Runs a command by itself. `None`: the client wants no answer.
+    async fn answer_one(&mut self, spec: Result<&'static Spec, Reply>, command: Command) -> Option<Reply> {
+        let wanted = self.answers;
+        if wanted == Answers::AllButNext {
+            self.answers = Answers::All;
+        }
+        let reply = self.run_one(spec, command).await;
+        let is_turned_on = wanted == Answers::None && self.answers == Answers::All;
+        // The confirmations of subscriptions are messages, not answers.
+        let is_confirmation = matches!(reply, Reply::Several(_));
+        (wanted == Answers::All || is_turned_on || is_confirmation).then_some(reply)
     }
 
     async fn run_one(&mut self, spec: Result<&'static Spec, Reply>, command: Command) -> Reply {
@@ -250,7 +275,7 @@ impl Session {
             }
             Keys::Nodes => Ok(nodes::run(node, spec.name, database, &command).await),
             Keys::Script => scripts::run(node, spec.name, database, command).await,
-            Keys::One => renames::run(node, spec.name, database, &command).await,
+            Keys::One => renames::run(&node.0.calls, spec.name, database, &command).await,
             _ => self.run_here(spec.name, command).await,
         };
         ran.unwrap_or_else(|error| error)
@@ -266,7 +291,7 @@ impl Session {
             is_third: self.is_third,
             subscriptions: self.subscriptions.counts(),
             queued: self.transaction.as_ref().map(|transaction| transaction.commands.len()),
-            watched: self.watched.len(),
+            watched: self.watched.versions.len(),
             command,
             at: Some(Instant::now()),
         });
@@ -311,6 +336,8 @@ impl Session {
         if !spec.takes(command.len()) {
             return Err(wrong_number(spec.name));
         }
+        // The owner checks them too, unless it runs 0.1.2 or earlier.
+        keys_of(spec, command).try_for_each(|key| check_key(key))?;
         if let Some(store) = self.shared.node.store().filter(|_| spec.keys != Keys::None) {
             if store.is_awaiting_nodes() {
                 return Err(keyed::not_joined("the cluster waits for nodes with saved values, see `swimring status`"));
@@ -363,25 +390,13 @@ impl Session {
                 let parts = [now.as_secs().to_string(), now.subsec_micros().to_string()];
                 Ok(Reply::Array(parts.map(Reply::text).into()))
             }
-            "INFO" => {
-                let clients = (CLIENTS_MAX - self.shared.places.available_permits()) as u64;
-                let node = &self.shared.node.0;
-                let about = info::About {
-                    clients: (clients, self.shared.clients.so_far()),
-                    uptime: node.calls.clock.now().since(node.started),
-                    port: self.client.port(),
-                    data: self.data(),
-                    scripts: self.shared.node.redis().scripts.count(),
-                };
-                Ok(info::info(&words, &about))
-            }
+            "INFO" => Ok(self.info(&words).await),
             "QUIT" => {
                 self.is_over = true;
                 Ok(Reply::ok())
             }
             "RESET" => {
-                self.end().await;
-                *self = Self::new(Arc::clone(&self.shared), Arc::clone(&self.client));
+                self.reset().await;
                 Ok(Reply::Status("RESET".into()))
             }
             "MULTI" if self.transaction.is_some() => Err(Reply::error("MULTI calls can not be nested")),
@@ -392,7 +407,7 @@ impl Session {
             "DISCARD" => self.discard(),
             "EXEC" => Box::pin(self.execute()).await,
             "UNWATCH" => {
-                self.watched.clear();
+                self.watched = Watched::default();
                 Ok(Reply::ok())
             }
             "WATCH" if self.transaction.is_some() => Err(Reply::error("WATCH inside MULTI is not allowed")),
@@ -404,137 +419,44 @@ impl Session {
         self.shared.node.store().map(info::Data::of).unwrap_or_default()
     }
 
-    async fn authenticate(&mut self, arguments: &[Bytes]) -> Result<Reply, Reply> {
-        let (user, given) = match arguments {
-            [given] => (&b"default"[..], given),
-            [user, given] => (&**user, given),
-            _ => return Err(Reply::error("syntax error")),
+    async fn info(&self, sections: &[String]) -> Reply {
+        let node = &self.shared.node;
+        let keyspace = match info::is_wanted(sections, "Keyspace") {
+            true => nodes::keyspace(node).await,
+            false => Keyspace::default(),
         };
-        let Some(password) = &self.shared.settings.password else {
-            if arguments.len() == 2 && user == b"default" {
-                return Ok(Reply::ok());
-            }
-            return Err(Reply::error(
-                "AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
-            ));
+        let clients = (CLIENTS_MAX - self.shared.places.available_permits()) as u64;
+        let about = info::About {
+            clients: (clients, self.shared.clients.so_far()),
+            uptime: node.0.calls.clock.now().since(node.0.started),
+            port: self.client.port(),
+            data: self.data(),
+            scripts: node.redis().scripts.count(),
+            statistics: &node.redis().statistics,
+            keyspace,
         };
-        // Hashes are compared in constant time.
-        if user != b"default" || blake3::hash(without_end(given)) != blake3::hash(without_end(password.as_bytes())) {
-            self.slow_down().await;
-            return Err(Reply::Error("WRONGPASS invalid username-password pair or user is disabled.".into()));
-        }
-        self.is_trusted = true;
-        Ok(Reply::ok())
+        info::info(sections, &about)
     }
 
-    /// Counts a failed login, and lets its client wait. All wait one after the other, so that guessing a password takes long.
-    async fn slow_down(&self) {
-        metrics::redis_login_failed();
-        let (now, machine) = (self.shared.node.0.calls.clock.now(), self.client.machine());
-        if self.shared.log_dedup.is_new(now, machine) {
-            tracing::warn!(client = machine, "a Redis client has sent a wrong user name or password");
-        }
-        let turn = async {
-            let _turn = self.shared.failed_logins.lock().await;
-            tokio::time::sleep(FAILED_LOGIN_PAUSE).await;
-        };
-        _ = timeout(LOGIN_TIMEOUT, turn).await;
-    }
-
-    async fn hello(&mut self, arguments: &[Bytes], words: &[String]) -> Result<Reply, Reply> {
-        let version = match words.first().map(String::as_str) {
-            None => self.is_third,
-            Some("2") => false,
-            Some("3") => true,
-            _ => return Err(Reply::Error("NOPROTO unsupported protocol version".into())),
-        };
-        let (mut at, mut name) = (1, None);
-        while let Some(option) = words.get(at) {
-            match (&**option, arguments.len() - at) {
-                ("AUTH", 3..) => {
-                    self.authenticate(&arguments[at + 1..at + 3]).await?;
-                    at += 3;
-                }
-                ("SETNAME", 2..) => {
-                    name = Some(arguments[at + 1].clone());
-                    at += 2;
-                }
-                _ => return Err(Reply::error(format_args!("Syntax error in HELLO option '{option}'"))),
-            }
-        }
-        if !self.is_trusted {
-            let text = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time";
-            return Err(Reply::Error(text.into()));
-        }
-        self.name = name.unwrap_or(std::mem::take(&mut self.name));
-        self.is_third = version;
-        Ok(info::hello(version, self.client.id))
-    }
-
-    fn client(&mut self, arguments: &[Bytes], words: &[String]) -> Result<Reply, Reply> {
-        match (&*words[0], &arguments[1..]) {
-            ("ID", []) => Ok(Reply::Integer(self.client.id as i64)),
-            ("GETNAME", []) if self.name.is_empty() => Ok(Reply::Null),
-            ("GETNAME", []) => Ok(Reply::text(&*self.name)),
-            ("SETNAME", [name]) => {
-                if !name.iter().all(u8::is_ascii_graphic) {
-                    return Err(Reply::error("Client names cannot contain spaces, newlines or special characters."));
-                }
-                self.name = name.clone();
-                Ok(Reply::ok())
-            }
-            // With another type, the client expects the address of another node. This one knows none that the client can reach.
-            ("MAINT_NOTIFICATIONS", [_, _, _])
-                if words[1..] == ["ON", "MOVING-ENDPOINT-TYPE", "NONE"] && self.is_third =>
-            {
-                self.notice = Notice::Wanted;
-                self.shared.has_listeners.store(true, Ordering::Relaxed);
-                Ok(Reply::ok())
-            }
-            ("SETINFO", [_, value]) => {
-                match &*words[1] {
-                    "LIB-NAME" => self.library[0] = value.clone(),
-                    "LIB-VER" => self.library[1] = value.clone(),
-                    _ => return Err(Reply::error(format_args!("Unrecognized option '{}'", words[1].to_lowercase()))),
-                }
-                Ok(Reply::ok())
-            }
-            ("NO-EVICT" | "NO-TOUCH", [_]) if ["ON", "OFF"].contains(&&*words[1]) => Ok(Reply::ok()),
-            ("NO-EVICT" | "NO-TOUCH", [_]) => Err(Reply::error("syntax error")),
-            ("REPLY", [_]) => {
-                self.answers = match &*words[1] {
-                    "ON" => Answers::All,
-                    "OFF" => Answers::None,
-                    "SKIP" if self.answers == Answers::None => Answers::None,
-                    "SKIP" => Answers::AllButNext,
-                    _ => return Err(Reply::error("syntax error")),
-                };
-                // Only `ON` has an answer.
-                Ok(if self.answers == Answers::All { Reply::ok() } else { Reply::Several(Vec::new()) })
-            }
-            ("INFO", []) => {
-                self.note("CLIENT", &[]);
-                Ok(Reply::text(self.client.describe()))
-            }
-            ("LIST", options) => self.shared.clients.list(options),
-            ("KILL", options @ [_, ..]) => {
-                let killed = self.shared.clients.kill(self.client.id, options);
-                self.is_over |= self.client.is_killed();
-                killed
-            }
-            ("ID" | "GETNAME" | "SETNAME" | "SETINFO" | "NO-EVICT" | "NO-TOUCH" | "INFO" | "KILL" | "REPLY", _) => {
-                let name = words[0].to_ascii_lowercase();
-                Err(Reply::error(format_args!("wrong number of arguments for 'client|{name}' command")))
-            }
-            _ => Err(unknown_subcommand("CLIENT", &words[0])),
-        }
+    async fn reset(&mut self) {
+        self.end().await;
+        let fresh = Self::new(Arc::clone(&self.shared), Arc::clone(&self.client));
+        // Only a client that has logged in gets new time to do so.
+        let since = if self.is_trusted { fresh.since } else { self.since };
+        *self = Self { since, ..fresh };
     }
 }
 
-/// A password without the line breaks at its end: secrets are often stored with one, which not every client sends.
-fn without_end(password: &[u8]) -> &[u8] {
-    let end = password.iter().rposition(|byte| !b"\r\n".contains(byte)).map_or(0, |last| last + 1);
-    &password[..end]
+/// The arguments of a command that are keys. Scripts check their own.
+fn keys_of<'a>(spec: &Spec, command: &'a Command) -> impl Iterator<Item = &'a Bytes> {
+    let (count, step) = match spec.keys {
+        Keys::One => (count_keys(spec.name.as_bytes()), 1),
+        Keys::Each => (usize::MAX, 1),
+        Keys::Pairs => (usize::MAX, 2),
+        Keys::None if spec.name == "WATCH" => (usize::MAX, 1),
+        Keys::None | Keys::Nodes | Keys::Script => (0, 1),
+    };
+    command[1..].iter().step_by(step).take(count)
 }
 
 /// Whether owners run the command, each for keys that live together.

@@ -140,8 +140,9 @@ async fn send_all(node: Swimring) {
 }
 
 async fn send(node: &Swimring, route: Route, Call { tag, batch, clients }: Call) {
-    let mut answers =
-        call(node, tag, batch.encode(), route.is_read).await.map(|answers| answers.unwrap_or_default().into_iter());
+    let mut answers = call(&node.0.calls, tag, batch.encode(), route.is_read)
+        .await
+        .map(|answers| answers.unwrap_or_default().into_iter());
     for (client, count) in clients {
         // A client that has gone needs no answer.
         _ = client.send(answers.as_mut().map(|answers| answers.take(count).collect()).map_err(|error| error.clone()));

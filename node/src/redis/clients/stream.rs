@@ -1,6 +1,5 @@
 //! What differs between a client's connection with TLS and one without.
 
-use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -8,11 +7,10 @@ use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::coop::unconstrained;
-use tokio::time::timeout;
 
 use crate::transport::client_tls::TlsStream;
 
-/// How long a client may take none of its answers.
+/// How long a client may neither take answers nor send commands.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The connection of a client.
@@ -22,8 +20,8 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {
     /// Reads what has arrived, without waiting. An error shows again when the next answer is sent.
     fn read_arrived(&mut self, input: &mut BytesMut);
 
-    /// Passes answers to the system, all of them. Returns whether the client still takes them.
-    fn send(&mut self, output: &[u8]) -> impl Future<Output = bool> + Send;
+    /// Passes as much of `output` to the system as it takes without waiting. Returns whether that was all.
+    fn send_now(&mut self, output: &mut &[u8]) -> bool;
 
     /// Closes the connection without waiting.
     fn close(self);
@@ -38,19 +36,11 @@ impl Stream for TcpStream {
         _ = self.try_read_buf(input);
     }
 
-    async fn send(&mut self, mut output: &[u8]) -> bool {
-        while !output.is_empty() {
-            // Without a timer, if the client is ready to read.
-            let written = match self.try_write(output) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => timeout(WRITE_TIMEOUT, self.write(output)).await,
-                written => Ok(written),
-            };
-            match written {
-                Ok(Ok(count)) if count > 0 => output = &output[count..],
-                _ => return false,
-            }
+    fn send_now(&mut self, output: &mut &[u8]) -> bool {
+        if let Ok(count) = self.try_write(output) {
+            *output = &output[count..];
         }
-        true
+        output.is_empty()
     }
 
     fn close(self) {}
@@ -66,14 +56,11 @@ impl Stream for TlsStream {
         _ = unconstrained(self.read_buf(input)).now_or_never();
     }
 
-    async fn send(&mut self, mut output: &[u8]) -> bool {
-        while !output.is_empty() {
-            match timeout(WRITE_TIMEOUT, self.write(output)).await {
-                Ok(Ok(count)) if count > 0 => output = &output[count..],
-                _ => return false,
-            }
+    fn send_now(&mut self, output: &mut &[u8]) -> bool {
+        if let Some(Ok(count)) = unconstrained(self.write(output)).now_or_never() {
+            *output = &output[count..];
         }
-        matches!(timeout(WRITE_TIMEOUT, self.flush()).await, Ok(Ok(())))
+        output.is_empty() && matches!(unconstrained(self.flush()).now_or_never(), Some(Ok(())))
     }
 
     fn close(mut self) {

@@ -46,6 +46,9 @@ impl<W> Database<'_, W> {
             self.store.edit(self.now, (self.place, &stored), edits, self.terms(expires)).map_err(|_| full())?;
             return Ok(self.entry(key).and_then(Entry::collection).map_or(0, Collection::len));
         }
+        if self.store.are_too_many(growth(edits).0) {
+            return Err(full());
+        }
         held.apply(edits);
         match held.len() {
             0 => _ = self.remove(key),

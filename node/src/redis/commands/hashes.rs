@@ -8,6 +8,9 @@ use super::reply::Reply;
 use super::run::{Answer, Database, integer, syntax_error};
 use crate::values::replica::collection::{Edit, Kind, encode_edits};
 
+/// Most bytes of values in an answer that can repeat them. No hash is longer.
+const REPEATED_BYTES_MAX: usize = 16 << 20;
+
 pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
     match (name, arguments) {
         ("HSET" | "HMSET", pairs) if pairs.is_empty() || pairs.len() % 2 == 1 => return Err(wrong_number(name)),
@@ -20,10 +23,16 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
     }
     let hash = database.collection(key, Kind::Hash)?;
     let get = |field: &&[u8]| hash.get(field).map_or(Reply::Null, value_of);
+    let value_bytes = |fields: &[&[u8]]| -> usize {
+        fields.iter().filter_map(|field| hash.get(field)).map(|field| field.value().len()).sum()
+    };
     let put =
         |pairs: &[&[u8]]| encode_edits(pairs.chunks_exact(2).map(|pair| Edit::Put(Slice(pair[0]), Slice(pair[1]))));
     Ok(match (name, arguments) {
         ("HGET", [field]) => get(field),
+        ("HMGET", fields) if value_bytes(fields) > REPEATED_BYTES_MAX => {
+            return Err(Reply::error("the answer would have more than 16 MiB: name each field once"));
+        }
         ("HMGET", fields) => Reply::Array(fields.iter().map(get).collect()),
         ("HEXISTS", [field]) => count(hash.get(field).is_some().into()),
         ("HSTRLEN", [field]) => count(hash.get(field).map_or(0, |field| field.value().len())),

@@ -77,6 +77,19 @@ impl Reply {
         }
     }
 
+    /// About how much memory the answer takes. Empty parts take some too.
+    pub(crate) fn memory(&self) -> usize {
+        let inside = match self {
+            Self::Array(parts) | Self::Push(parts) | Self::Several(parts) | Self::Set(parts) => {
+                parts.iter().map(Self::memory).sum()
+            }
+            Self::Map(pairs) => pairs.iter().map(|(key, value)| key.memory() + value.memory()).sum(),
+            Self::Scored(scored) => self.bytes() + scored.len() * size_of::<Blob>(),
+            _ => self.bytes(),
+        };
+        size_of::<Self>() + inside
+    }
+
     /// Appends the answer as it is sent to a client. `is_third`: the client speaks the third version of the protocol.
     pub fn write(&self, is_third: bool, out: &mut Vec<u8>) {
         match self {

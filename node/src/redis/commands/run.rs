@@ -8,7 +8,8 @@ use swimring_ring::KeyHash;
 use super::number::add;
 use super::parser::number;
 use super::reply::Reply;
-use super::{hashes, inline_key, lists, renames, sets, sorted_sets};
+use super::table::count_keys;
+use super::{check_key, hashes, inline_key, lists, renames, sets, sorted_sets};
 use crate::values::replica::collection::Kind;
 use crate::values::replica::counter::{COUNTER, Counter, Writer};
 use crate::values::replica::entries::Entry;
@@ -20,6 +21,12 @@ pub(super) const TEXT: u8 = 0;
 
 /// The command for the version of a key. Only servers send it, for `WATCH`.
 pub const VERSION: &str = "SWIMRING.VERSION";
+
+/// Whether only servers send a command: for `WATCH`, or as a step of a rename. It does not wait for a reserved key, and neither do the
+/// commands that run together with it.
+pub(crate) fn is_internal(name: &[u8]) -> bool {
+    name.starts_with(b"SWIMRING.")
+}
 
 /// The answer, or the error that ends the command early.
 pub(super) type Answer = Result<Reply, Reply>;
@@ -55,7 +62,14 @@ impl<W> Database<'_, W> {
         let Some((name, arguments)) = arguments.split_first() else { return syntax_error() };
         let upper = name.iter().any(u8::is_ascii_lowercase).then(|| name.to_ascii_uppercase());
         let name = std::str::from_utf8(upper.as_deref().unwrap_or(name)).unwrap_or_default();
-        self.dispatch(name, arguments, basis).unwrap_or_else(|error| error)
+        let answer = self.check_keys(name, arguments).and_then(|()| self.dispatch(name, arguments, basis));
+        answer.unwrap_or_else(|error| error)
+    }
+
+    /// Every route to the store passes here. Longer keys that 0.1.2 has stored can still be deleted.
+    fn check_keys(&self, name: &str, arguments: &[&[u8]]) -> Result<(), Reply> {
+        let mut keys = arguments.iter().take(count_keys(name.as_bytes()));
+        keys.try_for_each(|key| check_key(key).or_else(|error| self.entry(key).map(|_| ()).ok_or(error)))
     }
 
     fn dispatch(&mut self, name: &str, arguments: &[&[u8]], basis: Basis) -> Answer {
@@ -296,8 +310,10 @@ impl<W> Database<'_, W> {
         let time = time.checked_mul(factor).filter(is_valid).ok_or_else(invalid)?;
         let at = if is_absolute { time } else { time.checked_add(self.unix_ms).ok_or_else(invalid)? };
         let left = u64::try_from(at.saturating_sub(self.unix_ms)).unwrap_or(0);
+        // A time of day is a whole millisecond of the node's clock, so that `GT` and `LT` can compare it with an earlier one.
+        let past_ms = Duration::from_nanos(if is_absolute { self.now.as_nanos() % 1_000_000 } else { 0 });
         // Longer than any clock runs.
-        Ok(Some(left).filter(|left| *left > 0).map(|left| Duration::from_millis(left.min(1 << 43))))
+        Ok((left > 0).then(|| Duration::from_millis(left.min(1 << 43)) - past_ms))
     }
 
     fn get_and_expire(&mut self, key: &[u8], options: &[&[u8]]) -> Answer {

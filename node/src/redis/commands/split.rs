@@ -76,10 +76,21 @@ fn is_on_sets(name: &str) -> bool {
     matches!(name, "SUNION" | "SINTER" | "SDIFF")
 }
 
+/// The answer to a command of which some parts have run. A client must not take the failure of another part for "nothing has run".
+pub(crate) fn after_first_parts(answer: Reply) -> Reply {
+    let Reply::Error(error) = &answer else { return answer };
+    match error.split_once(" it has not run") {
+        Some((_, why)) => Reply::Error(format!("UNKNOWN it has run for some keys only{why}")),
+        None => answer,
+    }
+}
+
 /// The answer to a command, from those to the parts that [`split`] has made.
 pub(crate) fn answer(spec: &Spec, join: Join, answers: Vec<Reply>) -> Reply {
     if !is_on_sets(spec.name) {
-        return join.join(answers);
+        let has_changed_keys = !spec.is_read && answers.iter().any(|reply| !matches!(reply, Reply::Error(_)));
+        let answer = join.join(answers);
+        return if has_changed_keys { after_first_parts(answer) } else { answer };
     }
     if let Some(error) = answers.iter().find(|reply| matches!(reply, Reply::Error(_))) {
         return error.clone();
@@ -99,4 +110,22 @@ pub(crate) fn answer(spec: &Spec, join: Join, answers: Vec<Reply>) -> Reply {
         all
     });
     Reply::Set(joined.into_iter().flatten().map(Reply::text).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::table::find;
+    use super::*;
+
+    #[test]
+    fn a_write_that_has_run_for_some_keys_does_not_say_that_it_has_not_run() {
+        let refused = || Reply::Error("TRYAGAIN it has not run: overloaded".into());
+        let of = |name: &[u8], first: Reply| answer(find(name).unwrap(), Join::Sum, vec![first, refused()]);
+        assert_eq!(
+            of(b"DEL", Reply::Integer(1)),
+            Reply::Error("UNKNOWN it has run for some keys only: overloaded".into())
+        );
+        assert_eq!(of(b"DEL", refused()), refused());
+        assert_eq!(of(b"EXISTS", Reply::Integer(1)), refused());
+    }
 }

@@ -50,15 +50,20 @@ pub enum KeyParts<'a> {
 impl<'a> KeyParts<'a> {
     /// Splits a stored key. `None` if no store can have it.
     pub fn of(stored: &'a [u8]) -> Option<Self> {
-        let (parts, key) = match stored {
-            [KEYS_WITH_KINDS, database @ ..DATABASES, key @ ..] => (Self::Redis(*database, key), key),
-            [] | [KEYS_WITH_KINDS | MARK, ..] => return None,
+        Self::of_any_length(stored)
+            .filter(|(Self::Redis(_, key) | Self::Map(_, key))| (1..=KEY_BYTES_MAX).contains(&key.len()))
+    }
+
+    /// Like [`of`](Self::of), also for the longer keys that 0.1.2 has let transactions and scripts store.
+    pub(crate) fn of_any_length(stored: &'a [u8]) -> Option<Self> {
+        match stored {
+            [KEYS_WITH_KINDS, database @ ..DATABASES, key @ ..] => Some(Self::Redis(*database, key)),
+            [] | [KEYS_WITH_KINDS | MARK, ..] => None,
             [length, rest @ ..] => {
                 let (map, key) = rest.split_at_checked((length & !MARK).into())?;
-                (Self::Map(std::str::from_utf8(map).ok()?, key), key)
+                Some(Self::Map(std::str::from_utf8(map).ok()?, key))
             }
-        };
-        (1..=KEY_BYTES_MAX).contains(&key.len()).then_some(parts)
+        }
     }
 
     /// The bytes whose hash is the place of the key on the ring.

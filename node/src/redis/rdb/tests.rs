@@ -287,3 +287,17 @@ proptest! {
         _ = packed::lzf(&bytes, 100);
     }
 }
+
+#[test]
+fn a_stored_key_above_the_limit_does_not_spoil_an_export() {
+    let record = |key: &[u8]| Record {
+        key: Blob(stored_key(0, key)),
+        value: Blob(vec![TEXT, b'v']),
+        expires_ms: None,
+        copies: None,
+    };
+    let mut writer = Writer::new(Vec::new(), 0).unwrap();
+    writer.write(&record(&[b'k'; 2_000])).unwrap();
+    writer.write(&record(b"short")).unwrap();
+    assert_eq!(read(&writer.finish().unwrap()).unwrap().len(), 2);
+}

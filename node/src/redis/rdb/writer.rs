@@ -38,7 +38,7 @@ impl<W: Write> Writer<W> {
     /// If the sink fails, or with [`InvalidData`](io::ErrorKind::InvalidData) if this release does not know the kind of the value.
     /// The file cannot be continued then.
     pub fn write(&mut self, record: &Record) -> io::Result<()> {
-        let written = KeyParts::of(&record.key.0).and_then(|parts| match parts {
+        let written = KeyParts::of_any_length(&record.key.0).and_then(|parts| match parts {
             KeyParts::Redis(database, key) => self.key(database, key, record),
             KeyParts::Map(..) => {
                 let mut encoded = Vec::new();

@@ -1,7 +1,6 @@
 //! One run of a script: which commands it may call, and what they do. Nothing here changes the store or sends a message.
 
 use bytes::Bytes;
-use swimring_ring::KEY_BYTES_MAX;
 
 use super::workspace::{Transaction, Workspace};
 use super::{Script, encode_answer};
@@ -141,9 +140,7 @@ impl<'a> Running<'a> {
 
     /// A script may use every key that lives with its declared ones.
     fn check_key(&self, key: &[u8]) -> Result<(), Reply> {
-        if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
-            return Err(Reply::error("a key has 1 to 1,024 bytes"));
-        }
+        crate::redis::commands::check_key(key)?;
         if tag(key) != self.script.tag {
             return Err(Reply::error("Script attempted to access a non local key in a cluster node"));
         }

@@ -100,6 +100,7 @@ impl<'a> Workspace<'a> {
             }
         }
         let Self { now, place, writer, .. } = *self;
+        let unix_ms = self.store.unix_ms_at(now, unix_ms);
         let reply = Database { store: &mut self.copies, now, unix_ms, place, number, copies: 0, writer }.run(command);
         for name in &names {
             self.count_change(name)?;

@@ -18,6 +18,7 @@ use crate::redis::service::unix_ms;
 use crate::runtime::calls::CallOptions;
 use crate::runtime::service::{Entry, Request, ServiceError, handler};
 use crate::values::encode;
+use crate::values::replica::collection::count_elements;
 use crate::values::replica::counter::KEYS_WITH_KINDS;
 use crate::values::replica::entity::{Entity, Notes, is_removed};
 use crate::values::replica::entries::COPIES_MAX;
@@ -122,6 +123,9 @@ impl Owner<'_> {
         // The key-value service follows the settings of this cluster. Other maps choose their own number.
         let own = record.copies.filter(|_| !key.starts_with(b"\x02kv")).map(|copies| copies.min(COPIES_MAX as u8));
         let terms = Terms { expires, copies: own.unwrap_or(self.copies), awaits_copies: true };
+        if key.first() == Some(&KEYS_WITH_KINDS) && replica.are_too_many(count_elements(&record.value.0)) {
+            return Some(Verdict::Skipped(Reason::Full));
+        }
         let entity = is_entity(key).then(|| as_new_write(replica, now, place, record));
         let content = content(key, entity.as_ref().unwrap_or(&record.value.0));
         replica.note_import();

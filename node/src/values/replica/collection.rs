@@ -71,6 +71,12 @@ pub(crate) fn growth(edits: &[u8]) -> (usize, usize) {
     (added, if added > 0 { edits.len() } else { 0 })
 }
 
+/// The number of elements in a whole value, without decoding them. 0 if it is not a collection.
+pub(crate) fn count_elements(value: &[u8]) -> usize {
+    let length = Kind::of(value).and_then(|_| codec::decode_long_prefix(&value[1..]).ok());
+    length.map_or(0, |(length, _)| length)
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Element {
     /// A hash of the name, the same at all nodes. Unlike a position, it can be the cursor of a scan.

@@ -20,6 +20,7 @@ pub use self::eviction::Eviction;
 use self::eviction::Uses;
 pub(crate) use self::eviction::Victim;
 use self::group::Group;
+use self::open::Cached;
 pub(crate) use self::open::{Base, Edited, Lacked};
 use super::cells::Layout;
 use super::entity;
@@ -217,6 +218,7 @@ pub struct Entries {
     /// The values that expire.
     expiring: usize,
     bytes: usize,
+    cached: Cached,
     hasher: FixedState,
     uses: Uses,
     /// The highest version of a deletion that is not remembered any more.
@@ -243,6 +245,7 @@ impl Entries {
             deleted_bytes: 0,
             expiring: 0,
             bytes: 0,
+            cached: Cached::default(),
             hasher,
             uses,
             forgotten: 0,
@@ -464,6 +467,7 @@ impl Entries {
     }
 
     fn add(&mut self, entry: Entry) {
+        self.trim_cache(entry.place, entry.content.key());
         self.count(&entry, 1);
         self.log.put(&entry);
         let number = self.layout.group_of(entry.place);
@@ -481,6 +485,7 @@ impl Entries {
             self.live = self.live.wrapping_add_signed(by);
             self.expiring = self.expiring.wrapping_add_signed(if entry.expires == NEVER { 0 } else { by });
             self.bytes = self.bytes.wrapping_add_signed(by * entry.bytes() as isize);
+            self.cached.count(self.layout.group_of(entry.place), &self.hasher, entry, by);
         }
     }
 

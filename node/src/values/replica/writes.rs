@@ -41,6 +41,11 @@ impl<W> Replica<W> {
         bytes + FRAME_BYTES > self.config.message_bytes_max
     }
 
+    /// Whether a collection with so many elements could not be opened even in an empty store.
+    pub(crate) fn are_too_many(&self, elements: usize) -> bool {
+        elements.saturating_mul(ELEMENT_BYTES) > self.entries.limits().bytes_max
+    }
+
     /// Stores a value under a key that this node serves, in place of whatever it has. Returns its version.
     ///
     /// # Errors
@@ -99,7 +104,8 @@ impl<W> Replica<W> {
             if self.is_too_long(key.len() + held.whole_bytes() + bytes) {
                 return Err(Full);
             }
-            self.make_room(now, place, (0, bytes + elements * ELEMENT_BYTES))?;
+            let cached_bytes = held.cached_bytes().unwrap_or(0);
+            self.make_room(now, place, (0, cached_bytes + bytes + elements * ELEMENT_BYTES))?;
         }
         let Terms { expires, copies, awaits_copies } = terms;
         let version = self.version_for(now, place, key, copies, Basis::EarlierValue);

@@ -129,7 +129,9 @@ impl Keeper for Store {
 
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            if let (Some(saving), Some((_, clock))) = (self.saving(), self.0.node.get()) {
+            // After a panic, the entries may be half changed.
+            let saving = self.saving().filter(|_| !self.is_poisoned());
+            if let (Some(saving), Some((_, clock))) = (saving, self.0.node.get()) {
                 saving.close(clock).await;
             }
         })

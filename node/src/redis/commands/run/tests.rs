@@ -325,3 +325,60 @@ fn a_full_store_says_so_in_the_words_of_redis() {
         0 GET b => $-1"
     ));
 }
+
+/// Runs a command at a moment of the node's clock. The time of day is 1,000 s ahead of that.
+fn run_at(store: &mut Replica<()>, now: Instant, command: &[&str]) -> Reply {
+    let unix_ms = 1_000_000 + (now.as_nanos() / 1_000_000) as i64;
+    let words: Vec<&[u8]> = command.iter().map(|word| word.as_bytes()).collect();
+    Database { store, now, unix_ms, place: KeyHash(5), number: 0, copies: 1, writer: None }.run(&words)
+}
+
+#[test]
+fn the_same_time_of_day_is_neither_later_nor_earlier() {
+    let mut store = store(Instant::ORIGIN);
+    run_at(&mut store, Instant::from_nanos(1_500_000), &["SET", "k", "v", "EXAT", "2000"]);
+    for now in [2_100_000, 3_900_000].map(Instant::from_nanos) {
+        for option in ["GT", "LT"] {
+            assert_eq!(run_at(&mut store, now, &["EXPIREAT", "k", "2000", option]), Reply::Integer(0));
+        }
+    }
+    assert_eq!(run_at(&mut store, Instant::from_millis(4), &["PEXPIREAT", "k", "2000001", "GT"]), Reply::Integer(1));
+}
+
+#[test]
+fn a_long_key_is_refused_unless_it_is_stored_already() {
+    let now = Instant::ORIGIN;
+    let mut store = store(now);
+    let key = "k".repeat(2_000);
+    let refused = Reply::error("a key has 1 to 1,024 bytes");
+    assert_eq!(run_at(&mut store, now, &["SET", &key, "v"]), refused);
+    assert_eq!(run_at(&mut store, now, &["RENAME", "k", &key]), refused);
+    let terms = Terms { expires: None, copies: 0, awaits_copies: false };
+    store.put(now, KeyHash(5), KeyValue::new(&inline_key(0, key.as_bytes()), &[TEXT]), terms).unwrap();
+    assert_eq!(run_at(&mut store, now, &["DEL", &key]), Reply::Integer(1));
+}
+
+#[test]
+fn reading_and_shrinking_collections_takes_no_room_from_writes() {
+    let now = Instant::ORIGIN;
+    let mut store = store(now);
+    let members: Vec<String> = (0..101).map(|member| member.to_string()).collect();
+    let members: Vec<&str> = members.iter().map(String::as_str).collect();
+    assert_eq!(run_at(&mut store, now, &[&["SADD", "too many"], &members[..]].concat()), full());
+    // A new collection is one value, like an imported one. Open, each of these takes half of the store.
+    let keys: Vec<String> = (0..10).map(|key| format!("s{key}")).collect();
+    for key in &keys {
+        run_at(&mut store, now, &[&["SADD", key], &members[..50]].concat());
+    }
+    let stored_bytes = store.entries().bytes();
+    for key in &keys {
+        assert_eq!(run_at(&mut store, now, &["SISMEMBER", key, "7"]), Reply::Integer(1));
+        assert_eq!(run_at(&mut store, now, &["SREM", key, "7"]), Reply::Integer(1));
+    }
+    let entries = store.entries().group(store.entries().group_of(KeyHash(5)));
+    assert_eq!(entries.iter().filter(|entry| entry.collection().is_some()).count(), 1);
+    assert!(store.entries().bytes() < stored_bytes);
+    assert!(keys.iter().all(|key| run_at(&mut store, now, &["SCARD", key]) == Reply::Integer(49)));
+    assert_eq!(run_at(&mut store, now, &["SADD", "s0", "new"]), Reply::Integer(1));
+    assert_eq!(run_at(&mut store, now, &["SADD", "s1", "new"]), full());
+}

@@ -1,20 +1,36 @@
 //! Entries whose collection is open: it is changed in place, and remembers the edits that each copy lacks.
 //!
 //! A collection arrives as one value, and is opened when it is first used. Small ones stay values, which take less memory.
+//!
+//! An open collection takes up to twenty times the memory of its value. That counts towards the limit only once a write has added elements,
+//! so reads never fill a store. Until then the collection is *cached*, and may become a value again.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
 
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::content::Content;
 use super::{Change, Entries, Entry, KeyValue, NEVER, PeerId};
-use crate::values::replica::collection::{Collection, ELEMENT_BYTES};
+use crate::values::replica::collection::{Collection, ELEMENT_BYTES, growth};
 
 /// A collection with more elements or bytes is kept open. Up to here, decoding it takes less time than a call.
 const FLAT_MAX: (usize, usize) = (32, 4_096);
 /// Most processes whose edits are remembered: those with copies, and those that stand in for slow ones.
 const FOLLOWERS_MAX: usize = 5;
+/// Cached collections take the memory that is free, and this part of the limit beyond it.
+const CACHE_SHARE: usize = 8;
+
+/// The collections that are cached.
+#[derive(Debug, Default)]
+pub(super) struct Cached {
+    /// The group and the number of each key.
+    keys: BTreeSet<(usize, u64)>,
+    /// What they take beyond their values.
+    bytes: usize,
+}
 
 #[derive(Debug)]
 pub(super) struct Open {
@@ -22,16 +38,23 @@ pub(super) struct Open {
     pub(super) head: KeyValue,
     collection: Collection,
     followers: Vec<(PeerId, Lacked)>,
+    is_cached: bool,
 }
 
 impl Open {
     fn new(key: &[u8], kind: &[u8], collection: Collection) -> Box<Self> {
-        Box::new(Self { head: KeyValue::new(key, &kind[..1]), collection, followers: Vec::new() })
+        Box::new(Self { head: KeyValue::new(key, &kind[..1]), collection, followers: Vec::new(), is_cached: true })
     }
 
-    /// About how much memory it takes.
+    /// What it counts towards the limit of bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.head.key().len() + self.collection.whole_bytes() + self.collection.len() * ELEMENT_BYTES
+        let overhead = if self.is_cached { 0 } else { self.overhead() };
+        self.head.key().len() + self.collection.whole_bytes() + overhead
+    }
+
+    /// About how much more memory it takes than its value.
+    fn overhead(&self) -> usize {
+        self.collection.len() * ELEMENT_BYTES
     }
 
     fn follow(&mut self, peer: PeerId, version: u64) {
@@ -39,6 +62,20 @@ impl Open {
         self.followers.truncate(FOLLOWERS_MAX - 1);
         let base = Base(version, self.collection.whole_bytes());
         self.followers.insert(0, (peer, Lacked { base, edits: Vec::new() }));
+    }
+}
+
+impl Cached {
+    /// Adds an entry of a group, or takes it away, if it is a cached collection.
+    pub(super) fn count(&mut self, group: usize, hasher: &impl BuildHasher, entry: &Entry, by: isize) {
+        let Some(bytes) = entry.cached_bytes() else { return };
+        self.bytes = self.bytes.wrapping_add_signed(by * bytes as isize);
+        let key = (group, hasher.hash_one(entry.content.key()));
+        if by > 0 {
+            self.keys.insert(key);
+        } else {
+            self.keys.remove(&key);
+        }
     }
 }
 
@@ -56,6 +93,11 @@ pub(crate) struct Lacked {
 impl Entry {
     fn open(&self) -> Option<&Open> {
         if let Content::Open(open) = &self.content { Some(open) } else { None }
+    }
+
+    /// The memory of a cached collection that does not count towards the limit of bytes.
+    pub(crate) fn cached_bytes(&self) -> Option<usize> {
+        self.open().filter(|open| open.is_cached).map(Open::overhead)
     }
 
     /// The collection, if it is open.
@@ -121,6 +163,7 @@ impl Entries {
         let collection = Collection::decode(entry.content.value())?;
         if collection.len() > FLAT_MAX.0 || collection.whole_bytes() > FLAT_MAX.1 {
             self.keep_open(at, collection.clone());
+            self.trim_cache(place, key);
         }
         Some(collection)
     }
@@ -130,6 +173,24 @@ impl Entries {
         let before = entry.bytes();
         entry.content = Content::Open(Open::new(entry.content.key(), entry.content.value(), collection));
         self.bytes = self.bytes - before + entry.bytes();
+        self.cached.count(group, &self.hasher, entry, 1);
+    }
+
+    /// Makes values of cached collections until the rest fits. The one under this key stays, because it is in use.
+    pub(super) fn trim_cache(&mut self, place: KeyHash, key: &[u8]) {
+        let free = self.limits.bytes_max.saturating_sub(self.bytes);
+        while self.cached.bytes > free.saturating_add(self.limits.bytes_max / CACHE_SHARE) {
+            // The order of the keys is that of their hashes, so the next one is as good as a random one.
+            let in_use = (self.group_of(place), self.key_number(key));
+            let mut others = self.cached.keys.range(in_use..).chain(&self.cached.keys).filter(|key| **key != in_use);
+            let Some(&(group, number)) = others.next() else { return };
+            let at = self.groups[group].position_of(number, &self.hasher).expect("cached collections have entries");
+            let entry = &mut self.groups[group].entries[at];
+            self.cached.count(group, &self.hasher, entry, -1);
+            let before = entry.bytes();
+            entry.content = Content::Flat(KeyValue::new(entry.content.key(), &entry.whole()));
+            self.bytes = self.bytes - before + entry.bytes();
+        }
     }
 
     /// Takes a collection of another store of this process, and remembers its edits for `follower`. The value of `head` is its kind.
@@ -152,7 +213,9 @@ impl Entries {
         let (due, expires) = (self.groups[group].next_expiry, edited.expires.unwrap_or(NEVER));
         let entry = &mut self.groups[group].entries[at];
         let before = (entry.bytes(), usize::from(entry.expires != NEVER));
+        self.cached.count(group, &self.hasher, entry, -1);
         let Content::Open(open) = &mut entry.content else { return None };
+        open.is_cached &= growth(edited.edits).0 == 0;
         for peer in std::mem::take(&mut entry.known_at).into_iter().filter(|peer| *peer != PeerId::default()) {
             open.follow(peer, entry.version);
         }
@@ -166,9 +229,11 @@ impl Entries {
         entry.used.store(self.uses.tick(), std::sync::atomic::Ordering::Relaxed);
         self.bytes = self.bytes - before.0 + entry.bytes();
         self.expiring = self.expiring - before.1 + usize::from(expires != NEVER);
+        self.cached.count(group, &self.hasher, entry, 1);
         self.log.edit(entry, base, edited.edits);
         self.groups[group].next_expiry = due.min(expires);
         self.schedule(group, due);
+        self.trim_cache(edited.place, edited.key);
         Some(())
     }
 }
