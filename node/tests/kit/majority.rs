@@ -90,6 +90,20 @@ fn a_write_that_the_small_side_acknowledges_just_after_the_cut_is_never_overlook
 }
 
 #[test]
+fn a_node_that_has_its_majority_again_serves_nothing_from_before_the_cut() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = start(&sim, 4).await;
+        sim.partition(&[0], &[1, 2, 3]);
+        sleep(8 * SECOND + SECOND * sim.random().index(14_000) as u32 / 1_000).await;
+        assert!(write_all(&nodes[1], 2).await.iter().all(Result::is_ok));
+
+        sim.heal();
+        sim.eventually("the node is ready again", async || nodes[0].is_ready()).await;
+        assert_eq!(read_all(&nodes[0]).await, vec![Ok(Some(2)); KEYS as usize]);
+    });
+}
+
+#[test]
 fn of_two_equal_sides_one_goes_on() {
     test_kit::seeds([2]).run(async |sim| {
         let nodes = start(&sim, 4).await;
