@@ -58,12 +58,12 @@ impl DerefMut for Locked<'_> {
 mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
-    use crate::{Map, test_kit};
+    use crate::{Map, Store, test_kit};
 
     #[test]
     fn a_panic_under_the_lock_ends_the_node_and_its_copies_take_over() {
         test_kit::seeds([0]).run(async |sim| {
-            let nodes = sim.start(3, |builder| builder).await;
+            let nodes = sim.start(3, |builder| builder.store(Store::default())).await;
             let map: Map<str, u64> = nodes[0].map("numbers");
             let key = (0..).map(|number| format!("k{number}")).find(|key| sim.owner(key) == 2).unwrap();
             map.put(&key, &7).await.unwrap();
@@ -71,8 +71,8 @@ mod tests {
             let store = nodes[2].store().unwrap();
             assert!(catch_unwind(AssertUnwindSafe(|| store.change::<()>(|_| panic!("a bug")))).is_err());
             nodes[2].ended().await;
-            assert!(!nodes[2].is_ready());
             sim.eventually("the others take over", async || nodes[0].view().ring().members().len() == 2).await;
+            assert!(!nodes[2].is_ready());
             assert_eq!(map.get(&key).await.unwrap(), Some(7));
         });
     }
