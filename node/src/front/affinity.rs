@@ -8,7 +8,7 @@ use hyper::http::request::Parts;
 
 use super::Shared;
 use super::pins::{Pins, Session};
-use super::recent_sessions::RecentSessions;
+use super::recent_sessions::{RecentSessions, Whereabouts};
 use super::routing::Affinity;
 use crate::NodeId;
 
@@ -19,7 +19,7 @@ pub(super) struct Sessions {
 }
 
 impl Shared {
-    /// Takes the pins out of a request. Returns its affinity, and its session unless a key decides.
+    /// Takes the pins out of a request. Returns its affinity and its session.
     pub(super) async fn take_affinity(&self, head: &mut Parts) -> (Affinity, Session) {
         let Some(Sessions { pins, recent }) = &self.sessions else {
             return (self.key_of(head).unwrap_or(Affinity::None), Session::default());
@@ -30,13 +30,19 @@ impl Shared {
             recent.note(hash, instance);
         }
         if let Some(key) = self.key_of(head) {
-            return (key, Session::default());
+            return (key, session.staying());
         }
-        let instance = match (session.pin, session.hash) {
+        let whereabouts = match (session.pin, session.hash) {
+            (Some(instance), _) => Whereabouts::At(instance),
             (None, Some(hash)) => recent.find(&self.node, hash).boxed().await,
-            (pin, _) => pin,
+            (None, None) => Whereabouts::Nowhere,
         };
-        (instance.map_or(Affinity::None, |at| Affinity::Pin { at, session: session.hash }), session)
+        match whereabouts {
+            Whereabouts::At(at) => (Affinity::Pin { at, session: session.hash }, session),
+            Whereabouts::Nowhere => (Affinity::None, session),
+            // A pin for the wrong instance would log the user out.
+            Whereabouts::Unknown => (Affinity::None, session.staying()),
+        }
     }
 
     fn key_of(&self, head: &Parts) -> Option<Affinity> {
@@ -49,7 +55,7 @@ impl Shared {
         let Some(Sessions { pins, recent }) = &self.sessions else { return };
         let handed_out = pins.add(answer, session, instance);
         let moved = session.hash.filter(|_| session.pin != Some(instance));
-        if let Some(hash) = handed_out.or(moved) {
+        if let Some(hash) = handed_out.or(moved).filter(|hash| !session.stays(*hash)) {
             recent.note(hash, instance);
         }
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use hyper::{HeaderMap, Method, Request};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::connections::Lease;
@@ -28,6 +28,8 @@ const TIME_PER_BYTE: Duration = Duration::from_millis(4);
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Most bytes of a body that are read before an instance gets the request.
 const AHEAD_BYTES_MAX: usize = 64 << 10;
+/// The same for all requests of a node. Further bodies are passed on as they arrive.
+pub(super) const ALL_AHEAD_BYTES_MAX: usize = 64 << 20;
 /// The types of bodies that are no streams, even without a length.
 const FORMS: [&str; 2] = ["application/x-www-form-urlencoded", "multipart/form-data"];
 /// How long an HTTP/2 request without a length waits for its first byte. Some clients end an empty body in a frame of its own.
@@ -121,8 +123,8 @@ impl Upload {
     /// Reads the beginning of a body before an instance is chosen. A request whose whole body has arrived by then gets its length.
     ///
     /// Small bodies and forms are read completely, so that a slow client does not occupy a worker of the application. Other bodies may be
-    /// streams whose client waits for the answer.
-    pub(super) async fn read_ahead(request: &mut Request<Self>) -> Result<(), Problem> {
+    /// streams whose client waits for the answer. `budget` has a permit for each byte that the node may still read ahead.
+    pub(super) async fn read_ahead(request: &mut Request<Self>, budget: &Semaphore) -> Result<(), Problem> {
         let is_form = FORMS.iter().any(|form| has_type(request.headers(), form));
         let Some(upload) = &mut request.body_mut().0 else {
             // Some servers insist on a length, which HTTP/2 clients leave out.
@@ -131,8 +133,10 @@ impl Upload {
             }
             return Ok(());
         };
-        match upload.body.size_hint().exact() {
-            _ if upload.held_back.is_some() => {}
+        let length = upload.body.size_hint().exact();
+        let permit = budget.try_acquire_many(length.unwrap_or(u64::MAX).min(AHEAD_BYTES_MAX as u64) as u32);
+        match length {
+            _ if upload.held_back.is_some() || permit.is_err() => {}
             Some(length) if length <= AHEAD_BYTES_MAX as u64 => upload.read_ahead(AHEAD_BYTES_MAX).await,
             None if is_form => upload.read_ahead(AHEAD_BYTES_MAX).await,
             None if upload.is_http2 => _ = timeout(EMPTY_BODY_TIMEOUT, upload.read_ahead(0)).await,

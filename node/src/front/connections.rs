@@ -102,6 +102,8 @@ pub(super) struct Lease {
     sender: Option<Sender>,
     /// Set if the connection belongs to one client.
     login: Option<Arc<Login>>,
+    /// Whether the connection may serve another request.
+    pub(super) is_reusable: bool,
     /// The place of a WebSocket or an event stream among those of this node.
     pub(super) place: Option<OwnedSemaphorePermit>,
     _admitted: Option<Admitted>,
@@ -135,7 +137,14 @@ impl Instance {
         let admitted = self.near.as_ref().map(|near| near.admit(has_session, wanted == Wanted::Lasting)).transpose()?;
         self.running.fetch_add(1, Relaxed);
         let login = logins.map(|logins| logins.at(self));
-        let mut lease = Lease { instance: Arc::clone(self), sender: None, login, place: None, _admitted: admitted };
+        let mut lease = Lease {
+            instance: Arc::clone(self),
+            sender: None,
+            login,
+            is_reusable: true,
+            place: None,
+            _admitted: admitted,
+        };
         lease.sender = match (&lease.login, wanted) {
             (_, Wanted::New) | (None, Wanted::Lasting) => None,
             (Some(login), _) => Box::pin(take_own(login, wanted)).await,
@@ -229,7 +238,7 @@ impl Lease {
 
     /// Ends the lease after a complete answer, so that the next request can have the connection.
     pub(super) fn give_back(mut self) {
-        let Some(sender) = self.sender.take() else { return };
+        let Some(sender) = self.sender.take().filter(|_| self.is_reusable) else { return };
         match &self.login {
             Some(login) => _ = login.replace(Some(sender)),
             None => self.instance.idle().shared.push((sender, Instant::now())),

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use hyper::HeaderMap;
-use hyper::header::AUTHORIZATION;
+use hyper::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use hyper::{HeaderMap, Response, StatusCode};
 
 use super::connections::{Instance, Sender};
 use crate::NodeId;
@@ -68,4 +68,33 @@ fn logs_in(headers: &HeaderMap) -> bool {
     let values = headers.get_all(AUTHORIZATION).into_iter();
     let mut all_credentials = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     all_credentials.any(|credentials| SCHEMES.iter().any(|scheme| has_scheme(credentials.trim_ascii(), scheme)))
+}
+
+/// Whether an answer asks for the next step of a login. Its challenge then has a token after the scheme, and no user is logged in yet.
+pub(super) fn continues_login<B>(answer: &Response<B>) -> bool {
+    let has_token = |challenge: &str| {
+        let scheme = challenge.trim().split_once(' ').map(|(scheme, _token)| scheme);
+        scheme.is_some_and(|scheme| SCHEMES.iter().any(|known| known.eq_ignore_ascii_case(scheme)))
+    };
+    let values = answer.headers().get_all(WWW_AUTHENTICATE).into_iter().filter_map(|value| value.to_str().ok());
+    answer.status() == StatusCode::UNAUTHORIZED && values.flat_map(|value| value.split(',')).any(has_token)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_challenge_with_a_token_continues_a_login() {
+        for (status, challenge, expected) in [
+            (401, "NTLM TlRMTVNT", true),
+            (401, "Basic realm=x, negotiate oYGh", true),
+            (401, "NTLM", false),
+            (401, "Negotiate, Basic realm=x", false),
+            (200, "Negotiate oYGh", false),
+        ] {
+            let answer = Response::builder().status(status).header(WWW_AUTHENTICATE, challenge).body(()).unwrap();
+            assert_eq!(continues_login(&answer), expected, "{challenge}");
+        }
+    }
 }

@@ -117,6 +117,7 @@ impl Front {
             node: node.clone(),
             counts: Counts::new(),
             waiting: Semaphore::new(WAITING_MAX),
+            ahead_bytes: Semaphore::new(bodies::ALL_AHEAD_BYTES_MAX),
             lasting: client_places::open("WebSocket and event stream", application::lasting_share(LONG_STREAMS_MAX)),
             leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
@@ -157,6 +158,8 @@ struct Shared {
     counts: Counts,
     /// For the requests that wait for an instance.
     waiting: Semaphore,
+    /// A permit for each byte of request bodies that may still be read before an instance is chosen.
+    ahead_bytes: Semaphore,
     /// For WebSockets and event streams. They leave some client connections, and some streams to each member, to other requests.
     lasting: Arc<Semaphore>,
     /// Cancelled when clients should open their next connection elsewhere, and when this node takes no more.

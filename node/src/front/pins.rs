@@ -3,7 +3,7 @@
 //! A session cookie gets its pin as a second cookie. A session header gets it in front of its value.
 
 use hyper::HeaderMap;
-use hyper::header::{COOKIE, HeaderName, HeaderValue, SET_COOKIE};
+use hyper::header::{CACHE_CONTROL, COOKIE, HeaderName, HeaderValue, SET_COOKIE};
 use swimring_ring::KeyHash;
 
 use super::fields::is_https;
@@ -24,6 +24,25 @@ pub(super) struct Session {
     pub(super) pin: Option<NodeId>,
     is_in_cookie: bool,
     is_https: bool,
+    /// Whether it stays with its instance, even if another one answers the request.
+    is_staying: bool,
+}
+
+impl Session {
+    /// The same session, for a request that is not routed by it.
+    pub(super) fn staying(self) -> Self {
+        Self { is_staying: true, ..self }
+    }
+
+    /// Whether this is the hash of the request's session, and that does not move.
+    pub(super) fn stays(self, hash: KeyHash) -> bool {
+        self.is_staying && self.hash == Some(hash)
+    }
+
+    /// The instance to pin a session ID to that `instance` has set.
+    fn instance_for(self, hash: KeyHash, instance: NodeId) -> Option<NodeId> {
+        if self.stays(hash) { self.pin } else { Some(instance) }
+    }
 }
 
 /// The names of the pins begin with that of the session cookie, so prefixes such as `__Host-` hold for all.
@@ -104,41 +123,55 @@ impl Pins {
         let moved = pins_in(&names.moved).find(|(_, rest)| is_for_session(rest));
         let pin = moved.or_else(|| pins_in(&names.pin).next()).map(|(instance, _)| instance);
         remove_cookies(headers, [&names.pin, &names.moved]);
-        Session { hash, pin, is_in_cookie: true, is_https: is_https(headers) }
+        Session { hash, pin, is_in_cookie: true, is_https: is_https(headers), is_staying: false }
     }
 
     /// Adds pins to the answer of `instance` to a request with `session`. Returns the hash of a session that the answer hands out.
     pub(super) fn add(&self, headers: &mut HeaderMap, session: Session, instance: NodeId) -> Option<KeyHash> {
         let in_cookie = self.cookies.as_ref().and_then(|names| {
-            let handed_out = self.add_to_cookies(names, headers, instance);
+            let handed_out = self.add_to_cookies(names, headers, session, instance);
             let goes_on = session.is_in_cookie && (handed_out.is_none() || handed_out == session.hash);
-            if goes_on && session.pin != Some(instance) {
+            if goes_on && !session.is_staying && session.pin != Some(instance) && !is_for_shared_caches(headers) {
                 self.add_moved(names, headers, session, instance);
             }
             handed_out
         });
-        let in_header = self.header.as_ref().and_then(|name| self.add_to_header(name, headers, instance));
+        let in_header = self.header.as_ref().and_then(|name| self.add_to_header(name, headers, session, instance));
         in_header.or(in_cookie)
     }
 
-    fn add_to_header(&self, name: &HeaderName, headers: &mut HeaderMap, instance: NodeId) -> Option<KeyHash> {
+    fn add_to_header(
+        &self,
+        name: &HeaderName,
+        headers: &mut HeaderMap,
+        session: Session,
+        instance: NodeId,
+    ) -> Option<KeyHash> {
         let value = headers.get_mut(name).filter(|value| !value.is_empty())?;
         let hash = self.hash(value.as_bytes());
+        let instance = session.instance_for(hash, instance)?;
         let pinned = [self.encode(instance).as_bytes(), b".", value.as_bytes()].concat();
         *value = HeaderValue::from_bytes(&pinned).expect("both parts are valid");
         Some(hash)
     }
 
     /// Adds a pin beside each session cookie. It has the same attributes, so it is deleted together with that.
-    fn add_to_cookies(&self, names: &CookieNames, headers: &mut HeaderMap, instance: NodeId) -> Option<KeyHash> {
+    fn add_to_cookies(
+        &self,
+        names: &CookieNames,
+        headers: &mut HeaderMap,
+        session: Session,
+        instance: NodeId,
+    ) -> Option<KeyHash> {
         let set_cookies = headers.get_all(SET_COOKIE).into_iter();
         let (mut pins, mut hash) = (Vec::new(), None);
         for cookie in set_cookies.filter_map(|cookie| value_of(cookie.as_bytes(), &names.session)) {
             let end = cookie.iter().position(|byte| *byte == b';').unwrap_or(cookie.len());
             let (session_id, attributes) = cookie.split_at(end);
+            let set = *hash.insert(self.hash(session_id.trim_ascii()));
+            let Some(instance) = session.instance_for(set, instance) else { continue };
             let pin = format!("{}={}", names.pin, self.encode(instance));
             pins.push(HeaderValue::from_bytes(&[pin.as_bytes(), attributes].concat()).expect("both parts are valid"));
-            hash = Some(self.hash(session_id.trim_ascii()));
         }
         for pin in pins {
             headers.append(SET_COOKIE, pin);
@@ -156,6 +189,13 @@ impl Pins {
         let cookie = format!("{name}={pin}.{hash:016x}; Path=/; Max-Age={MOVED_MAX_AGE}; HttpOnly{sites}");
         headers.append(SET_COOKIE, HeaderValue::try_from(cookie).expect("it is printable"));
     }
+}
+
+/// Whether a cache may give an answer, with its cookies, to other users.
+fn is_for_shared_caches(headers: &HeaderMap) -> bool {
+    let values = headers.get_all(CACHE_CONTROL).into_iter().filter_map(|value| value.to_str().ok());
+    let mut names = values.flat_map(|value| value.split([',', '='])).map(str::trim);
+    names.any(|name| name.eq_ignore_ascii_case("public") || name.eq_ignore_ascii_case("s-maxage"))
 }
 
 fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
@@ -238,6 +278,18 @@ mod tests {
             let mut request = headers("cookie", &[&format!("{old}; {session}; {moved}")]);
             assert_eq!((pins().take(&mut request).pin, request), (Some(expected), headers("cookie", &[session])));
         }
+    }
+
+    #[test]
+    fn neither_a_request_with_a_key_nor_an_answer_for_shared_caches_moves_a_session() {
+        let session = pins().take(&mut headers("cookie", &[&format!("sid=1; sid.swimring={FIRST_PIN}")]));
+        let mut rolling = headers("set-cookie", &["sid=1"]);
+        pins().add(&mut rolling, session.staying(), SECOND);
+        assert_eq!(rolling, headers("set-cookie", &["sid=1", &format!("sid.swimring={FIRST_PIN}")]));
+
+        let mut image = headers("cache-control", &["max-age=60, Public"]);
+        pins().add(&mut image, session, SECOND);
+        assert!(!image.contains_key(SET_COOKIE));
     }
 
     #[test]

@@ -19,7 +19,7 @@ use super::connections::{Lease, Wanted};
 use super::endings::{Content, Ending, Events, Messages};
 use super::fields::{self, Client, Protocol};
 use super::guarded::Progress;
-use super::logins::Logins;
+use super::logins::{Logins, continues_login};
 use super::pages::{Form, Problem};
 use super::routing::Affinity;
 use super::visit::Visit;
@@ -114,7 +114,7 @@ async fn forward(
     let is_grpc = protocol == Protocol::Grpc;
     let uploaded = (!body.is_end_stream()).then(|| Upload::attach(&mut request, body, is_grpc, is_http2));
     if !is_grpc {
-        Upload::read_ahead(&mut request).await?;
+        Upload::read_ahead(&mut request, &shared.ahead_bytes).await?;
     }
     // A request that may run twice is sent once more if its instance fails, but only if it has no body: that is not kept.
     let mut spare = (uploaded.is_none() && request.method().is_idempotent()).then(|| copy_head(&request));
@@ -133,6 +133,10 @@ async fn forward(
         let mut failed = match in_time(shared, uploaded.as_deref(), lease.send(request)).await? {
             Ok(response) => {
                 lease.place = place;
+                // The streams of an HTTP/2 connection may belong to several users, so a login there ends with its request.
+                if is_http2 && logins.is_some() {
+                    lease.is_reusable = continues_login(&response);
+                }
                 return Ok((response, lease));
             }
             Err(failed) => failed,

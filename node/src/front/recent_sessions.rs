@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use swimring_ring::KeyHash;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::typed::typed;
-use crate::{Builder, CallRequest, NodeId, Swimring};
+use crate::{Builder, CallRequest, NodeId, Outcome, Swimring};
 
 const SERVICE: &str = "front.sessions";
 /// A node remembers at least so many sessions, and at most twice as many, in about 3 MiB.
@@ -22,6 +22,18 @@ const FRESH_FOR: Duration = Duration::from_secs(10);
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Most lookups at once. Strangers can make up sessions, and each costs a call to every member.
 const LOOKUPS_MAX: usize = 64;
+/// How long a lookup waits for its turn.
+const TURN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Where a session was last seen.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum Whereabouts {
+    At(NodeId),
+    /// No member has seen it.
+    Nowhere,
+    /// A member that may have seen it was not asked, or has not answered.
+    Unknown,
+}
 
 /// The instance of a session, and how long ago a node has seen it there.
 type Sighting = (NodeId, Duration);
@@ -65,17 +77,23 @@ impl RecentSessions {
     }
 
     /// The instance at which any node has last seen the session.
-    pub(super) async fn find(&self, node: &Swimring, session: KeyHash) -> Option<NodeId> {
+    pub(super) async fn find(&self, node: &Swimring, session: KeyHash) -> Whereabouts {
         let mut sightings = Vec::from_iter(self.recall(session));
         let is_fresh = sightings.iter().any(|(_, age)| *age < FRESH_FOR);
-        if !is_fresh && let Ok(_permit) = self.lookups.try_acquire() {
+        let mut have_all_answered = false;
+        if !is_fresh && let Ok(Ok(_permit)) = timeout(TURN_TIMEOUT, self.lookups.acquire()).await {
             let lookup = CallRequest::with_value(SERVICE, "session", &session.0).expect("a number can be encoded");
             let responses = node.call_members(lookup.timeout(LOOKUP_TIMEOUT).idempotent()).await;
+            have_all_answered = !responses.iter().any(|(_, response)| matches!(response.outcome, Outcome::Unknown(_)));
             // Members of earlier releases, and those without a front door, refuse the call.
             let answers = responses.into_iter().filter_map(|(_, response)| response.value::<Option<Sighting>>().ok());
             sightings.extend(answers.flatten());
         }
-        sightings.into_iter().min_by_key(|(_, age)| *age).map(|(instance, _)| instance)
+        match sightings.into_iter().min_by_key(|(_, age)| *age) {
+            Some((instance, _)) => Whereabouts::At(instance),
+            None if have_all_answered => Whereabouts::Nowhere,
+            None => Whereabouts::Unknown,
+        }
     }
 }
 
