@@ -77,3 +77,20 @@ fn slow_scripts_and_writers_of_their_key_all_get_their_turn() {
     let sum = 1 + answers.len() * SCRIPTS_EACH + writes.iter().sum::<usize>();
     assert_eq!(talk(&node, "INCRBY n 0"), format!(":{sum}"), "no change is lost");
 }
+
+#[test]
+fn a_script_that_does_not_fit_keeps_the_hash_that_it_would_have_shrunk() {
+    let testbed = Testbed::new();
+    testbed.issue("ca", "a", "a", "2");
+    let node = testbed.start_with("a", "a", &[], &["--redis", "127.0.0.1:0", "--max-memory", "2MiB"]).unwrap();
+    eventually("the node serves its keys", TIMEOUT, || (talk(&node, "SET n 1") == "+OK").then_some(()));
+    let eval = |script: &str| talk(&node, &format!("EVAL \"{script}\" 1 n"));
+    eval("for i = 1, 100 do redis.call('HSET', '{n}a', i, ('x'):rep(10000)) end");
+    talk(&node, "EVAL \"redis.call('SET', KEYS[1], ('x'):rep(900000))\" 1 other");
+    let rebuild = "redis.call('DEL', '{n}a') redis.call('HSET', '{n}a', 1, 1)";
+    let answer = eval(&format!(
+        "{rebuild} for _, k in ipairs{{'b', 'c'}} do redis.call('SET', '{{n}}' .. k, ('x'):rep(800000)) end"
+    ));
+    assert!(answer.starts_with("-OOM"), "{answer}");
+    assert_eq!(talk(&node, "HLEN {n}a\nEXISTS {n}b {n}c"), ":100 :0");
+}

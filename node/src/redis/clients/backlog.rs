@@ -18,8 +18,10 @@ const STALLED_AFTER: Duration = Duration::from_millis(100);
 /// Most bytes of unsent answers and waiting commands: of one stalled client, and of all.
 const CLIENT_BYTES_MAX: usize = 128 << 20;
 const NODE_BYTES_MAX: usize = 512 << 20;
-/// How long a client may stall at these limits before its waiting commands are dropped.
+/// How long a client may stall at these limits before its waiting commands or its answers are dropped.
 const FULL_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a client may take no answers, even if it goes on sending.
+const STALL_MAX: Duration = Duration::from_secs(120);
 /// How much is read at a time.
 const READ_BYTES: usize = 256 << 10;
 
@@ -84,6 +86,8 @@ impl Backlog {
             let stall = async {
                 sleep(STALLED_AFTER).await;
                 if !self.resize(output_bytes + input.len()) {
+                    // Other clients may have taken the room, and this one may only pause.
+                    sleep(FULL_TIMEOUT).await;
                     return Sent::NoRoom;
                 }
                 if sent == Sent::All && self.read_ahead(&mut reader, input, output_bytes).await {
@@ -100,7 +104,7 @@ impl Backlog {
             let written = tokio::select! {
                 biased;
                 written = write_some(&mut writer, output) => written,
-                given_up = stall => return given_up,
+                given_up = timeout(STALL_MAX, stall) => return given_up.unwrap_or(Sent::Failed),
             };
             match written {
                 Ok(0) if output.is_empty() => return sent,

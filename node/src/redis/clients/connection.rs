@@ -49,6 +49,8 @@ struct Connection<'a, S> {
     malformed: Option<Malformed>,
     output: Vec<u8>,
     backlog: Backlog,
+    /// Stays set after `RESET`, whose answer may follow long ones.
+    has_logged_in: bool,
 }
 
 /// Serves a client until it goes, or is sent away.
@@ -63,6 +65,7 @@ pub(super) async fn serve(stream: impl Stream, session: &mut Session) {
         commands: Vec::new(),
         malformed: None,
         output: Vec::new(),
+        has_logged_in: false,
     };
     connection.answer_all().await;
     connection.stream.close();
@@ -98,6 +101,7 @@ impl<S: Stream> Connection<'_, S> {
 
     /// Runs the next commands that have arrived, and appends their answers to the output. Returns whether there were any.
     async fn run_commands(&mut self) -> bool {
+        self.has_logged_in |= self.session.is_trusted();
         self.input_peak = self.input_peak.max(self.input.len());
         if self.commands.is_empty() {
             self.malformed = take_commands(&mut self.parser, &mut self.input, self.session, &mut self.commands);
@@ -148,8 +152,12 @@ impl<S: Stream> Connection<'_, S> {
         let mut rest = &self.output[..];
         let sent = if rest.is_empty() || self.stream.send_now(&mut rest) {
             Sent::All
-        } else if self.session.is_trusted() {
-            Box::pin(self.backlog.send(&mut self.stream, rest, &mut self.input)).await
+        } else if self.has_logged_in {
+            tokio::select! {
+                biased;
+                sent = Box::pin(self.backlog.send(&mut self.stream, rest, &mut self.input)) => sent,
+                () = self.session.killed() => Sent::Failed,
+            }
         } else {
             // Answers before the login are short. A stranger that does not read them gets no memory.
             Sent::Failed

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::codec::{self, Blob};
+use tokio::time::timeout;
 
 use super::keyed::{ask, other_release, result};
 use crate::api::node::CALL_TIMEOUT;
@@ -60,7 +61,7 @@ pub(super) fn is_apart(command: &Command) -> bool {
 pub(super) async fn run(calls: &Arc<Calls>, name: &str, database: u8, command: &Command) -> Result<Reply, Reply> {
     let transfer = Transfer::parse(name, database, command)?;
     if name == "COPY" {
-        let is_copied = matches!(transfer.copy(calls).await?, Copying::Done(_));
+        let is_copied = matches!(transfer.copy(calls, transfer.replaces).await?, Copying::Done(_));
         return Ok(Reply::Integer(is_copied.into()));
     }
     let key = Bytes::copy_from_slice(tag(&command[1]));
@@ -112,18 +113,32 @@ impl Transfer {
     }
 
     async fn rename(&self, calls: &Arc<Calls>) -> Result<Reply, Reply> {
-        let version = match self.copy(calls).await? {
+        let version = match self.copy(calls, self.replaces).await? {
             Copying::NoSource => return Err(no_such_key()),
             Copying::TargetExists => return Ok(Reply::Integer(0)),
             Copying::Done(version) => version,
         };
-        let half_done =
-            |_| Reply::Error("UNKNOWN the new name has the value, and the old one may still have it".into());
-        self.source.delete_unless_changed(calls, version).await.map_err(half_done)?;
-        Ok(if self.replaces { Reply::ok() } else { Reply::Integer(1) })
+        match timeout(CALL_TIMEOUT, self.remove_source(calls, version)).await {
+            Ok(Ok(())) if self.replaces => Ok(Reply::ok()),
+            Ok(Ok(())) => Ok(Reply::Integer(1)),
+            Ok(Err(_)) | Err(_) => {
+                Err(Reply::Error("UNKNOWN the new name has the value, and another name may have it too".into()))
+            }
+        }
     }
 
-    async fn copy(&self, calls: &Arc<Calls>) -> Result<Copying, Reply> {
+    /// Deletes the source once the target has its latest version. Despite the reservation, the source can change: by another rename, after
+    /// it has moved to another owner, or at an owner with 0.1.2.
+    async fn remove_source(&self, calls: &Arc<Calls>, mut version: u64) -> Result<(), Reply> {
+        while !self.source.delete_unless_changed(calls, version).await? {
+            let replaces = true;
+            let Copying::Done(later) = self.copy(calls, replaces).await? else { return Err(no_such_key()) };
+            version = later;
+        }
+        Ok(())
+    }
+
+    async fn copy(&self, calls: &Arc<Calls>, replaces: bool) -> Result<Copying, Reply> {
         let dump = match self.source.run(calls, DUMP, Vec::new()).await? {
             Reply::Null => return Ok(Copying::NoSource),
             Reply::Array(parts) => <[Reply; 3]>::try_from(parts).ok(),
@@ -133,7 +148,7 @@ impl Transfer {
             return Err(other_release());
         };
         let mut arguments: Vec<Bytes> = vec![value.0.into(), left_ms.to_string().into()];
-        if !self.replaces {
+        if !replaces {
             arguments.push("NX".into());
         }
         match self.target.run(calls, RESTORE, arguments).await? {
@@ -159,14 +174,18 @@ impl Key {
         }
     }
 
-    /// A later value stays. Despite the reservation, another rename can have stored one, or a client after the key has moved.
-    async fn delete_unless_changed(&self, calls: &Arc<Calls>, version: u64) -> Result<(), Reply> {
+    /// Returns whether the key had this version.
+    async fn delete_unless_changed(&self, calls: &Arc<Calls>, version: u64) -> Result<bool, Reply> {
         let watched = (Bytes::from(self.name.0.clone()), version);
         // The first command lets both pass the reservation.
         let commands = [self.command(VERSION), self.command("DEL")];
-        let is_idempotent = true;
-        ask(calls, (self.database, tag(&self.name.0)), from_ref(&watched), commands.iter(), is_idempotent).await?;
-        Ok(())
+        let answers =
+            ask(calls, (self.database, tag(&self.name.0)), from_ref(&watched), commands.iter(), false).await?;
+        match answers.map(|mut answers| answers.pop().flatten()) {
+            None => Ok(false),
+            Some(Some(Reply::Integer(_))) => Ok(true),
+            Some(error) => Err(error.unwrap_or_else(other_release)),
+        }
     }
 }
 

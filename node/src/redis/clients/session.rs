@@ -143,6 +143,13 @@ impl Session {
         }
     }
 
+    /// Waits until another client ends this connection.
+    pub(super) async fn killed(&self) {
+        while !self.client.is_killed() {
+            self.shared.clients.interruption(&self.client, self.stage()).await;
+        }
+    }
+
     /// Whether the client is about to run a transaction, which would end with the connection.
     pub(super) fn is_in_transaction(&self) -> bool {
         self.transaction.is_some() || !self.watched.versions.is_empty()

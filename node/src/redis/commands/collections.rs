@@ -9,7 +9,9 @@ use super::inline_key;
 use super::reply::Reply;
 use super::run::{Answer, Database, full, integer, syntax_error, wrong_kind};
 use crate::values::replica::Basis;
-use crate::values::replica::collection::{Collection, Edit, Element, Kind, encode_edits, growth};
+use crate::values::replica::collection::{
+    Collection, ELEMENT_BYTES, Edit, Element, Kind, count_elements, encode_edits, growth,
+};
 use crate::values::replica::entries::Entry;
 
 /// A collection with at most so many elements is scanned at once, as in Redis.
@@ -25,8 +27,14 @@ impl<W> Database<'_, W> {
             return Err(wrong_kind());
         }
         self.work(value.len());
+        self.work_through(count_elements(value));
         let opened = self.store.open(self.place, &inline_key(self.number, key));
         opened.ok_or_else(|| Reply::error("a later release has written this value"))
+    }
+
+    /// Counts the work of looking at so many elements.
+    pub(super) fn work_through(&self, elements: usize) {
+        self.work(elements * ELEMENT_BYTES);
     }
 
     /// Changes `held`, the [`collection`](Self::collection) under a key, with encoded edits. Returns its new length.
@@ -98,6 +106,7 @@ impl<W> Database<'_, W> {
         }
         let (found, next) =
             if held.len() <= SCANNED_AT_ONCE { (held.all().collect(), 0) } else { held.scan(cursor, wanted) };
+        self.work_through(found.len());
         let found = found.into_iter().filter(|element| pattern.matches(element.name())).flat_map(show);
         Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found.collect())]))
     }

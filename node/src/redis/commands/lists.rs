@@ -19,6 +19,10 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
     }
     let list = database.collection(key, Kind::List)?;
     let length = list.len();
+    if matches!(name, "LINSERT" | "LREM") {
+        database.work(list.whole_bytes());
+        database.work_through(length);
+    }
     let position =
         |at: i64| usize::try_from(if at < 0 { at + length as i64 } else { at }).ok().filter(|at| *at < length);
     Ok(match (name, arguments) {

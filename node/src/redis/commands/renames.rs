@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::reply::Reply;
 use super::run::{Answer, Database, integer, syntax_error};
 use crate::values::replica::Basis;
+use crate::values::replica::collection::count_elements;
 
 /// The command for everything that a key has: the value, the milliseconds until it expires or -1, and the version.
 pub const DUMP: &str = "SWIMRING.DUMP";
@@ -12,9 +13,11 @@ pub const DUMP: &str = "SWIMRING.DUMP";
 pub const RESTORE: &str = "SWIMRING.RESTORE";
 
 pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
+    if name == RESTORE {
+        return restore(database, key, arguments);
+    }
     let Some(held) = database.entry(key).map(|held| (held.whole().into_owned(), held.expires())) else {
         return match name {
-            RESTORE => restore(database, key, arguments),
             DUMP => Ok(Reply::Null),
             "COPY" if arguments.first() == Some(&key) => {
                 Err(Reply::error("source and destination objects are the same"))
@@ -24,8 +27,9 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
         };
     };
     let (value, expires) = held;
+    database.work(value.len());
+    database.work_through(count_elements(&value));
     match (name, arguments) {
-        (RESTORE, _) => restore(database, key, arguments),
         (DUMP, []) => {
             let left = expires.map_or(-1, |at| at.since(database.now).as_millis() as i64);
             let version = database.version(key) as i64;

@@ -42,11 +42,15 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
         ("SRANDMEMBER", [most]) => match integer(most)? {
             most @ 0.. => Reply::Array(members(&draw(&mut random, length, most as usize))),
             _ if length == 0 => Reply::Array(Vec::new()),
+            repeating if repeating.unsigned_abs() > DRAWN_MAX.0 as u64 => {
+                return Err(Reply::error("value is out of range"));
+            }
             repeating => {
-                let wanted = (repeating.unsigned_abs() as usize).min(DRAWN_MAX.0 + 1);
+                let wanted = repeating.unsigned_abs() as usize;
+                database.work_through(wanted);
                 let drawn: Vec<usize> = (0..wanted).map(|_| random.index(length)).collect();
                 let bytes: usize = drawn.iter().filter_map(|at| set.at(*at)).map(|member| member.name().len()).sum();
-                if wanted > DRAWN_MAX.0 || bytes > DRAWN_MAX.1 {
+                if bytes > DRAWN_MAX.1 {
                     return Err(Reply::error("value is out of range"));
                 }
                 Reply::Array(members(&drawn))

@@ -192,10 +192,13 @@ impl New {
 impl UsedKey {
     /// Whether the change may need more room than the original.
     fn grows(&self) -> bool {
-        let before = self.original.as_ref().and_then(|original| original.content.as_ref());
+        let bytes_before = self.original.as_ref().and_then(|original| {
+            let value = original.content.as_ref()?.value();
+            Some(original.collection.as_ref().map_or(value.len(), Collection::whole_bytes))
+        });
         match &self.new {
             None | Some(New::Deleted) => false,
-            Some(New::Whole(new, _)) => before.is_none_or(|before| new.len() > before.value().len()),
+            Some(New::Whole(new, _)) => bytes_before.is_none_or(|before| new.len() > before),
             Some(New::Edited(edits, _)) => growth(edits).0 > 0,
         }
     }
@@ -240,8 +243,10 @@ impl Transaction {
         // Only a change that grows can be refused, so those come first.
         changes.sort_by_cached_key(|(key, _)| !key.grows());
         let Some(refused) = changes.iter().position(|(key, new)| !set(&key.name, new)) else { return true };
-        for (key, _) in &changes[..refused] {
-            set(&key.name, &key.undo());
+        // Backwards, so that each original gets the room that it has had.
+        for (key, _) in changes[..refused].iter().rev() {
+            let is_restored = set(&key.name, &key.undo());
+            debug_assert!(is_restored);
         }
         false
     }

@@ -137,7 +137,7 @@ async fn a_request_over_http2_inherits_no_login() {
     };
     let own = connection_of("authorization").await;
     assert_ne!(connection_of("x-other").await, own);
-    assert_eq!(connection_of("authorization").await, own);
+    assert_ne!(connection_of("authorization").await, own, "the next stream may be another user's");
 }
 
 /// An application with HTTP/2 that sends back each message and the trailers of a call.

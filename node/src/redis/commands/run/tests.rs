@@ -376,9 +376,23 @@ fn reading_and_shrinking_collections_takes_no_room_from_writes() {
         assert_eq!(run_at(&mut store, now, &["SREM", key, "7"]), Reply::Integer(1));
     }
     let entries = store.entries().group(store.entries().group_of(KeyHash(5)));
-    assert_eq!(entries.iter().filter(|entry| entry.collection().is_some()).count(), 1);
+    assert_eq!(entries.iter().filter(|entry| entry.collection().is_some()).count(), 2);
     assert!(store.entries().bytes() < stored_bytes);
     assert!(keys.iter().all(|key| run_at(&mut store, now, &["SCARD", key]) == Reply::Integer(49)));
     assert_eq!(run_at(&mut store, now, &["SADD", "s0", "new"]), Reply::Integer(1));
     assert_eq!(run_at(&mut store, now, &["SADD", "s1", "new"]), full());
+}
+
+#[test]
+fn commands_that_walk_a_collection_count_as_work() {
+    let now = Instant::ORIGIN;
+    let mut store = store(now);
+    run_at(&mut store, now, &[&["RPUSH", "list"], &[""; 50][..]].concat());
+    run_at(&mut store, now, &["SADD", "set", "x"]);
+    run_at(&mut store, now, &["LLEN", "list"]);
+    for command in [&["LREM", "list", "0", "x"][..], &["COPY", "list", "set"], &["SRANDMEMBER", "set", "-50"]] {
+        let before = store.worked();
+        run_at(&mut store, now, command);
+        assert!(store.worked() - before >= 5_000, "{command:?}");
+    }
 }

@@ -20,8 +20,6 @@ use crate::values::replica::collection::{Collection, ELEMENT_BYTES, growth};
 const FLAT_MAX: (usize, usize) = (32, 4_096);
 /// Most processes whose edits are remembered: those with copies, and those that stand in for slow ones.
 const FOLLOWERS_MAX: usize = 5;
-/// Cached collections take the memory that is free, and this part of the limit beyond it.
-const CACHE_SHARE: usize = 8;
 
 /// The collections that are cached.
 #[derive(Debug, Default)]
@@ -178,8 +176,9 @@ impl Entries {
 
     /// Makes values of cached collections until the rest fits. The one under this key stays, because it is in use.
     pub(super) fn trim_cache(&mut self, place: KeyHash, key: &[u8]) {
-        let free = self.limits.bytes_max.saturating_sub(self.bytes);
-        while self.cached.bytes > free.saturating_add(self.limits.bytes_max / CACHE_SHARE) {
+        // A store may take twice its limit when it takes over from others. The cache borrows half of that reserve.
+        let bytes_max = self.limits.bytes_max.saturating_add(self.limits.bytes_max / 2);
+        while self.cached.bytes > bytes_max.saturating_sub(self.bytes) {
             // The order of the keys is that of their hashes, so the next one is as good as a random one.
             let in_use = (self.group_of(place), self.key_number(key));
             let mut others = self.cached.keys.range(in_use..).chain(&self.cached.keys).filter(|key| **key != in_use);
