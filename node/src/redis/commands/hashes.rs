@@ -5,7 +5,7 @@ use swimring_membership::codec::Slice;
 use super::collections::{count, name_of, value_of, wrong_number};
 use super::number::{add, float};
 use super::reply::Reply;
-use super::run::{Answer, Database, integer, syntax_error};
+use super::run::{Answer, Database, integer, syntax_error, too_many_repetitions};
 use crate::values::replica::collection::{Edit, Kind, encode_edits};
 
 /// Most bytes of values in an answer that can repeat them. No hash is longer.
@@ -31,7 +31,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
     Ok(match (name, arguments) {
         ("HGET", [field]) => get(field),
         ("HMGET", fields) if value_bytes(fields) > REPEATED_BYTES_MAX => {
-            return Err(Reply::error("the answer would have more than 16 MiB: name each field once"));
+            return Err(too_many_repetitions());
         }
         ("HMGET", fields) => Reply::Array(fields.iter().map(get).collect()),
         ("HEXISTS", [field]) => count(hash.get(field).is_some().into()),

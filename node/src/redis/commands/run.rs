@@ -428,6 +428,11 @@ pub(crate) fn full() -> Reply {
     Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".into())
 }
 
+/// The answer to a command that names a long value again and again.
+pub(crate) fn too_many_repetitions() -> Reply {
+    Reply::error("the answer would have more than 16 MiB: name each field once")
+}
+
 pub(super) fn wrong_kind() -> Reply {
     Reply::Error("WRONGTYPE Operation against a key holding the wrong kind of value".into())
 }

@@ -6,7 +6,7 @@ use super::workspace::{Transaction, Workspace};
 use super::{Script, encode_answer};
 use crate::redis::channels::{Channels, Kind, Message};
 use crate::redis::commands::reply::Reply;
-use crate::redis::commands::run::full;
+use crate::redis::commands::run::{full, too_many_repetitions};
 use crate::redis::commands::split::{self, Command, split};
 use crate::redis::commands::table::{self, Keys, Spec, count_keys};
 use crate::redis::commands::{database_of, header, tag};
@@ -132,7 +132,7 @@ impl<'a> Running<'a> {
             let words: Vec<&[u8]> = part.iter().map(|word| &**word).collect();
             let reply = self.workspace.run(self.database, self.unix_ms, &words)?;
             allowance.take(memory_of(&reply))?;
-            self.was_refused |= matches!(reply, Reply::Error(_)) && reply == full();
+            self.was_refused |= matches!(reply, Reply::Error(_)) && [full(), too_many_repetitions()].contains(&reply);
             replies.push(reply);
         }
         Ok(split::answer(spec, join, replies))

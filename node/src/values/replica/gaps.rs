@@ -65,8 +65,7 @@ struct Outage {
 /// An [`Outage`] in a message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct ToldOutage {
-    /// The members of each ring: id, weight and zone.
-    rings: Vec<Vec<(NodeId, u16, Option<String>)>>,
+    rings: Vec<Vec<ToldMember>>,
     lost: BTreeMap<NodeId, Lost>,
     is_over: bool,
     /// A duration, because clocks differ.
@@ -99,7 +98,7 @@ impl ToldOutage {
 
     /// Whether it is ongoing, and values with so many copies would be missing without these members.
     pub(super) fn depends_on(&self, is_lost: impl Fn(NodeId) -> bool, copies: u8) -> bool {
-        let has_gap_under = |ring: &Vec<(NodeId, u16, Option<String>)>| {
+        let has_gap_under = |ring: &Vec<ToldMember>| {
             let members: Vec<RingMember> = ring.iter().cloned().map(ring_member).collect();
             has_gap(&members, &is_lost, copies)
         };
@@ -107,7 +106,11 @@ impl ToldOutage {
     }
 }
 
-fn ring_member((id, weight, zone): (NodeId, u16, Option<String>)) -> RingMember {
+/// A member of a ring in a message: its id, weight and zone.
+type ToldMember = (NodeId, u16, Option<String>);
+
+fn ring_member(told: ToldMember) -> RingMember {
+    let (id, weight, zone) = told;
     RingMember { id, weight, zone }
 }
 
@@ -176,6 +179,12 @@ impl Gaps {
     /// Whether a value at `place` with so many copies may be missing.
     pub(super) fn cover(&self, place: KeyHash, copies: u8) -> bool {
         self.0.iter().any(|outage| outage.covers(place, copies))
+    }
+
+    /// The store time at which the members that may have a value at `place` were last heard. `None` if it is in no gap.
+    pub(super) fn lost_at(&self, place: KeyHash, copies: u8) -> Option<u64> {
+        let outages = self.0.iter().filter(|outage| outage.covers(place, copies));
+        outages.flat_map(|outage| outage.lost.values()).map(|lost| lost.heard_at).max()
     }
 
     /// The names of the members whose return would close the gaps of values with so many copies: all gaps, or that of one place.
@@ -326,7 +335,7 @@ impl Gaps {
 
     /// Learns of the outages that another store has seen. `ring` is the present one.
     pub(super) fn hear(&mut self, now: Instant, ring: &Ring, told: Vec<ToldOutage>) {
-        let ranking = |members: Vec<(NodeId, u16, Option<String>)>| {
+        let ranking = |members: Vec<ToldMember>| {
             let members = members.into_iter().take(u16::MAX.into());
             ring.ranking_of(members.map(ring_member))
         };

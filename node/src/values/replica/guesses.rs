@@ -46,8 +46,13 @@ fn follows_deletion(version: u64, deletion: u64) -> bool {
 
 impl<W> Replica<W> {
     /// Whether a key has no real entry here, and may have one at members that are lost.
+    ///
+    /// With the majority rule, an entry from before the loss does not count either. In a gap, it comes from a node that the owner did not keep
+    /// up to date, such as one that was on the small side of an earlier partition.
     pub(crate) fn may_lack(&self, place: KeyHash, key: &[u8], copies: u8) -> bool {
-        let is_real = |entry: &Entry| !is_guess(entry.version());
+        let is_outdated =
+            |entry: &Entry| self.majority_at.is_some() && Some(entry.version()) <= self.gaps.lost_at(place, copies);
+        let is_real = |entry: &Entry| !is_guess(entry.version()) && !is_outdated(entry);
         self.gaps.has_losses() && !self.entries.find(place, key).is_some_and(is_real) && self.gaps.cover(place, copies)
     }
 
