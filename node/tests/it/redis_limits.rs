@@ -57,7 +57,12 @@ fn a_list_that_is_renamed_beside_its_writer_has_each_element_once() {
     let is_done = AtomicBool::new(false);
     let pushed = std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
-            (0..).take_while(|_| !is_done.load(Relaxed)).map(|_| talk(&a, &"RPUSH inbox x\n".repeat(10))).count() * 10
+            let mut pushed = 0;
+            while !is_done.load(Relaxed) {
+                talk(&a, &"RPUSH inbox x\n".repeat(10));
+                pushed += 10;
+            }
+            pushed
         });
         for batch in 0..20 {
             eventually("the list exists", TIMEOUT, || {
