@@ -18,6 +18,7 @@ use tokio::sync::{Notify, oneshot};
 pub use self::contents::StoredData;
 use self::locking::Locked;
 pub(crate) use self::operations::{Copied, Mode, Retry, Step};
+#[cfg(feature = "runtime")]
 pub(crate) use self::reserving::Reservation;
 use self::saving::Saving;
 use self::time_of_day::DayOffset;
@@ -37,6 +38,7 @@ pub(super) mod gaps;
 pub(super) mod loading;
 mod locking;
 mod operations;
+#[cfg(feature = "runtime")]
 mod reserving;
 mod saving;
 mod time_of_day;
