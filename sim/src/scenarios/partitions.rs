@@ -151,15 +151,24 @@ impl Generator {
 
     /// One cut, and sometimes another one before the cluster has recovered.
     fn add_cuts(&mut self) {
-        self.add_cut();
+        let first = self.add_cut();
         self.add_wait_for_healing();
         self.steps.push(Step::Heal);
         if percent(&mut self.random, 15) {
+            self.note_returned(&first);
             self.add_wait(0, 4);
             self.add_cut();
             self.add_wait_for_healing();
             self.steps.push(Step::Heal);
         }
+    }
+
+    /// Under the majority rule, the side that has gone on has dropped the others as voters. They may not count again yet.
+    fn note_returned(&mut self, cut: &Cut) {
+        let stopped = cut.sides.iter().filter(|side| self.setup.mode == Mode::Majority && side.size != Size::Large);
+        self.newcomers.extend(stopped.flat_map(|side| &side.nodes));
+        self.newcomers.sort_unstable();
+        self.newcomers.dedup();
     }
 
     fn add_cut_without_conflicts(&mut self) {
