@@ -115,7 +115,9 @@ impl Partition {
     pub(super) fn side_of(&self, operation: &Operation) -> Option<usize> {
         let is_within = self.time.start < operation.time.start && operation.time.end < self.time.end;
         let side = self.cut.sides.iter().position(|side| side.nodes.contains(&operation.node));
-        side.filter(|_| is_within && self.cut.shape != Shape::Bridge)
+        // In a cut one way, the requests of the second side arrive, and only their answers do not.
+        let may_have_crossed = self.cut.shape == Shape::OneWay && side == Some(1) && !operation.is_done();
+        side.filter(|_| is_within && self.cut.shape != Shape::Bridge && !may_have_crossed)
     }
 }
 
