@@ -27,7 +27,7 @@ const KEY_OVERHEAD_BYTES: usize = 400;
 /// The keys of one run of a script.
 pub(super) struct Workspace<'a> {
     store: &'a Store,
-    /// Time stands still during a script.
+    /// All commands of a script see this same time.
     now: Instant,
     place: KeyHash,
     copies: replica::Replica<()>,
