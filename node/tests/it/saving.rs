@@ -166,6 +166,7 @@ fn a_node_whose_disk_fails_serves_on_and_says_so() {
     limited.args(["-c", "ulimit -f 256; exec \"$@\"", "sh"]);
     limited.arg(unlimited.get_program()).args(unlimited.get_args()).env_clear();
     let mut a = Node::start(limited, testbed.path.join("a.log")).expect("the node starts");
+    eventually("the node is ready", TIMEOUT, || (readiness(&a) == 200).then_some(()));
     assert_eq!(served(&a, "SET before 1"), "+OK");
     assert_eq!(a.put("large", &"x".repeat(500_000)), 204);
     let status = wait_for_problem(&a, "not_saved");
