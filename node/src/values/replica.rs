@@ -202,6 +202,8 @@ pub struct Replica<W> {
     absent_voters: Vec<NodeId>,
     /// The groups that have to be checked when gaps close.
     groups_with_guesses: BTreeSet<u16>,
+    /// The versions of the tombstones that guesses have replaced, by the number of their key, until all gaps have closed.
+    replaced_tombstones: BTreeMap<u64, u64>,
     wakeups: Wakeups<W>,
     merger: Option<Arc<dyn Merger>>,
     evictions: Evictions,
@@ -254,6 +256,7 @@ impl<W> Replica<W> {
             ring_changed_at: Instant::ORIGIN,
             absent_voters: Vec::new(),
             groups_with_guesses: BTreeSet::new(),
+            replaced_tombstones: BTreeMap::new(),
             wakeups: Wakeups::default(),
             merger: None,
             evictions: Evictions::default(),

@@ -164,6 +164,26 @@ fn what_a_lone_node_deletes_without_having_it_stays_deleted() {
 }
 
 #[test]
+fn a_list_that_one_side_deletes_and_another_begins_anew_does_not_return_from_a_third() {
+    test_kit::seeds([0]).run(async |sim| {
+        let nodes = sim.start(3, app).await;
+        run_on_all(&nodes[0], &["RPUSH", "KEY", "old", "older"]).await;
+        sim.partition(&[1], &[2]);
+        cut(&sim, &[0], &[1, 2]).await;
+        run_on_all(&nodes[1], &["DEL", "KEY"]).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let begun = run_on_all(&nodes[0], &["RPUSH", "KEY", "new"]).await;
+        assert!(begun.contains(&Reply::Integer(1)), "it has all lists");
+
+        // The guesses meet the tombstones before they meet the old lists.
+        sim.heal();
+        cut(&sim, &[0, 1], &[2]).await;
+        heal(&sim).await;
+        assert_eq!(run_on_all(&nodes[2], &["LLEN", "KEY"]).await, begun);
+    });
+}
+
+#[test]
 fn what_a_lone_node_sets_replaces_the_earlier_value() {
     test_kit::seeds([0]).run(async |sim| {
         let values = after_commands_at_a_lone_node(sim, &[&["SET", "KEY", "new"]], &["GET", "KEY"]).await;

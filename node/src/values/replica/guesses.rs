@@ -78,18 +78,42 @@ impl<W> Replica<W> {
 
     /// How an item compares with what this node has, if one is a guess and the other an earlier deletion. That is the only case in which the
     /// lower version wins.
-    pub(super) fn compare_guess_with_deletion(&self, now: Instant, item: &Item<'_>) -> Option<Merged> {
+    pub(super) fn compare_guess_with_deletion(&mut self, now: Instant, item: &Item<'_>) -> Option<Merged> {
         let brings_value = item.is_live() && !entity::is_removed(item.key.0, item.value.0);
         if brings_value && !is_guess(item.version) {
             return None;
         }
         let held = self.entries.find(KeyHash(item.place), item.key.0)?;
         let has_value = held.is_live(now) && !entity::is_removed(item.key.0, held.content().value());
-        match (has_value, brings_value) {
-            (true, false) => follows_deletion(held.version(), item.version).then_some(Merged::Older),
-            (false, true) => follows_deletion(item.version, held.version()).then_some(Merged::Newer),
-            _ => None,
+        let (merged, tombstone) = match (has_value, brings_value) {
+            (true, false) if follows_deletion(held.version(), item.version) => (Merged::Older, item.version),
+            (false, true) if follows_deletion(item.version, held.version()) => (Merged::Newer, held.version()),
+            _ => return None,
+        };
+        let latest = self.replaced_tombstones.entry(self.entries.key_number(item.key.0)).or_default();
+        *latest = tombstone.max(*latest);
+        Some(merged)
+    }
+
+    /// Makes a guess real if the item is a value that was deleted before the guess, and returns whether it did.
+    ///
+    /// The guess has replaced the tombstone, so the value would return from a third side of the partition. The new version lies just above
+    /// the tombstone: values that were written after the deletion still win.
+    pub(super) fn defend_guess(&mut self, now: Instant, item: &Item<'_>) -> bool {
+        if self.replaced_tombstones.is_empty() || is_guess(item.version) {
+            return false;
         }
+        let place = KeyHash(item.place);
+        let key = self.entries.key_number(item.key.0);
+        let Some(&tombstone) = self.replaced_tombstones.get(&key) else { return false };
+        let holds_guess = self.entries.find(place, item.key.0).is_some_and(|held| is_guess(held.version()));
+        if !holds_guess || item.version >= tombstone {
+            return false;
+        }
+        let group = self.group(place);
+        self.entries.raise_version(group.into(), key, tombstone + 1);
+        self.checks.add(now, group);
+        true
     }
 
     /// Makes those guesses of a group real whose gaps have closed. Until the barrier is passed, later versions of them may still arrive.
@@ -126,6 +150,9 @@ impl<W> Replica<W> {
 
     /// Looks at all guesses again, because gaps may have closed.
     pub(super) fn check_guesses(&mut self, now: Instant) {
+        if self.barrier.is_passed() && !self.gaps.has_losses() {
+            self.replaced_tombstones.clear();
+        }
         for group in std::mem::take(&mut self.groups_with_guesses) {
             self.checks.add(now, group);
         }

@@ -52,6 +52,9 @@ impl<W> Replica<W> {
             let theirs = Theirs { holder: source.holder, version: item.version };
             self.note_conflict(now, place, self.entries.key_number(key), theirs);
         }
+        if self.defend_guess(now, item) {
+            return Ok(Merged::Older);
+        }
         let merged = match self.compare_guess_with_deletion(now, item) {
             // Callers wait for copies of the deletion, and a lower version would not count for them.
             Some(Merged::Newer) if self.pending.get(self.entries.key_number(key)).is_some() => return Err(Full),
