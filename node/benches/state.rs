@@ -13,12 +13,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use figures::{Begun, Figures, median_ratio};
 use swimring::{
     CallRequest, Copies, Map, Method, Name, Outcome, Preset, Request, Store, StoreLimits, Swimring, certs, handler,
 };
 use tokio::runtime::Runtime;
-
-use figures::{Begun, Figures, median_ratio};
 
 #[path = "forward/connection.rs"]
 mod connection;

@@ -25,78 +25,60 @@
 
 // On docs.rs, each item says which feature it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
-#![cfg_attr(
-    not(feature = "runtime"),
-    allow(dead_code, reason = "parts of the lower layers serve only `server` and `redis`")
-)]
 
+#[cfg(feature = "library")]
+mod builder;
 #[doc(hidden)]
 pub mod compat;
 #[cfg(feature = "front")]
 pub mod front;
+#[cfg(feature = "library")]
+mod node;
 pub mod proto;
-mod redis;
-mod values;
-
-#[cfg(feature = "library")]
-mod api;
-#[cfg(feature = "library")]
-#[doc(hidden)]
-pub mod runtime;
 #[cfg(feature = "runtime")]
 pub mod server;
-#[cfg(feature = "library")]
-mod telemetry;
-#[cfg(feature = "test-kit")]
+#[cfg(feature = "library-test-kit")]
 pub mod test_kit;
-#[cfg(feature = "library")]
-mod transport;
 
 pub use swimring_forwarder as forwarder;
+pub use swimring_forwarder::{Limits, NotExecuted, Outcome, Unknown, Why};
 pub use swimring_membership as membership;
+pub use swimring_membership::{Event, Member, Name, NodeId, Preset, Settings};
+pub use swimring_proto::view::View;
+#[doc(hidden)]
+pub use swimring_redis::rdb;
 pub use swimring_ring as ring;
+#[cfg(feature = "library")]
+pub use {
+    self::builder::Builder,
+    self::node::Swimring,
+    swimring_proto::shutdown::Unfinished,
+    swimring_runtime::calls::CallResponse,
+    swimring_runtime::host::{
+        CALL_TIMEOUT, CALL_TIMEOUT_MAX, CALLS_AT_ONCE_MAX, CallRequest, Gathered, NameLost, NeverReady, OWNERS_MAX,
+        StartError, StreamRequest, is_seed,
+    },
+    swimring_runtime::losses::LostMember,
+    swimring_runtime::publisher::RingChange,
+    swimring_runtime::service::{Handler, Request, ServiceError, handler},
+    swimring_runtime::streaming::LongStream,
+    swimring_runtime::telemetry::journal::Journal,
+    swimring_runtime::telemetry::{metrics, trace},
+    swimring_runtime::transport::stream_limits::{DUPLEX_MAX, LANES, LONG_STREAMS_MAX},
+    swimring_runtime::transport::{certs, system},
+    swimring_runtime::{arcs, streaming, typed},
+    swimring_values::map::{
+        Copies, Encoding, KeyCursor, KeyPage, ListedKey, MAP_NAME_BYTES_MAX, Map, MapError, Method, Turn, Watch,
+    },
+    swimring_values::replica::entries::{Eviction, StoreLimits},
+    swimring_values::store::Store,
+};
 
 #[doc(hidden)]
 pub use self::compat::core;
-pub use self::proto::view::View;
+#[cfg(feature = "library")]
 #[doc(hidden)]
-pub use self::redis::rdb;
-#[cfg(feature = "library")]
-pub use self::{
-    api::builder::{Builder, StartError, is_seed},
-    api::fan_out::{CALLS_AT_ONCE_MAX, Gathered, OWNERS_MAX},
-    api::long_streams::StreamRequest,
-    api::node::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, CallRequest, NameLost, NeverReady, Swimring},
-    api::{arcs, typed},
-    proto::shutdown::Unfinished,
-    runtime::calls::CallResponse,
-    runtime::losses::LostMember,
-    runtime::publisher::RingChange,
-    runtime::service::{Handler, Request, ServiceError, handler},
-    runtime::streaming,
-    runtime::streaming::LongStream,
-    telemetry::journal::Journal,
-    telemetry::{metrics, trace},
-    transport::stream_limits::{DUPLEX_MAX, LANES, LONG_STREAMS_MAX},
-    transport::{certs, system},
-    values::map::{
-        Copies, Encoding, KeyCursor, KeyPage, ListedKey, MAP_NAME_BYTES_MAX, Map, MapError, Method, Turn, Watch,
-    },
-    values::replica::entries::{Eviction, StoreLimits},
-    values::store::Store,
-};
-pub use swimring_forwarder::{Limits, NotExecuted, Outcome, Unknown, Why};
-pub use swimring_membership::{Event, Member, Name, NodeId, Preset, Settings};
-
-/// The parts above calls that every node of this build has.
-#[cfg(feature = "library")]
-fn extensions() -> api::extension::Extensions {
-    api::extension::Extensions::new(vec![
-        Box::new(values::extension::Values::default()),
-        #[cfg(feature = "runtime")]
-        Box::new(redis::extension::Redis::default()),
-    ])
-}
+pub use self::compat::runtime;
 
 /// Compiles the examples in the README and the docs.
 #[cfg(all(doctest, feature = "runtime"))]

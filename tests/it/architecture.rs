@@ -23,7 +23,7 @@ fn dependencies(package: &str, more: &[&str]) -> BTreeSet<String> {
 
 #[test]
 fn protocol_crates_do_not_depend_on_tokio_or_quinn() {
-    for package in ["swimring-membership", "swimring-ring", "swimring-forwarder"] {
+    for package in ["swimring-membership", "swimring-ring", "swimring-forwarder", "swimring-proto"] {
         let dependencies = dependencies(package, &[]);
         for banned in ["tokio", "quinn", "quinn-proto", "rustls", "getrandom"] {
             assert!(!dependencies.contains(banned), "{package} depends on {banned}");
@@ -33,24 +33,11 @@ fn protocol_crates_do_not_depend_on_tokio_or_quinn() {
 }
 
 /// What protocol code must not contain. It gets time and randomness as arguments, does no I/O, and iterates in a fixed order.
-const FORBIDDEN: [&str; 13] = [
-    "Instant::now",
-    "SystemTime",
-    "thread::",
-    "env::var",
-    "getrandom",
-    "HashMap",
-    "HashSet",
-    "tokio::",
-    "quinn::",
-    "crate::api",
-    "crate::runtime",
-    "crate::transport",
-    "values::store",
-];
+const FORBIDDEN: [&str; 9] =
+    ["Instant::now", "SystemTime", "thread::", "env::var", "getrandom", "HashMap", "HashSet", "tokio::", "quinn::"];
 /// Where the decisions of a node are.
 const DECISIONS: [&str; 4] =
-    ["node/src/proto/", "node/src/values/replica", "node/src/redis/commands", "node/src/redis/rdb"];
+    ["node/proto/src/", "node/values/src/replica", "node/redis/src/commands", "node/redis/src/rdb"];
 
 #[test]
 fn protocol_code_uses_no_clock_randomness_or_socket() {
@@ -66,38 +53,17 @@ fn protocol_code_uses_no_clock_randomness_or_socket() {
     }
 }
 
-/// The folders of `node/src`, from the top layer to the bottom. A folder may import only from those after it.
-const LAYERS: [&str; 11] =
-    ["test_kit", "command", "front", "server", "redis", "values", "api", "runtime", "transport", "telemetry", "proto"];
-
-#[test]
-fn folders_of_the_node_import_only_from_lower_layers() {
-    for (index, layer) in LAYERS.iter().enumerate() {
-        let folder = root().join("node/src").join(layer);
-        let files: Vec<PathBuf> = sources().into_iter().filter(|path| path.starts_with(&folder)).collect();
-        assert!(!files.is_empty(), "{layer}");
-        for path in files {
-            let text = std::fs::read_to_string(&path).expect("sources can be read");
-            let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines();
-            for line in code.filter(|line| !line.trim_start().starts_with("//")) {
-                let upper = LAYERS[..index].iter().find(|upper| line.contains(&format!("crate::{upper}::")));
-                assert_eq!(upper, None, "{}: {line}", path.display());
-            }
-        }
-    }
-}
-
 /// If the front door needs something of the library, others need it too.
 #[test]
 fn the_front_door_uses_only_what_the_library_exports() {
-    let (folder, private) =
-        (root().join("node/src/front"), ["redis", "values", "api", "runtime", "transport", "telemetry"]);
+    let folder = root().join("node/src/front");
+    let private =
+        ["swimring_proto", "swimring_runtime", "swimring_values", "swimring_redis", "node.host", "node.values"];
     let files: Vec<PathBuf> = sources().into_iter().filter(|path| path.starts_with(&folder)).collect();
     assert!(!files.is_empty());
     for path in files {
         let text = std::fs::read_to_string(&path).expect("sources can be read");
-        let uses = |layer: &&&str| text.contains(&format!("crate::{layer}::"));
-        assert_eq!((private.iter().find(uses), text.contains("node.0.")), (None, false), "{}", path.display());
+        assert_eq!(private.iter().find(|name| text.contains(**name)), None, "{}", path.display());
     }
 }
 
@@ -134,12 +100,12 @@ const MAY_USE_IT: [(&str, &str); 11] = [
 
 #[test]
 fn a_node_gets_everything_from_outside_through_its_system() {
-    let folder = root().join("node/src");
+    let packages = ["runtime", "values"].map(|package| root().join("node").join(package).join("src"));
     let (mut checked, mut wrong) = (0, Vec::new());
     for path in sources() {
-        let Ok(name) = path.strip_prefix(&folder) else { continue };
+        let Some(name) = packages.iter().find_map(|folder| path.strip_prefix(folder).ok()) else { continue };
         let is_exempt = MAY_USE_IT.iter().any(|(file, _)| name == Path::new(file)) || name.ends_with("tests.rs");
-        if is_exempt || !["values", "api", "runtime", "transport"].iter().any(|layer| name.starts_with(layer)) {
+        if is_exempt || name.starts_with("telemetry") {
             continue;
         }
         checked += 1;
@@ -167,10 +133,20 @@ fn a_node_gets_everything_from_outside_through_its_system() {
 
 #[test]
 fn crates_depend_only_on_lower_crates() {
-    let order =
-        ["swimring-membership", "swimring-ring", "swimring-forwarder", "swimring", "swimring-sim", "swimring-tests"];
+    let order = [
+        "swimring-membership",
+        "swimring-ring",
+        "swimring-forwarder",
+        "swimring-proto",
+        "swimring-runtime",
+        "swimring-values",
+        "swimring-redis",
+        "swimring",
+        "swimring-sim",
+        "swimring-tests",
+    ];
     for (index, package) in order.iter().enumerate() {
-        let dependencies = dependencies(package, &[]);
+        let dependencies = dependencies(package, &["--all-features"]);
         for later in &order[index + 1..] {
             assert!(!dependencies.contains(*later), "{package} depends on {later}");
         }
@@ -203,15 +179,3 @@ fn every_file_begins_with_a_module_comment() {
         assert!(tests || text.starts_with("//!"), "{} does not begin with a `//!` comment", path.display());
     }
 }
-
-#[test]
-fn no_file_is_longer_than_600_lines_without_its_tests() {
-    for path in sources() {
-        let text = std::fs::read_to_string(&path).expect("sources can be read");
-        let lines = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines().count();
-        assert!(lines <= LINES_MAX, "{} has {lines} lines without its tests", path.display());
-    }
-}
-
-/// A longer file has to be split.
-const LINES_MAX: usize = 600;

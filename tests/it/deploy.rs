@@ -36,8 +36,9 @@ fn options(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn alerts_and_the_dashboard_use_existing_metrics() {
-    let source =
-        ["node/src/telemetry/metrics.rs", "node/src/front/counts.rs"].map(|file| read(&root().join(file))).concat();
+    let source = ["node/runtime/src/telemetry/metrics.rs", "node/src/front/counts.rs"]
+        .map(|file| read(&root().join(file)))
+        .concat();
     let exists = |metric: &str| source.contains(&format!("\"{metric}\""));
     for file in ["docs/deploy/alerts.yml", "docs/deploy/grafana.json"] {
         let text = read(&root().join(file));

@@ -17,10 +17,9 @@
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use figures::{Begun, Figures, median_ratio};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
-
-use figures::{Begun, Figures, median_ratio};
 
 mod connection;
 mod figures;

@@ -1,6 +1,7 @@
 //! What operators see of the door: its metrics, and its part in the node's report.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use metrics::{Counter, counter, describe_counter, describe_gauge, gauge};
 
@@ -80,17 +81,17 @@ impl Shared {
     pub(super) fn report(&self, question: &Question, report: &mut Report) {
         let [answered, refused, not_executed, unknown] =
             self.counts.outcomes.each_ref().map(|(_, count)| count.load(Relaxed));
-        let application = self.application.as_deref();
-        report.front = Some(FrontReport {
-            app: application.map(|application| application.health().reported_name().into()),
-            problem: application.and_then(|application| application.problem()),
-            running: application.map_or(0, |application| application.running()),
-            running_max: application.map(|application| application.running_max),
-            answered,
-            refused,
-            not_executed,
-            unknown,
-        });
+        let front = report.front.insert(FrontReport::default());
+        if let Some(application) = self.application.as_deref() {
+            front.app = Some(application.health().reported_name().into());
+            front.problem = application.problem();
+            front.running = application.running();
+            front.running_max = Some(application.running_max);
+        }
+        front.answered = answered;
+        front.refused = refused;
+        front.not_executed = not_executed;
+        front.unknown = unknown;
         if let Some((key, about)) = question.key.as_ref().zip(report.key.as_mut()) {
             about.front = self.explain(key);
         }

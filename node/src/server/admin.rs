@@ -18,6 +18,7 @@ use axum::serve::Listener;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Member, Phase, State as MemberState};
+use swimring_runtime::transport::certs::random;
 use tokio::net::{TcpListener, UnixListener};
 
 use super::cordon::{cordon_unless_last, has_successor};
@@ -26,8 +27,7 @@ use super::overview::Overviews;
 use super::readiness::{Departure, HealthReport};
 use super::web::{self, WebLimits};
 use super::{dashboard, http, transfer};
-use crate::api::node::Swimring;
-use crate::transport::certs::random;
+use crate::Swimring;
 
 /// The address of an admin endpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -266,7 +266,7 @@ impl Admin {
                         if is_allowed(&request, &token) {
                             return next.run(request).await;
                         }
-                        crate::telemetry::metrics::http_refused("token");
+                        swimring_runtime::telemetry::metrics::http_refused("token");
                         denied()
                     }
                 };
@@ -507,7 +507,7 @@ pub struct DataAnswer {
     pub stored: super::kv::StoredData,
     /// How it saves that. `None`: it does not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub saving: Option<crate::proto::report::SavingReport>,
+    pub saving: Option<swimring_proto::report::SavingReport>,
 }
 
 async fn data(State(admin): State<Admin>) -> Response {
@@ -518,7 +518,7 @@ async fn data(State(admin): State<Admin>) -> Response {
 }
 
 async fn resume(State(admin): State<Admin>) -> Response {
-    match admin.node.store().is_some_and(Store::resume) {
+    match admin.node.values.store().is_some_and(Store::resume) {
         true => StatusCode::NO_CONTENT.into_response(),
         false => (StatusCode::CONFLICT, "this node waits for no saved values\n").into_response(),
     }
@@ -532,7 +532,7 @@ async fn reset_majority(State(admin): State<Admin>) -> Response {
 }
 
 async fn give_up(State(admin): State<Admin>) -> Response {
-    match admin.node.give_up_gaps().await {
+    match admin.node.values.give_up_gaps().await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(silent) => {
             let text =

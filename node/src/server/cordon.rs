@@ -1,19 +1,14 @@
 //! Cordons a node for an operator, unless no other member could take its keys. [`Swimring::cordon`] does not check
 //! that.
 
-use std::sync::Arc;
-
 use swimring_membership::{Member, State};
-use tokio::sync::oneshot;
 
-use crate::api::node::Swimring;
-use crate::proto::view::View;
-use crate::runtime::gossip::ControlRequest;
+use crate::Swimring;
 
 /// Cordons `node`. Returns false if the node keeps its keys, because no member would own them and every call would
 /// fail.
 pub(crate) async fn cordon_unless_last(node: &Swimring) -> bool {
-    let view = newest_view(node).await;
+    let view = node.host.newest_view().await;
     if !view.member(view.me().node).is_some_and(Member::owns) {
         // This node has no keys that need a successor.
         node.cordon(true).await;
@@ -34,16 +29,7 @@ pub(crate) async fn cordon_unless_last(node: &Swimring) -> bool {
 /// Whether another live member takes keys. Uses everything that the node knows now, because another owner may have been
 /// cordoned a moment ago. Suspects do not count, because they may be dead.
 pub(crate) async fn has_successor(node: &Swimring) -> bool {
-    let view = newest_view(node).await;
+    let view = node.host.newest_view().await;
     let me = view.me().node;
     view.members().any(|member| member.record.id() != me && member.owns() && member.state == State::Alive)
-}
-
-/// A view with everything that the node knows now.
-async fn newest_view(node: &Swimring) -> Arc<View> {
-    let (done, published) = oneshot::channel();
-    node.ask(ControlRequest::Publish(done)).await;
-    // This fails only if the node has ended.
-    _ = published.await;
-    node.view()
 }

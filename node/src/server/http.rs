@@ -15,13 +15,13 @@ use percent_encoding::percent_decode_str;
 use swimring_forwarder::wire::{CONTEXT_BYTES_MAX, Refusal};
 use swimring_forwarder::{Outcome, Unsent, Why};
 use swimring_membership::NodeId;
+use swimring_runtime::calls::CallResponse;
+use swimring_runtime::telemetry::metrics;
+use swimring_values::store::Store;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::kv::{ABSENT, Command, FULL, MAY_BE_MISSING, MISROUTED, MOVED, SERVICE};
-use crate::api::node::{CallRequest, Swimring};
-use crate::runtime::calls::CallResponse;
-use crate::telemetry::metrics;
-use crate::values::store::Store;
+use crate::{CallRequest, Swimring};
 
 /// Most bytes of a value.
 pub const VALUE_BYTES_MAX: usize = 16 * 1_024 * 1_024 - 1_024;
@@ -78,7 +78,7 @@ async fn serve(State(service): State<Http>, request: Request) -> Response {
             return refusal_response(owner, (StatusCode::REQUEST_TIMEOUT, "the body took too long\n").into_response());
         }
     };
-    if service.node.store().is_some_and(Store::is_awaiting_nodes) {
+    if service.node.values.store().is_some_and(Store::is_awaiting_nodes) {
         let text = "nothing was done: the cluster waits for nodes with saved values\n";
         return refusal_response(
             None,

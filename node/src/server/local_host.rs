@@ -8,8 +8,7 @@ use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-
-use crate::telemetry::metrics;
+use swimring_runtime::telemetry::metrics;
 
 /// Refuses requests for the host names of web pages if `address`, where `router` is served, is a loopback address.
 pub fn guard(router: Router, address: SocketAddr) -> Router {

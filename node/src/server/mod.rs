@@ -6,16 +6,16 @@ mod cordon;
 pub mod dashboard;
 pub mod http;
 mod http_idle;
-pub mod kv;
 pub mod local_host;
 pub mod overview;
 pub mod readiness;
+pub mod redis;
 #[doc(hidden)]
 pub mod transfer;
 pub mod web;
 
-pub use crate::redis::clients as redis;
-pub use crate::telemetry::client_places;
+pub use swimring_runtime::telemetry::client_places;
 #[doc(hidden)]
-pub use crate::transport::client_tcp;
-pub use crate::transport::client_tls::{Acceptor, CertificateError, HandshakeError, ServerCertificate};
+pub use swimring_runtime::transport::client_tcp;
+pub use swimring_runtime::transport::client_tls::{Acceptor, CertificateError, HandshakeError, ServerCertificate};
+pub use swimring_values::kv;

@@ -13,18 +13,18 @@ use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use swimring_membership::{Name, NodeId};
+use swimring_proto::diagnosis::{Problem, Survey, ViewGroup, names};
+use swimring_proto::report::{Entry, KeyReport, Report};
+use swimring_proto::supplement::Supplements;
 use swimring_ring::{Arc as RingArc, Ring, RingMember};
+use swimring_runtime::host::timestamp;
+use swimring_runtime::losses::LostMember;
+use swimring_runtime::telemetry::journal::unix_ms;
 use tokio::sync::Mutex;
 
 use super::admin::{MemberLine, RingLines, member_lines, ring_lines};
 use super::http;
-use crate::api::node::Swimring;
-use crate::api::report::timestamp;
-use crate::proto::diagnosis::{Problem, Survey, ViewGroup, names};
-use crate::proto::report::{Entry, KeyReport, Report};
-use crate::proto::supplement::Supplements;
-use crate::runtime::losses::LostMember;
-use crate::telemetry::journal::unix_ms;
+use crate::Swimring;
 
 /// An answer is used again for this time, however many clients ask.
 const KEPT_FOR: Duration = Duration::from_secs(1);
@@ -114,7 +114,7 @@ impl Overviews {
             return Some(Arc::clone(overview));
         }
         let overview = Arc::new(self.ask().await);
-        if self.node.is_stopping() {
+        if self.node.host.is_stopping() {
             return None;
         }
         *kept = Some((Instant::now(), Arc::clone(&overview)));
@@ -123,7 +123,7 @@ impl Overviews {
 
     async fn ask(&self) -> Value {
         let node = &self.node;
-        let survey = node.survey(self.expected).await;
+        let survey = node.host.survey(self.expected).await;
         let problems = survey.problems();
         let Survey { situation, supplements } = survey;
         let (summary, restart_blockers) = (situation.summary(&problems), situation.restart_blockers());
@@ -226,7 +226,7 @@ async fn events(State(overviews): State<Overviews>, Query(After { after }): Quer
     let after = after.unwrap_or_else(|| unix_ms().saturating_sub(EVENTS_FOR.as_millis() as u64));
     let _turn = overviews.turn.lock().await;
     // Earlier ones show which of the new ones only repeat them.
-    let mut entries = overviews.node.entries(after.saturating_sub(NOTICED_WITHIN_MS)).await;
+    let mut entries = overviews.node.host.entries(after.saturating_sub(NOTICED_WITHIN_MS)).await;
     entries.sort_by_key(|(_, entry)| entry.at_ms);
     let next = entries.last().map_or(after, |(_, entry)| entry.at_ms.max(after));
     entries.retain(|(_, entry)| entry.is_problem || !HARMLESS.contains(&&*entry.event));
@@ -398,7 +398,7 @@ async fn explain(State(overviews): State<Overviews>, RawQuery(query): RawQuery) 
     let key = query.as_deref().and_then(super::admin::key_in).and_then(|key| String::from_utf8(key).ok());
     let Some(key) = key else { return http::bad_key() };
     let node = &overviews.node;
-    let said = node.ask_about_key(&key).await;
+    let said = node.host.ask_about_key(&key).await;
     let view = node.view();
     let hash = node.hash(key.as_bytes());
     let name = |id| view.member(id).map(|member| member.record.profile().name.to_string());
@@ -411,7 +411,7 @@ async fn explain(State(overviews): State<Overviews>, RawQuery(query): RawQuery) 
     let mut text = sentences(&said, (owner.as_deref(), next_owner.as_deref()), held.as_ref(), &copies);
     let routes: BTreeSet<&String> = said.iter().filter_map(|(_, held)| held.front.as_ref()).collect();
     text.splice(0..0, routes.into_iter().cloned());
-    let awaited = node.store().map(|store| store.awaited_members(Some(hash))).unwrap_or_default();
+    let awaited = node.values.store().map(|store| store.awaited_members(Some(hash))).unwrap_or_default();
     if !awaited.is_empty() {
         text.push(format!("it is in a gap: its value, if it had one, was only at some of {}", names(&awaited)));
     }

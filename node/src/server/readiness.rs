@@ -8,13 +8,13 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use serde::{Deserialize, Serialize};
 use swimring_membership::Phase;
+use swimring_runtime::losses::LostMember;
+use swimring_values::store::Store;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::admin::state_name;
-use crate::api::node::Swimring;
-use crate::runtime::losses::LostMember;
-use crate::values::store::Store;
+use crate::Swimring;
 
 /// Coordinates the shutdown of a node with the servers that use it.
 #[derive(Clone, Debug, Default)]
@@ -97,7 +97,7 @@ impl Health {
         missing.extend(counted.map(str::to_owned));
         // Not part of `/readyz`: the certificates of a whole cluster may expire at once, and existing connections keep
         // working.
-        if node.0.renewal.is_expired() {
+        if node.host.is_certificate_expired() {
             missing.push(
                 "the certificate has expired, and nobody connects to this node: run `swimring certs renew`".into(),
             );
@@ -134,13 +134,13 @@ fn problem(node: &Swimring, departure: &Departure) -> Option<&'static str> {
     let phase = view.member(view.me().node).map(|own| own.record.phase());
     match phase {
         _ if departure.begun.is_cancelled() => Some("this node leaves"),
-        _ if node.store().is_some_and(Store::is_awaiting_nodes) => {
+        _ if node.values.store().is_some_and(Store::is_awaiting_nodes) => {
             Some("the cluster waits for nodes with saved values")
         }
         _ if !node.has_majority() => Some("this node reaches no majority of its cluster"),
         // Only at first: later, a node stays ready while values move.
         _ if node.is_ready() => {
-            let is_complete = node.store().is_none_or(Store::was_complete);
+            let is_complete = node.values.store().is_none_or(Store::was_complete);
             (!is_complete).then_some("the values of this node's keys still arrive")
         }
         Some(Phase::Joining) if view.members().nth(1).is_some() => Some(

@@ -8,14 +8,14 @@ use axum::routing::post;
 use bytes::Bytes;
 use serde::Deserialize;
 use swimring_membership::codec;
+use swimring_redis::rdb::{OWN_VALUE_BYTES_MAX, Record};
+pub use swimring_redis::transfer::PATIENCE;
+pub use swimring_redis::transfer::export::{Page, Position};
+pub use swimring_redis::transfer::import::{BATCH_BYTES_MAX, Verdict};
+use swimring_redis::transfer::{export, import};
+use swimring_values::encode;
 
-use crate::api::node::Swimring;
-use crate::redis::rdb::{OWN_VALUE_BYTES_MAX, Record};
-pub use crate::redis::transfer::PATIENCE;
-pub use crate::redis::transfer::export::{Page, Position};
-pub use crate::redis::transfer::import::{BATCH_BYTES_MAX, Verdict};
-use crate::redis::transfer::{export, import};
-use crate::values::encode;
+use crate::Swimring;
 
 type Answer = Result<Bytes, (StatusCode, String)>;
 
@@ -34,13 +34,13 @@ pub(super) fn router(node: Swimring) -> Router {
 /// Takes a [`Position`], and returns the [`Page`] that begins there.
 async fn page(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Answer {
     let from: Position = codec::decode(&body).map_err(malformed)?;
-    Ok(encode(&export::page(&node, &from, options.allow_dead).await.map_err(unavailable)?))
+    Ok(encode(&export::page(&node.values, &from, options.allow_dead).await.map_err(unavailable)?))
 }
 
 /// Takes a list of records, and returns a [`Verdict`] for each.
 async fn batch(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Answer {
     let records: Vec<Record> = codec::decode_long(&body).map_err(malformed)?;
-    Ok(encode(&import::batch(&node, &records, options.replace).await.map_err(unavailable)?))
+    Ok(encode(&import::batch(&node.host, &records, options.replace).await.map_err(unavailable)?))
 }
 
 fn malformed(problem: codec::Malformed) -> (StatusCode, String) {

@@ -8,13 +8,13 @@ use axum::serve::Listener;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
+use swimring_runtime::telemetry::{client_places, metrics};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio_io_timeout::TimeoutStream;
 use tokio_util::sync::CancellationToken;
 
 use super::http_idle::Usage;
-use crate::telemetry::{client_places, metrics};
 
 /// Size of a connection's read buffer, and so the largest head of a request.
 const BUFFER_BYTES_MAX: usize = 64 * 1_024;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::transport::system::{SaveDirectory, StateDirectory};
+use swimring_runtime::transport::system::{SaveDirectory, StateDirectory};
 
 /// How the disk of a node fails when it saves values.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

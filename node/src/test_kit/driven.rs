@@ -12,14 +12,13 @@ use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
 use swimring_membership::{Name, Rng};
+use swimring_proto::diagnosis::Situation;
 use tokio::runtime::Runtime;
 
 use super::host::Clock;
 use super::network::Network;
 use super::system::SimulatedSystem;
-use crate::api::builder::{Builder, StartError};
-use crate::api::node::Swimring;
-use crate::proto::diagnosis::Situation;
+use crate::{Builder, StartError, Swimring};
 
 pub mod values;
 
@@ -139,7 +138,7 @@ impl Process {
 
 /// Asks all members how they are, as `swimring status` does.
 pub async fn survey(node: &Swimring, expected: usize) -> Situation {
-    node.survey(expected).await.situation
+    node.host.survey(expected).await.situation
 }
 
 fn record_panics() {

@@ -29,7 +29,6 @@ mod disk;
 #[doc(hidden)]
 pub mod driven;
 mod host;
-mod identities;
 mod network;
 mod router;
 mod runs;

@@ -7,15 +7,14 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use swimring_membership::{NodeId, Phase, Rng, State};
+use swimring_values::replica::Progress;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::disk::{Disk, DiskFault};
 use super::world::{App, Request, Shared, Slot};
-use crate::api::builder::{Builder, StartError};
-use crate::api::node::Swimring;
-use crate::values::replica::Progress;
+use crate::{Builder, StartError, Swimring};
 
 /// How long [`Sim::settled`] and [`Sim::eventually`] wait, in virtual time.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -342,7 +341,8 @@ impl Sim {
     /// If that takes more than ten minutes of virtual time.
     pub async fn settled(&self) {
         let (end, mut calm_since) = (self.elapsed() + PATIENCE, self.elapsed());
-        let is_copying = |number: &usize| self.node(*number).store().is_some_and(|store| store.progress().copying > 0);
+        let is_copying =
+            |number: &usize| self.node(*number).values.store().is_some_and(|store| store.progress().copying > 0);
         loop {
             if let Some(problem) = self.unsettled() {
                 assert!(self.elapsed() < end, "the nodes have not settled within {} s: {problem}", PATIENCE.as_secs());
@@ -434,7 +434,7 @@ fn unsettled(node: &Swimring, part: &BTreeSet<NodeId>) -> Option<String> {
     if !node.is_ready() && !is_cordoned() {
         return Some("is not ready".into());
     }
-    let progress = node.store().map(|store| store.progress()).unwrap_or_default();
+    let progress = node.values.store().map(|store| store.progress()).unwrap_or_default();
     (Progress { copying: 0, ..progress } != Progress::default())
         .then(|| format!("still moves or checks values: {progress:?}"))
 }

@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use swimring_membership::{Instant, Name, Rng};
+use swimring_runtime::transport::identity::{Identity, IdentityError};
+use swimring_runtime::transport::system::{Resolving, SaveDirectory, Socket, StateDirectory, System};
 
 use super::disk::Disk;
 use super::host::Clock;
-use super::identities::identity_of;
 use super::network::{Network, address_of};
-use crate::transport::identity::{Identity, IdentityError};
-use crate::transport::system::{Resolving, SaveDirectory, Socket, StateDirectory, System};
+use swimring_runtime::transport::simulated_identity::identity_of;
 
 /// What a node's clock shows when the simulation begins. It is never zero in production either.
 const CLOCK_BEGINS_AT: Duration = Duration::from_secs(1_000);

@@ -11,12 +11,11 @@ use tokio::sync::oneshot;
 
 use super::disk::Disk;
 use super::host::{Host, QUIET_STEP, STEP, Test, Tested};
-use super::identities::{cluster, name_of};
 use super::network::{Network, address_of};
 use super::system::SimulatedSystem;
 use super::trace::Trace;
-use crate::api::builder::{Builder, StartError};
-use crate::api::node::Swimring;
+use crate::{Builder, StartError, Swimring};
+use swimring_runtime::transport::simulated_identity::{cluster, name_of};
 
 /// The port on which each node listens for gossip. It listens for calls on the next one.
 const PORT: u16 = 7_946;

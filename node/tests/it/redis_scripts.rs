@@ -1,6 +1,7 @@
 //! Scripts at real nodes: which keys they may use, what a refusal leaves behind, and their turn on a busy key.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::harness::{Node, TIMEOUT, Testbed, eventually};
 use crate::redis::{start, talk};

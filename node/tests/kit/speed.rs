@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use swimring::test_kit;
-use swimring::{CallRequest, Outcome, Request, handler};
+use swimring::{CallRequest, Outcome, Request, handler, test_kit};
 
 use super::app;
 

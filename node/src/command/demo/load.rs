@@ -15,9 +15,8 @@ use hyper::{HeaderMap, Request, StatusCode};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use tokio::task::JoinHandle;
-
 use swimring::membership::Rng;
+use tokio::task::JoinHandle;
 
 /// The most workers.
 const WORKERS_MAX: u64 = 128;
@@ -380,8 +379,9 @@ fn check_answer(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hyper::header::{HeaderName, HeaderValue};
+
+    use super::*;
 
     /// The results of a worker's calls for one key.
     #[derive(Default)]

@@ -7,8 +7,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use swimring::server::admin::AdminAddress;
 use swimring::{Eviction, Name, is_seed};
-use tracing_subscriber::filter::LevelFilter;
-use tracing_subscriber::filter::{ParseError, Targets};
+use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
 
 use super::front::FrontArgs;
 use crate::command::environment::seeds_in;

@@ -1,16 +1,23 @@
 //! What checks need of a store beyond [`Map`](crate::Map): which node holds which version, and counters.
 
+#[cfg(feature = "runtime")]
 use std::time::Duration;
 
+#[cfg(feature = "runtime")]
 use swimring_membership::codec::{self, Slice};
+#[cfg(feature = "runtime")]
+use swimring_redis::commands::reply::Reply;
+#[cfg(feature = "runtime")]
+use swimring_redis::service::{Answers, Batch, SERVICE};
+#[cfg(feature = "runtime")]
+use swimring_runtime::typed::CallError;
+use swimring_values::replica::counter::{COUNTER, Counter, join};
+use swimring_values::replica::entries::Entry;
+use swimring_values::replica::{Access, Progress};
 
-use crate::api::node::{CallRequest, Swimring};
-use crate::api::typed::CallError;
-use crate::redis::commands::reply::Reply;
-use crate::redis::service::{Answers, Batch, SERVICE};
-use crate::values::replica::counter::{COUNTER, Counter, join};
-use crate::values::replica::entries::Entry;
-use crate::values::replica::{Access, Progress};
+#[cfg(feature = "runtime")]
+use crate::CallRequest;
+use crate::Swimring;
 
 /// A key of a map, or of a counter.
 #[derive(Clone, Debug)]
@@ -32,14 +39,14 @@ pub struct Held {
 impl Key {
     /// A key of a map.
     pub fn of_map(map: &str, name: String) -> Self {
-        let mut stored = crate::values::store::stored_key(map, name.as_bytes());
-        stored[0] |= crate::values::replica::entity::MARK;
+        let mut stored = swimring_values::store::stored_key(map, name.as_bytes());
+        stored[0] |= swimring_values::replica::entity::MARK;
         Self { stored, name }
     }
 
     /// The key of a counter of Redis clients.
     pub fn of_counter(name: String) -> Self {
-        Self { stored: crate::redis::commands::stored_key(0, name.as_bytes()), name }
+        Self { stored: swimring_redis::commands::stored_key(0, name.as_bytes()), name }
     }
 
     /// The key as callers write it.
@@ -49,7 +56,7 @@ impl Key {
 
     fn find<R>(&self, node: &Swimring, look: impl FnOnce(&Entry) -> R) -> Option<R> {
         let place = node.hash(self.name.as_bytes());
-        node.store()?.with(|store| store.entries().find(place, &self.stored).map(look))?
+        node.values.store()?.with(|store| store.entries().find(place, &self.stored).map(look))?
     }
 
     /// What a node holds under this key, as its owner or as a copy.
@@ -60,7 +67,7 @@ impl Key {
     /// Whether a node would run an operation on this key now.
     pub fn is_served_by(&self, node: &Swimring) -> bool {
         let place = node.hash(self.name.as_bytes());
-        node.store().and_then(|store| store.with(|store| store.access(place))) == Some(Access::Served)
+        node.values.store().and_then(|store| store.with(|store| store.access(place))) == Some(Access::Served)
     }
 
     /// What the counter comes to once these nodes have merged their values.
@@ -77,6 +84,7 @@ impl Key {
     ///
     /// # Errors
     /// If the call fails, or its answer is no number.
+    #[cfg(feature = "runtime")]
     pub async fn increment(&self, node: &Swimring, timeout: Duration) -> Result<i64, CallError> {
         let commands = vec![smallvec::smallvec![Slice(b"INCR"), Slice(self.name.as_bytes())]];
         let batch = Batch { database: 0, watched: Vec::new(), commands }.encode();
@@ -91,5 +99,5 @@ impl Key {
 
 /// Whether the store of a node says that no value moves or waits for a check.
 pub fn is_at_rest(node: &Swimring) -> bool {
-    node.store().is_none_or(|store| store.progress() == Progress::default())
+    node.values.store().is_none_or(|store| store.progress() == Progress::default())
 }

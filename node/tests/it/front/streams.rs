@@ -1,6 +1,7 @@
 //! WebSockets, event streams and large bodies, and how they end when their key moves or a node leaves.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use rustix::process::Signal;
 

@@ -1,7 +1,6 @@
 //! Many keys at once, and the smaller operations of maps.
 
-use swimring::KeyCursor;
-use swimring::test_kit;
+use swimring::{KeyCursor, test_kit};
 use tokio::time::sleep;
 
 use super::*;

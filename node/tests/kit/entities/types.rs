@@ -1,7 +1,6 @@
 //! Types that change between builds, and values of 0.1.1.
 
-use swimring::Encoding;
-use swimring::test_kit;
+use swimring::{Encoding, test_kit};
 use tokio::time::sleep;
 
 use super::*;

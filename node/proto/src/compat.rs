@@ -1,0 +1,52 @@
+//! The method names of earlier releases, kept so that existing programs compile.
+
+use swimring_membership::{Instant, NodeId};
+
+use crate::link::Link;
+use crate::peers::{ConnId, DialId, Peers};
+
+#[doc(hidden)]
+impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
+    pub fn keep_clock(&mut self, now: Instant) {
+        self.compare_clocks(now);
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.is_obsolete(false)
+    }
+
+    pub fn is_choked(&self) -> bool {
+        self.is_over_soft_limit()
+    }
+
+    pub fn is_deaf(&self) -> bool {
+        self.is_over_hard_limit()
+    }
+
+    pub fn open_count(&self) -> usize {
+        self.in_flight_count()
+    }
+
+    pub fn has_returns_on(&self, conn: ConnId) -> bool {
+        self.has_replies_on(conn)
+    }
+
+    pub fn returns_on(&self) -> Option<ConnId> {
+        self.connection_with_replies()
+    }
+}
+
+#[doc(hidden)]
+impl Peers {
+    pub fn keep_room(&mut self, now: Instant, in_use: impl IntoIterator<Item = ConnId>) {
+        self.close_unneeded(now, in_use);
+    }
+
+    pub fn make_way(&mut self, node: NodeId, dial: Option<DialId>, is_member: impl Fn(NodeId) -> bool) {
+        self.evict_for(node, dial, is_member);
+    }
+
+    pub fn is_anew(&self, dial: DialId) -> bool {
+        self.replaces_connection(dial)
+    }
+}

@@ -1,0 +1,141 @@
+//! What follows from whether members can dial each other: when this node owns keys, and which members it dials on
+//! request.
+
+use swimring_membership::{Delivery, Instant, Peer, Phase};
+
+use super::{Control, ControlEvent};
+use crate::hello::Class;
+use crate::peers::{Route, Target};
+use crate::reach::{ReachEvent, ReachMessage, Surroundings};
+
+impl Control {
+    /// Sets whether the application wants this node to own keys. The node owns keys once it has joined its cluster and
+    /// another member has dialled it successfully.
+    pub fn take_keys(&mut self, now: Instant, takes_keys: bool) {
+        self.takes_keys = takes_keys;
+        self.update_phase(now);
+        self.process_events(now);
+    }
+
+    /// Sets whether the driver still builds the ring in which this node owns keys. Meanwhile the node takes none from other
+    /// members, because their calls would wait for that ring.
+    pub fn set_lacks_ring(&mut self, now: Instant, lacks_ring: bool) {
+        self.lacks_ring = lacks_ring;
+        self.take_keys(now, self.takes_keys);
+    }
+
+    /// Sets whether the node still lacks what it needs to serve keys. It stays a joining member meanwhile.
+    pub fn withhold_keys(&mut self, now: Instant, withholds_keys: bool) {
+        self.withholds_keys = withholds_keys;
+        self.take_keys(now, self.takes_keys);
+    }
+
+    fn others_own_keys(&self) -> bool {
+        self.membership.roster().iter().any(|(id, member)| id != self.me && member.owns())
+    }
+
+    pub(super) fn update_phase(&mut self, now: Instant) {
+        let waits = self.lacks_ring && self.membership.record().phase() == Phase::Joining && self.others_own_keys();
+        let is_held_back = waits || self.withholds_keys || self.lacks_majority;
+        let phase = match self.membership.is_joined() && self.reach.may_own() && !is_held_back {
+            _ if !self.takes_keys => Phase::Draining,
+            true => Phase::Ready,
+            false => Phase::Joining,
+        };
+        self.membership.set_phase(now, phase);
+    }
+
+    pub(super) fn begin_reach(&mut self, now: Instant) {
+        if self.membership.record().phase() == Phase::Ready {
+            self.reach.trust();
+        } else {
+            self.reach.begin(now);
+        }
+    }
+
+    /// Asks members to dial this node when that is due. Returns whether anything changed.
+    pub(super) fn check_reach(&mut self, now: Instant) -> bool {
+        if self.reach.poll_timeout().is_none_or(|due| now < due) {
+            return false;
+        }
+        let roster = self.membership.roster();
+        let around = Surroundings { has_others: roster.present_count() > 1, is_owned: self.others_own_keys() };
+        let mut events = Vec::new();
+        let count = self.reach.handle_timeout(now, around, &mut events);
+        if count > 0 {
+            self.ask_to_be_dialled(now, count);
+        }
+        self.on_reach_events(now, events)
+    }
+
+    fn ask_to_be_dialled(&mut self, now: Instant, count: usize) {
+        let is_connected = |peer: &Peer| self.peers.connection(*peer).is_some();
+        let mut members: Vec<Peer> = self.membership.neighbours().filter(is_connected).collect();
+        self.rng.shuffle(&mut members);
+        members.truncate(count);
+        let round = self.reach.ask(now, members.iter().map(|peer| peer.id));
+        let calls = self.membership.record().profile().calls;
+        members.into_iter().for_each(|peer| self.send_reach_message(peer, ReachMessage::Ask { round, calls }));
+    }
+
+    /// Passes on what became known about this node. Returns whether there was anything.
+    fn on_reach_events(&mut self, now: Instant, events: Vec<ReachEvent>) -> bool {
+        let any = !events.is_empty();
+        self.events.extend(events.into_iter().map(ControlEvent::Reach));
+        if any {
+            self.update_phase(now);
+        }
+        any
+    }
+
+    fn send_reach_message(&mut self, peer: Peer, message: ReachMessage) {
+        if let Some(conn) = self.peers.connection(peer) {
+            self.ready.push_back((conn, Delivery::Stream, message.encode()));
+        }
+    }
+
+    pub(super) fn on_reach_message(&mut self, now: Instant, from: Peer, message: ReachMessage) {
+        match message {
+            ReachMessage::Ask { round, calls } => {
+                if self.reach.help(now, from, round) {
+                    self.send_reach_message(from, ReachMessage::Answer { round, ports: [None; 2] });
+                    let dial_for_calls = ReachEvent::DialForCalls { peer: from, address: calls };
+                    self.events.push_back(ControlEvent::Reach(dial_for_calls));
+                    if self.peers.dial_anew(now, Target::Peer(from, from.address)) == Route::Unreachable {
+                        self.on_dial_ended(from, Class::Gossip, false);
+                    }
+                }
+            }
+            ReachMessage::Answer { round, ports } => {
+                let mut events = Vec::new();
+                self.reach.handle_answer(now, from.id, round, ports, &mut events);
+                self.on_reach_events(now, events);
+            }
+            ReachMessage::DialMe => {
+                self.reach.complain(now);
+                if let Some(member) = self.membership.roster().present(from.id) {
+                    let address = member.record.profile().calls;
+                    self.reach.dial_back(from);
+                    self.events.push_back(ControlEvent::Reach(ReachEvent::DialForCalls { peer: from, address }));
+                }
+            }
+        }
+    }
+
+    /// A dial of `peer` for calls has ended. If it failed, asks the member to dial this node instead.
+    pub fn handle_calls_dial(&mut self, now: Instant, peer: Peer, reached: bool) {
+        let was_dialled_back = self.reach.was_dialled_back(peer);
+        self.on_dial_ended(peer, Class::Calls, reached);
+        if !reached && !was_dialled_back && self.membership.roster().present(peer.id).is_some() {
+            self.send_reach_message(peer, ReachMessage::DialMe);
+        }
+        self.process_events(now);
+    }
+
+    /// A dial of `peer` has ended. If the member had asked for it, tells it the result.
+    pub(super) fn on_dial_ended(&mut self, peer: Peer, class: Class, reached: bool) {
+        if let Some(answer) = self.reach.handle_dial(peer, class, reached) {
+            self.send_reach_message(peer, answer);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Connects the majority rule to membership and to the gossip connections. A node without a majority takes no keys.
+
+use swimring_membership::{Delivery, Formats, Instant, Member, Membership, NodeId, Peer, State};
+
+use super::{Control, WAITING_PER_DIAL_MAX};
+use crate::majority::{Electorate, Majority, Message};
+use crate::peers::{Route, Target};
+
+/// Longer messages have lists of voters, and travel on a stream. Membership allows no lower limit for datagrams.
+const DATAGRAM_BYTES_MAX: usize = 512;
+
+fn can_vote(member: &Member) -> bool {
+    member.record.formats().contains(Formats::MAJORITY)
+}
+
+impl Electorate for Membership {
+    fn candidates(&self) -> impl Iterator<Item = NodeId> {
+        self.roster().iter().map(|(node, _)| node).filter(|node| self.is_candidate(*node))
+    }
+
+    fn is_candidate(&self, node: NodeId) -> bool {
+        node != self.id() && self.roster().present(node).is_some_and(can_vote)
+    }
+
+    fn has_weight(&self, node: NodeId) -> bool {
+        self.member(node).is_some_and(|member| member.record.profile().weight > 0)
+    }
+
+    fn has_earlier_release(&self) -> bool {
+        self.roster().iter().any(|(_, member)| member.state.is_present() && !can_vote(member))
+    }
+
+    fn is_joined(&self) -> bool {
+        Self::is_joined(self)
+    }
+
+    fn is_mesh(&self) -> bool {
+        Self::is_mesh(self)
+    }
+
+    fn digest(&self) -> u32 {
+        self.roster().digest() as u32
+    }
+}
+
+impl Control {
+    #[doc(hidden)]
+    pub fn majority(&self) -> &Majority {
+        &self.majority
+    }
+
+    /// Runs a command on the majority rule, then carries out what follows from it.
+    #[doc(hidden)]
+    pub fn command_majority<R>(&mut self, now: Instant, run: impl FnOnce(&mut Majority) -> R) -> R {
+        let result = run(&mut self.majority);
+        self.process_events(now);
+        result
+    }
+
+    /// See [`Majority::obey`].
+    #[doc(hidden)]
+    pub fn obey_majority(&mut self, now: Instant, expected: usize) {
+        self.membership.enforce_suspicion_floor();
+        self.command_majority(now, |majority| majority.obey(expected));
+    }
+
+    /// See [`Majority::reset`].
+    #[doc(hidden)]
+    pub fn reset_majority(&mut self, now: Instant) -> bool {
+        let is_reset = self.majority.reset(now, &self.membership);
+        self.process_events(now);
+        is_reset
+    }
+
+    /// See [`Majority::may_leave`].
+    #[doc(hidden)]
+    pub fn may_leave(&self, now: Instant) -> bool {
+        self.majority.may_leave(now, &self.membership)
+    }
+
+    pub(super) fn on_majority_message(&mut self, now: Instant, from: Peer, message: Message) {
+        // A suspect gets no new lease, so its last one is over before it is removed.
+        if self.membership.member(from.id).is_some_and(|member| member.state == State::Alive) {
+            self.majority.handle_message(now, &self.membership, from.id, message);
+        }
+    }
+
+    /// Sends the messages of the rule, and takes or gives up keys as the lease comes and goes.
+    pub(super) fn follow_majority(&mut self, now: Instant) {
+        while let Some((node, message)) = self.majority.poll_transmit() {
+            if let Some(peer) = self.membership.roster().present(node).map(|member| member.record.peer()) {
+                self.send_majority_message(now, peer, message.encode());
+            }
+        }
+        let lacks_majority = self.majority.lease_until().is_some_and(|until| until <= now);
+        if std::mem::replace(&mut self.lacks_majority, lacks_majority) != lacks_majority {
+            self.update_phase(now);
+        }
+    }
+
+    fn send_majority_message(&mut self, now: Instant, peer: Peer, bytes: Vec<u8>) {
+        let delivery = if bytes.len() <= DATAGRAM_BYTES_MAX { Delivery::Datagram } else { Delivery::Stream };
+        let target = Target::Peer(peer, peer.address);
+        match self.peers.route(now, target) {
+            Route::Connected(conn) => {
+                self.peers.note_use(now, conn);
+                self.ready.push_back((conn, delivery, bytes));
+            }
+            Route::Dialling => {
+                let waiting = self.waiting.entry(target).or_default();
+                // Polls are repeated, so they leave room for the messages of membership.
+                if waiting.len() < WAITING_PER_DIAL_MAX / 4 {
+                    waiting.push((delivery, bytes));
+                }
+            }
+            Route::Unreachable | Route::Refused => {}
+        }
+    }
+}

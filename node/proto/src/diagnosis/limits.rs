@@ -1,0 +1,48 @@
+//! Limits of connections, streams and requests that are nearly reached.
+
+use super::{NEARLY_FULL, Problem, Severity, Situation, problem};
+use crate::report::{ConnectionCounts, FILES, LONG_STREAMS};
+
+/// From this part on, an application is nearly full. It refuses WebSockets from seven eighths on.
+const APPLICATION_NEARLY_FULL: f64 = 0.75;
+const RAISE_FILES: &str = "raise its limit of open files: LimitNOFILE in systemd, or ulimit -n";
+
+impl Situation {
+    pub(super) fn connections(&self) -> Vec<Problem> {
+        let all = self.reports().flat_map(|(name, report)| report.connections.iter().map(move |counts| (name, counts)));
+        let full = all.filter(|(_, counts)| counts.open as f64 >= counts.max as f64 * NEARLY_FULL);
+        let found = full.map(|(name, ConnectionCounts { clients, open, max })| {
+            let (text, advice) = match clients.as_str() {
+                FILES if open < max => (format!("{name} runs out of files: {open} of {max} are open"), RAISE_FILES),
+                FILES => {
+                    (format!("{name} accepts no more connections: it may not open more than {max} files"), RAISE_FILES)
+                }
+                LONG_STREAMS => (
+                    format!("{name} runs out of long streams between nodes: {open} of {max} are in use"),
+                    "spread clients and keys over more members",
+                ),
+                _ => (
+                    format!("{name} runs out of connections for {clients} clients: {open} of {max} are in use"),
+                    "let clients share connections in pools and close idle ones, and spread them over all members",
+                ),
+            };
+            problem(Severity::Warning, "connections", [name], text, advice)
+        });
+        found.collect()
+    }
+
+    pub(super) fn full_applications(&self) -> Vec<Problem> {
+        let found = self.reports().filter_map(|(name, report)| {
+            let front = report.front.as_ref()?;
+            let (running, max) = (front.running, front.running_max?);
+            let is_nearly_full = running as f64 >= max as f64 * APPLICATION_NEARLY_FULL;
+            is_nearly_full.then(|| {
+                let text = format!(
+                    "the application at {name} is nearly full: it has {running} requests and WebSockets, and --app-max-requests is {max}"
+                );
+                problem(Severity::Warning, "app_full", [name], text, "raise --app-max-requests, or add instances")
+            })
+        });
+        found.collect()
+    }
+}

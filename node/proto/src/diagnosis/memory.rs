@@ -1,0 +1,43 @@
+//! Members whose stores can outgrow the memory that their cgroups allow.
+
+use super::{Problem, Severity, Survey, names, problem};
+use crate::supplement::Memory;
+
+impl Survey {
+    /// One problem for all such members, because they usually have the same settings.
+    pub(super) fn short_memory(&self) -> Option<Problem> {
+        let all = self.supplements.iter().filter_map(|(name, supplement)| Some((name, supplement.memory?)));
+        let short: Vec<(&String, Memory)> = all.filter(|(_, memory)| memory.peak_bytes > memory.limit_bytes).collect();
+        let (first, memory) = short.first()?;
+        let members: Vec<&String> = short.iter().map(|(name, _)| *name).collect();
+        let text = format!(
+            "{} may run out of memory: {first} can take {} MiB, and its cgroup allows {} MiB",
+            names(&members),
+            memory.peak_bytes.div_ceil(1 << 20),
+            memory.limit_bytes >> 20,
+        );
+        let advice = "lower --max-memory and --max-entries, or raise the memory limit of the container or unit, and restart the node";
+        Some(problem(Severity::Warning, "memory_limit", &members, text, advice))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::situation;
+    use super::*;
+    use crate::supplement::Supplement;
+
+    #[test]
+    fn only_a_member_that_can_outgrow_its_limit_is_named() {
+        let taking = |peak_bytes| Supplement {
+            memory: Some(Memory { limit_bytes: 1 << 30, peak_bytes }),
+            ..Supplement::default()
+        };
+        let supplements =
+            [("a".into(), taking(1 << 30)), ("b".into(), taking(2 << 30)), ("c".into(), Supplement::default())];
+        let problems = Survey { situation: situation(), supplements: supplements.into() }.problems();
+        let [warning] = &*problems else { panic!("{problems:?}") };
+        assert_eq!(warning.kind, "memory_limit");
+        assert_eq!(warning.members, ["b"]);
+    }
+}

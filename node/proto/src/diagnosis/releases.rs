@@ -1,0 +1,88 @@
+//! Which release each member runs, and whether the cluster is mixed.
+
+use std::collections::BTreeMap;
+
+use swimring_membership::{Formats, Phase};
+
+use super::{MemberSeen, Problem, Severity, Survey, names, problem};
+
+/// What 0.1.1 and 0.1.2 report as their release.
+const UNNUMBERED: &str = "0.1.0";
+
+/// The release of a member whose supplement is missing. `None` if its answer does not show it.
+pub(super) fn infer(member: &MemberSeen, formats: Formats) -> Option<&str> {
+    let has_formats = formats != Formats::default();
+    match &member.report {
+        // A member of an earlier release has passed the report on, and dropped the supplement.
+        Some(report) if report.release != UNNUMBERED => Some(&report.release),
+        Some(_) if has_formats => Some("0.1.2"),
+        Some(_) => Some("0.1.1"),
+        None if has_formats => None,
+        // 0.1.0 refuses to report. So does 0.1.1 while it leaves.
+        None if member.answered && member.phase != Phase::Draining => Some("0.1.0"),
+        None => Some("<0.1.2"),
+    }
+}
+
+impl Survey {
+    pub(super) fn mixed_releases(&self) -> Option<Problem> {
+        let mut members_by_release: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (name, supplement) in &self.supplements {
+            if let Some(release) = &supplement.release {
+                members_by_release.entry(release).or_default().push(name);
+            }
+        }
+        if members_by_release.len() < 2 {
+            return None;
+        }
+        let groups = members_by_release.iter().map(|(release, members)| format!("{release} on {}", names(members)));
+        let text = format!("members run different releases: {}", groups.collect::<Vec<_>>().join("; "));
+        Some(problem(Severity::Note, "releases", [""; 0], text, "finish the upgrade"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{member, situation};
+    use super::*;
+    use crate::report::Report;
+    use crate::supplement::{Supplement, Supplements};
+
+    fn reporting(release: &str) -> MemberSeen {
+        MemberSeen { report: Some(Report { release: release.into(), ..Report::default() }), ..member("a") }
+    }
+
+    #[test]
+    fn the_three_releases_that_call_themselves_0_1_0_are_told_apart() {
+        let refusing = MemberSeen { report: None, ..member("a") };
+        assert_eq!(infer(&refusing, Formats::default()), Some("0.1.0"));
+        assert_eq!(infer(&reporting("0.1.0"), Formats::default()), Some("0.1.1"));
+        assert_eq!(infer(&reporting("0.1.0"), Formats::COLLECTIONS), Some("0.1.2"));
+        assert_eq!(infer(&reporting("0.1.3"), Formats::COLLECTIONS), Some("0.1.3"));
+    }
+
+    #[test]
+    fn a_member_that_is_silent_overloaded_or_leaving_shows_only_what_its_formats_prove() {
+        let refusing = MemberSeen { report: None, ..member("a") };
+        assert_eq!(infer(&refusing, Formats::OWN), None);
+        assert_eq!(infer(&MemberSeen { answered: false, ..refusing.clone() }, Formats::default()), Some("<0.1.2"));
+        assert_eq!(infer(&MemberSeen { phase: Phase::Draining, ..refusing }, Formats::default()), Some("<0.1.2"));
+    }
+
+    fn survey(releases: [Option<&str>; 3]) -> Survey {
+        let supplements =
+            releases.map(|release| Supplement { release: release.map(Into::into), ..Supplement::default() });
+        let supplements: Supplements = ["a", "b", "c"].map(String::from).into_iter().zip(supplements).collect();
+        Survey { situation: situation(), supplements }
+    }
+
+    #[test]
+    fn a_mixed_cluster_is_noted_and_is_no_fault() {
+        let mixed = survey([Some("0.1.3"), Some("0.1.1"), Some("0.1.3")]);
+        let [note] = &*mixed.problems() else { panic!("{:?}", mixed.problems()) };
+        assert_eq!((note.severity, &*note.kind), (Severity::Note, "releases"));
+        assert!(note.text.ends_with("0.1.1 on b; 0.1.3 on a and c"), "{}", note.text);
+
+        assert_eq!(survey([Some("0.1.3"), None, Some("0.1.3")]).problems(), []);
+    }
+}

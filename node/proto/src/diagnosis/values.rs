@@ -1,0 +1,151 @@
+//! What is wrong with the values of a cluster: those that died with members, copies that are missing, disks, and full stores.
+
+use super::{DEATH_IS_NEWS_S, NEARLY_FULL, Problem, Severity, Situation, duration, names, problem};
+use crate::report::{DataCounts, Report, SavingReport, Toll};
+
+/// A disk that has not taken a change after so many seconds is slow.
+const SLOW_DISK_S: u64 = 2;
+
+impl Situation {
+    pub(super) fn data(&self) -> impl Iterator<Item = &DataCounts> {
+        self.reports().filter_map(|(_, report)| report.data.as_ref())
+    }
+
+    /// Whether all members have answered, and no value moves or lacks copies.
+    pub fn has_all_copies(&self) -> bool {
+        let is_whole = |data: &DataCounts| data.pending() == 0 && data.missing_copies == 0;
+        self.members.iter().all(|member| member.answered) && self.data().all(is_whole)
+    }
+
+    /// What the last deaths have cost. `None` if no member knows of one, or if there are no values. Of several, one knows best that all
+    /// copies existed again before the next death.
+    fn toll(&self) -> Option<&Toll> {
+        let tolls = self.data().filter_map(|data| data.toll.as_ref()).filter(|toll| toll.for_s < DEATH_IS_NEWS_S);
+        tolls.min_by_key(|toll| toll.loses_values).filter(|_| self.data().any(|data| data.entries > 0))
+    }
+
+    /// Continues the sentence about a death: whether values are lost, and how many copies are missing.
+    pub(super) fn cost_of_deaths(&self) -> String {
+        let Some(toll) = self.toll() else { return String::new() };
+        let missing = self.data().map(|data| data.missing_copies).sum::<usize>();
+        let copies = match missing {
+            _ if self.members.len() == 1 => "no other member has copies of the rest".into(),
+            0 if self.data().any(|data| data.pending() > 0) => "the copies are being checked".into(),
+            0 => "every value has its copies".into(),
+            1 => "1 copy is still missing".into(),
+            _ => format!("{missing} copies are still missing"),
+        };
+        match toll {
+            Toll { loses_values: false, .. } => format!("; no value was lost, and {copies}"),
+            Toll { dead: 1, .. } => format!("; values that only it had are lost if it has crashed, and {copies}"),
+            Toll { dead, .. } => {
+                format!("; values that only the {dead} dead members had are lost if these have crashed, and {copies}")
+            }
+        }
+    }
+
+    /// Values that are lost although the cluster is complete again. Otherwise, the death is the problem, and says what it has cost.
+    pub(super) fn lost_values(&self) -> Vec<Problem> {
+        let is_over = !self.dead.iter().any(|death| self.is_news(death));
+        let Some(toll) = self.toll().filter(|toll| toll.loses_values && is_over) else { return Vec::new() };
+        let ago = duration(toll.for_s);
+        let text = match toll.dead {
+            1 => format!("a member died {ago} ago, and the values that only it had are lost"),
+            dead => format!("{dead} members died at once {ago} ago, and the values that only they had are lost"),
+        };
+        let advice =
+            "store them again if you can; --copies 2, and a --zone for each machine or rack, make this less likely";
+        vec![problem(Severity::Warning, "values_lost", [""; 0], text, advice)]
+    }
+
+    fn saving(&self) -> impl Iterator<Item = (&str, &SavingReport)> {
+        self.reports().filter_map(|(name, report)| Some((name, report.data.as_ref()?.saving.as_ref()?)))
+    }
+
+    /// A cluster that starts from saved values, and lacks some.
+    pub(super) fn awaited_nodes(&self) -> Vec<Problem> {
+        let Some((_, waiting)) =
+            self.saving().find(|(_, saving)| !saving.awaited.is_empty() || saving.awaited_members > 0)
+        else {
+            return Vec::new();
+        };
+        let (text, advice) = match &*waiting.awaited {
+            [] => (
+                format!(
+                    "no values are served yet: no node has saved values, and --expect asks for {} more",
+                    waiting.awaited_members
+                ),
+                "start the other nodes, or begin without them with `swimring data resume`",
+            ),
+            nodes => (
+                format!("no values are served yet: the cluster waits for the saved values of {}", names(nodes)),
+                "start these nodes on their volumes: if they run already, their directories are empty or old. Or copy their files into the \
+                 --save directory of another node, and restart that. To go on without them, run `swimring data resume`; values that \
+                 only they have are missing then",
+            ),
+        };
+        vec![problem(Severity::Error, "awaiting_nodes", &waiting.awaited, text, advice)]
+    }
+
+    /// Disks that fail or are slow, files that were damaged, and nodes that save nothing while others do.
+    pub(super) fn unsaved_values(&self) -> Vec<Problem> {
+        let mut found = Vec::new();
+        for (name, saving) in self.saving() {
+            let behind = duration(saving.unsaved_for_s);
+            if let Some(why) = &saving.problem {
+                let text = format!("{name} has not saved its values for {behind}, and serves them from memory ({why})");
+                let advice = "free space, or repair the disk or its rights; the node tries again by itself. Until then, do not stop all nodes";
+                found.push(problem(Severity::Error, "not_saved", [name], text, advice));
+            } else if saving.unsaved_for_s >= SLOW_DISK_S {
+                let text = format!("the disk of {name} is slow: changes have waited {behind} for it");
+                found.push(problem(
+                    Severity::Warning,
+                    "slow_disk",
+                    [name],
+                    text,
+                    "give it a faster disk; a power cut now loses more than a second",
+                ));
+            }
+            if saving.damaged_bytes > 0 {
+                let text = format!(
+                    "{} bytes of the saved values of {name} were damaged when it started",
+                    saving.damaged_bytes
+                );
+                found.push(problem(
+                    Severity::Note,
+                    "damaged_files",
+                    [name],
+                    text,
+                    "check its disk; the copies at other nodes replace what was lost",
+                ));
+            }
+        }
+        let is_unsaved = |(_, report): &(&str, &Report)| {
+            report.data.as_ref().is_some_and(|data| data.saving.is_none() && data.entries > 0)
+        };
+        let unsaved: Vec<&str> = self.reports().filter(is_unsaved).map(|(name, _)| name).collect();
+        if !unsaved.is_empty() && self.saving().next().is_some() {
+            let text = format!("some nodes save their values, but not {}", names(&unsaved));
+            found.push(problem(
+                Severity::Warning,
+                "saved_in_part",
+                &unsaved,
+                text,
+                "give --save to all nodes, or a stop of all may lose values",
+            ));
+        }
+        found
+    }
+
+    pub(super) fn full_stores(&self) -> Vec<Problem> {
+        let found = self.reports().filter_map(|(name, report)| {
+            let data = report.data.as_ref().filter(|data| !data.evicts)?;
+            let part = |held: usize, most: usize| if most == 0 { 0.0 } else { held as f64 / most as f64 };
+            let full = part(data.entries, data.entries_max).max(part(data.bytes, data.bytes_max));
+            let text = format!("the store of {name} is {:.0} % full", full * 100.0);
+            let advice = "add members, or raise --max-entries and --max-memory; a full store refuses new values";
+            (full >= NEARLY_FULL).then(|| problem(Severity::Warning, "store_full", [name], text, advice))
+        });
+        found.collect()
+    }
+}

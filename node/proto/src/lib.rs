@@ -1,0 +1,46 @@
+//! The decisions of one node, as values without sockets, clocks or tasks.
+//!
+//! The runtime and the simulator drive the same types; the docs call either of them the driver. [`control::Control`] is
+//! the control plane: membership over its connections. [`view::View`] is what the node publishes, and
+//! [`publishing::Publishing`] decides when. [`arcs::Arcs`] tells the holder of state which arcs it won and lost.
+//! [`peers::Peers`] manages the connections of one class. [`link::Link`] manages the attempts between two processes, with
+//! a [`backlog::Backlog`] of answers and a circuit breaker.
+//!
+//! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
+
+pub mod arcs;
+pub mod backlog;
+pub mod breaker;
+mod compat;
+pub mod control;
+#[doc(hidden)]
+pub mod detours;
+#[doc(hidden)]
+pub mod diagnosis;
+#[doc(hidden)]
+pub mod footprint;
+pub mod hello;
+#[doc(hidden)]
+pub mod inbound_call;
+pub mod link;
+#[doc(hidden)]
+pub mod losses;
+#[doc(hidden)]
+pub mod majority;
+pub mod outbound_call;
+pub mod peers;
+pub mod publishing;
+#[doc(hidden)]
+pub mod reach;
+#[doc(hidden)]
+pub mod report;
+#[doc(hidden)]
+pub mod shutdown;
+#[doc(hidden)]
+pub mod supplement;
+#[doc(hidden)]
+pub mod survey;
+#[doc(hidden)]
+pub mod timebase;
+pub mod transient_owners;
+pub mod view;

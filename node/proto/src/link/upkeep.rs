@@ -1,0 +1,50 @@
+//! The regular upkeep of a link, with or without calls on it.
+
+use std::time::Duration;
+
+use swimring_membership::Instant;
+
+use super::{Link, SILENT_AFTER};
+use crate::peers::ConnId;
+
+/// How often the driver calls [`Link::upkeep`].
+pub const UPKEEP_EVERY: Duration = Duration::from_secs(10);
+
+impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
+    /// Compares the clocks if that is due. Returns the connections that must stay open, because they were used lately or
+    /// something is in flight on them. `runs` says whether a call of the other process runs here.
+    pub fn upkeep(&mut self, now: Instant, runs: bool) -> Vec<ConnId> {
+        let in_use = self.in_use(now, runs).collect();
+        self.compare_clocks(now);
+        in_use
+    }
+
+    /// The connections that [`upkeep`](Self::upkeep) returns.
+    pub fn in_use(&self, now: Instant, runs: bool) -> impl Iterator<Item = ConnId> {
+        let is_busy = runs || self.in_flight_count() > 0;
+        let is_used = move |conn: &&super::Connection<B>| {
+            is_busy || !conn.backlog.is_empty() || !conn.is_quiet(now, SILENT_AFTER)
+        };
+        self.conns.iter().filter(is_used).map(|conn| conn.id).chain(self.leaving.iter().copied())
+    }
+
+    /// Whether the link can be dropped: the other process will not come back, and nothing is in flight.
+    pub fn is_obsolete(&self, may_return: bool) -> bool {
+        !may_return && !self.is_connected() && self.in_flight_count() == 0
+    }
+
+    /// Clocks drift, so they are compared again once calls have relied on the last comparison. A request for the clock
+    /// that was never answered is repeated. A connection is also asked if nothing was heard on it since this process
+    /// replied.
+    pub(crate) fn compare_clocks(&mut self, now: Instant) {
+        // It is enough to compare the clocks over one connection.
+        let mut is_due = std::mem::take(&mut self.called_since_compared);
+        for conn in &mut self.conns {
+            if std::mem::take(&mut is_due) || conn.is_holding_calls() || conn.may_have_lost_replies(now) {
+                conn.ask_clock(now);
+                conn.expect_answer(now);
+                self.earliest = self.earliest.into_iter().chain(conn.due(true)).min();
+            }
+        }
+    }
+}

@@ -1,0 +1,442 @@
+//! The majority rule: a node serves only while it has a lease, which says that a majority of the voters was reachable a moment ago.
+//!
+//! A node whose lease is getting old *polls* all members. Once a quorum has answered, it *grants* each of them the rest of its new lease. So
+//! one poll serves the whole cluster, and no leader is needed. After a cut, no node of the small side gets a lease that begins later than
+//! the cut. The list of [`voters`] changes by [`paxos`].
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::{Instant, NodeId, Rng};
+
+pub(crate) use self::message::Message;
+use self::message::{Kind, Status};
+use self::paxos::{Proposal, Vote};
+use self::voters::{Edition, Voter, Voters};
+
+mod message;
+mod paxos;
+#[cfg(test)]
+mod tests;
+mod voters;
+
+/// How long a lease lasts. No member is removed sooner after it was first suspected, so the small side stops before its keys move.
+pub const LEASE: Duration = Duration::from_secs(4);
+/// A node polls when its lease has this age, plus a random part of the second time. The first node to poll renews the leases of all.
+const RENEWED_AFTER: Duration = Duration::from_millis(1_500);
+const RENEWAL_JITTER: Duration = Duration::from_millis(900);
+/// The pause between polls that have not reached their goal: with a lease, and without one.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+const RETRY_WITHOUT_LEASE_AFTER: Duration = Duration::from_millis(500);
+/// The shortest pause between two polls.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// When nobody has polled for so long, the rule is off, and a node forgets the voters. Nobody would keep them up to date.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+/// For how long an answer says what its sender is like.
+const ANSWER_COUNTS_FOR: Duration = Duration::from_secs(2);
+
+/// What the rule has to know of the view.
+pub trait Electorate {
+    /// The other present members whose release can vote.
+    fn candidates(&self) -> impl Iterator<Item = NodeId>;
+    fn is_candidate(&self, node: NodeId) -> bool;
+    /// Members without a weight never own keys, and often come and go in numbers. They vote only if there are no others.
+    fn has_weight(&self, node: NodeId) -> bool;
+    /// Whether a present member runs 0.1.2 or earlier.
+    fn has_earlier_release(&self) -> bool;
+    /// Whether this node has joined its cluster, or begun one.
+    fn is_joined(&self) -> bool;
+    /// Whether all members are connected to each other anyway.
+    fn is_mesh(&self) -> bool;
+    /// Equal for equal views.
+    fn digest(&self) -> u32;
+}
+
+/// What a node has to remember across restarts.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Remembered {
+    /// See [`Voter::token`].
+    token: u64,
+    voters: Option<Voters>,
+    vote: Vote,
+}
+
+/// The last answer of a member.
+#[derive(Clone, Debug)]
+struct Heard {
+    /// When the poll was sent.
+    asked: Instant,
+    status: Status,
+    /// Whether its view was that of this node.
+    agrees: bool,
+}
+
+/// One node's part in the rule. A node without the rule answers polls, and makes none.
+#[derive(Debug)]
+pub struct Majority {
+    me: NodeId,
+    /// With the rule: how many members the cluster should have.
+    expected: Option<usize>,
+    state: Remembered,
+    /// What is on the disk. Only these votes are told.
+    stored: Remembered,
+    is_unstored: bool,
+    lease_until: Instant,
+    /// When the lease is renewed unless another node does so first.
+    renew_at: Instant,
+    /// With the rule, when this node last polled. Without it, when another one did.
+    polled_at: Instant,
+    /// Whether the next poll should be sent as soon as it may.
+    is_urgent: bool,
+    heard: BTreeMap<NodeId, Heard>,
+    /// The members that have answered, and wait for a grant: with the time by their clocks.
+    ungranted: BTreeMap<NodeId, Instant>,
+    proposal: Option<Proposal>,
+    /// Since when a voter has been absent.
+    absent_since: Option<Instant>,
+    leaving_since: Option<Instant>,
+    outbox: VecDeque<(NodeId, Message)>,
+    rng: Rng,
+}
+
+impl Majority {
+    /// A node without the rule, and without a past.
+    pub(crate) fn new(me: NodeId, mut rng: Rng) -> Self {
+        Self {
+            me,
+            expected: None,
+            state: Remembered { token: rng.next_u64(), ..Remembered::default() },
+            stored: Remembered::default(),
+            is_unstored: false,
+            lease_until: Instant::ORIGIN,
+            renew_at: Instant::ORIGIN,
+            polled_at: Instant::ORIGIN,
+            is_urgent: false,
+            heard: BTreeMap::new(),
+            ungranted: BTreeMap::new(),
+            proposal: None,
+            absent_since: None,
+            leaving_since: None,
+            outbox: VecDeque::new(),
+            rng,
+        }
+    }
+
+    /// Turns the rule on. A cluster without voters gets them once more than half of the `expected` members are there.
+    pub(crate) fn obey(&mut self, expected: usize) {
+        self.expected = Some(expected);
+    }
+
+    /// Takes what the last process has stored.
+    pub fn remember(&mut self, now: Instant, stored: Remembered) {
+        self.polled_at = now;
+        self.state = stored.clone();
+        self.stored = stored;
+    }
+
+    /// What has to be stored, if it has changed.
+    pub fn poll_unstored(&mut self) -> Option<Remembered> {
+        std::mem::take(&mut self.is_unstored).then(|| self.state.clone())
+    }
+
+    pub fn handle_stored(&mut self, stored: Remembered) {
+        self.stored = stored;
+    }
+
+    /// Until when this node may serve. `None` without the rule.
+    pub fn lease_until(&self) -> Option<Instant> {
+        self.expected.map(|_| self.lease_until)
+    }
+
+    /// How many voters there are. 0: none yet.
+    pub fn count_voters(&self) -> usize {
+        self.state.voters.as_ref().map_or(0, |voters| voters.members.len())
+    }
+
+    pub fn absent_voters(&self, view: &impl Electorate) -> Vec<NodeId> {
+        let voters = self.state.voters.iter().flat_map(|voters| &voters.members).map(|voter| voter.node);
+        voters.filter(|node| *node != self.me && !view.is_candidate(*node)).collect()
+    }
+
+    fn has_lease(&self, now: Instant) -> bool {
+        now < self.lease_until
+    }
+
+    fn edition(&self) -> Option<Edition> {
+        self.state.voters.as_ref().map(|voters| voters.edition)
+    }
+
+    /// Polls soon, unless the lease has only just begun.
+    pub fn renew_soon(&mut self, now: Instant) {
+        self.renew_at = self.renew_at.min(now.max(self.lease_until - (LEASE - 2 * PAUSE_MIN)));
+    }
+
+    /// A node without a lease may get one under the new view.
+    pub(crate) fn on_view_changed(&mut self, now: Instant) {
+        self.is_urgent |= !self.has_lease(now);
+    }
+
+    pub fn begin_to_leave(&mut self, now: Instant) {
+        self.leaving_since.get_or_insert(now);
+        self.is_urgent = true;
+    }
+
+    /// Whether the voters that stay are a majority without this node, or nothing can be done about that.
+    pub(crate) fn may_leave(&self, now: Instant, view: &impl Electorate) -> bool {
+        let Some(voters) = self.state.voters.as_ref().filter(|_| self.expected.is_some() && self.has_lease(now)) else {
+            return true;
+        };
+        let Some(since) = self.leaving_since else { return false };
+        let status =
+            |node: NodeId| self.heard.get(&node).filter(|heard| heard.asked >= since).map(|heard| &heard.status);
+        let stays = |voter: &&Voter| {
+            status(voter.node).is_some_and(|status| {
+                !status.is_leaving && status.token == voter.token && status.edition == Some(voters.edition)
+            })
+        };
+        let mut owners = view.candidates().filter(|node| view.has_weight(*node));
+        let all_leave = owners.all(|node| status(node).is_some_and(|status| status.is_leaving));
+        2 * voters.members.iter().filter(stays).count() > voters.members.len() || all_leave
+    }
+
+    /// Makes the members that have just answered the voters, whatever has become of the earlier ones. Returns false if this node has a majority.
+    pub(crate) fn reset(&mut self, now: Instant, view: &impl Electorate) -> bool {
+        let lacks_majority = self.expected.is_some() && !self.has_lease(now);
+        if lacks_majority {
+            self.found(now, view);
+        }
+        lacks_majority
+    }
+
+    pub(crate) fn poll_timeout(&self, now: Instant, view: &impl Electorate) -> Option<Instant> {
+        let lease_ends = self.has_lease(now).then_some(self.lease_until);
+        self.expected.map(|_| self.poll_at(now, view)).into_iter().chain(lease_ends).min()
+    }
+
+    fn poll_at(&self, now: Instant, view: &impl Electorate) -> Instant {
+        if self.is_urgent || self.proposal.as_ref().is_some_and(Proposal::is_active) {
+            return self.polled_at + PAUSE_MIN;
+        }
+        if !self.has_lease(now) {
+            return self.polled_at + RETRY_WITHOUT_LEASE_AFTER;
+        }
+        let has_wish = match self.leaving_since {
+            Some(_) => !self.may_leave(now, view),
+            None if !view.has_weight(self.me) => false,
+            None => self.state.voters.as_ref().is_some_and(|voters| voters.has_room_for(self.as_voter())),
+        };
+        let has_succeeded = self.lease_until >= self.polled_at + LEASE;
+        match (has_wish, has_succeeded) {
+            (true, _) => self.polled_at + RETRY_AFTER,
+            (false, true) => self.renew_at,
+            (false, false) => self.renew_at.max(self.polled_at + RETRY_AFTER),
+        }
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Instant, view: &impl Electorate) {
+        if self.expected.is_none() {
+            return self.forget_unused_voters(now);
+        }
+        if now < self.poll_at(now, view) {
+            return;
+        }
+        self.polled_at = now;
+        self.is_urgent = false;
+        self.heard.retain(|_, heard| now < heard.asked + ANSWER_COUNTS_FOR);
+        self.ungranted.clear();
+        // The rule begins once all members can vote.
+        if self.state.voters.is_none() && view.has_earlier_release() {
+            self.extend_lease(now + LEASE);
+        }
+        let request = self.next_request(now);
+        for node in view.candidates() {
+            self.send(now, view, node, Kind::Poll(request.clone()));
+        }
+        if let Some(request) = &request {
+            self.vote_on(request);
+        }
+        self.conclude(now, view, now);
+    }
+
+    fn forget_unused_voters(&mut self, now: Instant) {
+        if self.state.voters.is_some() && now >= self.polled_at + FORGOTTEN_AFTER {
+            self.state = Remembered { token: self.rng.next_u64(), ..Remembered::default() };
+            self.is_unstored = true;
+        }
+    }
+
+    pub(crate) fn poll_transmit(&mut self) -> Option<(NodeId, Message)> {
+        self.outbox.pop_front()
+    }
+
+    /// Handles a message of a member that is alive in the view.
+    pub(crate) fn handle_message(&mut self, now: Instant, view: &impl Electorate, from: NodeId, message: Message) {
+        let Message { kind, sent, lease_ms, view: digest, status, members } = message;
+        if let Some((edition, members)) = status.edition.zip(members) {
+            self.hear_voters(now, Voters { edition, members }, lease_ms > 0);
+        }
+        if self.expected.is_none() {
+            self.polled_at = now;
+        }
+        let agrees = digest == view.digest();
+        let (Kind::Answer(echo) | Kind::Grant(echo)) = kind else {
+            if let Kind::Poll(Some(request)) = &kind
+                && status.edition == self.edition()
+            {
+                self.vote_on(request);
+            }
+            return self.reply(now, view, from, &status, Kind::Answer(sent));
+        };
+        if echo > now {
+            return;
+        }
+        // The sender had this much of its lease left after `echo`. A node that has lost its lease must first know who owns its keys now.
+        let is_same_cluster = status.edition.zip(self.edition()).is_some_and(|(one, other)| one.is_related(other));
+        if lease_ms > 0 && is_same_cluster && (agrees || self.has_lease(now)) {
+            self.extend_lease(echo + Duration::from_millis(lease_ms.into()).min(LEASE));
+        }
+        let is_news = self.heard.get(&from).is_none_or(|heard| heard.asked <= echo);
+        if matches!(kind, Kind::Answer(_)) && is_news {
+            self.heard.insert(from, Heard { asked: echo, status, agrees });
+            self.ungranted.insert(from, sent);
+            self.conclude(now, view, echo);
+        }
+    }
+
+    /// Draws the conclusions from the answers to the polls since `asked`.
+    fn conclude(&mut self, now: Instant, view: &impl Electorate, asked: Instant) {
+        self.heard.insert(self.me, Heard { asked: now, status: self.status(), agrees: true });
+        if self.state.voters.is_none() && self.may_found(view, asked) {
+            self.found(now, view);
+        }
+        self.advance_proposal(now, view);
+        if self.lease_until < asked + LEASE && self.has_quorum(now, asked) {
+            self.extend_lease(asked + LEASE);
+            // Without a mesh, each new poller would have to connect to all members.
+            if !view.is_mesh() {
+                self.renew_at = asked + RENEWED_AFTER;
+            }
+        }
+        let has_renewed = self.lease_until >= asked + LEASE;
+        for (node, sent) in std::mem::take(&mut self.ungranted) {
+            let Some(status) = self.heard.get(&node).map(|heard| heard.status.clone()) else { continue };
+            if has_renewed || self.knows_more_than(&status) {
+                self.reply(now, view, node, &status, Kind::Grant(sent));
+            } else {
+                self.ungranted.insert(node, sent);
+            }
+        }
+        self.assert_invariants(now);
+    }
+
+    /// Whether a quorum has answered. If one of them has accepted other voters, these may be chosen, and their quorum is needed too.
+    fn has_quorum(&self, now: Instant, asked: Instant) -> bool {
+        let Some(voters) = &self.state.voters else { return false };
+        let counts = |heard: &Heard| {
+            let is_related = heard.status.edition.is_none_or(|edition| edition.is_related(voters.edition));
+            heard.asked >= asked && is_related && (heard.agrees || self.has_lease(now))
+        };
+        self.is_quorum(&voters.members, counts)
+            && self.highest_accepted().is_none_or(|members| self.is_quorum(members, counts))
+    }
+
+    fn is_quorum(&self, members: &[Voter], counts: impl Fn(&Heard) -> bool) -> bool {
+        voters::is_quorum(members, |node| {
+            self.heard.get(&node).filter(|heard| counts(heard)).map(|heard| heard.status.token)
+        })
+    }
+
+    fn extend_lease(&mut self, until: Instant) {
+        if until > self.lease_until {
+            self.lease_until = until;
+            let age = RENEWED_AFTER + PAUSE_MIN + self.rng.span(Duration::ZERO, RENEWAL_JITTER);
+            self.renew_at = until - (LEASE - age);
+        }
+    }
+
+    fn may_found(&self, view: &impl Electorate, asked: Instant) -> bool {
+        let has_no_voters =
+            |node| self.heard.get(&node).is_some_and(|heard| heard.asked >= asked && heard.status.edition.is_none());
+        view.is_joined()
+            && !view.has_earlier_release()
+            && self.expected.is_some_and(|expected| 2 * (view.candidates().count() + 1) > expected)
+            && view.candidates().all(has_no_voters)
+    }
+
+    /// Makes this node and those that have just answered the first voters.
+    fn found(&mut self, now: Instant, view: &impl Electorate) {
+        let others = self.recent_answers(now).filter(|(voter, _)| voter.node != self.me).map(|(voter, _)| voter);
+        let mut members: Vec<Voter> = [self.as_voter()].into_iter().chain(others).collect();
+        if members.iter().any(|voter| view.has_weight(voter.node)) {
+            members.retain(|voter| view.has_weight(voter.node));
+        }
+        let voters = Voters::founded(self.rng.next_u64(), members);
+        self.adopt(voters);
+        self.extend_lease(now + LEASE);
+    }
+
+    fn recent_answers(&self, now: Instant) -> impl Iterator<Item = (Voter, &Status)> {
+        let recent = self.heard.iter().filter(move |(_, heard)| now < heard.asked + ANSWER_COUNTS_FOR);
+        recent.map(|(node, heard)| (Voter { node: *node, token: heard.status.token }, &heard.status))
+    }
+
+    /// Takes later voters of the same founding. Those of another founding count only while they have a majority, because they may be
+    /// left over from a cluster that is gone.
+    fn hear_voters(&mut self, now: Instant, theirs: Voters, has_lease: bool) {
+        let replaces = match self.edition() {
+            None => true,
+            Some(own) if own.is_related(theirs.edition) => theirs.edition > own,
+            Some(own) => has_lease && (theirs.edition > own || !self.has_lease(now)),
+        };
+        if replaces && theirs.is_valid() {
+            self.adopt(theirs);
+        }
+    }
+
+    fn adopt(&mut self, voters: Voters) {
+        self.state.voters = Some(voters);
+        self.state.vote = Vote::default();
+        self.is_unstored = true;
+        self.proposal = None;
+        self.absent_since = None;
+    }
+
+    fn as_voter(&self) -> Voter {
+        Voter { node: self.me, token: self.state.token }
+    }
+
+    fn status(&self) -> Status {
+        let is_current = self.stored.voters.as_ref().map(|voters| voters.edition) == self.edition();
+        let vote = Some(&self.stored.vote).filter(|vote| is_current && **vote != Vote::default()).cloned();
+        Status { token: self.state.token, edition: self.edition(), is_leaving: self.leaving_since.is_some(), vote }
+    }
+
+    /// Whether a member may want this node's voters.
+    fn knows_more_than(&self, theirs: &Status) -> bool {
+        self.edition().is_some_and(|own| theirs.edition.is_none_or(|theirs| !theirs.is_related(own) || theirs < own))
+    }
+
+    fn reply(&mut self, now: Instant, view: &impl Electorate, to: NodeId, theirs: &Status, kind: Kind) {
+        let mut message = self.message(now, view, kind);
+        if self.knows_more_than(theirs) {
+            message.members = self.state.voters.as_ref().map(|voters| voters.members.clone());
+        }
+        self.outbox.push_back((to, message));
+    }
+
+    fn send(&mut self, now: Instant, view: &impl Electorate, to: NodeId, kind: Kind) {
+        self.outbox.push_back((to, self.message(now, view, kind)));
+    }
+
+    fn message(&self, now: Instant, view: &impl Electorate, kind: Kind) -> Message {
+        let lease_ms = self.lease_until.since(now).as_millis() as u16;
+        Message { kind, sent: now, lease_ms, view: view.digest(), status: self.status(), members: None }
+    }
+
+    fn assert_invariants(&self, now: Instant) {
+        debug_assert!(self.lease_until <= now + LEASE, "no lease begins in the future");
+        debug_assert!(self.state.voters.as_ref().is_none_or(Voters::is_valid));
+        debug_assert!(self.state.vote.is_valid());
+    }
+}

@@ -1,0 +1,106 @@
+//! The message of the majority rule, in the envelope of gossip. Releases that do not know its kind skip it.
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::Instant;
+use swimring_membership::codec::{self, Malformed};
+use swimring_membership::wire::{ENVELOPE_BYTES, VERSION};
+
+use super::paxos::{Request, Vote};
+use super::voters::{Edition, Voter};
+
+/// Its kind in the envelope: the number after those of [`ReachMessage`](crate::reach::ReachMessage).
+const MAJORITY: u8 = 67;
+
+/// A later release may append fields.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Message {
+    pub(super) kind: Kind,
+    /// By the sender's clock.
+    #[serde(with = "nanos")]
+    pub(super) sent: Instant,
+    /// What was left of the sender's lease.
+    pub(super) lease_ms: u16,
+    /// A digest of the sender's view.
+    pub(super) view: u32,
+    pub(super) status: Status,
+    /// The sender's voters, if the receiver may lack them.
+    pub(super) members: Option<Vec<Voter>>,
+}
+
+/// Answers and grants repeat when the message before them was sent. That proves a round trip since then, without any common clock.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum Kind {
+    Poll(Option<Request>),
+    Answer(#[serde(with = "nanos")] Instant),
+    Grant(#[serde(with = "nanos")] Instant),
+}
+
+/// What a node says of itself.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Status {
+    pub(super) token: u64,
+    pub(super) edition: Option<Edition>,
+    pub(super) is_leaving: bool,
+    /// On the list after `edition`.
+    pub(super) vote: Option<Vote>,
+}
+
+impl Message {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = vec![MAJORITY, VERSION, 0, 0];
+        codec::encode(self, &mut out);
+        let length = u16::try_from(out.len() - ENVELOPE_BYTES).expect("three lists of voters fit");
+        out[2..ENVELOPE_BYTES].copy_from_slice(&length.to_le_bytes());
+        out
+    }
+
+    /// `None` if the message is of another kind.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Result<Self, Malformed>> {
+        let (&[MAJORITY, VERSION, ..], body) = bytes.split_first_chunk::<ENVELOPE_BYTES>()? else { return None };
+        Some(codec::decode_long(body))
+    }
+}
+
+mod nanos {
+    use serde::{Deserialize, Deserializer, Serializer};
+    use swimring_membership::Instant;
+
+    pub(super) fn serialize<S: Serializer>(at: &Instant, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(at.as_nanos())
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(deserializer: D) -> Result<Instant, D::Error> {
+        u64::deserialize(deserializer).map(Instant::from_nanos)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swimring_membership::NodeId;
+
+    use super::super::paxos::Ballot;
+    use super::*;
+
+    /// Nodes of all later releases have to read these.
+    #[test]
+    fn the_bytes_of_a_message_stay_the_same() {
+        let ballot = Ballot { round: 1, proposal: 2 };
+        let members = vec![Voter { node: NodeId::from_u128(3), token: 4 }];
+        let vote = Some(Vote { promised: ballot, accepted: Some((ballot, members.clone())) });
+        let status = Status { token: 5, edition: Some(Edition { founding: 6, number: 7 }), is_leaving: true, vote };
+        let echo = Instant::from_nanos(11);
+        for (kind, bytes) in [
+            (Kind::Poll(Some(Request::Prepare(ballot))), &[0, 1, 0, 1, 2][..]),
+            (Kind::Poll(Some(Request::Accept(ballot, members.clone()))), &[0, 1, 1, 1, 2, 1, 3, 4]),
+            (Kind::Answer(echo), &[1, 11]),
+            (Kind::Grant(echo), &[2, 11]),
+        ] {
+            let sent = Instant::from_nanos(8);
+            let message =
+                Message { kind, sent, lease_ms: 9, view: 10, status: status.clone(), members: Some(members.clone()) };
+            let rest = [8, 9, 10, 5, 1, 6, 7, 1, 1, 1, 2, 1, 1, 2, 1, 3, 4, 1, 1, 3, 4];
+            assert_eq!(message.encode(), [&[67, 1, (bytes.len() + rest.len()) as u8, 0], bytes, &rest].concat());
+            assert_eq!(Message::decode(&message.encode()), Some(Ok(message)));
+        }
+    }
+}

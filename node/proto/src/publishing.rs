@@ -1,0 +1,111 @@
+//! When a node publishes a new view, and under which fence it owns its keys by that view.
+
+use std::sync::Arc;
+
+use swimring_membership::{Event, Instant, Membership, NodeId, State};
+use swimring_ring::{Placement, RingMember};
+
+use super::control::Control;
+use super::view::{Owners, Rings, View};
+use crate::transient_owners::TransientOwners;
+
+/// What is published together.
+#[derive(Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct Edition {
+    /// The new view.
+    pub view: View,
+    /// Whether other nodes owned this node's keys for a time, even if its own views never said so.
+    pub retaken: bool,
+    /// Members that owned keys only between the last edition and this one.
+    pub passing: Vec<RingMember>,
+}
+
+/// Watches the membership, and decides when to publish a new edition.
+#[derive(Debug)]
+pub struct Publishing {
+    placement: Placement,
+    rings: Arc<Rings>,
+    /// What the last edition said: the roster's version, whether the process was confirmed, and the fence.
+    published: Option<(u64, bool, u64)>,
+    /// The owners of the last edition.
+    owners: Option<Arc<Owners>>,
+    passing: TransientOwners,
+    retaken: bool,
+}
+
+impl Publishing {
+    /// Nothing has been published yet for the node `me`.
+    pub fn new(me: NodeId, placement: Placement, rings: Arc<Rings>) -> Self {
+        let passing = TransientOwners::new(me);
+        Self { placement, rings, published: None, owners: None, passing, retaken: false }
+    }
+
+    /// Notes an event that the membership has already applied.
+    pub fn note(&mut self, membership: &Membership, event: &Event) {
+        match event {
+            Event::Changed { id, state, incarnation, phase, .. } => {
+                if let Some(member) = membership.member(*id) {
+                    self.passing.note(member, *state, *incarnation, *phase);
+                }
+            }
+            Event::Refuted { against: State::Down | State::Left, .. } | Event::Removed { .. } => self.retaken = true,
+            // During a stall, the other members may have removed this node, even if the first thing that it hears is only
+            // an old suspicion. A node that was alone has lost nothing.
+            Event::Stalled { .. } => self.retaken |= membership.roster().present_count() > 1,
+            _ => {}
+        }
+    }
+
+    /// The edition to publish now, if anything has changed. A new ring gets a new fence before any call can run by it. So
+    /// does the same ring if other nodes owned this node's keys in between.
+    pub fn next(&mut self, now: Instant, control: &mut Control) -> Option<Edition> {
+        let membership = control.membership();
+        let state = (membership.roster().version(), membership.is_confirmed(), membership.fence());
+        let mut retaken = std::mem::take(&mut self.retaken);
+        if self.published == Some(state) && !retaken {
+            return None;
+        }
+        let view = View::after(self.owners.as_ref(), membership, self.placement, &self.rings);
+        let passed = self.passing.next(Arc::clone(view.owners()));
+        retaken |= passed.retaken;
+        let same = self.owners.as_ref().is_some_and(|held| held.is_same(view.owners()));
+        let takes_new_fence = !same || retaken || !passed.owners.is_empty();
+        self.owners = Some(Arc::clone(view.owners()));
+        let fence = control.command(now, |membership| membership.hold(takes_new_fence));
+        self.published = Some((state.0, state.1, fence));
+        Some(Edition { view: view.with_fence(fence), retaken, passing: passed.owners })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use swimring_membership::{Config, Name, Phase, Preset, Profile, Start};
+
+    use super::*;
+
+    fn node(number: u16) -> Membership {
+        let [name, cluster] = [&*format!("n{number}"), "test"].map(|name| Name::new(name).unwrap());
+        let address = |port| ([127, 0, 0, 1], port).into();
+        let (gossip, calls) = (address(number), address(number + 1_000));
+        let profile = Profile::new(name, gossip, calls);
+        let start = Start { cluster, profile, boot: 1, process_id: 1, seed: 1 };
+        let mut membership = Membership::new(Instant::ORIGIN, Config::preset(Preset::Lan), start).unwrap();
+        membership.set_phase(Instant::ORIGIN, Phase::Ready);
+        membership
+    }
+
+    #[test]
+    fn a_stall_counts_as_a_loss_of_keys_only_if_there_are_other_members() {
+        let (mut membership, other) = (node(1), node(2));
+        let mut publishing = Publishing::new(membership.id(), Placement { arcs_log2: 10 }, Arc::default());
+        let stalled = Event::Stalled { stall: Duration::from_secs(60) };
+        publishing.note(&membership, &stalled);
+        assert!(!publishing.retaken, "there is no other member");
+        membership.merge_record(Instant::ORIGIN, other.id(), other.record().bytes()).unwrap();
+        publishing.note(&membership, &stalled);
+        assert!(publishing.retaken);
+    }
+}

@@ -1,0 +1,99 @@
+//! The part of a member's report that may grow. [`Report`] is frozen, because programs can list its fields.
+
+#![expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use them")]
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::report::Report;
+
+/// What a member says of itself beyond its [`Report`]. New fields go here, each with a default for the releases that lack it.
+///
+/// `swimring status --json` shows the fields in the object of the member.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Supplement {
+    /// The number of its release. For 0.1.2 and earlier, the node that asks fills it in.
+    pub release: Option<String>,
+    /// The lost members that may have values which no present one has. Empty: its store has no gap.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gap_members: Vec<String>,
+    /// `None`: no write has lost at its store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_writes: Option<LostWrites>,
+    /// `None`: it does not obey the majority rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub majority: Option<MajorityReport>,
+    /// `None`: it has no store, or no memory limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<Memory>,
+}
+
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct MajorityReport {
+    pub has_majority: bool,
+    /// How many members count for a majority. 0: the cluster has not begun, or a member runs 0.1.2 or earlier.
+    pub voters: usize,
+}
+
+/// The acknowledged writes that have lost in a merge since the process started.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LostWrites {
+    pub count: u64,
+    /// Seconds since the last one.
+    pub ago_s: u64,
+}
+
+/// How much memory a member may take, and how much it can.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Memory {
+    /// The limit of its cgroup.
+    pub limit_bytes: u64,
+    /// The most that it takes with a full store, by the formula of its own release.
+    pub peak_bytes: u64,
+}
+
+/// By the names of the members.
+pub type Supplements = BTreeMap<String, Supplement>;
+
+/// A member's answer to a question. It is one JSON object, of which 0.1.1 and 0.1.2 read the [`Report`].
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct FullReport {
+    #[serde(flatten)]
+    pub report: Report,
+    /// Those of the member itself, and of the members in [`Report::asked`].
+    #[serde(default)]
+    pub supplements: Supplements,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json, to_value};
+
+    use super::*;
+
+    fn report() -> Report {
+        Report { release: "0.1.3".into(), clock_offset_ms: -7, uptime_s: u64::MAX, ..Report::default() }
+    }
+
+    #[test]
+    fn a_node_without_supplements_reads_the_report_and_is_understood() {
+        let supplements =
+            Supplements::from([("a".into(), Supplement { release: Some("0.1.3".into()), ..Supplement::default() })]);
+        let sent = to_value(FullReport { report: report(), supplements }).unwrap();
+        assert_eq!(from_value::<Report>(sent).unwrap(), report());
+
+        let received: FullReport = from_value(to_value(report()).unwrap()).unwrap();
+        assert_eq!(received, FullReport { report: report(), supplements: Supplements::new() });
+    }
+
+    #[test]
+    fn fields_of_later_releases_are_skipped() {
+        let sent = json!({ "later": 1, "supplements": { "a": { "release": "0.2.0", "later": [2] }, "b": {} } });
+        let supplements = from_value::<FullReport>(sent).unwrap().supplements;
+        assert_eq!(supplements["a"].release.as_deref(), Some("0.2.0"));
+        assert_eq!(supplements["b"], Supplement::default());
+    }
+}

@@ -1,0 +1,463 @@
+//! An immutable snapshot of what a node knows: its members, their ring, and where a call for a key goes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+
+use swimring_forwarder::wire::Scope;
+use swimring_forwarder::{Ownership, Resolution};
+use swimring_membership::codec::Blob;
+use swimring_membership::{Instance, Member, Members, Membership, NodeId, Peer, Phase, Roster, State};
+use swimring_ring::{KeyHash, Placement, Ring, RingMember};
+
+/// Owners and their rings, by digest. Equal views of one process share them, and so do the nodes of a simulation.
+#[derive(Debug, Default)]
+pub struct Rings(Mutex<Cache>);
+
+#[derive(Debug, Default)]
+struct Cache {
+    /// By log2 of the number of arcs, and by the roster's digest of its owners.
+    owners: BTreeMap<(u32, u128), Weak<Owners>>,
+    /// At this number of entries in `owners` the unused ones are removed.
+    owners_max: usize,
+    by_digest: BTreeMap<u128, Weak<Ring>>,
+    /// The rings that were built last, the newest at the end.
+    recent: VecDeque<Weak<Ring>>,
+}
+
+/// How many recent rings are considered as the base of a new one. The ring with the fewest differences is taken.
+const RECENT_MAX: usize = 8;
+
+impl Rings {
+    /// Returns the owners among the members of `roster`. The ring of the owners `before` them may become the base of
+    /// theirs.
+    fn owners(&self, placement: Placement, roster: &Roster, before: Option<&Owners>) -> Arc<Owners> {
+        let (mut held, digest) = (self.lock(), roster.owners_digest());
+        if let Some(owners) = held.owners.get(&(placement.arcs_log2, digest)).and_then(Weak::upgrade) {
+            return owners;
+        }
+        if held.owners.len() >= held.owners_max {
+            held.owners.retain(|_, owners| owners.strong_count() > 0);
+            held.owners_max = 2 * held.owners.len() + RECENT_MAX;
+        }
+        let before = before.map(|held| held.ring.get().map_or_else(|| Weak::clone(&held.before), Arc::downgrade));
+        let owners = Arc::new(Owners {
+            digest,
+            members_of_roster: roster.members().clone(),
+            before: before.unwrap_or_default(),
+            ..Owners::default()
+        });
+        held.owners.insert((placement.arcs_log2, digest), Arc::downgrade(&owners));
+        owners
+    }
+
+    /// Returns the ring of `members`, derived from the ring `before` it or from a recent one that is more similar. Builds
+    /// it without the lock, so that no other thread has to wait.
+    fn ring(&self, placement: Placement, members: &[RingMember], before: &Weak<Ring>) -> Arc<Ring> {
+        let digest = Ring::digest_of(placement, members);
+        let others = {
+            let held = self.lock();
+            if let Some(ring) = held.get(digest) {
+                return ring;
+            }
+            held.recent.iter().chain([before]).filter_map(Weak::upgrade).collect::<Vec<_>>()
+        };
+        let others = others.iter().filter(|ring| ring.placement() == placement);
+        let nearest = others.min_by_key(|ring| difference(ring.members(), members));
+        let ring = Arc::new(match nearest {
+            Some(ring) => ring.change(members.iter().cloned()),
+            None => Ring::build(placement, members.iter().cloned()),
+        });
+        self.lock().share(digest, ring)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Cache> {
+        self.0.lock().expect("no thread panics while it holds the lock")
+    }
+}
+
+impl Cache {
+    fn get(&self, digest: u128) -> Option<Arc<Ring>> {
+        self.by_digest.get(&digest).and_then(Weak::upgrade)
+    }
+
+    /// Returns `ring`, or the equal one that another thread has built at the same time.
+    fn share(&mut self, digest: u128, ring: Arc<Ring>) -> Arc<Ring> {
+        if let Some(other) = self.get(digest) {
+            return other;
+        }
+        self.by_digest.retain(|_, ring| ring.strong_count() > 0);
+        self.by_digest.insert(digest, Arc::downgrade(&ring));
+        self.recent.push_back(Arc::downgrade(&ring));
+        if self.recent.len() > RECENT_MAX {
+            self.recent.pop_front();
+        }
+        ring
+    }
+}
+
+/// The number of members that are in only one of the two lists, which are both sorted by id.
+fn difference(one: &[RingMember], other: &[RingMember]) -> usize {
+    let (mut shared, mut rest) = (0, other.iter().peekable());
+    for member in one {
+        while rest.next_if(|other| other.id < member.id).is_some() {}
+        shared += usize::from(rest.next_if(|other| *other == member).is_some());
+    }
+    one.len() + other.len() - 2 * shared
+}
+
+/// What the ring has to know about a member.
+pub fn ring_member(member: &Member) -> RingMember {
+    let profile = member.record.profile();
+    RingMember { id: member.record.id(), weight: profile.weight, zone: profile.zone.clone() }
+}
+
+/// The members that own keys, and their ring. Both are computed when they are first needed.
+#[derive(Debug, Default)]
+pub struct Owners {
+    /// The roster's digest of its owners.
+    digest: u128,
+    /// All members, of which these are the ones that own keys.
+    members_of_roster: Members,
+    listed: OnceLock<Arc<[RingMember]>>,
+    ring: OnceLock<Arc<Ring>>,
+    /// The last ring that was built for earlier owners. This one's is derived from it.
+    before: Weak<Ring>,
+}
+
+impl Owners {
+    /// All owners, sorted by id.
+    pub fn all(&self) -> &Arc<[RingMember]> {
+        let owners =
+            || self.members_of_roster.iter().map(|(_, member)| member).filter(|member| member.owns()).map(ring_member);
+        self.listed.get_or_init(|| owners().collect())
+    }
+
+    /// The owner `id`, or `None` if that member owns no keys.
+    pub fn get(&self, id: NodeId) -> Option<RingMember> {
+        match self.listed.get() {
+            Some(all) => all.binary_search_by_key(&id, |owner| owner.id).ok().map(|place| all[place].clone()),
+            None => self.members_of_roster.get(id).filter(|member| member.owns()).map(ring_member),
+        }
+    }
+
+    /// Creates owners from a list.
+    #[cfg(test)]
+    pub(crate) fn listed(owners: &[RingMember]) -> Arc<Self> {
+        Arc::new(Self { listed: OnceLock::from(Arc::from(owners)), ..Self::default() })
+    }
+
+    /// Whether both have the same ring.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.digest == other.digest
+    }
+}
+
+/// An immutable snapshot of what one node knows. A clone is cheap: it shares nearly all data.
+#[derive(Clone, Debug)]
+pub struct View {
+    version: u64,
+    digest: u128,
+    me: Instance,
+    confirmed: bool,
+    fence: u64,
+    members: Members,
+    owners: Arc<Owners>,
+    placement: Placement,
+    rings: Arc<Rings>,
+}
+
+impl View {
+    /// Takes a snapshot of `membership`.
+    pub fn of(membership: &Membership, placement: Placement, rings: &Arc<Rings>) -> Self {
+        Self::after(None, membership, placement, rings)
+    }
+
+    /// Takes a snapshot, and reuses the owners of an earlier one if they have not changed.
+    pub(crate) fn after(
+        held: Option<&Arc<Owners>>,
+        membership: &Membership,
+        placement: Placement,
+        rings: &Arc<Rings>,
+    ) -> Self {
+        let same = held.filter(|held| held.digest == membership.roster().owners_digest()).map(Arc::clone);
+        let owners = || rings.owners(placement, membership.roster(), held.map(Arc::as_ref));
+        Self {
+            version: membership.roster().version(),
+            digest: membership.roster().digest(),
+            me: membership.record().instance(),
+            confirmed: membership.is_confirmed(),
+            fence: membership.fence(),
+            members: membership.roster().members().clone(),
+            owners: same.unwrap_or_else(owners),
+            placement,
+            rings: Arc::clone(rings),
+        }
+    }
+
+    /// A number that rises with every change of what this node knows. It cannot be compared with other nodes', and is not
+    /// a fence.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The digest of all present members. Nodes that agree on them have the same digest.
+    pub fn digest(&self) -> u128 {
+        self.digest
+    }
+
+    /// This process.
+    pub fn me(&self) -> Instance {
+        self.me
+    }
+
+    /// Whether this process knows that it still is the current process of its node. It does not after a stall, until a
+    /// peer has answered it.
+    pub fn is_confirmed(&self) -> bool {
+        self.confirmed
+    }
+
+    /// The fence for this node's keys. It orders this ownership against that of earlier and later owners, and exists even while
+    /// the node owns nothing. It rises when the ring changes, when others may have owned the keys, and when a node with an equal
+    /// view has a higher one.
+    pub fn fence(&self) -> u64 {
+        self.fence
+    }
+
+    /// The members that own keys, sorted by id.
+    pub fn ring_members(&self) -> &Arc<[RingMember]> {
+        self.owners.all()
+    }
+
+    /// The owners behind [`ring_members`](Self::ring_members), without listing them.
+    #[doc(hidden)]
+    pub fn owners(&self) -> &Arc<Owners> {
+        &self.owners
+    }
+
+    /// The ring with these members added. They replace members with the same id.
+    pub fn ring_with(&self, others: &[RingMember]) -> Arc<Ring> {
+        let members = self.ring_members().iter().chain(others).cloned();
+        let members: BTreeMap<NodeId, RingMember> = members.map(|member| (member.id, member)).collect();
+        self.rings.ring(self.placement, &members.into_values().collect::<Vec<_>>(), &Arc::downgrade(self.ring()))
+    }
+
+    /// The members that will own keys once every joining member is ready and every suspect is gone, sorted by id.
+    pub fn expected_members(&self) -> Vec<RingMember> {
+        let will_own = |member: &&Member| {
+            let (record, state) = (&member.record, member.state);
+            state == State::Alive && record.phase() != Phase::Draining && record.profile().weight > 0
+        };
+        self.members().filter(will_own).map(ring_member).collect()
+    }
+
+    /// The ring of [`expected_members`](Self::expected_members).
+    pub fn expected_ring(&self) -> Arc<Ring> {
+        self.rings.ring(self.placement, &self.expected_members(), &Arc::downgrade(self.ring()))
+    }
+
+    /// The same snapshot with another fence.
+    #[must_use]
+    pub fn with_fence(mut self, fence: u64) -> Self {
+        self.fence = fence;
+        self
+    }
+
+    /// All members, sorted by id, including this node.
+    pub fn members(&self) -> impl DoubleEndedIterator<Item = &Member> {
+        self.members.iter().map(|(_, member)| member)
+    }
+
+    /// The member `id`.
+    pub fn member(&self, id: NodeId) -> Option<&Member> {
+        self.members.get(id)
+    }
+
+    /// Whether this process is a member, or may become one again: one that is down may come back, one that has left does
+    /// not.
+    pub fn may_return(&self, process: Instance) -> bool {
+        let member = self.member(process.node).filter(|member| member.state != State::Left);
+        member.is_some_and(|member| member.record.instance() == process)
+    }
+
+    /// What became of a process that this node may be connected to: `Some` if it is gone.
+    ///
+    /// It is gone if this view says so, or if another process has taken its place since the view `before`. A process that
+    /// neither view knows may be the next one of its name.
+    pub fn fate(&self, before: &Self, process: Instance) -> Option<State> {
+        let member = self.member(process.node)?;
+        if member.record.instance() == process {
+            return (!member.state.is_present()).then_some(member.state);
+        }
+        // This node has not seen how it ended. It may have left in good order.
+        before.member(process.node).filter(|member| member.record.instance() == process).map(|_| State::Left)
+    }
+
+    /// Whether a process has changed its address since the view `before`, in which it was at `peer`. If so, nothing
+    /// arrives on its old connections.
+    pub fn has_moved(&self, before: &Self, peer: Peer, process_id: u64) -> bool {
+        let found = |view: &Self| {
+            let member = view.member(peer.id).filter(|member| member.record.process_id() == process_id);
+            member.map(|member| member.record.peer())
+        };
+        found(before) == Some(peer) && found(self).is_some_and(|now| now != peer)
+    }
+
+    /// Whether this node has joined its cluster, or at least knows who owns keys there.
+    pub fn has_joined(&self) -> bool {
+        let is_joining = self.member(self.me.node).is_none_or(|own| own.record.phase() == Phase::Joining);
+        !is_joining || !self.ring_members().is_empty()
+    }
+
+    /// How many arcs the ring has.
+    pub fn placement(&self) -> Placement {
+        self.placement
+    }
+
+    /// The ring of the members that own keys.
+    pub fn ring(&self) -> &Arc<Ring> {
+        self.owners.ring.get_or_init(|| self.rings.ring(self.placement, self.ring_members(), &self.owners.before))
+    }
+
+    /// The process that gets a call for `key`.
+    pub fn resolve(&self, key: KeyHash) -> Resolution {
+        match self.ring().owner(key) {
+            Ok(owner) => self.instance(owner),
+            Err(_) => Resolution::Nobody,
+        }
+    }
+
+    /// The process of the node `id`, if a call for `key` may run there according to `scope`. [`Resolution::Gone`] if the
+    /// node is not present, or is not one of those in `scope` any more.
+    pub fn resolve_at(&self, id: NodeId, key: KeyHash, scope: Scope) -> Resolution {
+        let is_for = match scope {
+            Scope::Owner => self.ring().owner(key) == Ok(id),
+            Scope::Owners(count) => self.ring().place(key, id).is_some_and(|place| place < usize::from(count)),
+            // This includes draining members: the new owners of their arcs fetch the values from them.
+            Scope::Members => true,
+        };
+        match self.instance(id) {
+            Resolution::Nobody => Resolution::Gone,
+            _ if !is_for => Resolution::Gone,
+            found => found,
+        }
+    }
+
+    /// The process of the node `id`, which another node has named as the owner of `key`. If that is this node, its own
+    /// ring must agree.
+    pub fn named(&self, id: NodeId, key: KeyHash) -> Resolution {
+        match self.instance(id) {
+            Resolution::Here if self.ring().owner(key) != Ok(id) => Resolution::Nobody,
+            found => found,
+        }
+    }
+
+    /// The current process of the node `id`. A node that is down or has left gets no calls, even if another node still
+    /// names it.
+    fn instance(&self, id: NodeId) -> Resolution {
+        if id == self.me.node {
+            return Resolution::Here;
+        }
+        let present = self.member(id).filter(|member| member.state.is_present());
+        present.map_or(Resolution::Nobody, |member| Resolution::There(member.record.instance()))
+    }
+
+    /// Whether a call for `key` may run here.
+    ///
+    /// If the call is for the owner, and that is another node, returns that node and the member record that decides so:
+    /// this node's own record if it takes no keys, otherwise the owner's.
+    pub fn ownership(&self, key: KeyHash, scope: Scope) -> Ownership {
+        let here = match scope {
+            Scope::Owner => return self.ownership_of_owner(key),
+            Scope::Owners(count) => {
+                self.ring().place(key, self.me.node).is_some_and(|place| place < usize::from(count))
+            }
+            Scope::Members => true,
+        };
+        if here { Ownership::Mine } else { Ownership::Nobody }
+    }
+
+    fn ownership_of_owner(&self, key: KeyHash) -> Ownership {
+        let Ok(owner) = self.ring().owner(key) else {
+            return Ownership::Nobody;
+        };
+        if owner == self.me.node {
+            return Ownership::Mine;
+        }
+        let takes_keys = self.member(self.me.node).is_some_and(Member::owns);
+        let deciding = if takes_keys { owner } else { self.me.node };
+        let record = self.member(deciding).map(|member| member.record.bytes().to_vec());
+        Ownership::Theirs(owner, Blob(record.unwrap_or_default()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swimring_membership::{Config, Instant, Name, Preset, Profile, Settings, Start};
+
+    use super::*;
+
+    const NOW: Instant = Instant::from_millis(1);
+
+    fn node(text: &str, port: u16) -> Membership {
+        let name = |text| Name::new(text).unwrap();
+        let address = |port| ([127, 0, 0, 1], port).into();
+        let profile = Profile::new(name(text), address(port), address(port + 1));
+        let config = Config::new(Settings::preset(Preset::Local)).unwrap();
+        let start = Start { cluster: name("test"), profile, boot: 1, process_id: u64::from(port), seed: 1 };
+        Membership::new(NOW, config, start).unwrap()
+    }
+
+    #[test]
+    fn a_process_has_moved_if_its_address_changed_between_two_views() {
+        let (mut me, mut other) = (node("a", 10), node("b", 20));
+        let see = |me: &mut Membership, other: &Membership| {
+            me.merge_record(NOW, other.id(), other.record().bytes()).unwrap();
+            View::of(me, Placement { arcs_log2: 8 }, &Arc::default())
+        };
+        let (before, peer, process_id) = (see(&mut me, &other), other.record().peer(), other.record().process_id());
+        assert!(!before.has_moved(&before, peer, process_id));
+        other.move_to(NOW, ([127, 0, 0, 2], 20).into(), ([127, 0, 0, 2], 21).into());
+        let (after, now_at) = (see(&mut me, &other), other.record().peer());
+        let moved = [(peer, process_id), (now_at, process_id), (peer, process_id + 1)]
+            .map(|(peer, process_id)| after.has_moved(&before, peer, process_id));
+        assert_eq!(moved, [true, false, false], "its new connections stay, and so do those of another process");
+    }
+
+    #[test]
+    fn a_process_is_gone_once_another_one_has_its_name() {
+        let (mut me, old) = (node("a", 10), node("b", 20));
+        let view = |me: &Membership| View::of(me, Placement { arcs_log2: 8 }, &Arc::default());
+        let process = old.record().instance();
+        let next = Instance { life: 99, ..process };
+        me.merge_record(NOW, process.node, old.record().bytes()).unwrap();
+        let before = view(&me);
+        assert_eq!([process, next].map(|process| before.fate(&before, process)), [None, None]);
+        let profile = Profile { gossip: ([127, 0, 0, 1], 30).into(), ..old.record().profile().clone() };
+        let start = Start { cluster: Name::new("test").unwrap(), profile, boot: 2, process_id: next.life, seed: 1 };
+        let config = Config::new(Settings::preset(Preset::Local)).unwrap();
+        let new = Membership::new(NOW, config, start).unwrap();
+        me.merge_record(NOW, next.node, new.record().bytes()).unwrap();
+        let after = view(&me);
+        assert_eq!([process, next].map(|process| after.fate(&before, process)), [Some(State::Left), None]);
+        assert_eq!(after.fate(&after, process), None, "it was already reported");
+    }
+
+    #[test]
+    fn a_process_that_is_down_may_return_but_not_one_that_left_or_is_unknown() {
+        let (mut me, other) = (node("a", 10), node("b", 20));
+        let process = other.record().instance();
+        let view = |me: &Membership| View::of(me, Placement { arcs_log2: 8 }, &Arc::default());
+        assert!(!view(&me).may_return(process), "it was never a member");
+        me.merge_record(NOW, process.node, other.record().bytes()).unwrap();
+        assert!(view(&me).may_return(process));
+        assert!(!view(&me).may_return(Instance { life: 99, ..process }));
+        let believed = |state: State| {
+            let mut roster = me.roster().clone();
+            roster.admit_state(NOW, process.node, state, other.record().incarnation());
+            let view = View { members: roster.members().clone(), ..view(&me) };
+            view.may_return(process)
+        };
+        assert!(believed(State::Suspect) && believed(State::Down), "the network may be partitioned");
+        assert!(!believed(State::Left), "it has left");
+    }
+}

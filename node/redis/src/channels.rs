@@ -1,0 +1,250 @@
+//! Which Redis clients of this node have subscribed to which channels, and messages for them.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::NodeId;
+use swimring_membership::codec::{self, Blob, Slice};
+use swimring_runtime::service::{Entry, Request, ServiceError, handler};
+use swimring_values::encode;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio_util::sync::CancellationToken;
+
+use self::sending::Letter;
+pub(crate) use self::sending::Message;
+use crate::commands::glob::Pattern;
+use crate::commands::outbox::Outbox;
+use crate::commands::reply::Reply;
+
+mod sending;
+
+/// The service through which nodes tell each other of messages. It runs at every member.
+pub(crate) const SERVICE: &str = "swimring.redis.channels";
+/// Most bytes that wait for a client. One that reads too slowly is disconnected.
+const WAITING_BYTES_MAX: usize = 32 << 20;
+/// What a waiting message costs besides its text.
+const MESSAGE_BYTES: usize = 128;
+
+/// What a name stands for.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    /// A channel.
+    Channel,
+    /// All channels whose names match.
+    Pattern,
+    /// A channel of `SSUBSCRIBE`, apart from the others.
+    Shard,
+}
+
+/// What a node is told or asked.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum Notice<'a> {
+    /// A message for a channel: the kind, the name, and the text.
+    Publish(Kind, #[serde(borrow)] Slice<'a>, #[serde(borrow)] Slice<'a>),
+    /// How many clients have subscribed to each name?
+    Count(Kind, #[serde(borrow)] Vec<Slice<'a>>),
+    /// Which names of this kind have subscribers, and match the pattern?
+    Names(Kind, #[serde(borrow)] Slice<'a>),
+    /// Several messages, in order. There is a count for each. 0.1.1 does not know this.
+    Several(#[serde(borrow)] Vec<(Kind, Slice<'a>, Slice<'a>)>),
+}
+
+/// The answer to a [`Notice`]: a number for each name, or names.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Heard {
+    pub(crate) counts: Vec<u64>,
+    pub(crate) names: Vec<Blob>,
+}
+
+/// The subscriptions of a node's clients, and what is sent to those of other nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Channels {
+    subscriptions: Mutex<Subscriptions>,
+    outboxes: Mutex<Outboxes>,
+}
+
+/// The members with messages in flight.
+type Outboxes = BTreeMap<NodeId, Outbox<Letter>>;
+
+type Subscriptions = BTreeMap<(Kind, Vec<u8>), Subscribers>;
+
+/// The clients that have subscribed to a name.
+#[derive(Debug, Default)]
+struct Subscribers {
+    /// The name, if it is a pattern.
+    pattern: Option<Pattern>,
+    clients: BTreeMap<u64, Subscriber>,
+}
+
+/// Where the messages for a client go.
+#[derive(Clone, Debug)]
+struct Subscriber {
+    messages: UnboundedSender<Arc<Reply>>,
+    /// The bytes of the messages that wait.
+    waiting: Arc<AtomicUsize>,
+    is_slow: CancellationToken,
+}
+
+/// The messages for one client.
+#[derive(Debug)]
+pub(crate) struct Inbox {
+    subscriber: Subscriber,
+    messages: UnboundedReceiver<Arc<Reply>>,
+}
+
+impl Inbox {
+    pub(crate) fn new() -> Self {
+        let (sender, messages) = unbounded_channel();
+        let subscriber = Subscriber { messages: sender, waiting: Arc::default(), is_slow: CancellationToken::new() };
+        Self { subscriber, messages }
+    }
+
+    /// Waits for the next message. `None`: the client reads too slowly, and has lost messages.
+    pub(crate) async fn next(&mut self) -> Option<Arc<Reply>> {
+        let message = self.subscriber.is_slow.run_until_cancelled(self.messages.recv()).await??;
+        self.subscriber.waiting.fetch_sub(cost(&message), Relaxed);
+        Some(message)
+    }
+}
+
+fn cost(message: &Reply) -> usize {
+    MESSAGE_BYTES + message.bytes()
+}
+
+impl Channels {
+    fn lock(&self) -> MutexGuard<'_, Subscriptions> {
+        self.subscriptions.lock().expect("nothing panics while it holds the lock")
+    }
+
+    pub(crate) fn subscribe(&self, client: u64, inbox: &Inbox, kind: Kind, name: &[u8]) {
+        let pattern = || (kind == Kind::Pattern).then(|| Pattern::new(name));
+        let new = || Subscribers { pattern: pattern(), clients: BTreeMap::new() };
+        let mut subscriptions = self.lock();
+        let subscribers = subscriptions.entry((kind, name.to_vec())).or_insert_with(new);
+        subscribers.clients.insert(client, inbox.subscriber.clone());
+    }
+
+    pub(crate) fn unsubscribe(&self, client: u64, kind: Kind, name: &[u8]) {
+        let (mut subscriptions, key) = (self.lock(), (kind, name.to_vec()));
+        let is_empty = subscriptions.get_mut(&key).is_some_and(|Subscribers { clients, .. }| {
+            clients.remove(&client);
+            clients.is_empty()
+        });
+        if is_empty {
+            subscriptions.remove(&key);
+        }
+    }
+
+    /// Gives a message to the clients of this node. Returns how many get it.
+    fn deliver(&self, kind: Kind, name: &[u8], text: &[u8]) -> u64 {
+        let mut receivers = 0;
+        for (pattern, clients) in audience(&self.lock(), kind, name) {
+            let words = match (pattern, kind) {
+                (Some(pattern), _) => vec![&b"pmessage"[..], pattern, name, text],
+                (None, Kind::Shard) => vec![b"smessage", name, text],
+                (None, _) => vec![b"message", name, text],
+            };
+            let message = Arc::new(Reply::Push(words.into_iter().map(Reply::text).collect()));
+            for client in clients.values() {
+                let cost = cost(&message);
+                if client.waiting.fetch_add(cost, Relaxed) + cost > WAITING_BYTES_MAX {
+                    client.is_slow.cancel();
+                } else if client.messages.send(Arc::clone(&message)).is_ok() {
+                    receivers += 1;
+                }
+            }
+        }
+        receivers
+    }
+
+    /// How many clients of this node would get a message.
+    pub(crate) fn receivers(&self, kind: Kind, name: &[u8]) -> usize {
+        audience(&self.lock(), kind, name).map(|(_, clients)| clients.len()).sum()
+    }
+
+    fn hear(&self, notice: &Notice<'_>) -> Heard {
+        let count = |kind: Kind, name: &[u8]| {
+            self.lock().get(&(kind, name.to_vec())).map_or(0, |subscribers| subscribers.clients.len() as u64)
+        };
+        match notice {
+            Notice::Publish(kind, name, text) => {
+                Heard { counts: vec![self.deliver(*kind, name.0, text.0)], names: Vec::new() }
+            }
+            Notice::Several(messages) => {
+                let deliver = |(kind, name, text): &(Kind, Slice<'_>, Slice<'_>)| self.deliver(*kind, name.0, text.0);
+                Heard { counts: messages.iter().map(deliver).collect(), names: Vec::new() }
+            }
+            Notice::Count(kind, names) => {
+                Heard { counts: names.iter().map(|name| count(*kind, name.0)).collect(), names: Vec::new() }
+            }
+            Notice::Names(kind, pattern) => {
+                let (subscriptions, pattern) = (self.lock(), Pattern::new(pattern.0));
+                let names = subscriptions.keys().filter(|(of, name)| of == kind && pattern.matches(name));
+                Heard { counts: Vec::new(), names: names.map(|(_, name)| Blob(name.clone())).collect() }
+            }
+        }
+    }
+}
+
+/// The clients that get a message: those of the channel, and those of each pattern that matches its name.
+fn audience<'a>(
+    subscriptions: &'a Subscriptions,
+    kind: Kind,
+    name: &'a [u8],
+) -> impl Iterator<Item = (Option<&'a [u8]>, &'a BTreeMap<u64, Subscriber>)> {
+    let channel = subscriptions.get(&(kind, name.to_vec())).map(|subscribers| (None, &subscribers.clients));
+    let patterns = subscriptions.range((Kind::Pattern, Vec::new())..(Kind::Shard, Vec::new()));
+    let matches = move |of: &Subscribers| of.pattern.as_ref().is_some_and(|pattern| pattern.matches(name));
+    let matching = patterns.filter(move |(_, subscribers)| kind == Kind::Channel && matches(subscribers));
+    channel.into_iter().chain(matching.map(|((_, pattern), subscribers)| (Some(&**pattern), &subscribers.clients)))
+}
+
+/// The service that hears of messages of other nodes.
+pub(crate) fn service(channels: Arc<Channels>) -> Entry {
+    let answer = move |request: Request| {
+        let notice = codec::decode_long::<Notice<'_>>(&request.body);
+        let heard = notice.map(|notice| encode(&channels.hear(&notice)));
+        std::future::ready(heard.map_err(|_| ServiceError::from("this is not a notice")))
+    };
+    Entry::new(handler(answer)).quick().everywhere()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes of all later releases have to read these.
+    #[test]
+    fn the_bytes_of_each_message_stay_the_same() {
+        let bytes = [
+            encode(&Notice::Publish(Kind::Channel, Slice(b"c"), Slice(b"text"))),
+            encode(&Notice::Count(Kind::Pattern, vec![Slice(b"c")])),
+            encode(&Notice::Names(Kind::Shard, Slice(b"*"))),
+            encode(&Notice::Several(vec![(Kind::Channel, Slice(b"c"), Slice(b"text"))])),
+            encode(&Heard { counts: vec![5], names: vec![Blob(b"c".to_vec())] }),
+        ];
+        let hex = |bytes: &bytes::Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        assert_eq!(bytes.each_ref().map(hex), GOLDEN);
+    }
+
+    const GOLDEN: [&str; 5] = ["000001630474657874", "0101010163", "0202012a", "03010001630474657874", "0105010163"];
+
+    #[tokio::test]
+    async fn a_client_that_reads_too_slowly_is_given_up_and_others_are_not() {
+        let (channels, mut slow, mut quick) = (Channels::default(), Inbox::new(), Inbox::new());
+        channels.subscribe(1, &slow, Kind::Channel, b"c");
+        channels.subscribe(2, &quick, Kind::Pattern, b"*");
+        let text = vec![0; WAITING_BYTES_MAX / 4];
+        for _ in 0..3 {
+            assert_eq!(channels.deliver(Kind::Channel, b"c", &text), 2);
+            assert!(quick.next().await.is_some());
+        }
+        assert_eq!(channels.deliver(Kind::Channel, b"c", &text), 1);
+        assert!(slow.next().await.is_none());
+        channels.unsubscribe(1, Kind::Channel, b"c");
+        assert_eq!(channels.lock().len(), 1);
+    }
+}

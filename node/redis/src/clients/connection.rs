@@ -1,0 +1,286 @@
+//! The connection of one client: reads its commands, and writes the answers in order.
+
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use swimring_runtime::transport::client_tcp::send_with_end;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
+
+use super::backlog::{self, Backlog, Sent};
+use super::list::Stage;
+use super::pacing::{self, SHORT_WEIGHT_MAX};
+use super::session::{Event, Session};
+use super::stream::{Stream, WRITE_TIMEOUT};
+use crate::commands::parser::{CommandLimits, Malformed, Parser};
+use crate::commands::reply::Reply;
+use crate::commands::split::Command;
+
+/// The limits of a command. Its keys and values have to fit into one call.
+pub(super) const LIMITS: CommandLimits = CommandLimits { arguments_max: 1 << 20, bytes_max: 15 << 20 };
+/// The limits before the client has sent the password.
+const LIMITS_OF_STRANGERS: CommandLimits = CommandLimits { arguments_max: 10, bytes_max: 16 << 10 };
+/// Most commands that run together, and about how many bytes they have. Further ones wait until their answers were sent.
+const TOGETHER_MAX: usize = 32;
+const TOGETHER_BYTES_MAX: usize = 512 << 10;
+/// How long a client may take to close its end as well.
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long a client may take for the rest of a command that is too long, and how long it may pause. Most clients read no answer before
+/// they have sent everything.
+const REST_TIMEOUT: Duration = Duration::from_secs(30);
+const REST_PAUSE: Duration = Duration::from_secs(1);
+/// The buffers of an idle client.
+const BUFFER_BYTES: usize = 4 << 10;
+/// A connection that has had a longer input gets a new buffer when it is idle.
+const KEPT_INPUT_BYTES_MAX: usize = 1 << 20;
+
+struct Connection<'a, S> {
+    stream: S,
+    session: &'a mut Session,
+    parser: Parser,
+    input: BytesMut,
+    /// The most bytes that `input` has had in its present buffer.
+    input_peak: usize,
+    /// The commands that were parsed, and have not run.
+    commands: Vec<Command>,
+    /// Why what follows them is no command.
+    malformed: Option<Malformed>,
+    output: Vec<u8>,
+    backlog: Backlog,
+    /// Stays set after `RESET`, whose answer may follow long ones.
+    has_logged_in: bool,
+}
+
+/// Serves a client until it goes, or is sent away.
+pub(super) async fn serve(stream: impl Stream, session: &mut Session) {
+    let mut connection = Connection {
+        stream,
+        backlog: session.new_backlog(),
+        session,
+        parser: Parser::default(),
+        input: BytesMut::new(),
+        input_peak: 0,
+        commands: Vec::new(),
+        malformed: None,
+        output: Vec::new(),
+        has_logged_in: false,
+    };
+    connection.answer_all().await;
+    connection.stream.close();
+}
+
+impl<S: Stream> Connection<'_, S> {
+    async fn answer_all(&mut self) {
+        loop {
+            let has_run = self.run_commands().await;
+            let malformed = self.malformed.filter(|_| self.commands.is_empty());
+            if let Some(malformed) = malformed {
+                Reply::error(malformed).write(false, &mut self.output);
+            }
+            let stage = self.session.stage();
+            if self.is_sent_away(stage, has_run) || self.session.is_over() || malformed.is_some() {
+                let is_too_long = matches!(malformed, Some(Malformed::Length | Malformed::Count));
+                return Box::pin(self.finish(is_too_long && self.session.is_trusted())).await;
+            }
+            match self.send().await {
+                Sent::All => {}
+                Sent::Overflowed => {
+                    Reply::error(backlog::OVERFLOWED).write(false, &mut self.output);
+                    return Box::pin(self.finish(true)).await;
+                }
+                Sent::NoRoom | Sent::Failed => return,
+            }
+            let has_more = !self.commands.is_empty() || has_run && !self.input.is_empty();
+            if !has_more && !self.wait_for_input(stage).await {
+                return;
+            }
+        }
+    }
+
+    /// Runs the next commands that have arrived, and appends their answers to the output. Returns whether there were any.
+    async fn run_commands(&mut self) -> bool {
+        self.has_logged_in |= self.session.is_trusted();
+        self.input_peak = self.input_peak.max(self.input.len());
+        if self.commands.is_empty() {
+            self.malformed = take_commands(&mut self.parser, &mut self.input, self.session, &mut self.commands);
+        }
+        let has_commands = !self.commands.is_empty();
+        if let [command] = &*self.commands
+            && let Some(reply) = self.session.run_single(command).await
+        {
+            reply.write(self.session.is_third(), &mut self.output);
+            self.commands.clear();
+        } else if has_commands {
+            // On the heap, so that the memory that a client needs for single commands is small, and stays in the processor's cache.
+            Box::pin(answer(self.session, &mut self.commands, &mut self.output)).await;
+        } else if self.parser.is_within_command() {
+            // Reading a long command must not keep other clients waiting.
+            yield_now().await;
+        }
+        has_commands
+    }
+
+    /// Whether the connection ends after the output, because the node stops.
+    fn is_sent_away(&mut self, stage: Stage, has_run: bool) -> bool {
+        match stage {
+            Stage::Serves => false,
+            Stage::ClosesAll => true,
+            // A client that was told goes by itself.
+            _ if self.session.expects_notice() => {
+                if let Some(notice) = self.session.take_notice() {
+                    notice.write(true, &mut self.output);
+                }
+                false
+            }
+            Stage::Announces => false,
+            Stage::ClosesAfterAnswers => has_run && !self.expects_more(),
+        }
+    }
+
+    /// Whether the client has sent more than was answered, or is in the middle of a transaction.
+    fn expects_more(&mut self) -> bool {
+        self.input.reserve(BUFFER_BYTES);
+        self.stream.read_arrived(&mut self.input);
+        let has_input = self.parser.is_within_command() || !self.input.is_empty() || !self.commands.is_empty();
+        has_input || self.session.is_in_transaction()
+    }
+
+    /// Sends the output, and clears it.
+    async fn send(&mut self) -> Sent {
+        let mut rest = &self.output[..];
+        let sent = if rest.is_empty() || self.stream.send_now(&mut rest) {
+            Sent::All
+        } else if self.has_logged_in {
+            tokio::select! {
+                biased;
+                sent = Box::pin(self.backlog.send(&mut self.stream, rest, &mut self.input)) => sent,
+                () = self.session.killed() => Sent::Failed,
+            }
+        } else {
+            // Answers before the login are short. A stranger that does not read them gets no memory.
+            Sent::Failed
+        };
+        if matches!(sent, Sent::Overflowed | Sent::NoRoom) {
+            self.session.warn_of_backlog();
+        }
+        self.output.clear();
+        self.output.shrink_to(BUFFER_BYTES);
+        sent
+    }
+
+    /// Sends the last output, and closes the connection. `is_still_sending`: the client reads only after it has sent much more.
+    async fn finish(&mut self, is_still_sending: bool) {
+        send_with_end(self.stream.tcp());
+        if self.output.is_empty() || matches!(self.send().await, Sent::NoRoom | Sent::Failed) {
+            return;
+        }
+        if is_still_sending {
+            shut_down(&mut self.stream).await;
+            _ = tokio::time::timeout(REST_TIMEOUT, discard_rest(&mut self.stream)).await;
+        }
+        end(&mut self.stream).await;
+    }
+
+    /// Waits for input or an event. Returns whether the connection goes on.
+    async fn wait_for_input(&mut self, stage: Stage) -> bool {
+        if self.input_peak > KEPT_INPUT_BYTES_MAX && self.input.len() <= BUFFER_BYTES {
+            self.input = BytesMut::from(&self.input[..]);
+            self.input_peak = 0;
+        }
+        self.backlog.resize(0);
+        self.input.reserve(BUFFER_BYTES);
+        let login_deadline = self.session.login_deadline();
+        tokio::select! {
+            read = self.stream.read_buf(&mut self.input) => matches!(read, Ok(1..)),
+            event = self.session.next_event(stage) => match event {
+                Event::Message(message) => {
+                    message.write(self.session.is_third(), &mut self.output);
+                    true
+                }
+                Event::Stage => true,
+                Event::End => false,
+            },
+            () = wait_until(login_deadline) => false,
+        }
+    }
+}
+
+async fn wait_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Closes a connection. What the client still sends is discarded: otherwise the system would also drop answers that the client has not
+/// read yet.
+pub(super) async fn end(stream: &mut impl Stream) {
+    if shut_down(stream).await {
+        _ = tokio::time::timeout(DISCARD_TIMEOUT, tokio::io::copy(stream, &mut tokio::io::sink())).await;
+    }
+}
+
+/// Tells the client that no more answers follow. Returns whether it is still there. TLS has to write for that, and so may wait.
+async fn shut_down(stream: &mut impl Stream) -> bool {
+    matches!(tokio::time::timeout(WRITE_TIMEOUT, stream.shutdown()).await, Ok(Ok(())))
+}
+
+/// Runs commands, and appends their answers.
+async fn answer(session: &mut Session, commands: &mut Vec<Command>, output: &mut Vec<u8>) {
+    // A deep pipeline yields to other clients, although its input never runs out.
+    for _ in 1..commands.len() {
+        consume_budget().await;
+    }
+    let is_long = session.weight(commands) > SHORT_WEIGHT_MAX;
+    let run = pin!(async {
+        for reply in session.run(commands).await {
+            reply.write(session.is_third(), output);
+        }
+    });
+    if is_long { pacing::run_in_thread(run).await } else { run.await }
+}
+
+/// Reads until the client has sent everything.
+async fn discard_rest(stream: &mut impl Stream) {
+    let mut rest = vec![0; 64 << 10];
+    while let Ok(Ok(1..)) = tokio::time::timeout(REST_PAUSE, stream.read(&mut rest)).await {}
+}
+
+/// Takes the next commands that have arrived completely, as many as run together. If what follows them is no command, returns why.
+fn take_commands(
+    parser: &mut Parser,
+    input: &mut BytesMut,
+    session: &Session,
+    commands: &mut Vec<Command>,
+) -> Option<Malformed> {
+    let mut bytes = 0;
+    while commands.len() < TOGETHER_MAX && bytes <= TOGETHER_BYTES_MAX {
+        let limits = if session.is_trusted() { LIMITS } else { LIMITS_OF_STRANGERS };
+        match parser.next(input, limits) {
+            Ok(Some(command)) => {
+                bytes += command.iter().map(|argument| argument.len()).sum::<usize>();
+                commands.push(command);
+                // The next command may have other limits.
+                if !session.is_trusted() {
+                    break;
+                }
+            }
+            Ok(None) => break,
+            Err(malformed) => return Some(malformed),
+        }
+    }
+    None
+}
+
+/// Tells a client that it is not served.
+pub(super) async fn refuse(stream: &mut impl Stream, why: &str) {
+    let mut output = Vec::new();
+    Reply::error(why).write(false, &mut output);
+    let send = async {
+        stream.write_all(&output).await?;
+        stream.flush().await
+    };
+    _ = tokio::time::timeout(WRITE_TIMEOUT, send).await;
+}

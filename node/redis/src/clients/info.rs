@@ -1,0 +1,203 @@
+//! What a server says of itself: `INFO`, `CONFIG GET`, `HELLO` and `COMMAND`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use swimring_proto::report::SavingReport;
+use swimring_values::replica::entries::Eviction;
+use swimring_values::store::{Store, StoredData};
+
+use super::CLIENTS_MAX;
+use super::connection::LIMITS;
+use super::statistics::Statistics;
+use crate::commands::glob::Pattern;
+use crate::commands::reply::Reply;
+use crate::commands::table::{COMMANDS, Keys, Spec};
+use crate::commands::{DATABASES, REDIS_VERSION};
+use crate::keyspace::{KeyCount, Keyspace};
+
+/// Most names for `COMMAND INFO`. Redis has about 400 commands.
+const NAMES_MAX: usize = 1_000;
+
+/// What `INFO` tells of this node.
+pub(super) struct About<'a> {
+    /// How many clients are connected, and how many have been.
+    pub(super) clients: (u64, u64),
+    pub(super) uptime: Duration,
+    pub(super) port: &'a str,
+    pub(super) data: Data,
+    /// How many scripts this node knows.
+    pub(super) scripts: usize,
+    pub(super) statistics: &'a Statistics,
+    /// Of the whole cluster.
+    pub(super) keyspace: Keyspace,
+}
+
+/// What `INFO` and `CONFIG GET` say of the store.
+#[derive(Default)]
+pub(super) struct Data {
+    stored: StoredData,
+    eviction: Eviction,
+    evicted: u64,
+    saving: Option<SavingReport>,
+    is_awaiting_nodes: bool,
+}
+
+impl Data {
+    pub(super) fn of(store: &Store) -> Self {
+        Self {
+            stored: store.data(),
+            eviction: store.eviction(),
+            evicted: store.evicted(),
+            saving: store.saving_report(),
+            is_awaiting_nodes: store.is_awaiting_nodes(),
+        }
+    }
+
+    fn persistence(&self) -> String {
+        let status = if self.saving.as_ref().is_some_and(|saving| saving.problem.is_some()) { "err" } else { "ok" };
+        let (saves, loading) = (u8::from(self.saving.is_some()), u8::from(self.is_awaiting_nodes));
+        format!(
+            "loading:{loading}\nrdb_bgsave_in_progress:0\nrdb_last_bgsave_status:ok\naof_enabled:{saves}\naof_last_write_status:{status}\n"
+        )
+    }
+}
+
+/// The answer to `INFO`, with the sections that were named, or all.
+pub(super) fn info(sections: &[String], about: &About<'_>) -> Reply {
+    let (seconds, (clients, clients_so_far)) = (about.uptime.as_secs(), about.clients);
+    let StoredData { entries: keys, bytes, bytes_max, .. } = about.data.stored;
+    let (policy, evicted) = (about.data.eviction.name(), about.data.evicted);
+    let (version, process, days) = (env!("CARGO_PKG_VERSION"), std::process::id(), seconds / 86_400);
+    let (used, most) = (human(bytes), human(bytes_max));
+    let all: [(&str, String); 9] = [
+        (
+            "Server",
+            format!(
+                "redis_version:{}\nserver_name:swimring\nswimring_version:{version}\nredis_mode:standalone\nos:{}\narch_bits:{}\n\
+                 process_id:{process}\ntcp_port:{}\nuptime_in_seconds:{seconds}\nuptime_in_days:{days}\n",
+                REDIS_VERSION.0,
+                std::env::consts::OS,
+                usize::BITS,
+                about.port
+            ),
+        ),
+        ("Clients", format!("connected_clients:{clients}\nmaxclients:{CLIENTS_MAX}\nblocked_clients:0\n")),
+        (
+            "Memory",
+            format!(
+                "used_memory:{bytes}\nused_memory_human:{used}\nused_memory_peak:{bytes}\nused_memory_peak_human:{used}\n\
+                 maxmemory:{bytes_max}\nmaxmemory_human:{most}\nmaxmemory_policy:{policy}\nnumber_of_cached_scripts:{}\n",
+                about.scripts
+            ),
+        ),
+        ("Persistence", about.data.persistence()),
+        (
+            "Stats",
+            format!(
+                "total_connections_received:{clients_so_far}\nevicted_keys:{evicted}\n{}",
+                about.statistics.lines()
+            ),
+        ),
+        ("Replication", "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n".into()),
+        ("Cluster", "cluster_enabled:0\n".into()),
+        ("Swimring", format!("keys_on_this_node:{keys}\n")),
+        ("Keyspace", keyspace_lines(&about.keyspace)),
+    ];
+    let wanted = all.iter().filter(|(name, _)| is_wanted(sections, name));
+    let parts: Vec<String> = wanted.map(|(name, lines)| format!("# {name}\n{lines}")).collect();
+    Reply::text(parts.join("\n").replace('\n', "\r\n"))
+}
+
+/// Whether `INFO` with these arguments shows a section.
+pub(super) fn is_wanted(sections: &[String], name: &str) -> bool {
+    let names_all = |section: &str| ["ALL", "DEFAULT", "EVERYTHING"].contains(&section);
+    sections.is_empty() || sections.iter().any(|section| names_all(section) || section.eq_ignore_ascii_case(name))
+}
+
+fn keyspace_lines(keyspace: &Keyspace) -> String {
+    let used = keyspace.0.iter().enumerate().filter(|(_, count)| count.keys > 0);
+    used.map(|(number, KeyCount { keys, expiring })| format!("db{number}:keys={keys},expires={expiring},avg_ttl=0\n"))
+        .collect()
+}
+
+/// A number of bytes as Redis shows it, such as `1.50M`.
+fn human(bytes: usize) -> String {
+    let units = [(1 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
+    let unit = units.into_iter().find(|(size, _)| bytes >= *size);
+    unit.map_or_else(|| format!("{bytes}B"), |(size, unit)| format!("{:.2}{unit}", bytes as f64 / size as f64))
+}
+
+/// The answer to `CONFIG GET`: the settings that clients ask for, as they are here.
+pub(super) fn config(patterns: &[Bytes], data: &Data) -> Reply {
+    let (bytes_max, clients_max) = (data.stored.bytes_max.to_string(), CLIENTS_MAX.to_string());
+    let (databases, command_max) = (DATABASES.to_string(), LIMITS.bytes_max.to_string());
+    let settings = [
+        ("appendonly", if data.saving.is_some() { "yes" } else { "no" }),
+        ("cluster-enabled", "no"),
+        ("databases", &databases),
+        ("maxclients", &clients_max),
+        ("maxmemory", &bytes_max),
+        ("maxmemory-policy", data.eviction.name()),
+        ("notify-keyspace-events", ""),
+        ("proto-max-bulk-len", &command_max),
+        ("save", ""),
+        ("timeout", "0"),
+    ];
+    let mut wanted = BTreeMap::new();
+    for pattern in patterns.iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())) {
+        wanted.extend(settings.into_iter().filter(|(name, _)| pattern.matches(name.as_bytes())));
+    }
+    Reply::Map(wanted.into_iter().map(|(name, value)| (Reply::text(name), Reply::text(value))).collect())
+}
+
+/// The answer to `HELLO`.
+pub(super) fn hello(is_third: bool, client: u64) -> Reply {
+    let text = |key: &str, value: &str| (Reply::text(key), Reply::text(value));
+    let number = |key: &str, value: i64| (Reply::text(key), Reply::Integer(value));
+    Reply::Map(vec![
+        text("server", "redis"),
+        text("version", REDIS_VERSION.0),
+        number("proto", if is_third { 3 } else { 2 }),
+        number("id", client as i64),
+        text("mode", "standalone"),
+        text("role", "master"),
+        (Reply::text("modules"), Reply::Array(Vec::new())),
+    ])
+}
+
+/// The answer to `COMMAND`: which commands there are, and where their keys are.
+pub(super) fn commands(arguments: &[String]) -> Reply {
+    let describe = |spec: &Spec| {
+        let (first, last, step) = match spec.keys {
+            Keys::One if spec.has_two_keys() => (1, 2, 1),
+            Keys::One => (1, 1, 1),
+            Keys::Each => (1, -1, 1),
+            Keys::Pairs => (1, -1, 2),
+            Keys::None | Keys::Nodes | Keys::Script => (0, 0, 0),
+        };
+        let flag = Reply::Status(if spec.is_read { "readonly" } else { "write" }.into());
+        Reply::Array(vec![
+            Reply::text(spec.name.to_ascii_lowercase()),
+            Reply::Integer(spec.arity.into()),
+            Reply::Array(vec![flag]),
+            Reply::Integer(first),
+            Reply::Integer(last),
+            Reply::Integer(step),
+        ])
+    };
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [] => Reply::Array(COMMANDS.iter().map(describe).collect()),
+        ["COUNT"] => Reply::Integer(COMMANDS.len() as i64),
+        ["INFO", ref names @ ..] if names.len() > NAMES_MAX => Reply::error("COMMAND INFO takes at most 1,000 names"),
+        ["INFO", ref names @ ..] => {
+            let found = names.iter().map(|name| COMMANDS.iter().find(|spec| spec.name == *name));
+            Reply::Array(found.map(|spec| spec.map_or(Reply::NullArray, describe)).collect())
+        }
+        ["LIST", ..] => Reply::Array(COMMANDS.iter().map(|spec| Reply::text(spec.name.to_ascii_lowercase())).collect()),
+        // No descriptions: `redis-cli` then shows no hints.
+        ["DOCS", ..] => Reply::Map(Vec::new()),
+        [other, ..] => super::session::unknown_subcommand("COMMAND", other),
+    }
+}

@@ -1,0 +1,262 @@
+//! The clients that are connected to this node, for `CLIENT INFO`, `CLIENT LIST` and `CLIENT KILL`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use tokio::net::TcpStream;
+
+use crate::commands::parser::number;
+use crate::commands::reply::Reply;
+
+/// How far a node is that sends its clients away because it stops.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum Stage {
+    /// It does not stop.
+    Serves,
+    /// Clients that have asked for it are told to connect to another node.
+    Announces,
+    /// A connection is closed right after an answer: the client has no other command under way then.
+    ClosesAfterAnswers,
+    /// All connections are closed, also idle ones.
+    ClosesAll,
+}
+
+/// All of them.
+#[derive(Default)]
+pub(super) struct Clients {
+    so_far: AtomicU64,
+    /// The number of the [`Stage`].
+    stage: AtomicU8,
+    connected: Mutex<BTreeMap<u64, Arc<Client>>>,
+}
+
+/// One of them.
+pub(super) struct Client {
+    pub(super) id: u64,
+    address: String,
+    /// The address of this node that it has connected to.
+    local: String,
+    since: Instant,
+    /// Whether the connection has to end.
+    is_killed: AtomicBool,
+    /// Wakes its task when it is killed, or the stage changes. A client waits before each command, and a channel would take locks for that.
+    task: AtomicWaker,
+    seen: Mutex<Seen>,
+}
+
+/// What a client was like after its last command.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Seen {
+    pub(super) name: Bytes,
+    /// The name and the version of its library.
+    pub(super) library: [Bytes; 2],
+    pub(super) database: u8,
+    pub(super) is_third: bool,
+    /// How many channels, patterns and shard channels it has subscribed to.
+    pub(super) subscriptions: [usize; 3],
+    /// How many commands wait for `EXEC`.
+    pub(super) queued: Option<usize>,
+    pub(super) watched: usize,
+    pub(super) command: &'static str,
+    pub(super) at: Option<Instant>,
+}
+
+impl Clients {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Client>>> {
+        self.connected.lock().expect("nothing panics while it holds the lock")
+    }
+
+    /// How many there have been.
+    pub(super) fn so_far(&self) -> u64 {
+        self.so_far.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        let all = [Stage::Serves, Stage::Announces, Stage::ClosesAfterAnswers, Stage::ClosesAll];
+        all[usize::from(self.stage.load(Ordering::Acquire))]
+    }
+
+    pub(super) fn set_stage(&self, stage: Stage) {
+        self.stage.store(stage as u8, Ordering::Release);
+        self.lock().values().for_each(|client| client.task.wake());
+    }
+
+    /// Waits until the client is killed, or the node is no longer at this stage.
+    pub(super) fn interruption(&self, client: &Client, stage: Stage) -> impl Future<Output = ()> {
+        std::future::poll_fn(move |context| {
+            client.task.register(context.waker());
+            if client.is_killed() || self.stage() != stage { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+
+    pub(super) fn add(&self, stream: &TcpStream) -> Arc<Client> {
+        let shown = |address: std::io::Result<SocketAddr>| address.map_or(String::new(), |address| address.to_string());
+        let client = Arc::new(Client {
+            id: self.so_far.fetch_add(1, Ordering::Relaxed) + 1,
+            address: shown(stream.peer_addr()),
+            local: shown(stream.local_addr()),
+            since: Instant::now(),
+            is_killed: AtomicBool::new(false),
+            task: AtomicWaker::new(),
+            seen: Mutex::default(),
+        });
+        self.lock().insert(client.id, Arc::clone(&client));
+        client
+    }
+
+    pub(super) fn remove(&self, id: u64) {
+        self.lock().remove(&id);
+    }
+
+    /// The clients at this moment, the oldest first.
+    fn all(&self) -> Vec<Arc<Client>> {
+        self.lock().values().cloned().collect()
+    }
+
+    /// `CLIENT LIST`, with `TYPE` or `ID`.
+    pub(super) fn list(&self, options: &[Bytes]) -> Result<Reply, Reply> {
+        let mut wanted = Filter::default();
+        match options {
+            [] => {}
+            [option, ids @ ..] if option.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => {
+                wanted.ids = Some(ids.iter().map(client_id).collect::<Result<_, _>>()?);
+            }
+            [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => wanted.kind = Some(client_kind(kind)?),
+            _ => return Err(Reply::error("syntax error")),
+        }
+        let clients = self.all().into_iter().filter(|client| wanted.has(client));
+        Ok(Reply::text(clients.map(|client| client.describe()).collect::<String>()))
+    }
+
+    /// `CLIENT KILL`. `me` is the client that asks.
+    pub(super) fn kill(&self, me: u64, options: &[Bytes]) -> Result<Reply, Reply> {
+        if let [address] = options {
+            let clients = self.all();
+            let found = clients.iter().find(|client| client.address.as_bytes() == address);
+            let no_such_client = || Reply::error("No such client");
+            return found.map(|client| client.kill()).map(|()| Reply::ok()).ok_or_else(no_such_client);
+        }
+        let (mut meant, mut skips_me) = (Filter::default(), true);
+        for option in options.chunks(2) {
+            let [name, value] = option else { return Err(Reply::error("syntax error")) };
+            match &*name.to_ascii_uppercase() {
+                b"SKIPME" => skips_me = is_yes(value)?,
+                b"ID" => _ = meant.ids.get_or_insert_default().insert(client_id(value)?),
+                b"ADDR" => meant.address = Some(value.clone()),
+                b"LADDR" => meant.local = Some(value.clone()),
+                b"TYPE" => meant.kind = Some(client_kind(value)?),
+                b"USER" if value == "default" => {}
+                b"USER" => {
+                    let user = String::from_utf8_lossy(value);
+                    return Err(Reply::error(format_args!("No such user '{user}'")));
+                }
+                _ => return Err(Reply::error("syntax error")),
+            }
+        }
+        let clients = self.all().into_iter().filter(|client| (client.id != me || !skips_me) && meant.has(client));
+        Ok(Reply::Integer(clients.map(|client| client.kill()).count() as i64))
+    }
+}
+
+/// Which clients are meant. `None`: any.
+#[derive(Default)]
+struct Filter {
+    ids: Option<BTreeSet<u64>>,
+    address: Option<Bytes>,
+    local: Option<Bytes>,
+    kind: Option<&'static str>,
+}
+
+impl Filter {
+    fn has(&self, client: &Client) -> bool {
+        let is = |wanted: &Option<Bytes>, held: &str| wanted.as_ref().is_none_or(|wanted| wanted == held.as_bytes());
+        self.ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
+            && is(&self.address, &client.address)
+            && is(&self.local, &client.local)
+            && self.kind.is_none_or(|kind| kind == client.kind())
+    }
+}
+
+fn is_yes(value: &Bytes) -> Result<bool, Reply> {
+    match &*value.to_ascii_uppercase() {
+        b"YES" => Ok(true),
+        b"NO" => Ok(false),
+        _ => Err(Reply::error("syntax error")),
+    }
+}
+
+fn client_kind(value: &Bytes) -> Result<&'static str, Reply> {
+    let known = ["normal", "pubsub", "master", "replica", "slave"];
+    let found = known.into_iter().find(|kind| value.eq_ignore_ascii_case(kind.as_bytes()));
+    let kind = String::from_utf8_lossy(value);
+    found.ok_or_else(|| Reply::error(format_args!("Unknown client type '{kind}'")))
+}
+
+fn client_id(id: &Bytes) -> Result<u64, Reply> {
+    let id = number(id).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
+    id.ok_or_else(|| Reply::error("client-id should be greater than 0"))
+}
+
+impl Client {
+    pub(super) fn note(&self, seen: Seen) {
+        *self.seen.lock().expect("nothing panics while it holds the lock") = seen;
+    }
+
+    /// Like [`note`](Self::note), for a command that changes nothing of the client.
+    pub(super) fn note_command(&self, command: &'static str) {
+        let mut seen = self.seen.lock().expect("nothing panics while it holds the lock");
+        (seen.command, seen.at) = (command, Some(Instant::now()));
+    }
+
+    fn kill(&self) {
+        self.is_killed.store(true, Ordering::Release);
+        self.task.wake();
+    }
+
+    pub(super) fn is_killed(&self) -> bool {
+        self.is_killed.load(Ordering::Acquire)
+    }
+
+    fn seen(&self) -> Seen {
+        self.seen.lock().expect("nothing panics while it holds the lock").clone()
+    }
+
+    fn kind(&self) -> &'static str {
+        if self.seen().subscriptions.iter().sum::<usize>() > 0 { "pubsub" } else { "normal" }
+    }
+
+    /// The address of its machine.
+    pub(super) fn machine(&self) -> &str {
+        self.address.rsplit_once(':').map_or("", |(address, _)| address)
+    }
+
+    /// The port that it has connected to.
+    pub(super) fn port(&self) -> &str {
+        self.local.rsplit(':').next().unwrap_or_default()
+    }
+
+    /// A line of `CLIENT LIST`. Libraries expect all fields that Redis has.
+    pub(super) fn describe(&self) -> String {
+        let Self { id, address, local, since, .. } = self;
+        let seen = self.seen();
+        let text = |text: &Bytes| String::from_utf8_lossy(text).into_owned();
+        let (name, library, version) = (text(&seen.name), text(&seen.library[0]), text(&seen.library[1]));
+        let (age, idle) = (since.elapsed().as_secs(), seen.at.unwrap_or(*since).elapsed().as_secs());
+        let [channels, patterns, shards] = seen.subscriptions;
+        let flags = if self.kind() == "pubsub" { 'P' } else { 'N' };
+        let queued = seen.queued.map_or(-1, |queued| queued as i64);
+        let (database, watched, command) = (seen.database, seen.watched, seen.command.to_ascii_lowercase());
+        let protocol = if seen.is_third { 3 } else { 2 };
+        format!(
+            "id={id} addr={address} laddr={local} fd=0 name={name} age={age} idle={idle} flags={flags} db={database} sub={channels} \
+             psub={patterns} ssub={shards} multi={queued} watch={watched} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 \
+             oll=0 omem=0 tot-mem=0 events=r cmd={command} user=default redir=-1 resp={protocol} lib-name={library} lib-ver={version}\n"
+        )
+    }
+}

@@ -1,0 +1,150 @@
+//! `SUBSCRIBE`, `PUBLISH` and the commands around them. A message reaches the subscribers of all nodes that are there, once.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use swimring_membership::codec::{self, Slice};
+use swimring_values::encode;
+use tokio::task::coop::consume_budget;
+
+use super::nodes::{NAMES_AT_ONCE_MAX, ask_all};
+use super::quota::{LIMITS_IN_WORDS, Quota};
+use crate::channels::{Heard, Inbox, Kind, Message, Notice, SERVICE};
+use crate::commands::reply::Reply;
+use crate::node::Redis;
+
+/// The subscriptions of one client.
+pub(super) struct Subscriptions {
+    node: Redis,
+    client: u64,
+    names: BTreeSet<(Kind, Bytes)>,
+    /// How many of the names are of each kind.
+    counts: [usize; 3],
+    quota: Quota,
+    /// Made with the first subscription.
+    inbox: Option<Inbox>,
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        self.names.iter().for_each(|(kind, name)| self.node.common.channels.unsubscribe(self.client, *kind, name));
+    }
+}
+
+impl Subscriptions {
+    pub(super) fn new(node: Redis, client: u64) -> Self {
+        Self { node, client, names: BTreeSet::new(), counts: [0; 3], quota: Quota::default(), inbox: None }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    /// How many channels, patterns and shard channels there are.
+    pub(super) fn counts(&self) -> [usize; 3] {
+        self.counts
+    }
+
+    /// Waits for the next message. `None`: the client reads too slowly.
+    pub(super) async fn next(&mut self) -> Option<std::sync::Arc<Reply>> {
+        match &mut self.inbox {
+            Some(inbox) => inbox.next().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Ends all subscriptions. Lets other tasks run meanwhile, which `drop` cannot.
+    pub(super) async fn end(&mut self) {
+        while let Some((kind, name)) = self.names.pop_first() {
+            self.node.common.channels.unsubscribe(self.client, kind, &name);
+            consume_budget().await;
+        }
+        self.counts = [0; 3];
+        self.quota = Quota::default();
+    }
+
+    /// Runs `SUBSCRIBE`, `UNSUBSCRIBE` or one of their relatives. There is an answer for each name.
+    pub(super) async fn change(&mut self, command: &str, names: &[Bytes]) -> Reply {
+        let kind = match command.as_bytes()[0] {
+            b'P' => Kind::Pattern,
+            b'S' if command.starts_with("SS") || command.starts_with("SUN") => Kind::Shard,
+            _ => Kind::Channel,
+        };
+        let (word, is_new) = (command.to_ascii_lowercase(), !command.contains("UNSUB"));
+        let all = || self.names.iter().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect();
+        let names: Vec<Bytes> = if names.is_empty() { all() } else { names.to_vec() };
+        let mut answers = Vec::new();
+        for name in &names {
+            if is_new && !self.names.contains(&(kind, name.clone())) {
+                if !self.quota.take(&[name]) {
+                    answers.push(Reply::error(format_args!("the subscriptions of a client have {LIMITS_IN_WORDS}")));
+                    break;
+                }
+                self.names.insert((kind, Bytes::copy_from_slice(name)));
+                self.counts[kind as usize] += 1;
+                let inbox = self.inbox.get_or_insert_with(Inbox::new);
+                self.node.common.channels.subscribe(self.client, inbox, kind, name);
+            } else if !is_new && self.names.remove(&(kind, name.clone())) {
+                self.quota.give_back(name);
+                self.counts[kind as usize] -= 1;
+                self.node.common.channels.unsubscribe(self.client, kind, name);
+            }
+            answers.push(self.answer(&word, kind, Reply::text(&**name)));
+            consume_budget().await;
+        }
+        if names.is_empty() {
+            answers.push(self.answer(&word, kind, Reply::Null));
+        }
+        Reply::Several(answers)
+    }
+
+    /// The answer counts channels and patterns together, and shard channels by themselves.
+    fn answer(&self, word: &str, kind: Kind, name: Reply) -> Reply {
+        let [channels, patterns, shards] = self.counts;
+        let count = if kind == Kind::Shard { shards } else { channels + patterns };
+        Reply::Push(vec![Reply::text(word), name, Reply::Integer(count as i64)])
+    }
+}
+
+/// Sends a message to the subscribers of all nodes. Returns how many there are.
+pub(super) async fn publish(node: &Redis, command: &str, name: &[u8], text: &[u8]) -> Reply {
+    let kind = if command == "SPUBLISH" { Kind::Shard } else { Kind::Channel };
+    let message = Message { kind, name: name.to_vec(), text: text.to_vec() };
+    Reply::Integer(node.common.channels.publish(node.calls(), message).await as i64)
+}
+
+/// Answers `PUBSUB`.
+pub(super) async fn inspect(node: &Redis, arguments: &[Bytes]) -> Result<Reply, Reply> {
+    let name = String::from_utf8_lossy(&arguments[0]).to_ascii_uppercase();
+    let kind = if name.starts_with("SHARD") { Kind::Shard } else { Kind::Channel };
+    match (name.trim_start_matches("SHARD"), &arguments[1..]) {
+        ("CHANNELS", patterns @ ([] | [_])) => {
+            let pattern = patterns.first().map_or(&b"*"[..], |pattern| pattern);
+            let heard = tell(node, &Notice::Names(kind, Slice(pattern))).await?;
+            let names: BTreeSet<Vec<u8>> = heard.into_iter().flat_map(|heard| heard.names).map(|name| name.0).collect();
+            Ok(Reply::Array(names.into_iter().map(Reply::text).collect()))
+        }
+        ("NUMSUB", names) => {
+            let mut pairs = Vec::new();
+            for names in names.chunks(NAMES_AT_ONCE_MAX) {
+                let heard = tell(node, &Notice::Count(kind, names.iter().map(|name| Slice(name)).collect())).await?;
+                let count = |at: usize| heard.iter().filter_map(|heard| heard.counts.get(at)).sum::<u64>() as i64;
+                let counted = names.iter().enumerate();
+                pairs.extend(counted.flat_map(|(at, name)| [Reply::text(&**name), Reply::Integer(count(at))]));
+            }
+            Ok(Reply::Array(pairs))
+        }
+        ("NUMPAT", []) => {
+            let heard = tell(node, &Notice::Names(Kind::Pattern, Slice(b"*"))).await?;
+            let names: BTreeSet<Vec<u8>> = heard.into_iter().flat_map(|heard| heard.names).map(|name| name.0).collect();
+            Ok(Reply::Integer(names.len() as i64))
+        }
+        _ => Err(super::session::unknown_subcommand("PUBSUB", &name)),
+    }
+}
+
+async fn tell(node: &Redis, notice: &Notice<'_>) -> Result<Vec<Heard>, Reply> {
+    let answers = ask_all(node, SERVICE, &encode(notice)).await?;
+    let heard = answers.iter().map(|answer| codec::decode_long(answer));
+    heard.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
+}

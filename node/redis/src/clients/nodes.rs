@@ -1,0 +1,192 @@
+//! Commands that look at the keys of all nodes.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use swimring_membership::codec::{self, Blob, Slice};
+use swimring_proto::view::View;
+use swimring_runtime::host::CALL_TIMEOUT;
+use swimring_values::encode;
+use swimring_values::replica::GROUPS_LOG2;
+use swimring_values::store::Store;
+use tokio::time::timeout;
+
+use super::keyed::{self, Keyed, not_joined, result};
+use crate::commands::gaps::may_be_missing;
+use crate::commands::outbox::LATE_AFTER;
+use crate::commands::parser::number;
+use crate::commands::reply::Reply;
+use crate::commands::split::{Command, after_first_parts};
+use crate::commands::{DATABASES, table, tag};
+use crate::keyspace::{self, Keyspace};
+use crate::node::Redis;
+use crate::service::{KEYS_SERVICE, Look, Seen, ask};
+
+/// Most keys that each node looks at for one answer, so that their names fit into it.
+const KEYS_AT_ONCE: u64 = 10_000;
+/// Most names in one question to other nodes, which answer nothing else meanwhile.
+pub(super) const NAMES_AT_ONCE_MAX: usize = 10_000;
+/// The longest answer to `KEYS`, in bytes of all names.
+const NAMES_BYTES_MAX: usize = 64 << 20;
+
+pub(super) async fn run(node: &Redis, name: &str, database: u8, command: &Command) -> Reply {
+    let answer = match name {
+        "SCAN" => scan(node, database, command).await,
+        "KEYS" => all_keys(node, database, &command[1]).await,
+        "DBSIZE" => count(node, &Look::Count(database)).await.map(|count| Reply::Integer(count as i64)),
+        _ if !is_flush_option(&command[1..]) => Err(Reply::error("syntax error")),
+        "FLUSHDB" => flush(node, database..=database).await,
+        _ => flush(node, 0..=DATABASES - 1).await,
+    };
+    answer.unwrap_or_else(|error| error)
+}
+
+/// Whether these can be the options of a command that deletes everything: nothing, `ASYNC` or `SYNC`.
+pub(super) fn is_flush_option(options: &[Bytes]) -> bool {
+    let is_known = |option: &Bytes| option.eq_ignore_ascii_case(b"ASYNC") || option.eq_ignore_ascii_case(b"SYNC");
+    options.len() < 2 && options.iter().all(is_known)
+}
+
+async fn scan(node: &Redis, database: u8, command: &Command) -> Result<Reply, Reply> {
+    let invalid = || Reply::error("invalid cursor");
+    let from = number(&command[1]).and_then(|cursor| u32::try_from(cursor).ok()).ok_or_else(invalid)?;
+    let (mut pattern, mut count, mut kind) = (&b"*"[..], 10, String::new());
+    let options = command[2..].chunks(2);
+    for option in options {
+        let [name, value] = option else { return Err(Reply::error("syntax error")) };
+        match &*name.to_ascii_uppercase() {
+            b"MATCH" => pattern = value,
+            b"COUNT" => {
+                let not_a_number = || Reply::error("value is not an integer or out of range");
+                count = number(value).ok_or_else(not_a_number)?;
+                if count < 1 {
+                    return Err(Reply::error("syntax error"));
+                }
+            }
+            b"TYPE" => kind = String::from_utf8_lossy(value).to_ascii_lowercase(),
+            _ => return Err(Reply::error("syntax error")),
+        }
+    }
+    let (names, next) = keys(node, database, (from, (count as u64).min(KEYS_AT_ONCE)), (pattern, &kind)).await?;
+    let names = names.into_iter().map(Reply::text).collect();
+    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(names)]))
+}
+
+async fn all_keys(node: &Redis, database: u8, pattern: &[u8]) -> Result<Reply, Reply> {
+    let (mut all, mut bytes, mut from) = (Vec::new(), 0, 0);
+    loop {
+        let (names, next) = keys(node, database, (from, KEYS_AT_ONCE), (pattern, "")).await?;
+        bytes += names.iter().map(Vec::len).sum::<usize>();
+        if bytes > NAMES_BYTES_MAX {
+            return Err(Reply::error("the names of all keys are longer than 64 MiB: use SCAN"));
+        }
+        all.extend(names.into_iter().map(Reply::text));
+        if next == 0 {
+            return Ok(Reply::Array(all));
+        }
+        from = next;
+    }
+}
+
+/// Some keys of all nodes, and where to continue.
+async fn keys(
+    node: &Redis,
+    database: u8,
+    (from, count): (u32, u64),
+    (pattern, kind): (&[u8], &str),
+) -> Result<(BTreeSet<Vec<u8>>, u32), Reply> {
+    let seen = look(node, &Look::Keys { database, from, count, pattern: Slice(pattern), kind }).await?;
+    let parts: Vec<(Vec<Blob>, u32)> = seen
+        .into_iter()
+        .filter_map(|seen| if let Seen::Keys(names, next) = seen { Some((names, next)) } else { None })
+        .collect();
+    // Up to here, all nodes have looked. The rest comes next time.
+    let next = parts.iter().map(|(_, next)| *next).filter(|next| *next > 0).min().unwrap_or(0);
+    let is_complete = |key: &[u8]| next == 0 || node.host().hash(tag(key)).0 >> (64 - GROUPS_LOG2) < next.into();
+    let names = parts.into_iter().flat_map(|(names, _)| names).map(|Blob(name)| name);
+    Ok((names.filter(|name| is_complete(name)).collect(), next))
+}
+
+async fn count(node: &Redis, question: &Look<'_>) -> Result<u64, Reply> {
+    let seen = look(node, question).await?;
+    Ok(seen.into_iter().map(|seen| if let Seen::Count(count) = seen { count } else { 0 }).sum())
+}
+
+/// Deletes all keys, each at its owner.
+async fn flush(node: &Redis, databases: RangeInclusive<u8>) -> Result<Reply, Reply> {
+    let mut has_deleted = false;
+    for database in databases {
+        if let Err(error) = flush_database(node, database, &mut has_deleted).await {
+            return Err(if has_deleted { after_first_parts(error) } else { error });
+        }
+    }
+    Ok(Reply::ok())
+}
+
+async fn flush_database(node: &Redis, database: u8, has_deleted: &mut bool) -> Result<(), Reply> {
+    let delete = table::find(b"DEL").ok_or_else(Reply::default)?;
+    let mut from = 0;
+    loop {
+        let (names, next) = keys(node, database, (from, KEYS_AT_ONCE), (b"*", "")).await?;
+        let command = std::iter::once(Bytes::from_static(b"DEL")).chain(names.into_iter().map(Bytes::from));
+        match keyed::run(node, database, &[Keyed::new(delete, command.collect())]).await.pop() {
+            Some(error @ Reply::Error(_)) => return Err(error),
+            deleted => *has_deleted |= deleted != Some(Reply::Integer(0)),
+        }
+        if next == 0 {
+            return Ok(());
+        }
+        from = next;
+    }
+}
+
+/// The keys of all members that answer in time.
+pub(super) async fn keyspace(node: &Redis) -> Keyspace {
+    let count = async {
+        let redis = &node.common;
+        let own = async {
+            let Some(store) = node.store() else { return Keyspace::default() };
+            redis.own_keys.or_count(keyspace::count_own(store)).await
+        };
+        let question = Bytes::new();
+        let (mut sum, answers) = tokio::join!(own, ask_in_time(node, keyspace::SERVICE, &question));
+        for of_member in answers.iter().filter_map(|answer| codec::decode_long(answer).ok()) {
+            sum.add(of_member);
+        }
+        sum
+    };
+    node.common.all_keys.or_count(count).await
+}
+
+async fn look(node: &Redis, question: &Look<'_>) -> Result<Vec<Seen>, Reply> {
+    let check = || if node.store().is_some_and(Store::refuses_to_list) { Err(may_be_missing()) } else { Ok(()) };
+    check()?;
+    let answers = ask_all(node, KEYS_SERVICE, &encode(question)).await?;
+    // Members may have been lost meanwhile.
+    check()?;
+    let seen = answers.iter().map(|answer| codec::decode_long(answer));
+    seen.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
+}
+
+/// Asks all members. Those that have gone meanwhile, or run an earlier release, have nothing to say.
+pub(super) async fn ask_all(node: &Redis, service: &'static str, body: &Bytes) -> Result<Vec<Bytes>, Reply> {
+    // A node that is still joining knows no other members.
+    let joined = timeout(CALL_TIMEOUT, node.host().wait_for(View::has_joined)).await;
+    let view = joined.ok().flatten().ok_or_else(|| not_joined("this node has not joined its cluster"))?;
+    let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
+    let ask = |member| ask(node.calls(), member, (service, true), body.clone());
+    join_all(members.map(ask)).await.into_iter().flatten().map(result).collect()
+}
+
+/// Asks all other members something that one can do without. Those that do not answer in time have nothing to say.
+pub(super) async fn ask_in_time(node: &Redis, service: &'static str, body: &Bytes) -> Vec<Bytes> {
+    let view = node.host().view();
+    let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
+    let ask = async |member| {
+        let answer = timeout(LATE_AFTER, ask(node.calls(), member, (service, true), body.clone())).await;
+        answer.ok().flatten().and_then(|outcome| result(outcome).ok())
+    };
+    join_all(members.filter(|member| *member != view.me().node).map(ask)).await.into_iter().flatten().collect()
+}

@@ -1,0 +1,95 @@
+//! The commands for scripts: `EVAL`, `EVALSHA` and `SCRIPT`. A script that was sent to one node is known at all.
+
+use std::pin::pin;
+
+use bytes::Bytes;
+use swimring_membership::codec::{self, Slice};
+use swimring_ring::KEY_BYTES_MAX;
+use swimring_values::encode;
+
+use super::keyed::ask;
+use super::nodes::{NAMES_AT_ONCE_MAX, ask_in_time, is_flush_option};
+use super::pacing;
+use crate::commands::parser::number;
+use crate::commands::reply::Reply;
+use crate::commands::split::Command;
+use crate::commands::tag;
+use crate::known_scripts::{Answer, Question, SERVICE};
+use crate::node::Redis;
+use crate::scripts::check;
+
+/// `SCRIPT LOAD`, `SCRIPT EXISTS` and `SCRIPT FLUSH`.
+pub(super) async fn manage(node: &Redis, arguments: &[Bytes]) -> Reply {
+    let scripts = &node.common.scripts;
+    match (&*arguments[0].to_ascii_uppercase(), &arguments[1..]) {
+        (b"LOAD", [text]) => match check(text.clone()).await {
+            Ok(()) => Reply::text(scripts.add(text)),
+            Err(error) => error,
+        },
+        (b"EXISTS", names) if !names.is_empty() => {
+            let mut known: Vec<bool> = names.iter().map(|name| scripts.get(name).is_some()).collect();
+            for (known, names) in known.chunks_mut(NAMES_AT_ONCE_MAX).zip(names.chunks(NAMES_AT_ONCE_MAX)) {
+                if !known.contains(&false) {
+                    continue;
+                }
+                let question = Question::Which(names.iter().map(|name| Slice(name)).collect());
+                for answer in ask_others(node, &question).await {
+                    known.iter_mut().zip(answer.which).for_each(|(known, has)| *known |= has);
+                }
+            }
+            Reply::Array(known.into_iter().map(|known| Reply::Integer(known.into())).collect())
+        }
+        (b"FLUSH", options) if !is_flush_option(options) => Reply::error("SCRIPT FLUSH only support SYNC|ASYNC option"),
+        (b"FLUSH", _) => {
+            scripts.forget();
+            ask_others(node, &Question::Forget).await;
+            Reply::ok()
+        }
+        (other, _) => super::session::unknown_subcommand("SCRIPT", &String::from_utf8_lossy(other)),
+    }
+}
+
+async fn ask_others(node: &Redis, question: &Question<'_>) -> Vec<Answer> {
+    let answers = ask_in_time(node, SERVICE, &encode(question)).await;
+    answers.iter().filter_map(|answer| codec::decode_long(answer).ok()).collect()
+}
+
+/// The text of a script that a client has sent to this node or another one.
+async fn find(node: &Redis, name: &Bytes) -> Option<Bytes> {
+    if let Some(text) = node.common.scripts.get(name) {
+        return Some(text);
+    }
+    let answers = ask_others(node, &Question::Text(Slice(name))).await;
+    let text = Bytes::from(answers.into_iter().find_map(|answer| answer.text)?.0);
+    node.common.scripts.add(&text);
+    Some(text)
+}
+
+/// Sends a script to the owner of its keys: `EVAL text number-of-keys key... argument...`.
+pub(super) async fn run(node: &Redis, name: &str, database: u8, mut command: Command) -> Result<Reply, Reply> {
+    let not_a_number = || Reply::error("value is not an integer or out of range");
+    let count = number(&command[2]).ok_or_else(not_a_number)?;
+    let count = usize::try_from(count).map_err(|_| Reply::error("Number of keys can't be negative"))?;
+    let Some(keys) = command.get(3..).and_then(|rest| rest.get(..count)) else {
+        return Err(Reply::error("Number of keys can't be greater than number of args"));
+    };
+    if keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
+        return Err(Reply::error("a key has 1 to 1,024 bytes"));
+    }
+    // Libraries pass their key prefix as a key, and it may be empty.
+    let mut tags = keys.iter().filter(|key| !key.is_empty()).map(|key| tag(key));
+    let place = tags.next().unwrap_or(b"script").to_vec();
+    if tags.any(|tag| tag != place) {
+        return Err(Reply::Error("CROSSSLOT Keys in request don't hash to the same slot".into()));
+    }
+    if name.starts_with("EVALSHA") {
+        let missing = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into());
+        command[1] = find(node, &command[1]).await.ok_or_else(missing)?;
+    } else {
+        node.common.scripts.add(&command[1]);
+    }
+    command[0] = Bytes::from_static(b"EVAL");
+    let asked = pin!(ask(node.calls(), (database, &place), &[], std::iter::once(&command), false));
+    let answers = pacing::run_whole(pacing::weight([&command]), asked).await?;
+    Ok(answers.and_then(|answers| answers.into_iter().next()).flatten().unwrap_or_default())
+}

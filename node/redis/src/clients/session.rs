@@ -1,0 +1,503 @@
+//! What a server remembers of a client: its database, its transaction, and whether it has sent the password.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use swimring_runtime::telemetry::metrics;
+
+use self::transactions::{Transaction, Watched};
+use super::backlog::Backlog;
+use super::keyed::{self, Keyed};
+use super::list::{Client, Seen, Stage};
+use super::messages::{self, Subscriptions};
+use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts};
+use crate::commands::parser::HTTP;
+use crate::commands::reply::Reply;
+use crate::commands::run::VERSION;
+use crate::commands::split::Command;
+use crate::commands::table::{self, Keys, Spec, count_keys};
+use crate::commands::{check_key, database_of};
+use crate::keyspace::Keyspace;
+
+mod identity;
+mod transactions;
+
+/// How much of the arguments an error for an unknown command repeats.
+const SHOWN_MAX: usize = 128;
+
+/// The state of one client.
+pub(super) struct Session {
+    shared: Arc<Shared>,
+    client: Arc<Client>,
+    name: Bytes,
+    /// The name and the version of the client's library.
+    library: [Bytes; 2],
+    database: u8,
+    /// Whether the client speaks the third version of the protocol.
+    is_third: bool,
+    is_trusted: bool,
+    /// When the client connected, or began anew.
+    since: Instant,
+    is_over: bool,
+    subscriptions: Subscriptions,
+    transaction: Option<Transaction>,
+    watched: Watched,
+    notice: Notice,
+    answers: Answers,
+}
+
+/// What happens to a client besides its commands.
+pub(super) enum Event {
+    /// A message of a channel has arrived.
+    Message(Arc<Reply>),
+    /// The node is at the next [`Stage`].
+    Stage,
+    /// The client reads too slowly, or another one has ended its connection.
+    End,
+}
+
+/// Which answers the client wants.
+#[derive(Copy, Clone, PartialEq, Eq, Default)]
+enum Answers {
+    #[default]
+    All,
+    AllButNext,
+    None,
+}
+
+/// Whether the client is told when the node stops.
+#[derive(Copy, Clone, PartialEq, Eq, Default)]
+enum Notice {
+    #[default]
+    Unwanted,
+    Wanted,
+    Sent,
+}
+
+static VERSION_SPEC: Spec = Spec { name: VERSION, arity: 2, keys: Keys::One, is_read: true };
+
+impl Session {
+    pub(super) fn new(shared: Arc<Shared>, client: Arc<Client>) -> Self {
+        let is_trusted = shared.settings.password.is_none();
+        let subscriptions = Subscriptions::new(shared.node.clone(), client.id);
+        Self {
+            shared,
+            subscriptions,
+            client,
+            name: Bytes::new(),
+            library: Default::default(),
+            database: 0,
+            is_third: false,
+            is_trusted,
+            since: Instant::now(),
+            is_over: false,
+            transaction: None,
+            watched: Watched::default(),
+            notice: Notice::default(),
+            answers: Answers::default(),
+        }
+    }
+
+    pub(super) fn is_trusted(&self) -> bool {
+        self.is_trusted
+    }
+
+    /// When the connection is closed unless the client has logged in by then.
+    pub(super) fn login_deadline(&self) -> Option<Instant> {
+        (!self.is_trusted).then(|| self.since + LOGIN_TIMEOUT)
+    }
+
+    pub(super) fn new_backlog(&self) -> Backlog {
+        Backlog::new(Arc::clone(&self.shared.backlog_bytes))
+    }
+
+    /// Logs why the node closes the connection, once in a while for each machine.
+    pub(super) fn warn_of_backlog(&self) {
+        let client = self.client.machine();
+        if self.shared.log_dedup.is_new(self.shared.node.calls().clock.now(), format!("{client} backlog")) {
+            tracing::warn!(
+                client,
+                "closed the connection of a Redis client: it does not read its answers, and they take too much memory"
+            );
+        }
+    }
+
+    pub(super) fn is_third(&self) -> bool {
+        self.is_third
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        self.shared.clients.stage()
+    }
+
+    /// Waits for something else than a command, while the node is at this stage.
+    pub(super) async fn next_event(&mut self, stage: Stage) -> Event {
+        tokio::select! {
+            biased;
+            () = self.shared.clients.interruption(&self.client, stage) => match self.client.is_killed() {
+                true => Event::End,
+                false => Event::Stage,
+            },
+            message = self.subscriptions.next() => message.map_or(Event::End, Event::Message),
+        }
+    }
+
+    /// Waits until another client ends this connection.
+    pub(super) async fn killed(&self) {
+        while !self.client.is_killed() {
+            self.shared.clients.interruption(&self.client, self.stage()).await;
+        }
+    }
+
+    /// Whether the client is about to run a transaction, which would end with the connection.
+    pub(super) fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some() || !self.watched.versions.is_empty()
+    }
+
+    /// Whether the client is told when the node stops, and then goes by itself.
+    pub(super) fn expects_notice(&self) -> bool {
+        self.notice != Notice::Unwanted
+    }
+
+    /// Tells the client, unless it was told already, to open a new connection, which leads to another node or to the next process of
+    /// this one, and to close this one after its last answer.
+    pub(super) fn take_notice(&mut self) -> Option<Reply> {
+        let is_due = std::mem::replace(&mut self.notice, Notice::Sent) == Notice::Wanted;
+        let (number, seconds) = (Reply::Integer(1), Reply::Integer(MOVE_SECONDS as i64));
+        is_due.then(|| Reply::Push(vec![Reply::text("MOVING"), number, seconds, Reply::Null]))
+    }
+
+    /// Call it when the connection has ended.
+    pub(super) async fn end(&mut self) {
+        self.subscriptions.end().await;
+    }
+
+    /// Whether the connection has to be closed.
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    /// The [weight](pacing::weight) of commands, including what they take up from earlier ones.
+    pub(super) fn weight(&self, commands: &[Command]) -> usize {
+        let queued =
+            self.transaction.as_ref().map_or(0, |transaction| transaction.weight) + self.watched.versions.len();
+        let subscribed: usize = self.subscriptions.counts().iter().sum();
+        let bare = commands.iter().filter(|command| command.len() == 1).filter_map(|command| table::find(&command[0]));
+        let earlier = bare.map(|spec| match spec.name {
+            "EXEC" | "DISCARD" | "UNWATCH" | "RESET" => queued,
+            "UNSUBSCRIBE" | "PUNSUBSCRIBE" | "SUNSUBSCRIBE" => subscribed,
+            _ => 0,
+        });
+        pacing::weight(commands) + earlier.max().unwrap_or(0)
+    }
+
+    /// Runs one short command on one key, as most clients send them, with less work than [`run`](Self::run). `None`: it has not run.
+    pub(super) async fn run_single(&mut self, command: &Command) -> Option<Reply> {
+        let spec = table::find(&command[0]).filter(|spec| spec.has_one_key())?;
+        let is_plain = self.is_trusted && self.transaction.is_none() && self.answers == Answers::All;
+        self.check_known(spec, command).ok().filter(|()| is_plain)?;
+        let reply = keyed::run_single(&self.shared.node, self.database, command, spec.is_read).await?;
+        self.count_commands(1);
+        if spec.is_read {
+            self.shared.node.common.statistics.count_read(&reply);
+        }
+        count_full(std::slice::from_ref(&reply));
+        self.client.note_command(spec.name);
+        Some(reply)
+    }
+
+    /// Runs commands that have arrived together, and returns their answers. If these get too long, the last commands are left.
+    pub(super) async fn run(&mut self, commands: &mut Vec<Command>) -> Vec<Reply> {
+        if commands.is_empty() {
+            return Vec::new();
+        }
+        let mut replies = Vec::with_capacity(commands.len());
+        let mut keyed = Vec::with_capacity(commands.len());
+        let mut last = "";
+        let mut reply_bytes = 0;
+        let arrived = commands.len();
+        let mut left = std::mem::take(commands).into_iter();
+        for command in left.by_ref() {
+            let spec = self.check(&command);
+            last = spec.as_ref().map_or("", |spec| spec.name);
+            if let Ok(spec) = spec
+                && self.transaction.is_none()
+                && self.answers == Answers::All
+                && is_keyed(spec, &command)
+            {
+                keyed.push(Keyed::new(spec, command));
+                continue;
+            }
+            let counted = replies.len();
+            replies.extend(self.run_keyed(&mut keyed).await);
+            replies.extend(Box::pin(self.answer_one(spec, command)).await);
+            reply_bytes += replies[counted..].iter().map(Reply::memory).sum::<usize>();
+            if self.is_over || reply_bytes > keyed::ANSWER_BYTES_MAX {
+                break;
+            }
+        }
+        replies.extend(self.run_keyed(&mut keyed).await);
+        self.count_commands(arrived - left.len());
+        if !self.is_over {
+            commands.extend(left);
+        }
+        self.note(last, &replies);
+        replies
+    }
+
+    fn count_commands(&self, commands: usize) {
+        self.shared.commands.increment(commands as u64);
+        self.shared.node.common.statistics.count_commands(commands);
+    }
+
+    /// Runs a command by itself. `None`: the client wants no answer.
+    async fn answer_one(&mut self, spec: Result<&'static Spec, Reply>, command: Command) -> Option<Reply> {
+        let wanted = self.answers;
+        if wanted == Answers::AllButNext {
+            self.answers = Answers::All;
+        }
+        let reply = self.run_one(spec, command).await;
+        let is_turned_on = wanted == Answers::None && self.answers == Answers::All;
+        // The confirmations of subscriptions are messages, not answers.
+        let is_confirmation = matches!(reply, Reply::Several(_));
+        (wanted == Answers::All || is_turned_on || is_confirmation).then_some(reply)
+    }
+
+    async fn run_one(&mut self, spec: Result<&'static Spec, Reply>, command: Command) -> Reply {
+        let (node, database) = (&self.shared.node, self.database);
+        let spec = match spec {
+            Ok(spec) => spec,
+            Err(error) => {
+                self.transaction.iter_mut().for_each(|transaction| transaction.is_invalid = true);
+                return error;
+            }
+        };
+        if self.queues(spec) {
+            return self.queue(command);
+        }
+        let ran = match spec.keys {
+            _ if is_keyed(spec, &command) => {
+                Ok(keyed::run(node, database, &[Keyed::new(spec, command)]).await.pop().unwrap_or_default())
+            }
+            Keys::Nodes => Ok(nodes::run(node, spec.name, database, &command).await),
+            Keys::Script => scripts::run(node, spec.name, database, command).await,
+            Keys::One => renames::run(node.calls(), spec.name, database, &command).await,
+            _ => self.run_here(spec.name, command).await,
+        };
+        ran.unwrap_or_else(|error| error)
+    }
+
+    /// Notes what other clients can see of this one, and counts what a full node has refused.
+    fn note(&self, command: &'static str, replies: &[Reply]) {
+        count_full(replies);
+        self.client.note(Seen {
+            name: self.name.clone(),
+            library: self.library.clone(),
+            database: self.database,
+            is_third: self.is_third,
+            subscriptions: self.subscriptions.counts(),
+            queued: self.transaction.as_ref().map(|transaction| transaction.commands.len()),
+            watched: self.watched.versions.len(),
+            command,
+            at: Some(Instant::now()),
+        });
+    }
+
+    async fn run_keyed(&self, commands: &mut Vec<Keyed>) -> Vec<Reply> {
+        if commands.is_empty() {
+            return Vec::new();
+        }
+        keyed::run(&self.shared.node, self.database, &std::mem::take(commands)).await
+    }
+
+    /// Finds the command, and refuses what cannot run.
+    fn check(&mut self, command: &Command) -> Result<&'static Spec, Reply> {
+        let is_http = |name: &[u8]| name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(HTTP);
+        if is_http(&command[0]) {
+            // A web page makes its reader's browser send this. What follows could be commands.
+            self.is_over = true;
+            return Err(Reply::error("this is the Redis protocol, not HTTP"));
+        }
+        let spec = table::find(&command[0]);
+        let is_for_strangers = |spec: &Spec| ["AUTH", "HELLO", "QUIT", "RESET"].contains(&spec.name);
+        if !self.is_trusted && !spec.is_some_and(is_for_strangers) {
+            return Err(Reply::Error("NOAUTH Authentication required.".into()));
+        }
+        let Some(spec) = spec else {
+            count_refused(&String::from_utf8_lossy(&command[0]).to_ascii_uppercase());
+            let mut shown = String::new();
+            for argument in &command[1..] {
+                if shown.len() < SHOWN_MAX {
+                    let argument = String::from_utf8_lossy(argument);
+                    shown.extend(["'", &argument.chars().take(SHOWN_MAX - shown.len()).collect::<String>(), "' "]);
+                }
+            }
+            let name: String = String::from_utf8_lossy(&command[0]).chars().take(SHOWN_MAX).collect();
+            return Err(Reply::error(format_args!("unknown command '{name}', with args beginning with: {shown}")));
+        };
+        self.check_known(spec, command).map(|()| spec)
+    }
+
+    fn check_known(&self, spec: &Spec, command: &Command) -> Result<(), Reply> {
+        if !spec.takes(command.len()) {
+            return Err(wrong_number(spec.name));
+        }
+        // The owner checks them too, unless it runs 0.1.2 or earlier.
+        keys_of(spec, command).try_for_each(|key| check_key(key))?;
+        if let Some(store) = self.shared.node.store().filter(|_| spec.keys != Keys::None) {
+            if store.is_awaiting_nodes() {
+                return Err(keyed::not_joined("the cluster waits for nodes with saved values, see `swimring status`"));
+            }
+            if !store.has_collections() && spec.needs_collections() {
+                return Err(spec.not_yet());
+            }
+        }
+        let is_allowed = || spec.name.ends_with("SUBSCRIBE") || ["PING", "QUIT", "RESET"].contains(&spec.name);
+        if !self.is_third && !self.subscriptions.is_empty() && !is_allowed() {
+            // Clients of the second version could not tell the answer from a message.
+            let name = spec.name.to_ascii_lowercase();
+            return Err(Reply::error(format_args!(
+                "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Runs a command that concerns the connection.
+    async fn run_here(&mut self, name: &str, command: Command) -> Result<Reply, Reply> {
+        let words: Vec<String> =
+            command[1..].iter().map(|word| String::from_utf8_lossy(word).to_ascii_uppercase()).collect();
+        match name {
+            "PING" if command.len() > 2 => Err(wrong_number("PING")),
+            "PING" if !self.is_third && !self.subscriptions.is_empty() => {
+                let text = command.get(1).map_or_else(|| Reply::text(""), |text| Reply::text(&**text));
+                Ok(Reply::Push(vec![Reply::text("pong"), text]))
+            }
+            "PING" => Ok(command.get(1).map_or_else(|| Reply::Status("PONG".into()), |text| Reply::text(&**text))),
+            "ECHO" => Ok(Reply::text(&*command[1])),
+            "SELECT" => {
+                self.database = database_of(&command[1])?;
+                Ok(Reply::ok())
+            }
+            "AUTH" => self.authenticate(&command[1..]).await,
+            "HELLO" => self.hello(&command[1..], &words).await,
+            "CLIENT" => self.client(&command[1..], &words),
+            "COMMAND" => Ok(info::commands(&words)),
+            "CONFIG" if words[0] == "GET" && words.len() == 1 => Err(wrong_number("config|get")),
+            "CONFIG" if words[0] == "GET" => Ok(info::config(&command[2..], &self.data())),
+            "CONFIG" => Err(unknown_subcommand("CONFIG", &words[0])),
+            "PUBLISH" | "SPUBLISH" => Ok(messages::publish(&self.shared.node, name, &command[1], &command[2]).await),
+            "PUBSUB" => messages::inspect(&self.shared.node, &command[1..]).await,
+            _ if name.ends_with("SUBSCRIBE") => Ok(self.subscriptions.change(name, &command[1..]).await),
+            "SCRIPT" => Ok(scripts::manage(&self.shared.node, &command[1..]).await),
+            "CLUSTER" => Err(Reply::error("This instance has cluster support disabled")),
+            "TIME" => {
+                let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+                let parts = [now.as_secs().to_string(), now.subsec_micros().to_string()];
+                Ok(Reply::Array(parts.map(Reply::text).into()))
+            }
+            "INFO" => Ok(self.info(&words).await),
+            "QUIT" => {
+                self.is_over = true;
+                Ok(Reply::ok())
+            }
+            "RESET" => {
+                self.reset().await;
+                Ok(Reply::Status("RESET".into()))
+            }
+            "MULTI" if self.transaction.is_some() => Err(Reply::error("MULTI calls can not be nested")),
+            "MULTI" => {
+                self.transaction = Some(Transaction::default());
+                Ok(Reply::ok())
+            }
+            "DISCARD" => self.discard(),
+            "EXEC" => Box::pin(self.execute()).await,
+            "UNWATCH" => {
+                self.watched = Watched::default();
+                Ok(Reply::ok())
+            }
+            "WATCH" if self.transaction.is_some() => Err(Reply::error("WATCH inside MULTI is not allowed")),
+            _ => self.watch(&command[1..]).await,
+        }
+    }
+
+    fn data(&self) -> info::Data {
+        self.shared.node.store().map(info::Data::of).unwrap_or_default()
+    }
+
+    async fn info(&self, sections: &[String]) -> Reply {
+        let node = &self.shared.node;
+        let keyspace = match info::is_wanted(sections, "Keyspace") {
+            true => nodes::keyspace(node).await,
+            false => Keyspace::default(),
+        };
+        let clients = (CLIENTS_MAX - self.shared.places.available_permits()) as u64;
+        let about = info::About {
+            clients: (clients, self.shared.clients.so_far()),
+            uptime: node.host().uptime(),
+            port: self.client.port(),
+            data: self.data(),
+            scripts: node.common.scripts.count(),
+            statistics: &node.common.statistics,
+            keyspace,
+        };
+        info::info(sections, &about)
+    }
+
+    async fn reset(&mut self) {
+        self.end().await;
+        let fresh = Self::new(Arc::clone(&self.shared), Arc::clone(&self.client));
+        // Only a client that has logged in gets new time to do so.
+        let since = if self.is_trusted { fresh.since } else { self.since };
+        *self = Self { since, ..fresh };
+    }
+}
+
+/// The arguments of a command that are keys. Scripts check their own.
+fn keys_of<'a>(spec: &Spec, command: &'a Command) -> impl Iterator<Item = &'a Bytes> {
+    let (count, step) = match spec.keys {
+        Keys::One => (count_keys(spec.name.as_bytes()), 1),
+        Keys::Each => (usize::MAX, 1),
+        Keys::Pairs => (usize::MAX, 2),
+        Keys::None if spec.name == "WATCH" => (usize::MAX, 1),
+        Keys::None | Keys::Nodes | Keys::Script => (0, 1),
+    };
+    command[1..].iter().step_by(step).take(count)
+}
+
+/// Whether owners run the command, each for keys that live together.
+fn is_keyed(spec: &Spec, command: &Command) -> bool {
+    match spec.keys {
+        Keys::One if spec.has_two_keys() => !renames::is_apart(command),
+        Keys::One | Keys::Each | Keys::Pairs => true,
+        Keys::None | Keys::Nodes | Keys::Script => false,
+    }
+}
+
+/// Counts what a full node has refused.
+fn count_full(replies: &[Reply]) {
+    let is_full = |reply: &&Reply| matches!(reply, Reply::Error(why) if why.starts_with("OOM"));
+    metrics::redis_full(replies.iter().filter(is_full).count());
+}
+
+fn wrong_number(command: &str) -> Reply {
+    let command = command.to_ascii_lowercase();
+    Reply::error(format_args!("wrong number of arguments for '{command}' command"))
+}
+
+/// Healthy clients ask for these, and go on without them.
+const PROBES: [&str; 3] = ["CLIENT CAPA", "CLIENT MAINT_NOTIFICATIONS", "SENTINEL"];
+
+/// Counts a command that is missing here.
+fn count_refused(name: &str) {
+    if !PROBES.contains(&name) {
+        metrics::redis_refused(name);
+    }
+}
+
+pub(super) fn unknown_subcommand(command: &str, subcommand: &str) -> Reply {
+    count_refused(&format!("{command} {subcommand}"));
+    let subcommand: String = subcommand.chars().take(SHOWN_MAX).collect();
+    Reply::error(format_args!("unknown subcommand '{subcommand}'. Try {command} HELP."))
+}

@@ -1,0 +1,165 @@
+//! `MULTI`, `WATCH` and `EXEC`.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bytes::Bytes;
+
+use super::super::keyed::{self, Keyed};
+use super::super::quota::{LIMITS_IN_WORDS, Quota};
+use super::{Session, VERSION_SPEC, is_keyed, pacing};
+use crate::commands::reply::Reply;
+use crate::commands::run::VERSION;
+use crate::commands::split::Command;
+use crate::commands::table::{Keys, Spec};
+use crate::commands::{database_of, tag};
+
+/// The commands since `MULTI`.
+#[derive(Default)]
+pub(super) struct Transaction {
+    pub(super) commands: Vec<Command>,
+    /// The commands for one owner have to fit into one call.
+    quota: Quota,
+    /// See [`pacing::weight`].
+    pub(super) weight: usize,
+    /// Whether one of them was refused.
+    pub(super) is_invalid: bool,
+}
+
+/// The keys since `WATCH`.
+#[derive(Default)]
+pub(super) struct Watched {
+    /// The version that each key of a database had when it was first watched.
+    pub(super) versions: Versions,
+    quota: Quota,
+}
+
+type Versions = BTreeMap<(u8, Bytes), u64>;
+
+impl Session {
+    /// Whether a command waits for `EXEC`.
+    pub(super) fn queues(&self, spec: &Spec) -> bool {
+        let ends = ["EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"];
+        self.transaction.is_some() && !ends.contains(&spec.name)
+    }
+
+    pub(super) fn queue(&mut self, command: Command) -> Reply {
+        let Some(transaction) = &mut self.transaction else { return Reply::Null };
+        if !transaction.quota.take(&command) {
+            transaction.is_invalid = true;
+            return Reply::error(format_args!("a transaction has {LIMITS_IN_WORDS}"));
+        }
+        transaction.weight += pacing::weight([&command]);
+        // Copied, because each argument would keep a whole buffer of the connection alive.
+        transaction.commands.push(command.iter().map(|argument| Bytes::copy_from_slice(argument)).collect());
+        Reply::Status("QUEUED".into())
+    }
+
+    pub(super) fn discard(&mut self) -> Result<Reply, Reply> {
+        self.transaction.take().ok_or_else(|| Reply::error("DISCARD without MULTI"))?;
+        self.watched = Watched::default();
+        Ok(Reply::ok())
+    }
+
+    pub(super) async fn watch(&mut self, keys: &[Bytes]) -> Result<Reply, Reply> {
+        let ask: Vec<Keyed> = keys.iter().map(version_of).collect();
+        let versions = keyed::run(&self.shared.node, self.database, &ask).await;
+        for (key, version) in keys.iter().zip(versions) {
+            let Reply::Integer(version) = version else { return Err(version) };
+            let Entry::Vacant(new) = self.watched.versions.entry((self.database, Bytes::copy_from_slice(key))) else {
+                continue;
+            };
+            if !self.watched.quota.take(&[key]) {
+                return Err(Reply::error(format_args!("the watched keys of a client have {LIMITS_IN_WORDS}")));
+            }
+            new.insert(version as u64);
+        }
+        Ok(Reply::ok())
+    }
+
+    /// Runs the transaction. The commands on each key run together; without `WATCH`, keys of several owners may be in it.
+    pub(super) async fn execute(&mut self) -> Result<Reply, Reply> {
+        let mut transaction = self.transaction.take().ok_or_else(|| Reply::error("EXEC without MULTI"))?;
+        let watched = std::mem::take(&mut self.watched).versions;
+        if transaction.is_invalid {
+            return Err(Reply::Error("EXECABORT Transaction discarded because of previous errors.".into()));
+        }
+        let Some((database, key)) = watched.keys().next() else {
+            let mut replies = self.run(&mut transaction.commands).await;
+            replies.extend(transaction.commands.iter().map(|_| keyed::too_long()));
+            return Ok(Reply::Array(replies));
+        };
+        self.execute_watched(transaction.commands, *database, tag(key), &watched).await
+    }
+
+    /// Runs the commands on keys in one step, unless a watched key has changed, and the others after it.
+    async fn execute_watched(
+        &mut self,
+        commands: Vec<Command>,
+        database: u8,
+        tag: &[u8],
+        watched: &Versions,
+    ) -> Result<Reply, Reply> {
+        let (mut keyed, mut others, mut selected) = (Vec::new(), Vec::new(), self.database);
+        let mut are_together = watched.keys().all(|(of, key)| *of == database && self::tag(key) == tag);
+        for command in commands {
+            let spec = self.check(&command)?;
+            if is_keyed(spec, &command) {
+                keyed.push(Keyed::new(spec, command));
+                others.push(None);
+                are_together &= selected == database;
+                continue;
+            }
+            if spec.keys != Keys::None {
+                let name = spec.name;
+                return Err(Reply::error(format_args!("{name} cannot be in a transaction with WATCH")));
+            }
+            if spec.name == "SELECT" {
+                selected = database_of(&command[1]).unwrap_or(selected);
+            }
+            others.push(Some((spec.name, command)));
+        }
+        if keyed.is_empty() {
+            // The keys may live anywhere: nothing depends on them but whether the others run.
+            for ((database, key), version) in watched {
+                let now = keyed::run(&self.shared.node, *database, &[version_of(key)]).await;
+                match now.first() {
+                    Some(Reply::Integer(now)) if *now as u64 == *version => {}
+                    Some(Reply::Error(_)) => return Err(now.into_iter().next().unwrap_or_default()),
+                    _ => return Ok(Reply::NullArray),
+                }
+            }
+            return Ok(Reply::Array(self.run_others(others, Vec::new()).await));
+        }
+        if !are_together || !keyed.iter().flat_map(Keyed::tags).all(|other| other == tag) {
+            return Err(Reply::Error("CROSSSLOT Keys in request don't hash to the same slot".into()));
+        }
+        let versions: Vec<(Bytes, u64)> = watched.iter().map(|((_, key), version)| (key.clone(), *version)).collect();
+        let answers = match keyed::run_watched(&self.shared.node, (database, tag), &versions, &keyed).await {
+            Reply::Array(answers) => answers,
+            changed => return Ok(changed),
+        };
+        Ok(Reply::Array(self.run_others(others, answers).await))
+    }
+
+    /// Runs the commands of a transaction that have no keys. The answers to the others are there already.
+    async fn run_others(&mut self, commands: Vec<Option<(&'static str, Command)>>, answers: Vec<Reply>) -> Vec<Reply> {
+        let (mut answers, mut all) = (answers.into_iter(), Vec::new());
+        let mut reply_bytes = 0;
+        for command in commands {
+            let reply = match command {
+                None => answers.next().unwrap_or_default(),
+                Some(_) if reply_bytes > keyed::ANSWER_BYTES_MAX => keyed::too_long(),
+                Some((name, command)) => Box::pin(self.run_here(name, command)).await.unwrap_or_else(|error| error),
+            };
+            reply_bytes += reply.memory();
+            all.push(reply);
+        }
+        all
+    }
+}
+
+/// The command for the version of a key.
+fn version_of(key: &Bytes) -> Keyed {
+    Keyed::new(&VERSION_SPEC, vec![Bytes::from_static(VERSION.as_bytes()), key.clone()])
+}

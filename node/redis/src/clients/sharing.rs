@@ -1,0 +1,150 @@
+//! Lets the commands that several clients send at the same time share one call to each owner, because a call costs more than a command.
+//!
+//! The calls that leave together are a *round*. Commands wait for other tasks that are ready, and on a busy node for the [turn] of their round.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use smallvec::SmallVec;
+use swimring_forwarder::{Outcome, Unknown};
+use swimring_membership::NodeId;
+use swimring_runtime::calls::streams::yield_once;
+use swimring_values::store::Store;
+use tokio::sync::oneshot;
+
+use self::turn::Turns;
+use super::keyed::{call, result};
+use crate::commands::reply::Reply;
+use crate::commands::split::Command;
+use crate::commands::tag;
+use crate::node::Redis;
+use crate::service::{COMMANDS_MAX, SharedBatch};
+
+mod turn;
+
+/// Most bytes that one client adds to a call, with a few for each argument.
+const CLIENT_BYTES_MAX: usize = 16 << 10;
+/// With a lower limit for the bodies of calls, the answers to several clients may not fit into one.
+const BODY_BYTES_MIN: usize = 4 << 20;
+/// A call with so many bytes takes no further commands. It then still travels on a lane.
+const BYTES_MAX: usize = 32 << 10;
+/// How often the sockets are polled for further commands before the calls leave.
+const POLLS_MAX: usize = 4;
+
+/// Commands share a call if they agree in this.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Route {
+    pub(super) owner: NodeId,
+    pub(super) database: u8,
+    /// Reads are repeated after a failure, and writes are not.
+    pub(super) is_read: bool,
+}
+
+/// The answers to the commands of one client. Commands without one have not run.
+pub(super) type Replies = Result<SmallVec<[Option<Reply>; 1]>, Reply>;
+
+/// A call that has not left yet.
+struct Call {
+    /// The tag of its first key.
+    tag: Bytes,
+    batch: SharedBatch,
+    /// Each client, and how many of the commands are its own.
+    clients: Vec<(oneshot::Sender<Replies>, usize)>,
+}
+
+/// The calls of a node that still take commands.
+#[derive(Default)]
+pub(crate) struct Sharing {
+    open: Mutex<Open>,
+    turns: Turns,
+}
+
+#[derive(Default)]
+struct Open {
+    calls: BTreeMap<Route, Vec<Call>>,
+    /// How often a client has added commands.
+    added: usize,
+}
+
+impl Sharing {
+    fn lock(&self) -> MutexGuard<'_, Open> {
+        self.open.lock().expect("nothing panics while it holds the lock")
+    }
+}
+
+/// Whether commands may share a call.
+pub(super) fn takes<'a>(node: &Redis, commands: impl Iterator<Item = &'a Command>) -> bool {
+    commands.flatten().map(|argument| argument.len() + 4).sum::<usize>() <= CLIENT_BYTES_MAX
+        && node.calls().body_bytes_max >= BODY_BYTES_MIN
+        && node.store().is_some_and(Store::has_collections)
+}
+
+/// Adds commands to the next call to their owner. Those at one place have to stand together.
+pub(super) fn ask<'a>(
+    node: &Redis,
+    route: Route,
+    commands: impl ExactSizeIterator<Item = &'a Command>,
+) -> impl Future<Output = Replies> {
+    let (client, replies) = oneshot::channel();
+    let (count, mut commands) = (commands.len(), commands.peekable());
+    let mut open = node.common.sharing.lock();
+    let calls = open.calls.entry(route).or_default();
+    if calls.last().is_none_or(|call| call.batch.len() + count > COMMANDS_MAX || call.batch.bytes() >= BYTES_MAX) {
+        let tag = commands.peek().map(|first| Bytes::copy_from_slice(tag(&first[1]))).unwrap_or_default();
+        calls.push(Call { tag, batch: SharedBatch::new(route.database), clients: Vec::with_capacity(16) });
+    }
+    let call = calls.last_mut().expect("there is one now");
+    call.batch.push(commands);
+    call.clients.push((client, count));
+    open.added += 1;
+    let is_first = open.added == 1;
+    drop(open);
+    if is_first {
+        tokio::spawn(send_all(node.clone()));
+    }
+    async { replies.await.unwrap_or_else(|_| result(Outcome::Unknown(Unknown::Lost)).map(|_| SmallVec::new())) }
+}
+
+/// Waits for the commands that have arrived already, and makes the calls.
+async fn send_all(node: Redis) {
+    let (sharing, mut added) = (&node.common.sharing, 1);
+    yield_once().await;
+    let turn = sharing.turns.next().await;
+    for _ in 0..POLLS_MAX {
+        if std::mem::replace(&mut added, sharing.lock().added) == added {
+            break;
+        }
+        // The first polls the sockets, and the second lets the clients read.
+        tokio::task::yield_now().await;
+        yield_once().await;
+    }
+    let Open { calls, added } = std::mem::take(&mut *sharing.lock());
+    let me = node.host().id();
+    let mut others: SmallVec<[NodeId; 4]> =
+        calls.keys().map(|route| route.owner).filter(|owner| *owner != me).collect();
+    others.dedup();
+    let round_trips = others.into_iter().map(|owner| node.calls().min_round_trip(owner));
+    let turn = turn.keep_if_busy(added, round_trips);
+    let makes_copies = calls.keys().any(|route| route.owner == me && !route.is_read);
+    let calls = calls.into_iter().flat_map(|(route, calls)| calls.into_iter().map(move |call| (route, call)));
+    let sent = calls.map(async |(route, call)| {
+        if makes_copies && route.owner != me {
+            // The copies of the writes at this node then leave in the same packets.
+            yield_once().await;
+        }
+        send(&node, route, call).await;
+    });
+    turn.run(join_all(sent)).await;
+}
+
+async fn send(node: &Redis, route: Route, Call { tag, batch, clients }: Call) {
+    let mut answers = call(node.calls(), tag, batch.encode(), route.is_read)
+        .await
+        .map(|answers| answers.unwrap_or_default().into_iter());
+    for (client, count) in clients {
+        // A client that has gone needs no answer.
+        _ = client.send(answers.as_mut().map(|answers| answers.take(count).collect()).map_err(|error| error.clone()));
+    }
+}

@@ -1,0 +1,89 @@
+//! The Redis protocol: how commands are read and answered, and what they do at the owner of their keys.
+//!
+//! The server splits commands by key, and sends each part to the owner. There, [`run::Database`] runs it.
+
+mod collections;
+pub(crate) mod gaps;
+pub mod glob;
+mod hashes;
+pub mod header;
+mod lists;
+pub mod number;
+pub mod outbox;
+pub mod parser;
+pub mod pattern;
+pub mod renames;
+pub mod reply;
+pub mod run;
+mod sets;
+mod sorted_sets;
+pub mod split;
+pub mod table;
+
+use smallvec::SmallVec;
+use swimring_ring::KEY_BYTES_MAX;
+use swimring_values::replica::counter::KEYS_WITH_KINDS;
+
+use self::reply::Reply;
+
+/// The version of Redis whose commands these are, as a text and as a number. Clients look at it to decide what they may send.
+pub const REDIS_VERSION: (&str, u32) = ("7.2.4", 0x0007_0204);
+
+/// The number of databases.
+pub const DATABASES: u8 = 16;
+
+/// The database that `SELECT` names.
+///
+/// # Errors
+/// The answer, if there is none with this number.
+pub fn database_of(number: &[u8]) -> Result<u8, Reply> {
+    let invalid = || Reply::error("value is not an integer or out of range");
+    let number = parser::number(number).ok_or_else(invalid)?;
+    let database = u8::try_from(number).ok().filter(|database| *database < DATABASES);
+    database.ok_or_else(|| Reply::error("DB index is out of range"))
+}
+
+/// Refuses a key that is empty or too long.
+pub(crate) fn check_key(key: &[u8]) -> Result<(), Reply> {
+    if (1..=KEY_BYTES_MAX).contains(&key.len()) { Ok(()) } else { Err(Reply::error("a key has 1 to 1,024 bytes")) }
+}
+
+/// The part of a key that decides where the key lives: between the first `{` and the next `}`, if there is something.
+pub fn tag(key: &[u8]) -> &[u8] {
+    let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
+        let rest = &key[open + 1..];
+        rest.iter().position(|byte| *byte == b'}').map(|close| &rest[..close])
+    });
+    tag.filter(|tag| !tag.is_empty()).unwrap_or(key)
+}
+
+/// The key under which a store keeps a key of a database. No map has a name of this form.
+pub fn stored_key(database: u8, key: &[u8]) -> Vec<u8> {
+    inline_key(database, key).into_vec()
+}
+
+/// Like [`stored_key`], without an allocation for usual keys.
+pub(super) fn inline_key(database: u8, key: &[u8]) -> SmallVec<[u8; 64]> {
+    let mut stored = SmallVec::from_slice(&[KEYS_WITH_KINDS, database]);
+    stored.extend_from_slice(key);
+    stored
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_with_the_same_tag_live_together() {
+        for (key, expected) in [
+            ("user:1", "user:1"),
+            ("{user:1}:cart", "user:1"),
+            ("a{b}{c}", "b"),
+            ("{}x", "{}x"),
+            ("{x", "{x"),
+            ("a{{b}}", "{b"),
+        ] {
+            assert_eq!(tag(key.as_bytes()), expected.as_bytes(), "{key}");
+        }
+    }
+}

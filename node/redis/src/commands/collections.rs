@@ -1,0 +1,142 @@
+//! What the commands on hashes, lists, sets and sorted sets share: reading and changing a collection, positions, and scans.
+
+use std::ops::Range;
+
+use swimring_membership::codec::Slice;
+use swimring_values::replica::Basis;
+use swimring_values::replica::collection::{
+    Collection, ELEMENT_BYTES, Edit, Element, Kind, count_elements, encode_edits, growth,
+};
+use swimring_values::replica::entries::Entry;
+
+use super::glob::Pattern;
+use super::inline_key;
+use super::reply::Reply;
+use super::run::{Answer, Database, full, integer, syntax_error, wrong_kind};
+
+/// A collection with at most so many elements is scanned at once, as in Redis.
+const SCANNED_AT_ONCE: usize = 128;
+
+impl<W> Database<'_, W> {
+    /// The collection under a key. It is empty if the key has no value.
+    pub(super) fn collection(&mut self, key: &[u8], kind: Kind) -> Result<Collection, Reply> {
+        let Some(value) = self.entry(key).map(|entry| entry.content().value()) else {
+            return Ok(Collection::new(kind));
+        };
+        if Kind::of(value) != Some(kind) {
+            return Err(wrong_kind());
+        }
+        self.work(value.len());
+        self.work_through(count_elements(value));
+        let opened = self.store.open(self.place, &inline_key(self.number, key));
+        opened.ok_or_else(|| Reply::error("a later release has written this value"))
+    }
+
+    /// Counts the work of looking at so many elements.
+    pub(super) fn work_through(&self, elements: usize) {
+        self.work(elements * ELEMENT_BYTES);
+    }
+
+    /// Changes `held`, the [`collection`](Self::collection) under a key, with encoded edits. Returns its new length.
+    pub(super) fn edit(&mut self, key: &[u8], mut held: Collection, edits: &[u8]) -> Result<usize, Reply> {
+        if edits.is_empty() {
+            return Ok(held.len());
+        }
+        let (stored, expires) = (inline_key(self.number, key), self.expires(key));
+        if self.store.is_too_long(stored.len() + held.whole_bytes() + growth(edits).1) {
+            return Err(Reply::error(
+                "the collection would be too long to move to another node: spread it over several keys",
+            ));
+        }
+        if self.entry(key).and_then(Entry::collection).is_some() {
+            drop(held);
+            self.work(edits.len());
+            self.store.edit(self.now, (self.place, &stored), edits, self.terms(expires)).map_err(|_| full())?;
+            return Ok(self.entry(key).and_then(Entry::collection).map_or(0, Collection::len));
+        }
+        if self.store.are_too_many(growth(edits).0) {
+            return Err(full());
+        }
+        held.apply(edits);
+        match held.len() {
+            0 => _ = self.remove(key),
+            _ => self.put_stored(key, &held.encode(), expires, Basis::EarlierValue)?,
+        }
+        Ok(held.len())
+    }
+
+    /// Removes elements by their names, and answers how many there were.
+    pub(super) fn remove_names(&mut self, key: &[u8], kind: Kind, names: &[&[u8]]) -> Answer {
+        let held = self.collection(key, kind)?;
+        let names = names.iter().filter(|name| held.get(name).is_some());
+        let (edits, before) = (encode_edits(names.map(|name| Edit::Remove(Slice(name)))), held.len());
+        Ok(count(before - self.edit(key, held, &edits)?))
+    }
+
+    /// Removes the elements at these positions.
+    pub(super) fn cut(&mut self, key: &[u8], held: Collection, positions: Range<usize>) -> Result<(), Reply> {
+        if positions.len() == held.len() {
+            self.remove(key);
+        } else if !positions.is_empty() {
+            self.edit(key, held, &encode_edits([Edit::Cut(positions.start, positions.len())]))?;
+        }
+        Ok(())
+    }
+
+    /// `HSCAN`, `SSCAN` and `ZSCAN`. `show` makes the parts of the answer for an element.
+    pub(super) fn scan<const N: usize>(
+        &mut self,
+        (key, kind): (&[u8], Kind),
+        arguments: &[&[u8]],
+        show: impl Fn(&Element) -> [Reply; N],
+    ) -> Answer {
+        let (cursor, options) = arguments.split_first().ok_or_else(syntax_error)?;
+        let cursor = std::str::from_utf8(cursor).ok().and_then(|cursor| cursor.parse::<u64>().ok());
+        let (cursor, held) = (cursor.ok_or_else(|| Reply::error("invalid cursor"))?, self.collection(key, kind)?);
+        let (mut pattern, mut wanted) = (Pattern::new(b"*"), 10);
+        for option in options.chunks(2).filter(|_| held.len() > 0) {
+            match option {
+                [name, text] if name.eq_ignore_ascii_case(b"MATCH") => pattern = Pattern::new(text),
+                [name, number] if name.eq_ignore_ascii_case(b"COUNT") => {
+                    wanted =
+                        usize::try_from(integer(number)?).ok().filter(|wanted| *wanted > 0).ok_or_else(syntax_error)?;
+                }
+                _ => return Err(syntax_error()),
+            }
+        }
+        let (found, next) =
+            if held.len() <= SCANNED_AT_ONCE { (held.all().collect(), 0) } else { held.scan(cursor, wanted) };
+        self.work_through(found.len());
+        let found = found.into_iter().filter(|element| pattern.matches(element.name())).flat_map(show);
+        Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found.collect())]))
+    }
+}
+
+pub(super) fn count(number: usize) -> Reply {
+    Reply::Integer(number as i64)
+}
+
+pub(super) fn name_of(element: &Element) -> Reply {
+    Reply::text(element.name())
+}
+
+pub(super) fn value_of(element: &Element) -> Reply {
+    Reply::text(element.value())
+}
+
+/// The positions from one to another, both included. Negative ones count from the end.
+pub(super) fn positions(length: usize, first: i64, last: i64) -> Range<usize> {
+    let position = |at: i64| if at < 0 { at + length as i64 } else { at };
+    let (first, last) = (position(first).max(0), position(last).min(length as i64 - 1));
+    if first > last { 0..0 } else { first as usize..last as usize + 1 }
+}
+
+/// How many elements a command is to take.
+pub(super) fn how_many(text: &[u8]) -> Result<usize, Reply> {
+    let number = integer(text).ok().and_then(|number| usize::try_from(number).ok());
+    number.ok_or_else(|| Reply::error("value is out of range, must be positive"))
+}
+
+pub(super) fn wrong_number(command: &str) -> Reply {
+    Reply::error(format_args!("wrong number of arguments for '{}' command", command.to_ascii_lowercase()))
+}

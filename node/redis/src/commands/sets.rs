@@ -1,0 +1,81 @@
+//! Commands on sets.
+
+use std::collections::BTreeSet;
+
+use swimring_membership::Rng;
+use swimring_membership::codec::Slice;
+use swimring_values::replica::collection::{Edit, Kind, encode_edits};
+
+use super::collections::{count, how_many, name_of};
+use super::reply::Reply;
+use super::run::{Answer, Database, integer, syntax_error};
+
+/// The longest answer with members that may repeat, in members and in bytes.
+const DRAWN_MAX: (usize, usize) = (1 << 20, 15 << 20);
+
+pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
+    match (name, arguments) {
+        ("SREM", members) => return database.remove_names(key, Kind::Set, members),
+        ("SSCAN", _) => return database.scan((key, Kind::Set), arguments, |member| [name_of(member)]),
+        // Redis looks at these arguments before the key.
+        ("SPOP" | "SRANDMEMBER", [_, _, ..]) => return Err(syntax_error()),
+        ("SPOP", [most]) => _ = how_many(most)?,
+        ("SRANDMEMBER", [most]) => _ = integer(most)?,
+        _ => {}
+    }
+    let set = database.collection(key, Kind::Set)?;
+    let (length, has) = (set.len(), |member: &&[u8]| count(set.get(member).is_some().into()));
+    // The commands of one script have the same time, but not the same work before them.
+    let mut random = Rng::new(database.now.as_nanos()).fork(database.store.worked() as u64 ^ database.version(key));
+    let members = |positions: &[usize]| positions.iter().filter_map(|at| set.at(*at)).map(name_of).collect::<Vec<_>>();
+    Ok(match (name, arguments) {
+        ("SCARD", []) => count(length),
+        ("SISMEMBER", [member]) => has(member),
+        ("SMISMEMBER", members) => Reply::Array(members.iter().map(has).collect()),
+        ("SMEMBERS", []) => Reply::Set(set.all().map(name_of).collect()),
+        ("SADD", members) => {
+            let new = members.iter().filter(|member| set.get(member).is_none());
+            let edits = encode_edits(new.map(|member| Edit::Put(Slice(member), Slice(b""))));
+            count(database.edit(key, set, &edits)? - length)
+        }
+        ("SRANDMEMBER", []) => members(&draw(&mut random, length, 1)).pop().unwrap_or_default(),
+        ("SRANDMEMBER", [most]) => match integer(most)? {
+            most @ 0.. => Reply::Array(members(&draw(&mut random, length, most as usize))),
+            _ if length == 0 => Reply::Array(Vec::new()),
+            repeating if repeating.unsigned_abs() > DRAWN_MAX.0 as u64 => {
+                return Err(Reply::error("value is out of range"));
+            }
+            repeating => {
+                let wanted = repeating.unsigned_abs() as usize;
+                database.work_through(wanted);
+                let drawn: Vec<usize> = (0..wanted).map(|_| random.index(length)).collect();
+                let bytes: usize = drawn.iter().filter_map(|at| set.at(*at)).map(|member| member.name().len()).sum();
+                if bytes > DRAWN_MAX.1 {
+                    return Err(Reply::error("value is out of range"));
+                }
+                Reply::Array(members(&drawn))
+            }
+        },
+        ("SPOP", most) => {
+            let mut drawn = draw(&mut random, length, most.first().map_or(Ok(1), |most| how_many(most))?);
+            let mut taken = members(&drawn);
+            drawn.sort_unstable();
+            database.edit(key, set, &encode_edits(drawn.iter().rev().map(|at| Edit::Cut(*at, 1))))?;
+            if most.is_empty() { taken.pop().unwrap_or_default() } else { Reply::Set(taken) }
+        }
+        _ => return Err(syntax_error()),
+    })
+}
+
+/// Up to `most` different positions below `length`, each as likely as any other: the algorithm of Floyd.
+fn draw(random: &mut Rng, length: usize, most: usize) -> Vec<usize> {
+    let mut drawn = BTreeSet::new();
+    for last in length.saturating_sub(most)..length {
+        if !drawn.insert(random.index(last + 1)) {
+            drawn.insert(last);
+        }
+    }
+    let mut drawn: Vec<usize> = drawn.into_iter().collect();
+    random.shuffle(&mut drawn);
+    drawn
+}

@@ -1,0 +1,209 @@
+//! Commands on sorted sets.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use swimring_membership::codec::{Blob, Slice};
+use swimring_values::replica::collection::{Collection, Edit, Element, Kind, encode_edits};
+
+use self::ranges::{Bounds, By};
+use super::collections::{count, how_many, name_of, wrong_number};
+use super::number::{float, shortest};
+use super::reply::Reply;
+use super::run::{Answer, Database, integer, syntax_error};
+
+mod ranges;
+
+pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
+    let score =
+        |set: &Collection, member: &[u8]| set.get(member).map_or(Reply::Null, |held| Reply::Double(held.score()));
+    match (name, arguments) {
+        ("ZADD", _) => add(database, key, arguments, Conditions::default()),
+        ("ZINCRBY", _) => add(database, key, arguments, Conditions { adds_up: true, ..Conditions::default() }),
+        ("ZREM", members) => database.remove_names(key, Kind::SortedSet, members),
+        ("ZCARD", []) => Ok(count(database.collection(key, Kind::SortedSet)?.len())),
+        ("ZSCORE", [member]) => Ok(score(&database.collection(key, Kind::SortedSet)?, member)),
+        ("ZMSCORE", members) => {
+            let set = database.collection(key, Kind::SortedSet)?;
+            Ok(Reply::Array(members.iter().map(|member| score(&set, member)).collect()))
+        }
+        ("ZRANK" | "ZREVRANK", [member, options @ ..]) => rank(database, (name, key), member, options),
+        ("ZSCAN", _) => {
+            database.scan((key, Kind::SortedSet), arguments, |of| [name_of(of), Reply::text(shortest(of.score()))])
+        }
+        ("ZPOPMIN" | "ZPOPMAX", _) => pop(database, key, arguments, name == "ZPOPMAX"),
+        ("ZCOUNT" | "ZLEXCOUNT" | "ZREMRANGEBYSCORE" | "ZREMRANGEBYRANK" | "ZREMRANGEBYLEX", [min, max]) => {
+            let by = match name {
+                "ZREMRANGEBYRANK" => By::Rank,
+                "ZLEXCOUNT" | "ZREMRANGEBYLEX" => By::Name,
+                _ => By::Score,
+            };
+            let bounds = Bounds::parse(by, min, max)?;
+            let set = database.collection(key, Kind::SortedSet)?;
+            let found = bounds.positions(&set, false);
+            if name.starts_with("ZREM") {
+                database.cut(key, set, found.clone())?;
+            }
+            Ok(count(found.len()))
+        }
+        (_, [first, last, options @ ..]) => range(database, (name, key), [first, last], options),
+        _ => Err(syntax_error()),
+    }
+}
+
+/// The options of `ZADD`.
+#[derive(Default)]
+struct Conditions {
+    only_new: bool,
+    only_held: bool,
+    only_greater: bool,
+    only_less: bool,
+    counts_changes: bool,
+    adds_up: bool,
+}
+
+impl Conditions {
+    /// Takes the options at the beginning, and returns the scores and members.
+    fn take<'a, 'b>(&mut self, mut arguments: &'a [&'b [u8]]) -> Result<&'a [&'b [u8]], Reply> {
+        while let [option, rest @ ..] = arguments {
+            *match &*option.get(..5).unwrap_or(option).to_ascii_uppercase() {
+                b"NX" => &mut self.only_new,
+                b"XX" => &mut self.only_held,
+                b"GT" => &mut self.only_greater,
+                b"LT" => &mut self.only_less,
+                b"CH" => &mut self.counts_changes,
+                b"INCR" => &mut self.adds_up,
+                _ => break,
+            } = true;
+            arguments = rest;
+        }
+        let exclusive = [self.only_new, self.only_greater, self.only_less].iter().filter(|is_set| **is_set).count();
+        Err(Reply::error(match arguments.len() {
+            count if count == 0 || count % 2 == 1 => "syntax error",
+            _ if self.only_new && self.only_held => "XX and NX options at the same time are not compatible",
+            _ if exclusive > 1 => "GT, LT, and/or NX options at the same time are not compatible",
+            3.. if self.adds_up => "INCR option supports a single increment-element pair",
+            _ => return Ok(arguments),
+        }))
+    }
+
+    /// The new score of a member. `None` if the options forbid the change.
+    fn score(&self, held: Option<f64>, given: f64) -> Result<Option<f64>, Reply> {
+        let Some(held) = held else { return Ok(Some(given).filter(|_| !self.only_held)) };
+        let new = if self.adds_up { held + given } else { given };
+        if new.is_nan() && !self.only_new {
+            return Err(Reply::error("resulting score is not a number (NaN)"));
+        }
+        let is_forbidden = self.only_new || self.only_greater && new <= held || self.only_less && new >= held;
+        Ok(Some(new).filter(|_| !is_forbidden))
+    }
+}
+
+fn add<W>(database: &mut Database<'_, W>, key: &[u8], arguments: &[&[u8]], mut conditions: Conditions) -> Answer {
+    let pair = |pair: &[&[u8]]| float(pair[0]).ok_or_else(|| Reply::error("value is not a valid float"));
+    let pairs = conditions.take(arguments)?.chunks_exact(2);
+    let scores = pairs.clone().map(pair).collect::<Result<Vec<f64>, Reply>>()?;
+    let set = database.collection(key, Kind::SortedSet)?;
+    // A member may be named twice.
+    let (mut changed, mut counted, mut last) = (BTreeMap::<&[u8], [u8; 8]>::new(), 0, None);
+    for (member, given) in pairs.map(|pair| pair[1]).zip(scores) {
+        let held =
+            changed.get(member).map(|score| f64::from_be_bytes(*score)).or_else(|| set.get(member).map(Element::score));
+        last = conditions.score(held, given)?;
+        if let Some(new) = last.filter(|new| held != Some(*new)) {
+            counted += usize::from(held.is_none() || conditions.counts_changes);
+            changed.insert(member, new.to_be_bytes());
+        }
+    }
+    database.edit(
+        key,
+        set,
+        &encode_edits(changed.iter().map(|(member, score)| Edit::Put(Slice(member), Slice(score)))),
+    )?;
+    Ok(if conditions.adds_up { last.map_or(Reply::Null, Reply::Double) } else { count(counted) })
+}
+
+fn rank<W>(database: &mut Database<'_, W>, (name, key): (&str, &[u8]), member: &[u8], options: &[&[u8]]) -> Answer {
+    let with_score = match options {
+        [] => false,
+        [option] if option.eq_ignore_ascii_case(b"WITHSCORE") => true,
+        [_] => return Err(syntax_error()),
+        _ => return Err(wrong_number(name)),
+    };
+    let set = database.collection(key, Kind::SortedSet)?;
+    let Some(held) = set.get(member) else { return Ok(if with_score { Reply::NullArray } else { Reply::Null }) };
+    let rank = count(if name == "ZRANK" { set.position(held) } else { set.len() - 1 - set.position(held) });
+    Ok(if with_score { Reply::Array(vec![rank, Reply::Double(held.score())]) } else { rank })
+}
+
+fn pop<W>(database: &mut Database<'_, W>, key: &[u8], arguments: &[&[u8]], is_highest: bool) -> Answer {
+    let most = match arguments {
+        [] => 1,
+        [most] => how_many(most)?,
+        _ => return Err(syntax_error()),
+    };
+    let set = database.collection(key, Kind::SortedSet)?;
+    let taken = if is_highest { set.len().saturating_sub(most)..set.len() } else { 0..most.min(set.len()) };
+    let scored = scored(&set, taken.clone(), is_highest);
+    database.cut(key, set, taken)?;
+    Ok(if arguments.is_empty() { Reply::flat(scored) } else { Reply::Scored(scored) })
+}
+
+fn scored(set: &Collection, positions: Range<usize>, is_reversed: bool) -> Vec<(Blob, f64)> {
+    let mut found: Vec<_> = set.range(positions).map(|member| (Blob(member.name().to_vec()), member.score())).collect();
+    if is_reversed {
+        found.reverse();
+    }
+    found
+}
+
+/// `ZRANGE`, and the older commands that have some of its options in their names.
+fn range<W>(
+    database: &mut Database<'_, W>,
+    (name, key): (&str, &[u8]),
+    ends: [&[u8]; 2],
+    mut options: &[&[u8]],
+) -> Answer {
+    let (mut by, mut is_reversed) = match name {
+        "ZRANGE" => (None, None),
+        "ZREVRANGE" => (Some(By::Rank), Some(true)),
+        "ZRANGEBYSCORE" => (Some(By::Score), Some(false)),
+        "ZREVRANGEBYSCORE" => (Some(By::Score), Some(true)),
+        "ZRANGEBYLEX" => (Some(By::Name), Some(false)),
+        "ZREVRANGEBYLEX" => (Some(By::Name), Some(true)),
+        _ => return Err(syntax_error()),
+    };
+    let (mut with_scores, mut offset, mut limit) = (false, 0, -1);
+    while let [option, rest @ ..] = options {
+        options = rest;
+        match (&*option.to_ascii_uppercase(), rest) {
+            (b"WITHSCORES", _) => with_scores = true,
+            (b"LIMIT", [from, most, rest @ ..]) => (offset, limit, options) = (integer(from)?, integer(most)?, rest),
+            (b"REV", _) if is_reversed.is_none() => is_reversed = Some(true),
+            (b"BYLEX", _) if by.is_none() => by = Some(By::Name),
+            (b"BYSCORE", _) if by.is_none() => by = Some(By::Score),
+            _ => return Err(syntax_error()),
+        }
+    }
+    let (by, is_reversed) = (by.unwrap_or(By::Rank), is_reversed == Some(true));
+    if limit != -1 && by == By::Rank {
+        return Err(Reply::error("syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"));
+    }
+    if with_scores && by == By::Name {
+        return Err(Reply::error("syntax error, WITHSCORES not supported in combination with BYLEX"));
+    }
+    let [min, max] = if is_reversed && by != By::Rank { [ends[1], ends[0]] } else { ends };
+    let bounds = Bounds::parse(by, min, max)?;
+    let set = database.collection(key, Kind::SortedSet)?;
+    let all = bounds.positions(&set, is_reversed);
+    // A negative offset skips everything, and a negative limit is none.
+    let skipped = if by == By::Rank { 0 } else { usize::try_from(offset).unwrap_or(usize::MAX).min(all.len()) };
+    let taken = usize::try_from(limit).unwrap_or(usize::MAX).min(all.len() - skipped);
+    let first = if is_reversed { all.end - skipped - taken } else { all.start + skipped };
+    let found = scored(&set, first..first + taken, is_reversed);
+    Ok(if with_scores {
+        Reply::Scored(found)
+    } else {
+        Reply::Array(found.into_iter().map(|(name, _)| Reply::Text(name)).collect())
+    })
+}

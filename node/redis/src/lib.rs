@@ -1,0 +1,28 @@
+//! Redis clients: the protocol and its commands (`commands`), connections (`clients`), and what runs at the owners of keys.
+//!
+//! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
+
+pub mod commands;
+pub mod rdb;
+
+#[cfg(feature = "clients")]
+mod background;
+#[cfg(feature = "clients")]
+mod channels;
+#[cfg(feature = "clients")]
+pub mod clients;
+#[cfg(feature = "clients")]
+mod keyspace;
+#[cfg(feature = "clients")]
+mod known_scripts;
+#[cfg(feature = "clients")]
+mod lua;
+#[cfg(feature = "clients")]
+#[expect(missing_docs, reason = "only the packages of Swimring use it")]
+pub mod node;
+#[cfg(feature = "clients")]
+mod scripts;
+#[cfg(feature = "clients")]
+pub mod service;
+#[cfg(feature = "clients")]
+pub mod transfer;

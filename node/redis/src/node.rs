@@ -1,0 +1,78 @@
+//! Makes Redis commands a part of a node: what its clients share, and the services that other nodes call for theirs.
+
+use std::sync::Arc;
+
+use swimring_runtime::calls::Calls;
+use swimring_runtime::host::{Host, Prepared};
+use swimring_values::node::Values;
+use swimring_values::store::Store;
+
+use crate::channels::{self, Channels};
+use crate::clients::renames;
+use crate::clients::sharing::Sharing;
+use crate::clients::statistics::Statistics;
+use crate::keyspace::{self, Recent};
+use crate::known_scripts::{self, KnownScripts};
+use crate::service;
+use crate::transfer::{export, import};
+
+/// What the Redis clients of one node share.
+#[derive(Default)]
+pub(crate) struct Common {
+    /// What they have subscribed to.
+    pub(crate) channels: Arc<Channels>,
+    /// The scripts that they have sent.
+    pub(crate) scripts: Arc<KnownScripts>,
+    /// The commands that wait for a call to their owner.
+    pub(crate) sharing: Sharing,
+    pub(crate) statistics: Statistics,
+    /// The last counts of the keys of this node, and of the cluster.
+    pub(crate) own_keys: Arc<Recent>,
+    pub(crate) all_keys: Recent,
+}
+
+/// The Redis part of a node that does not run yet.
+pub struct RedisSetup(Common);
+
+impl RedisSetup {
+    /// Adds the services that other nodes call for their clients.
+    pub fn prepare(node: &mut Prepared, store: Option<&Store>) -> Self {
+        let common = Common::default();
+        node.add_service(channels::SERVICE, channels::service(Arc::clone(&common.channels)));
+        node.add_service(known_scripts::SERVICE, known_scripts::service(Arc::clone(&common.scripts)));
+        if let Some(store) = store {
+            node.add_service(service::SERVICE, service::service(store.clone(), Arc::clone(&common.channels)));
+            node.add_service(service::KEYS_SERVICE, service::keys_service(store.clone()));
+            node.add_service(renames::SERVICE, renames::service(store.clone()));
+            node.add_service(keyspace::SERVICE, keyspace::service(store.clone(), Arc::clone(&common.own_keys)));
+            node.add_service(export::SERVICE, export::service(store.clone()));
+            node.add_service(import::SERVICE, import::service(store.clone()));
+        }
+        Self(common)
+    }
+
+    pub fn start(self, values: Values) -> Redis {
+        Redis { values, common: Arc::new(self.0) }
+    }
+}
+
+/// The Redis part of a running node. Clones share it.
+#[derive(Clone)]
+pub struct Redis {
+    values: Values,
+    pub(crate) common: Arc<Common>,
+}
+
+impl Redis {
+    pub(crate) fn host(&self) -> &Host {
+        self.values.host()
+    }
+
+    pub(crate) fn calls(&self) -> &Arc<Calls> {
+        self.values.calls()
+    }
+
+    pub(crate) fn store(&self) -> Option<&Store> {
+        self.values.store()
+    }
+}

@@ -1,0 +1,193 @@
+//! Runs a script on copies of its keys, without the lock of the store. Its changes are stored in one step, if nothing else has changed
+//! those keys meanwhile. Otherwise it runs again, while other commands on them wait.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use swimring_ring::KeyHash;
+use swimring_runtime::calls::CALL_TIMEOUT_MAX;
+use swimring_runtime::service::Request;
+use swimring_values::encode;
+use swimring_values::store::{Copied, Mode, Replica, Retry, Step, Store};
+
+use self::running::{Done, Running};
+use self::turns::Turns;
+use self::workspace::Transaction;
+use super::background::{self, Priority};
+use super::channels::{Channels, Message};
+use super::lua::{self, Interpreter, Limits};
+use super::service::Batch;
+use crate::commands::gaps::may_be_missing;
+use crate::commands::reply::Reply;
+use crate::commands::run::full;
+use crate::commands::{header, parser};
+
+mod running;
+mod turns;
+mod workspace;
+
+/// What a script may use where it would hold up other calls. One that needs more begins again in a thread of its own.
+const QUICK: Limits = Limits { time: Duration::from_millis(1), memory_bytes: 1 << 20 };
+/// Longer scripts do not even begin there: to compile them takes too long.
+const QUICK_TEXT_BYTES_MAX: usize = 64 << 10;
+/// The most that a script may use.
+const LONG: Limits = Limits { time: Duration::from_millis(100), memory_bytes: 64 << 20 };
+
+/// A script, and what it gets.
+pub(super) struct Script {
+    database: u8,
+    /// The time of day at the node that the client has asked.
+    unix_ms: i64,
+    /// The tag of its keys, and the hash of that.
+    tag: Bytes,
+    place: KeyHash,
+    text: Bytes,
+    keys: Vec<Bytes>,
+    arguments: Vec<Bytes>,
+}
+
+impl Script {
+    /// The script in the batch of a request: `EVAL text number-of-keys key... argument...`.
+    pub(super) fn of(batch: &Batch<'_>, unix_ms: i64, request: &Request) -> Option<Self> {
+        let [command] = &*batch.commands else { return None };
+        let [name, text, count, rest @ ..] = &**command else { return None };
+        let count = parser::number(count.0).and_then(|count| usize::try_from(count).ok());
+        let count = count.filter(|count| name.0 == b"EVAL" && *count <= rest.len())?;
+        let mut texts = rest.iter().map(|text| request.body.slice_ref(text.0));
+        let keys = texts.by_ref().take(count).collect();
+        Some(Self {
+            database: batch.database,
+            unix_ms,
+            tag: request.key.clone(),
+            place: request.hash,
+            text: request.body.slice_ref(text.0),
+            keys,
+            arguments: texts.collect(),
+        })
+    }
+}
+
+/// Runs scripts at the owner of their keys.
+pub(super) struct Runner {
+    store: Store,
+    channels: Arc<Channels>,
+    turns: Turns,
+}
+
+/// What became of the changes of a script.
+enum Commit {
+    Stored,
+    /// Nothing has changed, and this is the answer.
+    Refused(Reply),
+    /// Another command has changed a key that the script has used, or the keys were not free.
+    Conflict,
+}
+
+impl Runner {
+    pub(super) fn new(store: Store, channels: Arc<Channels>) -> Self {
+        Self { store, channels, turns: Turns::new() }
+    }
+
+    /// Runs a script, and returns its encoded answer. Its messages are sent once its changes are stored.
+    pub(super) async fn run(self: &Arc<Self>, script: Script, request: &Request) -> Step<Bytes> {
+        let script = Arc::new(script);
+        let mut is_long = script.text.len() > QUICK_TEXT_BYTES_MAX;
+        let mut turn = None;
+        loop {
+            let (priority, mode) =
+                if turn.is_some() { (Priority::Urgent, Mode::Reserved) } else { (Priority::Normal, Mode::Normal) };
+            let done = if is_long { self.run_long(&script, priority).await } else { self.run_quick(&script) };
+            if done.is_cut_off && !is_long {
+                is_long = true;
+                continue;
+            }
+            let Step::Done((commit, copied)) = self.commit(request, mode, &done.transaction).await else {
+                return Step::Elsewhere;
+            };
+            match commit {
+                Commit::Stored => {
+                    drop((turn, done.transaction));
+                    finish(&self.store, &self.channels, copied, done.messages).await;
+                    return Step::Done(done.answer);
+                }
+                Commit::Refused(error) => return Step::Done(encode_answer(&error)),
+                // Lets the deadline of the call end the attempts.
+                Commit::Conflict if turn.is_some() => tokio::task::yield_now().await,
+                Commit::Conflict => {
+                    drop(done);
+                    let Step::Done(taken) = self.turns.take(&self.store, request).await else { return Step::Elsewhere };
+                    turn = Some(taken);
+                }
+            }
+        }
+    }
+
+    fn run_quick(&self, script: &Script) -> Done {
+        Running::new(script, &self.store, &self.channels, QUICK).run(Interpreter::Shared)
+    }
+
+    /// Only this run can fail at a limit, so it gets an interpreter that no earlier script has used.
+    async fn run_long(self: &Arc<Self>, script: &Arc<Script>, priority: Priority) -> Done {
+        let (runner, script) = (Arc::clone(self), Arc::clone(script));
+        let run = move || Running::new(&script, &runner.store, &runner.channels, LONG).run(Interpreter::Fresh);
+        background::run(priority, run).await.unwrap_or_else(|| Done::only(&failed(), Transaction::default()))
+    }
+
+    /// Also needed without changes: the script has read its keys one after another, and before this node may have served them.
+    async fn commit(&self, request: &Request, mode: Mode, transaction: &Transaction) -> Step<(Commit, Copied)> {
+        let names = transaction.names();
+        let (place, copies) = (request.hash, self.store.copies());
+        let commit = |replica: &mut Replica, now| {
+            if names.iter().any(|name| replica.refuses(place, name, copies)) {
+                Commit::Refused(may_be_missing())
+            } else if !transaction.is_current(replica, now, place) {
+                Commit::Conflict
+            } else if transaction.apply(replica, now, place, copies) {
+                Commit::Stored
+            } else {
+                Commit::Refused(full())
+            }
+        };
+        match self.store.attempt(request, &names, mode, commit) {
+            Ok(done) => return Step::Done(done),
+            Err(Retry::Elsewhere) => return Step::Elsewhere,
+            Err(Retry::Waiting(free)) => _ = free.await,
+            Err(Retry::Changed) => {}
+        }
+        // After a wait, the times of expiry that the script has set would be too early.
+        Step::Done((Commit::Conflict, Copied::default()))
+    }
+}
+
+/// Encodes the answer to a script as [`Answers`](super::service::Answers).
+fn encode_answer(answer: &Reply) -> Bytes {
+    encode(&Some([Some(answer)].as_slice()))
+}
+
+/// Looks whether a script is valid.
+///
+/// # Errors
+/// The answer, if it is not.
+pub(crate) async fn check(text: Bytes) -> Result<(), Reply> {
+    let check = move || lua::check(header::parse(&text)?.script, LONG);
+    background::run(Priority::Normal, check).await.unwrap_or_else(|| Err(failed()))
+}
+
+fn failed() -> Reply {
+    Reply::error("the script has failed: the log of the node says why")
+}
+
+/// Waits until the changes have their copies, and sends the messages then, even if the client does not wait any longer.
+async fn finish(store: &Store, channels: &Arc<Channels>, copied: Copied, messages: Vec<Message>) {
+    let (channels, calls, copied) = (Arc::clone(channels), store.calls(), copied.wait());
+    let Some(calls) = calls.filter(|_| !messages.is_empty()) else { return copied.await };
+    let runtime = calls.runtime().clone();
+    let sent = runtime.spawn(async move {
+        let is_copied = tokio::time::timeout(CALL_TIMEOUT_MAX, copied).await.is_ok();
+        for message in messages.into_iter().filter(|_| is_copied) {
+            _ = channels.send(&calls, message);
+        }
+    });
+    _ = sent.await;
+}

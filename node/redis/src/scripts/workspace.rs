@@ -1,0 +1,253 @@
+//! The copies of the keys that a script uses, and how its changes get into the store.
+//!
+//! A key is copied when the script first uses it. Large values and collections share their memory with the store.
+
+use std::collections::BTreeMap;
+
+use swimring_membership::{Instant, NodeId};
+use swimring_ring::KeyHash;
+use swimring_values::replica::cells::Layout;
+use swimring_values::replica::collection::{Collection, Kind, growth};
+use swimring_values::replica::counter::Writer;
+use swimring_values::replica::entries::{Change, Entry, KeyValue, PeerId};
+use swimring_values::replica::{self, Basis, StoreConfig, Terms};
+use swimring_values::store::{Replica, Store};
+
+use crate::commands::reply::Reply;
+use crate::commands::run::{Database, full};
+use crate::commands::stored_key;
+use crate::commands::table::count_keys;
+use crate::lua::{Allowance, Exceeded, Limits};
+
+/// The follower for which the copies of collections remember their edits: the store.
+const STORE: PeerId = PeerId(1);
+/// About how much memory the workspace needs for a key, besides its name and value.
+const KEY_OVERHEAD_BYTES: usize = 400;
+
+/// The keys of one run of a script.
+pub(super) struct Workspace<'a> {
+    store: &'a Store,
+    /// All commands of a script see this same time.
+    now: Instant,
+    place: KeyHash,
+    copies: replica::Replica<()>,
+    /// The store's, when the last key was copied.
+    writer: Option<Writer>,
+    /// By the names under which they are stored.
+    keys: BTreeMap<Vec<u8>, Key>,
+    allowance: Allowance,
+}
+
+/// A key that the script has used.
+struct Key {
+    /// `None`: the store had no entry.
+    original: Option<Original>,
+    /// What its change has taken from the allowance.
+    changed_bytes: usize,
+}
+
+/// An entry as the script found it.
+struct Original {
+    /// `None`: it was deleted or had expired. For an open collection, the value is only its kind.
+    content: Option<KeyValue>,
+    collection: Option<Collection>,
+    expires: Option<Instant>,
+    version: u64,
+    writes: u32,
+}
+
+/// What a script has made of a key.
+enum New {
+    Deleted,
+    /// A value, and when it expires.
+    Whole(Vec<u8>, Option<Instant>),
+    /// The edits of its collection, and when that expires.
+    Edited(Vec<u8>, Option<Instant>),
+}
+
+/// The keys that a script has used, with its changes.
+#[derive(Default)]
+pub(super) struct Transaction(Vec<UsedKey>);
+
+struct UsedKey {
+    name: Vec<u8>,
+    original: Option<Original>,
+    /// `None`: unchanged.
+    new: Option<New>,
+}
+
+impl<'a> Workspace<'a> {
+    pub(super) fn new(store: &'a Store, now: Instant, place: KeyHash, limits: Limits) -> Self {
+        let copies = replica::Replica::new(StoreConfig {
+            me: NodeId::from_u128(0),
+            process_id: 0,
+            layout: Layout::new(1, 1),
+            limits: store.limits(),
+            message_bytes_max: usize::MAX,
+            seed: 0,
+            allocate: KeyValue::new,
+        });
+        Self { store, now, place, copies, writer: None, keys: BTreeMap::new(), allowance: Allowance::of(limits) }
+    }
+
+    /// Runs a command in a database. Its keys are valid, and live at the workspace's key hash.
+    pub(super) fn run(&mut self, number: u8, unix_ms: i64, command: &[&[u8]]) -> Result<Reply, Exceeded> {
+        let keys = command[1..].iter().take(count_keys(command[0]));
+        let names: Vec<_> = keys.map(|key| stored_key(number, key)).collect();
+        for name in &names {
+            if !self.keys.contains_key(name) && !self.copy(name)? {
+                return Ok(full());
+            }
+        }
+        let Self { now, place, writer, .. } = *self;
+        let unix_ms = self.store.unix_ms_at(now, unix_ms);
+        let reply = Database { store: &mut self.copies, now, unix_ms, place, number, copies: 0, writer }.run(command);
+        for name in &names {
+            self.count_change(name)?;
+        }
+        Ok(reply)
+    }
+
+    /// Copies a key from the store. Returns whether it fits.
+    fn copy(&mut self, name: &[u8]) -> Result<bool, Exceeded> {
+        let Self { now, place, .. } = *self;
+        let read = |replica: &mut Replica| (Original::read(replica, now, place, name), Some(replica.writer(now)));
+        let (original, writer) = self.store.change(read);
+        self.writer = writer;
+        let copied_bytes = match original.as_ref().and_then(|original| original.content.as_ref()) {
+            Some(content @ KeyValue::Owned(..)) => content.bytes(),
+            _ => 0,
+        };
+        self.allowance.take(KEY_OVERHEAD_BYTES + name.len() + copied_bytes)?;
+        if let Some(Original { content, collection, expires, version, writes }) = &original {
+            let is_deleted = content.is_none();
+            let content = content.clone().unwrap_or_else(|| KeyValue::new(name, b""));
+            let (expires, version, writes) = (*expires, *version, *writes);
+            let entry = Change { place, content, version, expires, writes, copies: 0, is_deleted };
+            if let Some(collection) = collection {
+                self.copies.restore_open(entry, collection.clone(), STORE);
+            } else if self.copies.restore(now, entry).is_err() {
+                return Ok(false);
+            }
+        }
+        self.keys.insert(name.to_vec(), Key { original, changed_bytes: 0 });
+        Ok(true)
+    }
+
+    /// Takes the present size of a key's change from the allowance.
+    fn count_change(&mut self, name: &[u8]) -> Result<(), Exceeded> {
+        let Some(key) = self.keys.get_mut(name) else { return Ok(()) };
+        let entry = self.copies.entries().find(self.place, name).filter(|entry| key.differs_from(Some(entry)));
+        let bytes_of = |entry: &Entry| entry.lacked_by(STORE).map_or(entry.whole_bytes(), |lacked| lacked.edits.len());
+        self.allowance.give_back(key.changed_bytes);
+        key.changed_bytes = entry.map_or(0, bytes_of);
+        self.allowance.take(key.changed_bytes)
+    }
+
+    /// The keys with the script's changes.
+    pub(super) fn into_changes(self) -> Transaction {
+        let used = |(name, key): (Vec<u8>, Key)| {
+            let is_changed = key.differs_from(self.copies.entries().find(self.place, &name));
+            let new = is_changed.then(|| New::of(self.copies.get(self.now, self.place, &name)));
+            UsedKey { name, original: key.original, new }
+        };
+        Transaction(self.keys.into_iter().map(used).collect())
+    }
+
+    /// The keys without the script's changes.
+    pub(super) fn into_reads(self) -> Transaction {
+        let used = |(name, key): (Vec<u8>, Key)| UsedKey { name, original: key.original, new: None };
+        Transaction(self.keys.into_iter().map(used).collect())
+    }
+}
+
+impl Key {
+    fn differs_from(&self, copy: Option<&Entry>) -> bool {
+        self.original.as_ref().map(|original| original.version) != copy.map(Entry::version)
+    }
+}
+
+impl Original {
+    fn read(replica: &mut Replica, now: Instant, place: KeyHash, name: &[u8]) -> Option<Self> {
+        if replica.get(now, place, name).is_some_and(|entry| Kind::of(entry.content().value()).is_some()) {
+            replica.open(place, name);
+        }
+        let entry = replica.entries().find(place, name)?;
+        let content = entry.is_live(now).then(|| entry.content().clone());
+        let collection = entry.collection().filter(|_| content.is_some()).cloned();
+        Some(Self { content, collection, expires: entry.expires(), version: entry.version(), writes: entry.writes() })
+    }
+}
+
+impl New {
+    fn of(entry: Option<&Entry>) -> Self {
+        match entry.map(|entry| (entry, entry.lacked_by(STORE))) {
+            None => Self::Deleted,
+            Some((entry, None)) => Self::Whole(entry.whole().into_owned(), entry.expires()),
+            Some((entry, Some(lacked))) => Self::Edited(lacked.edits.clone(), entry.expires()),
+        }
+    }
+}
+
+impl UsedKey {
+    /// Whether the change may need more room than the original.
+    fn grows(&self) -> bool {
+        let bytes_before = self.original.as_ref().and_then(|original| {
+            let value = original.content.as_ref()?.value();
+            Some(original.collection.as_ref().map_or(value.len(), Collection::whole_bytes))
+        });
+        match &self.new {
+            None | Some(New::Deleted) => false,
+            Some(New::Whole(new, _)) => bytes_before.is_none_or(|before| new.len() > before),
+            Some(New::Edited(edits, _)) => growth(edits).0 > 0,
+        }
+    }
+
+    /// The change that restores the original.
+    fn undo(&self) -> New {
+        let Some(Original { content: Some(content), collection, expires, .. }) = &self.original else {
+            return New::Deleted;
+        };
+        New::Whole(collection.as_ref().map_or_else(|| content.value().to_vec(), Collection::encode), *expires)
+    }
+}
+
+impl Transaction {
+    pub(super) fn names(&self) -> Vec<&[u8]> {
+        self.0.iter().map(|key| &*key.name).collect()
+    }
+
+    /// Whether all keys are still as the script found them.
+    pub(super) fn is_current(&self, replica: &Replica, now: Instant, place: KeyHash) -> bool {
+        self.0.iter().all(|key| {
+            let found = key.original.as_ref().map(|original| (original.version, original.content.is_some()));
+            found == replica.entries().find(place, &key.name).map(|entry| (entry.version(), entry.is_live(now)))
+        })
+    }
+
+    /// Stores the changes. Returns false if they do not fit, and nothing has changed then.
+    pub(super) fn apply(&self, replica: &mut Replica, now: Instant, place: KeyHash, copies: u8) -> bool {
+        let terms = |expires| Terms { expires, copies, awaits_copies: true };
+        let mut set = |name: &[u8], new: &New| match new {
+            New::Deleted => {
+                replica.remove(now, place, name, terms(None), Basis::EarlierValue);
+                true
+            }
+            New::Whole(value, expires) => {
+                let content = replica.allocate(name, value);
+                replica.write(now, place, content, terms(*expires), Basis::EarlierValue).is_ok()
+            }
+            New::Edited(edits, expires) => replica.edit(now, (place, name), edits, terms(*expires)).is_ok(),
+        };
+        let mut changes: Vec<_> = self.0.iter().filter_map(|key| Some((key, key.new.as_ref()?))).collect();
+        // Only a change that grows can be refused, so those come first.
+        changes.sort_by_cached_key(|(key, _)| !key.grows());
+        let Some(refused) = changes.iter().position(|(key, new)| !set(&key.name, new)) else { return true };
+        // Backwards, so that each original gets the room that it has had.
+        for (key, _) in changes[..refused].iter().rev() {
+            let is_restored = set(&key.name, &key.undo());
+            debug_assert!(is_restored);
+        }
+        false
+    }
+}

@@ -1,0 +1,239 @@
+//! Lists all values of a cluster in pages, ordered by their places on the ring and then by their keys.
+//!
+//! That order does not depend on the members. All owners answer for a page under the same ring, so a key that moves is on exactly one.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use swimring_forwarder::wire::Scope;
+use swimring_membership::codec::{self, Blob};
+use swimring_membership::{Instant, State};
+use swimring_runtime::calls::CallOptions;
+use swimring_runtime::host::Host;
+use swimring_runtime::service::{self, Request, ServiceError, handler};
+use swimring_values::encode;
+use swimring_values::node::Values;
+use swimring_values::replica::counter::KEYS_WITH_KINDS;
+use swimring_values::replica::entity::{MARK, is_removed};
+use swimring_values::replica::entries::Entry;
+use swimring_values::replica::{Access, GROUPS_LOG2};
+use swimring_values::store::{Replica, Store};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
+use crate::rdb::Record;
+use crate::service::unix_ms;
+
+pub(crate) const SERVICE: &str = "swimring.export";
+
+/// About how many bytes a page has, and the range of one owner's share. Every store allows answers of 1 MiB.
+const PAGE_BYTES: u64 = 4 << 20;
+const PART_BYTES: (u64, u64) = (32 << 10, 512 << 10);
+/// How long a dead member may still come back with values, in seconds: as long as stores remember deletions for it.
+const EXPECTED_FOR_S: i64 = 3_600;
+
+/// A place on the ring and a stored key. The default is before all values.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct Position(pub(super) u64, pub(super) Vec<u8>);
+
+/// Some values of the cluster.
+#[derive(Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct Page {
+    /// The values. There may be none although more follow.
+    pub records: Vec<Record>,
+    /// Where the next page begins, if there is one.
+    pub next: Option<Position>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Question {
+    /// The digest of the ring. An owner with another one answers `None`.
+    pub(super) ring: u128,
+    pub(super) from: Position,
+    /// Only a value exactly at `from` may exceed this. So one owner at most sends a long value for a page.
+    pub(super) bytes_max: u64,
+    /// The time of day at the asking node. Times of expiry are told by that, so a wrong clock of an owner does not matter.
+    pub(super) unix_ms: i64,
+}
+
+/// What one owner has of a page.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Part {
+    /// Each with its place.
+    pub(super) records: Vec<(u64, Record)>,
+    pub(super) until: Until,
+}
+
+/// How far an owner has looked.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Until {
+    End,
+    Before(Position),
+    /// Only at the position that it was asked for. The value there may leave no room for another key in the answer.
+    AfterFirst,
+}
+
+pub(crate) fn service(store: Store) -> service::Entry {
+    let answer = move |request: Request| {
+        let store = store.clone();
+        async move {
+            let question = codec::decode_long(&request.body).map_err(|_| "this is not a question about values")?;
+            Ok::<_, ServiceError>(encode(&part(&store, &question).await))
+        }
+    };
+    service::Entry::new(handler(answer)).everywhere()
+}
+
+/// Looks at each group by itself, so that no call waits long.
+async fn part(store: &Store, question: &Question) -> Option<Part> {
+    let part = Part { records: Vec::new(), until: Until::End };
+    let mut listing = Listing { question, asked: store.now()?, part, bytes: 0 };
+    let mut group = (question.from.0 >> (64 - GROUPS_LOG2)) as u16;
+    while group < 1 << GROUPS_LOG2 && matches!(listing.part.until, Until::End) {
+        store.claimed(group.into()).await;
+        let now = store.now()?;
+        store.with(|replica| {
+            if replica.serves_group(question.ring, group)? {
+                listing.add_group(replica, now, group);
+                group += 1;
+            }
+            Some(())
+        })??;
+    }
+    Some(listing.part)
+}
+
+struct Listing<'a> {
+    question: &'a Question,
+    /// When the question arrived.
+    asked: Instant,
+    part: Part,
+    bytes: u64,
+}
+
+impl Listing<'_> {
+    fn add_group(&mut self, replica: &Replica, now: Instant, group: u16) {
+        let Question { from: Position(place, key), bytes_max, unix_ms, .. } = self.question;
+        let (entries, from) = (replica.entries().group(group.into()), (*place, &**key));
+        let positions = entries.iter().enumerate().map(|(at, entry)| ((entry.place().0, entry.content().key()), at));
+        // Not sorted as a whole: keys with one tag can fill a group with many pages.
+        let mut left: BinaryHeap<_> = positions.filter(|(position, _)| *position >= from).map(Reverse).collect();
+        while let Some(Reverse((position @ (place, key), at))) = left.pop() {
+            let entry = &entries[at];
+            if !entry.is_live(now) || replica.access(entry.place()) != Access::Served {
+                continue;
+            }
+            // Saves copying a long value that has to wait for its own page.
+            if self.bytes + entry.whole_bytes() as u64 > *bytes_max && position != from {
+                self.part.until = Until::Before(Position(place, key.into()));
+                return;
+            }
+            let Some(value) = value_to_export(replica, now, entry) else { continue };
+            let record = Record {
+                key: Blob(key.into()),
+                value: Blob(value),
+                expires_ms: entry.expires().map(|at| unix_ms + at.since(self.asked).as_millis() as i64),
+                copies: (key.first() != Some(&KEYS_WITH_KINDS)).then(|| entry.copies()),
+            };
+            self.bytes += (record.bytes() + size_of_val(&place)) as u64;
+            if self.bytes > *bytes_max && position != from {
+                self.part.until = Until::Before(Position(place, key.into()));
+                return;
+            }
+            self.part.records.push((place, record));
+            if self.bytes > *bytes_max {
+                self.part.until = Until::AfterFirst;
+                return;
+            }
+        }
+    }
+}
+
+/// The whole value of an entry, if readers of its key see it.
+fn value_to_export(replica: &Replica, now: Instant, entry: &Entry) -> Option<Vec<u8>> {
+    let (key, value) = (entry.content().key(), entry.whole().into_owned());
+    let Some(other) = other_encoding(key) else { return Some(value) };
+    let rank = |entry: &Entry| (entry.version(), is_entity(entry.content().key()));
+    let is_hidden = replica.get(now, entry.place(), &other).is_some_and(|other| rank(other) > rank(entry));
+    (!is_hidden && !is_removed(key, &value)).then_some(value)
+}
+
+/// A key of a map has two stored keys, one for each encoding of its value. Returns the other one.
+pub(super) fn other_encoding(key: &[u8]) -> Option<Vec<u8>> {
+    let (first, rest) = key.split_first().filter(|(first, _)| **first != KEYS_WITH_KINDS)?;
+    Some([&[first ^ MARK], rest].concat())
+}
+
+pub(super) fn is_entity(key: &[u8]) -> bool {
+    key.first().is_some_and(|first| *first >= MARK)
+}
+
+/// The page that begins at `from`. Asks all owners, and again while the members change.
+pub async fn page(values: &Values, from: &Position, allow_dead: bool) -> Result<Page, String> {
+    let node = values.host();
+    let give_up = tokio::time::Instant::now() + PATIENCE;
+    loop {
+        let attempt = ask_owners(node, from).await;
+        // Checked afterwards: a member may have died while it was asked.
+        let dead = Vec::from_iter(dead_members(node)).join(", ");
+        if !allow_dead && !dead.is_empty() {
+            return Err(format!(
+                "these members are dead or cut off, and may have values that no other member has: {dead}; start them \
+                 again, or use --allow-dead to export what the others have"
+            ));
+        }
+        let awaited = values.store().map(|store| store.awaited_members(None)).unwrap_or_default().join(", ");
+        if !allow_dead && !awaited.is_empty() {
+            return Err(format!(
+                "values may be missing that only these members have: {awaited}; bring them back, or run `swimring data give-up` \
+                 if they are lost for good, or use --allow-dead to export what the others have"
+            ));
+        }
+        match attempt {
+            Ok(page) => return Ok(page),
+            Err(failed) => failed.pause(give_up).await?,
+        }
+    }
+}
+
+/// The members that are considered dead, and may still come back.
+fn dead_members(node: &Host) -> BTreeSet<String> {
+    let (view, since) = (node.view(), unix_ms() / 1_000 - EXPECTED_FOR_S);
+    let is_recent = |at: &str| OffsetDateTime::parse(at, &Rfc3339).ok().is_none_or(|at| at.unix_timestamp() >= since);
+    let lost = node.lost_members().into_iter().filter(|lost| !lost.is_back && is_recent(&lost.at));
+    let down = view.members().filter(|member| member.state == State::Down);
+    down.map(|member| member.record.profile().name.to_string()).chain(lost.map(|lost| lost.name)).collect()
+}
+
+async fn ask_owners(node: &Host, from: &Position) -> Result<Page, Failed> {
+    let view = node.view();
+    let owners = view.ring().members().iter().filter(|member| member.weight > 0);
+    let owners: Vec<_> = owners.map(|member| member.id).collect();
+    let share = PAGE_BYTES.checked_div(owners.len() as u64).ok_or_else(Failed::no_owner)?;
+    let (ring, bytes_max) = (view.ring().digest(), share.clamp(PART_BYTES.0, PART_BYTES.1));
+    let question = encode(&Question { ring, from: from.clone(), bytes_max, unix_ms: unix_ms() });
+    let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);
+    let calls = owners.iter().map(|owner| node.calls().call(options.clone().at(*owner, Scope::Members)));
+    let parts = owners.iter().zip(join_all(calls).await).map(|(owner, response)| {
+        answer_of::<Option<Part>>(node, *owner, response.outcome)?.ok_or_else(Failed::ring_changes)
+    });
+    Ok(join(from, parts.collect::<Result<_, _>>()?))
+}
+
+/// The page up to the position to which all owners have looked. The rest is asked for again.
+fn join(from: &Position, parts: Vec<Part>) -> Page {
+    let ends = parts.iter().filter_map(|part| match &part.until {
+        Until::End => None,
+        Until::Before(position) => Some(position.clone()),
+        Until::AfterFirst => Some(Position(from.0, [&*from.1, &[0]].concat())),
+    });
+    let next = ends.min();
+    let is_before = |place, key: &[u8]| next.as_ref().is_none_or(|next| (place, key) < (next.0, &*next.1));
+    let records = parts.into_iter().flat_map(|part| part.records);
+    let records = records.filter_map(|(place, record)| is_before(place, &record.key.0).then_some(record)).collect();
+    Page { records, next }
+}

@@ -1,0 +1,212 @@
+//! Stores a batch of values, each at its owner. Their places come from their keys, so they may be from any cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use swimring_membership::{Formats, Instant, NodeId, State, codec};
+use swimring_proto::view::View;
+use swimring_ring::KeyHash;
+use swimring_runtime::calls::CallOptions;
+use swimring_runtime::host::Host;
+use swimring_runtime::service::{Entry, Request, ServiceError, handler};
+use swimring_values::encode;
+use swimring_values::replica::collection::count_elements;
+use swimring_values::replica::counter::KEYS_WITH_KINDS;
+use swimring_values::replica::entity::{Entity, Notes, is_removed};
+use swimring_values::replica::entries::COPIES_MAX;
+use swimring_values::replica::{Access, Basis, Terms};
+use swimring_values::store::{Copied, Replica, Store, content};
+
+use super::export::{is_entity, other_encoding};
+use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
+use crate::rdb::record::{SET, SORTED_SET};
+use crate::rdb::{KeyParts, Reason, Record};
+use crate::service::unix_ms;
+
+pub(crate) const SERVICE: &str = "swimring.import";
+
+/// Most bytes of a batch with several records. Every store allows calls of 1 MiB.
+pub const BATCH_BYTES_MAX: usize = 768 << 10;
+/// What a [`Batch`] has besides its records, in bytes.
+const HEAD_BYTES: usize = 16;
+/// How many records are stored before other calls get the lock.
+const RECORDS_AT_ONCE: usize = 256;
+/// The longest time to live, in milliseconds: longer than any clock runs.
+const TTL_MS_MAX: i64 = 1 << 43;
+
+/// What has become of a record.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
+pub enum Verdict {
+    /// It is stored, and has its copies.
+    Stored,
+    /// Its key already has a value, which stays.
+    Kept,
+    /// It has expired.
+    Expired,
+    /// The cluster cannot keep it.
+    Skipped(Reason),
+}
+
+/// Records for one owner. It answers with a verdict for each, or `None` if it does not own that key.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Batch<R> {
+    pub(super) replace: bool,
+    /// The time of day at the sending node. Times of expiry are judged by that.
+    pub(super) unix_ms: i64,
+    pub(super) records: Vec<R>,
+}
+
+pub(crate) fn service(store: Store) -> Entry {
+    let answer = move |request: Request| {
+        let store = store.clone();
+        async move {
+            let batch = codec::decode_long(&request.body).map_err(|_| "these are not records")?;
+            let verdicts = store_all(&store, &batch).await.ok_or("a key is not valid, or the node has ended")?;
+            Ok::<_, ServiceError>(encode(&verdicts))
+        }
+    };
+    Entry::new(handler(answer))
+}
+
+async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<Vec<Option<Verdict>>> {
+    let (calls, arrived) = (store.calls()?, store.now()?);
+    let owner = Owner { batch, arrived, copies: store.copies() };
+    let (mut verdicts, mut copies) = (Vec::new(), Vec::new());
+    for records in batch.records.chunks(RECORDS_AT_ONCE) {
+        let place = |record: &Record| Some(calls.hash(KeyParts::of(&record.key.0)?.routing_key()));
+        let places: Vec<KeyHash> = records.iter().map(place).collect::<Option<_>>()?;
+        let claimed = |replica: &Replica| {
+            let place = places.iter().find(|place| replica.access(**place) == Access::Claiming)?;
+            Some(replica.entries().group_of(*place))
+        };
+        while let Some(group) = store.with(claimed)? {
+            store.claimed(group).await;
+        }
+        let now = store.now()?;
+        copies.push(store.change(|replica| {
+            verdicts
+                .extend(places.iter().zip(records).map(|(place, record)| owner.store(replica, now, *place, record)));
+            Copied::of(store, replica, records.iter().map(|record| &record.key.0))
+        }));
+        tokio::task::yield_now().await;
+    }
+    for copied in copies {
+        copied.wait().await;
+    }
+    Some(verdicts)
+}
+
+struct Owner<'a> {
+    batch: &'a Batch<Record>,
+    arrived: Instant,
+    /// How many copies the node keeps of each value.
+    copies: u8,
+}
+
+impl Owner<'_> {
+    fn store(&self, replica: &mut Replica, now: Instant, place: KeyHash, record: &Record) -> Option<Verdict> {
+        if replica.access(place) != Access::Served {
+            return None;
+        }
+        let (key, other) = (&*record.key.0, other_encoding(&record.key.0));
+        let has_value = |key: &[u8]| {
+            replica.get(now, place, key).is_some_and(|held| !is_entity(key) || !is_removed(key, held.content().value()))
+        };
+        if !self.batch.replace && (has_value(key) || other.as_deref().is_some_and(has_value)) {
+            return Some(Verdict::Kept);
+        }
+        let left = |at: i64| Duration::from_millis(at.saturating_sub(self.batch.unix_ms).clamp(0, TTL_MS_MAX) as u64);
+        let expires = record.expires_ms.map(|at| self.arrived + left(at));
+        // The key-value service follows the settings of this cluster. Other maps choose their own number.
+        let own = record.copies.filter(|_| !key.starts_with(b"\x02kv")).map(|copies| copies.min(COPIES_MAX as u8));
+        let terms = Terms { expires, copies: own.unwrap_or(self.copies), awaits_copies: true };
+        if key.first() == Some(&KEYS_WITH_KINDS) && replica.are_too_many(count_elements(&record.value.0)) {
+            return Some(Verdict::Skipped(Reason::Full));
+        }
+        let entity = is_entity(key).then(|| as_new_write(replica, now, place, record));
+        let content = content(key, entity.as_ref().unwrap_or(&record.value.0));
+        replica.note_import();
+        let basis = if self.batch.replace { Basis::Nothing } else { Basis::EarlierValue };
+        if replica.write(now, place, content, terms, basis).is_err() {
+            return Some(Verdict::Skipped(Reason::Full));
+        }
+        other.inspect(|other| _ = replica.remove(now, place, other, terms, basis));
+        Some(Verdict::Stored)
+    }
+}
+
+/// The bytes of an entity with the value and the timers of a record, and the past of the key in this cluster. With the history of
+/// the file, the nodes that have copies would merge it with the value that it replaces.
+fn as_new_write(replica: &Replica, now: Instant, place: KeyHash, record: &Record) -> Vec<u8> {
+    let (entity, writer) = (Entity::of(&record.value.0), replica.writer(now));
+    let held = replica.entries().find(place, &record.key.0);
+    let past = held.filter(|held| held.is_live(now)).map(|held| Entity::of(held.content().value()).notes());
+    let Notes { history, mut timers, .. } = entity.notes();
+    timers.iter_mut().for_each(|timer| timer.set_by = (writer.id, writer.time));
+    let mut notes = Notes { timers, ..past.unwrap_or_default() };
+    if !history.is_empty() || !notes.history.is_empty() {
+        notes.history.add(writer, held.map_or(0, |held| held.version()));
+    }
+    [&notes.encode(), entity.value.unwrap_or_default()].concat()
+}
+
+/// Whether all members understand a record. One that does not would misread it once it owns the key.
+fn is_understood(view: &View, record: &Record) -> bool {
+    let format = match (&*record.key.0, &*record.value.0) {
+        ([KEYS_WITH_KINDS, ..], [SET | SORTED_SET, ..]) => Formats::COLLECTIONS,
+        (key, _) if is_entity(key) => Formats::ENTITIES,
+        _ => return true,
+    };
+    view.members().all(|member| member.state == State::Left || member.record.formats().contains(format))
+}
+
+/// Stores records, and returns a verdict for each. Sends them again while the members change.
+pub async fn batch(node: &Host, records: &[Record], replace: bool) -> Result<Vec<Verdict>, String> {
+    let (give_up, mut verdicts) = (tokio::time::Instant::now() + PATIENCE, vec![None; records.len()]);
+    while let Err(failed) = send_missing(node, records, replace, &mut verdicts).await {
+        failed.pause(give_up).await?;
+    }
+    Ok(verdicts.into_iter().flatten().collect())
+}
+
+/// Sends the records that have no verdict yet. Succeeds if all have one afterwards.
+async fn send_missing(
+    node: &Host,
+    records: &[Record],
+    replace: bool,
+    verdicts: &mut [Option<Verdict>],
+) -> Result<(), Failed> {
+    let (view, unix_ms) = (node.view(), unix_ms());
+    // For each owner: one of its keys, and the numbers of its records.
+    let mut by_owner: BTreeMap<NodeId, (&[u8], Vec<usize>)> = BTreeMap::new();
+    for (at, verdict) in verdicts.iter_mut().enumerate().filter(|(_, verdict)| verdict.is_none()) {
+        let record = &records[at];
+        let key = KeyParts::of(&record.key.0).ok_or_else(|| Failed::ForGood("a key is not valid".into()))?;
+        let owner = view.ring().owner(node.hash(key.routing_key())).map_err(|_| Failed::no_owner())?;
+        if record.expires_ms.is_some_and(|at| at <= unix_ms) {
+            *verdict = Some(Verdict::Expired);
+        } else if record.bytes() + HEAD_BYTES > node.calls().body_bytes_max {
+            *verdict = Some(Verdict::Skipped(Reason::ValueLength));
+        } else if !is_understood(&view, record) {
+            *verdict = Some(Verdict::Skipped(Reason::EarlierRelease));
+        } else {
+            by_owner.entry(owner).or_insert((key.routing_key(), Vec::new())).1.push(at);
+        }
+    }
+    let calls = by_owner.values().map(|(key, numbers)| {
+        let body = encode(&Batch { replace, unix_ms, records: numbers.iter().map(|at| &records[*at]).collect() });
+        node.calls().call(CallOptions::new(SERVICE, key.to_vec(), body, ANSWER_TIMEOUT).idempotent(true))
+    });
+    let mut failed = Failed::ring_changes();
+    for ((owner, (_, numbers)), response) in by_owner.iter().zip(join_all(calls).await) {
+        match answer_of::<Vec<Option<Verdict>>>(node, *owner, response.outcome) {
+            Ok(answers) => numbers.iter().zip(answers).for_each(|(at, verdict)| verdicts[*at] = verdict),
+            Err(problem @ Failed::ForGood(_)) => return Err(problem),
+            Err(problem) => failed = problem,
+        }
+    }
+    if verdicts.contains(&None) { Err(failed) } else { Ok(()) }
+}

@@ -1,0 +1,215 @@
+//! Drives one outbound call in the caller's task: carries out what [`OutboundCall`] decides, and reports back what
+//! happened.
+
+use std::ops::DerefMut;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use swimring_forwarder::wire::{Refusal, Scope};
+use swimring_forwarder::{Budget, CallSpec, Outcome, Ownership, Resolution, Why};
+use swimring_membership::{Instance, Instant, NodeId};
+use swimring_proto::outbound_call::{Caller, Next, OutboundCall};
+use swimring_ring::KeyHash;
+use tokio::sync::oneshot;
+
+use super::{CallOptions, CallResponse, Calls, Report};
+use crate::service::CallParts;
+use crate::streaming::DuplexCall;
+use crate::{sabotage, service};
+
+/// One outbound call, from its options to its outcome.
+pub(super) struct Driver<'a> {
+    calls: &'a Arc<Calls>,
+    call: OutboundCall<Bytes>,
+    duplex: Option<Arc<DuplexCall>>,
+    /// The attempt that is in flight.
+    pending: Option<PendingAttempt>,
+    /// Whether the handler has begun on this node.
+    has_begun: bool,
+}
+
+struct PendingAttempt {
+    attempt: u32,
+    report: oneshot::Receiver<Report>,
+    to: Instance,
+    seq: u64,
+}
+
+/// The state of this node, as [`OutboundCall`] sees it. Made anew after every wait.
+struct LocalState<'a> {
+    calls: &'a Arc<Calls>,
+    /// The current time, read once.
+    now: Option<Instant>,
+    /// The owner, if it has been looked up already.
+    found: Option<Resolution>,
+}
+
+impl<'a> LocalState<'a> {
+    fn new(calls: &'a Arc<Calls>) -> Self {
+        Self { calls, now: None, found: None }
+    }
+}
+
+impl Caller for LocalState<'_> {
+    fn now(&mut self) -> Instant {
+        *self.now.get_or_insert_with(|| self.calls.clock.now())
+    }
+
+    fn is_ending(&self) -> bool {
+        // `leaving` is set before `ending`, and is read without a lock. The last node of a cluster waits for no other owner.
+        let is_over = || self.calls.ending.is_cancelled() || self.calls.view.load().ring_members().is_empty();
+        self.calls.leaving.load(Ordering::Acquire) && is_over()
+    }
+
+    fn resolve(&mut self, hash: KeyHash, scope: Scope, at: Option<NodeId>) -> Resolution {
+        if let Some(found) = self.found.take() {
+            return found;
+        }
+        let misrouted_by = if sabotage::calls_are_misrouted() { 32 } else { 0 };
+        let view = self.calls.view.load();
+        match at {
+            None => view.resolve(KeyHash(hash.0.rotate_left(misrouted_by))),
+            Some(node) => view.resolve_at(node, hash, scope),
+        }
+    }
+
+    fn named(&mut self, node: NodeId, hash: KeyHash) -> Resolution {
+        self.calls.view.load().named(node, hash)
+    }
+
+    fn budget(&mut self) -> impl DerefMut<Target = Budget> {
+        self.calls.lock_budget()
+    }
+}
+
+impl<'a> Driver<'a> {
+    pub(super) fn new(calls: &'a Arc<Calls>, now: Instant, options: CallOptions, hash: KeyHash) -> Self {
+        let CallOptions { payload, at, timeout, idempotent, duplex, hash: _ } = options;
+        let number = calls.next_call.fetch_add(1, Ordering::Relaxed);
+        let spec = CallSpec { deadline: now + timeout, idempotent };
+        let call = OutboundCall::new(calls.me.node, spec, Arc::new(payload), hash, at, calls.rng.fork(number));
+        Self { calls, call, duplex, pending: None, has_begun: false }
+    }
+
+    /// Drives the call to its outcome. It begins `now`; `found` is the owner, if it has been looked up already. Rare
+    /// steps are boxed, which keeps this future small.
+    pub(super) async fn drive(&mut self, now: Instant, found: Option<Resolution>) -> CallResponse {
+        let calls = self.calls;
+        let mut state = LocalState { calls, now: Some(now), found };
+        loop {
+            match self.call.next(&mut state) {
+                Next::Run => {
+                    tokio::select! {
+                        biased;
+                        () = calls.ending.cancelled() => match self.has_begun {
+                            true => self.call.cut_off(),
+                            false => self.call.give_up(Why::Leaving),
+                        },
+                        () = calls.within(self.run_here()) => {}
+                    }
+                }
+                Next::Send { attempt, to, outbound } => {
+                    match calls.enqueue(state.now(), to, outbound, self.duplex.clone()) {
+                        Ok((seq, report)) => self.pending = Some(PendingAttempt { attempt, report, to, seq }),
+                        Err(proof) => self.call.report(&mut state, attempt, Report::Unsent(proof)),
+                    }
+                    continue;
+                }
+                Next::Await => self.await_report().await,
+                Next::Wait(until) => {
+                    tokio::select! {
+                        biased;
+                        // First, because the node's timers end with it.
+                        () = calls.ending.cancelled() => self.call.give_up(Why::Leaving),
+                        () = calls.within(calls.clock.wait_until(until)) => {
+                            self.call.timeout(calls.clock.now().max(until));
+                        }
+                    }
+                }
+                Next::Done(outcome) => return self.response(outcome),
+            }
+            state = LocalState::new(calls);
+        }
+    }
+
+    fn response(&self, outcome: Outcome<Bytes>) -> CallResponse {
+        let call = &self.call;
+        CallResponse { outcome, owner: call.owner(), hops: call.hops(), repeats: call.repeats(), fence: call.fence() }
+    }
+
+    /// Runs the handler in place, because this node owns the key.
+    async fn run_here(&mut self) {
+        let calls = self.calls;
+        let (deadline, payload) = (self.call.deadline(), Arc::clone(self.call.payload()));
+        let (hash, scope) = (self.call.hash(), payload.scope);
+        let Some(entry) = calls.services.find(&payload.service, scope) else {
+            return self.call.not_run(&mut LocalState::new(calls), Refusal::NoService);
+        };
+        let service = tokio::select! {
+            biased;
+            service = service::ready(entry) => Some(service),
+            () = calls.clock.wait_until(deadline) => None,
+        };
+        // Checked right before the handler begins, because a layer of the service may have made the call wait.
+        let (now, view) = (calls.clock.now(), calls.view());
+        let owned = if sabotage::calls_are_misrouted() { Ownership::Mine } else { view.ownership(hash, scope) };
+        let refusal = self.call.refusal_here(now, calls.is_confirmed(&view, now), &owned);
+        let service = match (refusal, service) {
+            (None, Some(Ok(service))) => service,
+            (None, Some(Err(error))) => return self.call.ran(Err(error)),
+            (refusal, _) => return self.call.not_run(&mut LocalState::new(calls), refusal.unwrap_or(Refusal::Expired)),
+        };
+        self.call.runs_here(view.fence());
+        let parts = CallParts { key: payload.key.clone(), hash, scope, context: payload.context.clone() };
+        let mut request = parts.request(payload.body.clone(), calls.me, (now, deadline), view);
+        request.duplex = self.duplex.as_ref().map(|duplex| duplex.ends.clone()).unwrap_or_default();
+        self.has_begun = true;
+        tokio::select! {
+            biased;
+            result = service::run(service, request) => self.call.ran(result),
+            () = calls.clock.wait_until(deadline) => self.call.timeout(calls.clock.now().max(deadline)),
+        }
+    }
+
+    /// Waits for the report of the attempt. Its link sends one by the deadline.
+    async fn await_report(&mut self) {
+        let pending = self.pending.as_mut().expect("a report is awaited only while an attempt is pending");
+        let (attempt, report) = (pending.attempt, (&mut pending.report).await.unwrap_or(Report::Lost));
+        self.take_pending();
+        let calls = self.calls;
+        if self.duplex.as_ref().is_some_and(|duplex| duplex.has_begun()) {
+            self.call.begun(attempt);
+        }
+        if let Some((from, record)) = self.call.to_merge(&report) {
+            let timeout = self.call.deadline().since(calls.clock.now());
+            tokio::select! {
+                biased;
+                () = calls.ending.cancelled() => {}
+                () = calls.within(calls.catch_up(from, Some(record.0.clone()), timeout)) => {}
+            }
+        }
+        self.call.report(&mut LocalState::new(calls), attempt, report);
+    }
+
+    fn take_pending(&mut self) -> Option<PendingAttempt> {
+        let pending = self.pending.take()?;
+        if self.duplex.is_some() {
+            self.calls.known_link(pending.to).into_iter().for_each(|link| _ = link.duplex.lock().remove(&pending.seq));
+        }
+        Some(pending)
+    }
+}
+
+/// Cancels the attempt in flight if the caller drops the call.
+impl Drop for Driver<'_> {
+    fn drop(&mut self) {
+        let Some(PendingAttempt { to, seq, report, .. }) = self.take_pending() else { return };
+        // Dropped before the link is locked, because that can wake a task.
+        drop(report);
+        if let Some(link) = self.calls.known_link(to) {
+            link.queue(|link| link.abandon(seq));
+            self.calls.close_over(&link);
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Long streams: opens and accepts them, counts them, and asks them to end when their key moves or this node leaves.
+//!
+//! A long stream is a QUIC stream that begins with a [`StreamHeader`]. The other end answers with one byte. It is no call: it has no
+//! deadline, and takes none of the places of calls.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use quinn::{Connection, RecvStream, SendStream};
+use swimring_forwarder::wire::{Refusal, Scope, StreamHeader};
+use swimring_forwarder::{Ownership, Resolution, Unsent, Why};
+use swimring_membership::{Formats, Instance, NodeId};
+use swimring_proto::report::{ConnectionCounts, LONG_STREAMS};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+use self::pump::{Pump, Transport};
+use super::Calls;
+use super::connections::Lane;
+use crate::publisher::Published;
+use crate::streaming::{LongStream, body};
+use crate::telemetry::metrics;
+use crate::transport::stream_limits::{ConnectionLimits, LONG_STREAMS_MAX};
+
+mod pump;
+
+/// Most long streams that a node has opened, and most that it has accepted.
+const OF_NODE_MAX: usize = 65_536;
+/// The first long stream of a connection raises its limits to so many.
+const ALLOWED_MIN: usize = 512;
+/// The buffer between two ends in one process, in bytes.
+const LOCAL_BUFFER_BYTES: usize = 64 << 10;
+/// The first and the longest pause between two attempts to open a stream.
+const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+
+/// The answers to a [`StreamHeader`].
+const ACCEPTED: u8 = 0;
+const NOT_OWNER: u8 = 1;
+const NO_SERVICE: u8 = 2;
+const TOO_MANY: u8 = 3;
+
+/// Serves the long streams with one name.
+#[derive(Clone)]
+pub struct StreamService {
+    run: Arc<dyn Fn(LongStream) -> BoxFuture<'static, ()> + Send + Sync>,
+    /// Whether it also runs at members that do not own the key.
+    everywhere: bool,
+}
+
+impl StreamService {
+    pub fn new<F>(everywhere: bool, run: impl Fn(LongStream) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        Self { run: Arc::new(move |stream| Box::pin(run(stream))), everywhere }
+    }
+}
+
+/// The places for the long streams of a node, or of one link.
+pub(super) struct Places {
+    opened: Arc<Semaphore>,
+    accepted: Arc<Semaphore>,
+    max: usize,
+    /// The most streams that were open in one direction.
+    peak: AtomicUsize,
+}
+
+impl Places {
+    pub(super) fn new(max: usize) -> Self {
+        let places = || Arc::new(Semaphore::new(max));
+        Self { opened: places(), accepted: places(), max, peak: AtomicUsize::new(0) }
+    }
+
+    /// How many streams this node has opened, and how many it has accepted.
+    pub(super) fn in_use(&self) -> [usize; 2] {
+        [&self.opened, &self.accepted].map(|places| self.max - places.available_permits())
+    }
+
+    /// The number of streams in the busier direction.
+    fn most_in_use(&self) -> usize {
+        let [opened, accepted] = self.in_use();
+        opened.max(accepted)
+    }
+
+    /// Raises the limits of a connection of this link to at least twice its streams. quinn keeps memory for each allowed stream, and most
+    /// connections need few or none.
+    fn raise_limits(&self, connection: &Connection) {
+        let in_use = self.most_in_use();
+        let peak = self.peak.fetch_max(in_use, Ordering::Relaxed).max(in_use);
+        let allowed = (2 * peak).next_power_of_two().clamp(ALLOWED_MIN, LONG_STREAMS_MAX);
+        let limits = ConnectionLimits::with_long_streams(allowed);
+        connection.set_max_concurrent_bi_streams(limits.bidirectional_streams.into());
+        connection.set_receive_window(limits.receive_window());
+        connection.set_send_window(limits.send_window);
+    }
+}
+
+/// Takes a place of the node, and one of the link if the other end is another process.
+fn take_places(of_node: &Arc<Semaphore>, of_link: Option<&Arc<Semaphore>>) -> Option<Vec<OwnedSemaphorePermit>> {
+    let taken: Option<_> =
+        of_link.into_iter().chain([of_node]).map(|of| Arc::clone(of).try_acquire_owned().ok()).collect();
+    if taken.is_none() {
+        metrics::dropped("stream");
+    }
+    taken
+}
+
+/// The long streams of a node.
+pub struct LongStreams {
+    services: BTreeMap<String, StreamService>,
+    views: Published,
+    pub(super) places: Places,
+    /// Cancelled when the node begins to leave.
+    pub leaving: CancellationToken,
+}
+
+impl LongStreams {
+    pub(crate) fn new(services: BTreeMap<String, StreamService>, views: Published) -> Self {
+        Self { services, views, places: Places::new(OF_NODE_MAX), leaving: CancellationToken::new() }
+    }
+}
+
+impl Calls {
+    /// The limit of the node or of a link that has the fewest free places, if more than half of it is in use.
+    pub(crate) fn long_stream_counts(&self) -> Option<ConnectionCounts> {
+        let counts = |places: &Places| (places.most_in_use(), places.max);
+        let of_links = self.links.iter().map(|link| counts(&link.long_streams));
+        let busy = of_links.chain([counts(&self.long_streams.places)]).filter(|(open, max)| *open > max / 2);
+        let (open, max) = busy.min_by_key(|(open, max)| max - open)?;
+        Some(ConnectionCounts { clients: LONG_STREAMS.into(), open, max })
+    }
+
+    /// Opens a stream to the owner of its key, or to the member `at`. Tries again while keys move or connections are made.
+    pub(crate) async fn open_stream(
+        self: &Arc<Self>,
+        header: StreamHeader<'_>,
+        at: Option<NodeId>,
+        timeout: Duration,
+    ) -> Result<LongStream, Why> {
+        let (deadline, mut pause, mut last) = (self.clock.now() + timeout, RETRY_AFTER.0, Why::Deadline);
+        let attempts = async {
+            loop {
+                match self.try_open(header, at).await {
+                    Err(why @ (Why::NoOwner | Why::Unsent(_) | Why::Refused(Refusal::NotOwner))) => last = why,
+                    opened => return opened,
+                }
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(RETRY_AFTER.1);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.long_streams.leaving.cancelled() => Err(Why::Leaving),
+            opened = self.within(attempts) => opened,
+            () = self.within(self.clock.wait_until(deadline)) => Err(last),
+        }
+    }
+
+    async fn try_open(self: &Arc<Self>, header: StreamHeader<'_>, at: Option<NodeId>) -> Result<LongStream, Why> {
+        let (view, hash) = (self.view(), self.hash(header.key.0));
+        let to = match at.map_or_else(|| view.resolve(hash), |node| view.resolve_at(node, hash, header.scope)) {
+            Resolution::Here => self.me,
+            Resolution::There(to) => to,
+            Resolution::Nobody => return Err(Why::NoOwner),
+            Resolution::Gone => return Err(Why::Gone),
+        };
+        if !view.member(to.node).is_some_and(|member| member.record.formats().contains(Formats::LONG_STREAMS)) {
+            return Err(Refusal::NoService.into());
+        }
+        let of_link = (to != self.me).then(|| Arc::clone(&self.link(to).long_streams.opened));
+        let places = take_places(&self.long_streams.places.opened, of_link.as_ref()).ok_or(Why::Overloaded)?;
+        let mut transport = if to == self.me {
+            let (near, far) = tokio::io::duplex(LOCAL_BUFFER_BYTES);
+            let [near, far] = [near, far]
+                .map(tokio::io::split)
+                .map(|(recv, send)| Transport { send: Box::new(send), recv: Box::new(recv) });
+            self.accept_stream(header, to, far).await;
+            near
+        } else {
+            self.send_header(header, to).await.ok_or(Unsent::Unreachable)?
+        };
+        match transport.recv.read_u8().await.map_err(|_| Unsent::Unreachable)? {
+            ACCEPTED => Ok(self.start_pump(header, (to.node, to.node), transport, places)),
+            NOT_OWNER => Err(Refusal::NotOwner.into()),
+            NO_SERVICE => Err(Refusal::NoService.into()),
+            _ => Err(Refusal::Overloaded { retry_after_ms: 1_000 }.into()),
+        }
+    }
+
+    /// Begins a stream to another process. Without a connection, starts a dial and returns `None`.
+    async fn send_header(self: &Arc<Self>, header: StreamHeader<'_>, to: Instance) -> Option<Transport> {
+        let link = self.link(to);
+        let preferred = link.lock().preferred();
+        let Some(conn) = preferred else {
+            self.connect(to);
+            return None;
+        };
+        // The peer takes the first streams for lanes.
+        link.writers.lock().iter().find(|(id, writers)| *id == conn && writers.has_lanes.load(Ordering::Acquire))?;
+        let connection = self.conns.get(&conn)?.0.clone();
+        let (mut send, recv) = connection.open_bi().await.ok()?;
+        send.write_all(&header.encode()).await.ok()?;
+        link.long_streams.raise_limits(&connection);
+        Some(over_quic(send, recv))
+    }
+
+    /// Answers the header of a stream, and starts its handler.
+    async fn accept_stream(self: &Arc<Self>, header: StreamHeader<'_>, from: Instance, mut transport: Transport) {
+        let admitted = self.admit_stream(header, from);
+        let is_answered = transport.send.write_u8(admitted.as_ref().err().copied().unwrap_or(ACCEPTED)).await.is_ok();
+        if let (Ok((service, places)), true) = (admitted, is_answered) {
+            let stream = self.start_pump(header, (from.node, self.me.node), transport, places);
+            self.spawn(async move { (service.run)(stream).await });
+        }
+    }
+
+    fn admit_stream(
+        &self,
+        header: StreamHeader<'_>,
+        from: Instance,
+    ) -> Result<(StreamService, Vec<OwnedSemaphorePermit>), u8> {
+        let (streams, view) = (&self.long_streams, self.view());
+        let is_owner = view.ownership(self.hash(header.key.0), header.scope) == Ownership::Mine;
+        if !is_owner || !self.is_confirmed_now(&view) || streams.leaving.is_cancelled() {
+            return Err(NOT_OWNER);
+        }
+        let service = streams.services.get(header.service);
+        let service = service.filter(|service| service.everywhere || header.scope == Scope::Owner).ok_or(NO_SERVICE)?;
+        let of_link = (from != self.me).then(|| Arc::clone(&self.link(from).long_streams.accepted));
+        Ok((service.clone(), take_places(&streams.places.accepted, of_link.as_ref()).ok_or(TOO_MANY)?))
+    }
+
+    /// Starts the task of one end, and returns that end. `server` is the node that runs the handler.
+    fn start_pump(
+        self: &Arc<Self>,
+        header: StreamHeader<'_>,
+        (peer, server): (NodeId, NodeId),
+        transport: Transport,
+        places: Vec<OwnedSemaphorePermit>,
+    ) -> LongStream {
+        let ((to_app, reader), (writer, from_app)) = (body(), body());
+        let ending = self.long_streams.leaving.child_token();
+        let stream =
+            LongStream { key: Bytes::copy_from_slice(header.key.0), peer, reader, writer, ending: ending.clone() };
+        let [idle, drain] = [header.idle_ms, header.drain_ms].map(|ms| Duration::from_millis(ms.into()));
+        let (calls, hash, scope) = (Arc::clone(self), self.hash(header.key.0), header.scope);
+        self.spawn(async move {
+            let (_places, _ends) = (places, ending.clone().drop_guard());
+            let pump = Pump::new(calls.clock(), ending.clone());
+            let moved =
+                calls.long_streams.views.wait_for(|view| view.resolve_at(server, hash, scope) == Resolution::Gone);
+            let drained = async {
+                ending.run_until_cancelled(moved).await;
+                ending.cancel();
+                tokio::time::sleep(drain).await;
+            };
+            tokio::select! {
+                biased;
+                () = pump.run(transport, to_app, from_app, idle) => {}
+                () = drained => {}
+            }
+        });
+        stream
+    }
+}
+
+/// Accepts a long stream of the peer.
+pub(super) async fn on_long_stream(lane: &Lane, header: StreamHeader<'_>, send: SendStream, recv: RecvStream) {
+    lane.link.long_streams.raise_limits(&lane.connection);
+    lane.calls.accept_stream(header, lane.from, over_quic(send, recv)).await;
+}
+
+fn over_quic(send: SendStream, recv: RecvStream) -> Transport {
+    Transport { send: Box::new(send), recv: Box::new(recv) }
+}

@@ -1,0 +1,415 @@
+//! Inbound calls: the task that reads them admits them, most run in their own task, and the response goes back on the
+//! same link.
+
+use std::collections::{HashMap, VecDeque};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quinn::{RecvStream, VarInt};
+use swimring_forwarder::wire::{CallHeader, Refusal, Scope};
+use swimring_forwarder::{Incoming, Ownership, Permit, Verdict};
+use swimring_membership::codec::{Blob, Slice};
+use swimring_membership::{Instant, NodeId};
+use swimring_proto::inbound_call;
+use swimring_proto::peers::ConnId;
+use swimring_proto::view::View;
+use swimring_ring::KeyHash;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::connections::Lane;
+use super::duplex::Exchange;
+use super::peer_link::PeerLink;
+use super::reader::Reader;
+use super::streams::read_body;
+use super::waiting::Ticket;
+use super::{CALL_TIMEOUT_MAX, Calls, within_limit};
+use crate::gossip::{ControlRequest, Input};
+use crate::service::{CallParts, Entry, Handle, Request};
+use crate::telemetry::metrics;
+use crate::telemetry::trace::{self, CallSpan};
+use crate::{sabotage, service};
+
+/// How long a call may wait until the view contains the member record that the caller sent.
+const MERGE_TIMEOUT: Duration = Duration::from_millis(100);
+/// Most bytes of responses, over all peers, that wait for peers that do not read.
+pub(super) const UNREAD_BYTES_MAX: usize = 256 * 1_024 * 1_024;
+/// Allowance for clock differences, on top of the longest call timeout.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(10);
+/// Most calls that wait for a record to be merged. Further calls are decided by the view as it is.
+pub(super) const MERGES_MAX: usize = 256;
+
+/// The body of an inbound call.
+pub(super) enum Body {
+    Received(Bytes),
+    Streamed(RecvStream, usize),
+    /// The opening body of a duplex call, the stream with the rest, and the bytes that admission counts for both.
+    Opening(Bytes, Box<Exchange>, usize),
+}
+
+impl Body {
+    fn len(&self) -> usize {
+        match self {
+            Self::Received(body) => body.len(),
+            Self::Streamed(_, length) => *length,
+            Self::Opening(_, _, bytes) => *bytes,
+        }
+    }
+
+    /// Returns the whole body, or the opening body with its stream. Returns `None` if the stream ends early.
+    async fn whole(self) -> Option<(Bytes, Option<Box<Exchange>>)> {
+        match self {
+            Self::Received(body) => Some((body, None)),
+            Self::Opening(body, exchange, _) => Some((body, Some(exchange))),
+            Self::Streamed(mut stream, length) => {
+                Some((Box::pin(read_body(&mut stream, length, || true)).await?.into(), None))
+            }
+        }
+    }
+
+    /// Tells the peer to stop sending the body.
+    fn refuse(self) {
+        if let Self::Streamed(mut stream, _) = self {
+            let _ = stream.stop(VarInt::from_u32(0));
+        }
+    }
+}
+
+/// Handles an inbound call. Runs it in place if `reader` has time for that.
+pub(super) fn on_call(lane: &Lane, header: CallHeader<'_>, body: Body, reader: Option<&mut Reader>) {
+    let calls = &lane.calls;
+    let read = reader.as_ref().and_then(|reader| reader.read).unwrap_or_else(|| calls.clock.now());
+    let hash = calls.hash(header.key.0);
+    // A view that is known to be old must not refuse a call: the caller may have sent a newer record, or an update may
+    // not be published yet. Checked before the view is loaded, so that the view contains an update that is published in
+    // between.
+    let is_behind = header.record.is_some() || calls.behind.load(Ordering::Acquire) > 0;
+    let lookup = Lookup::now(calls, hash, header.scope);
+    let waits = is_behind && lookup.ownership != Ownership::Mine;
+    let slot = waits.then(|| Arc::clone(&calls.merging).try_acquire_owned().ok()).flatten();
+    let Some(slot) = slot else {
+        return admit(lane, read, header, lookup, body, reader);
+    };
+    admit_later(lane, read, header, hash, body, slot);
+}
+
+/// Spawns a task that waits for the view to catch up, and then decides about the call.
+#[cold]
+fn admit_later(
+    lane: &Lane,
+    read: Instant,
+    header: CallHeader<'_>,
+    hash: KeyHash,
+    body: Body,
+    slot: OwnedSemaphorePermit,
+) {
+    let lane = lane.clone();
+    let (service, key, context) = (header.service.to_owned(), header.key.0.to_vec(), header.context.0.to_vec());
+    let record = header.record.map(|record| record.0.to_vec());
+    let CallHeader { seq, floor, process_id, deadline, error_us, hop, scope, .. } = header;
+    let calls = Arc::clone(&lane.calls);
+    calls.spawn(async move {
+        lane.calls.catch_up(lane.from.node, record, MERGE_TIMEOUT).await;
+        drop(slot);
+        let (service, key, record, context) = (service.as_str(), Slice(&key), None, Slice(&context));
+        let header =
+            CallHeader { seq, floor, process_id, deadline, error_us, hop, service, key, record, scope, context };
+        let lookup = Lookup::now(&lane.calls, hash, scope);
+        admit(&lane, read, header, lookup, body, None);
+    });
+}
+
+/// An admitted call that runs in its own task.
+struct Admitted {
+    slot: CallSlot,
+    entry: Arc<Entry>,
+    parts: CallParts,
+    read: Instant,
+    /// When it is too late for the handler to begin.
+    latest: Instant,
+}
+
+/// A view, and who owns a key by it. Made before any shared lock is taken, because it takes a while when there are many
+/// members.
+struct Lookup {
+    hash: KeyHash,
+    view: Arc<View>,
+    ownership: Ownership,
+}
+
+impl Lookup {
+    fn now(calls: &Calls, hash: KeyHash, scope: Scope) -> Self {
+        let view = calls.view();
+        let ownership = if sabotage::calls_are_misrouted() { Ownership::Mine } else { view.ownership(hash, scope) };
+        Self { hash, view, ownership }
+    }
+}
+
+fn admit(lane: &Lane, read: Instant, header: CallHeader<'_>, lookup: Lookup, body: Body, reader: Option<&mut Reader>) {
+    let (calls, scope) = (&lane.calls, header.scope);
+    let Lookup { hash, view, ownership } = lookup;
+    let now = reader.as_ref().and_then(|reader| reader.now).unwrap_or_else(|| calls.clock.now());
+    let incoming = Incoming { caller: lane.from, header: &header, body_bytes: body.len() };
+    let confirmed = calls.is_confirmed(&view, now);
+    let verdict = calls.lock_admission().admit(now, incoming, confirmed, || ownership);
+    let permit = match verdict {
+        Verdict::Run(permit) => permit,
+        Verdict::Refuse(why, owner) => {
+            refuse(&lane.link, lane.conn, read, header.seq, why, owner);
+            return body.refuse();
+        }
+        Verdict::Ignore => return body.refuse(),
+    };
+    let Some(entry) = calls.services.find(header.service, scope) else {
+        calls.lock_admission().complete(now, permit);
+        refuse(&lane.link, lane.conn, read, header.seq, Refusal::NoService, None);
+        return body.refuse();
+    };
+    let span = trace::of_owner(header.service, header.context.0);
+    let (key, context) = (Bytes::copy_from_slice(header.key.0), Bytes::copy_from_slice(header.context.0));
+    let (seq, parts, latest) = (header.seq, CallParts { key, hash, scope, context }, header.latest());
+    // A caller may send a deadline that is too far away.
+    let deadline = latest.min(now + CALL_TIMEOUT_MAX + CLOCK_TOLERANCE);
+    let reader = reader.filter(|reader| reader.has_time_left() && !calls.leaving.load(Ordering::Relaxed));
+    let in_place = entry.begins_in_place(now) && !sabotage::calls_run_twice();
+    let ticket = Ticket { permit, span, entry: Arc::clone(entry), fence: view.fence(), deadline };
+    let (Ticket { permit, span, entry, .. }, parts, body) = match (body, reader) {
+        (Body::Received(body), Some(reader)) if in_place => {
+            let mut request = Some(parts.request(body, lane.from, (now, latest), view));
+            let Some(ticket) = reader.begin(now, ticket, &mut request) else { return };
+            let Request { key, context, body, .. } = request.expect("a call that has not begun leaves its request");
+            (ticket, CallParts { key, hash, scope, context }, Body::Received(body))
+        }
+        (body, ..) => (ticket, parts, body),
+    };
+    let call = Admitted { slot: CallSlot::new(lane, permit, span), entry, parts, read, latest };
+    spawn_call(lane, seq, deadline, Box::pin(run(call, body)));
+}
+
+/// Gives a call that began in place a task for its `rest`.
+pub(super) fn end_in_task(
+    lane: &Lane,
+    ticket: Ticket,
+    rest: impl Future<Output = Result<Bytes, Bytes>> + Send + 'static,
+) {
+    let Ticket { permit, span, fence, deadline, .. } = ticket;
+    let (seq, slot) = (permit.seq(), CallSlot::new(lane, permit, span));
+    spawn_call(lane, seq, deadline, Box::pin(async move { finish(slot, fence, rest.await).await }));
+}
+
+/// Spawns the rest of a call. The task ends with the call, its cancellation or its deadline.
+fn spawn_call(lane: &Lane, seq: u64, deadline: Instant, call: Pin<Box<dyn Future<Output = ()> + Send>>) {
+    let Some(entry) = TaskEntry::add(&lane.link, seq) else {
+        // The cancellation has arrived already, on another lane. The application's layers may panic when they are
+        // dropped, which must not end the reading task.
+        return service::drop_catching(call);
+    };
+    let (clock, cancelled) = (lane.calls.clock.clone(), entry.cancelled.clone());
+    lane.calls.spawn(async move {
+        let _entry = entry;
+        tokio::select! {
+            biased;
+            // Checked first, so that a cancelled call does not begin.
+            () = cancelled.cancelled() => {}
+            () = call => {}
+            () = clock.wait_until(deadline) => {}
+        }
+    });
+}
+
+async fn run(call: Admitted, body: Body) {
+    let Admitted { slot, entry, parts, read, latest } = call;
+    let (calls, link, on) = (Arc::clone(&slot.calls), Arc::clone(&slot.link), slot.on);
+    let seq = slot.permit().seq();
+    let Some((body, exchange)) = body.whole().await else {
+        drop(slot);
+        return refuse(&link, on, read, seq, Refusal::Expired, None);
+    };
+    let service = service::ready(&entry).await;
+    let now = calls.clock.now();
+    let Lookup { view, ownership, .. } = Lookup::now(&calls, parts.hash, parts.scope);
+    let confirmed = calls.is_confirmed(&view, now);
+    let reads_replies = !link.lock().is_over_soft_limit();
+    let begins = inbound_call::begin(&mut calls.lock_admission(), (now, latest), confirmed, ownership, reads_replies);
+    if let Err((why, owner)) = begins {
+        drop(slot);
+        return refuse(&link, on, read, seq, why, owner);
+    }
+    let fence = view.fence();
+    let request = parts.request(body, slot.permit().caller(), (now, latest), view);
+    if sabotage::calls_run_twice()
+        && let Ok(again) = service::ready(&entry).await
+    {
+        let _ = service::run(again, request.clone()).await;
+    }
+    if let Some(exchange) = exchange {
+        return Box::pin(run_duplex(slot, *exchange, service, request)).await;
+    }
+    let result = match service {
+        Ok(service) => service::run(service, request).await,
+        Err(error) => Err(error),
+    };
+    finish(slot, fence, result).await;
+}
+
+/// Runs a duplex call. `service` is ready, or the error that it returned instead.
+async fn run_duplex(slot: CallSlot, mut exchange: Exchange, service: Result<Handle, Bytes>, request: Request) {
+    let (seq, fence, bytes_max) = (slot.permit().seq(), request.fence, slot.calls.body_bytes_max);
+    let run = async |duplex| match service {
+        Ok(service) => service::run(service, Request { duplex, ..request }).await,
+        Err(error) => Err(error),
+    };
+    let Some(result) = exchange.run(seq, run).await else { return };
+    let (frame, body) = inbound_call::reply(seq, fence, within_limit(result, bytes_max));
+    exchange.answer(&frame, body, slot).await;
+}
+
+/// Sends the response of a call that has run.
+async fn finish(slot: CallSlot, fence: u64, result: Result<Bytes, Bytes>) {
+    let (calls, link, on) = (Arc::clone(&slot.calls), Arc::clone(&slot.link), slot.on);
+    let seq = slot.permit().seq();
+    // The call keeps its slot until the peer reads, because unread responses take memory as well.
+    let bytes = result.as_ref().map_or_else(Bytes::len, Bytes::len).min(calls.body_bytes_max);
+    if link.lock().is_over_soft_limit() {
+        let Ok(_room) = calls.unread.try_acquire_many(bytes as u32) else {
+            return metrics::dropped("answer");
+        };
+        Box::pin(link.wait_for_room()).await;
+    }
+    drop(slot);
+    let (frame, body) = inbound_call::reply(seq, fence, within_limit(result, calls.body_bytes_max));
+    link.queue(|link| link.answer(on, &frame, body));
+}
+
+/// Refuses a call that was read at `read`.
+fn refuse(link: &PeerLink, on: ConnId, read: Instant, seq: u64, why: Refusal, owner: Option<(NodeId, Blob)>) {
+    link.queue(|waiting| {
+        waiting.reply(on, &inbound_call::refusal(seq, (why, owner)));
+        link.refusals.add(read);
+    });
+}
+
+/// Refuses a call because the peer leaves too many responses unread. If it does not read refusals either, the call is
+/// ignored, and ends as `Unknown` at its caller.
+#[cold]
+pub(super) fn turn_away(lane: &Lane, header: &CallHeader<'_>) {
+    if lane.link.lock().is_over_hard_limit() {
+        return metrics::dropped("call");
+    }
+    let now = lane.calls.clock.now();
+    let refusal = lane.calls.lock_admission().turn_away(now, lane.from, header);
+    if let Some(why) = refusal {
+        refuse(&lane.link, lane.conn, now, header.seq, why, None);
+    }
+}
+
+/// Cancels a call whose caller no longer waits.
+pub(super) fn on_cancel(lane: &Lane, seq: u64) {
+    lane.calls.lock_admission().cancel(lane.from, seq);
+    lane.link.running.lock().cancel(seq);
+}
+
+impl Calls {
+    /// Waits until the published view contains everything that this node knows, and `record` if there is one.
+    pub(super) async fn catch_up(&self, from: NodeId, record: Option<Vec<u8>>, timeout: Duration) {
+        let (done, published) = oneshot::channel();
+        let request = Input::ControlRequest(match record {
+            Some(record) => ControlRequest::Merge(from, record, done),
+            None => ControlRequest::Publish(done),
+        });
+        let waiting = async {
+            if self.control.send(request).await.is_ok() {
+                let _ = published.await;
+            }
+        };
+        let _ = tokio::time::timeout(timeout.min(MERGE_TIMEOUT), waiting).await;
+    }
+}
+
+/// The slot that admission holds for an inbound call. Freed when it is dropped.
+pub(super) struct CallSlot {
+    calls: Arc<Calls>,
+    link: Arc<PeerLink>,
+    /// The connection on which the call arrived.
+    on: ConnId,
+    permit: Option<Permit>,
+    /// Ends with the call.
+    _span: CallSpan,
+}
+
+impl CallSlot {
+    fn new(lane: &Lane, permit: Permit, span: CallSpan) -> Self {
+        let (calls, link) = (Arc::clone(&lane.calls), Arc::clone(&lane.link));
+        Self { calls, link, on: lane.conn, permit: Some(permit), _span: span }
+    }
+
+    fn permit(&self) -> &Permit {
+        self.permit.as_ref().expect("only `drop` takes the permit")
+    }
+}
+
+impl Drop for CallSlot {
+    fn drop(&mut self) {
+        if let Some(permit) = self.permit.take() {
+            let now = self.calls.clock.now();
+            self.calls.lock_admission().complete(now, permit);
+        }
+    }
+}
+
+/// Most cancellations remembered for calls without a task. They cover the time between a call's admission and the start
+/// of its task.
+const CANCELLED_EARLY_MAX: usize = 64;
+
+/// The calls of one process that run in a task here.
+#[derive(Debug, Default)]
+pub(super) struct Running {
+    tasks: HashMap<u64, CancellationToken>,
+    /// Calls that were cancelled before they had a task.
+    cancelled_early: VecDeque<u64>,
+}
+
+impl Running {
+    pub(super) fn has_tasks(&self) -> bool {
+        !self.tasks.is_empty()
+    }
+
+    fn cancel(&mut self, seq: u64) {
+        if let Some(task) = self.tasks.get(&seq) {
+            return task.cancel();
+        }
+        if self.cancelled_early.len() >= CANCELLED_EARLY_MAX {
+            self.cancelled_early.pop_front();
+        }
+        self.cancelled_early.push_back(seq);
+    }
+}
+
+/// The entry of a call in [`Running`], for as long as its task runs.
+struct TaskEntry {
+    link: Arc<PeerLink>,
+    seq: u64,
+    cancelled: CancellationToken,
+}
+
+impl TaskEntry {
+    /// Returns `None` if the call was cancelled already.
+    fn add(link: &Arc<PeerLink>, seq: u64) -> Option<Self> {
+        let mut running = link.running.lock();
+        if running.cancelled_early.contains(&seq) {
+            return None;
+        }
+        let cancelled = CancellationToken::new();
+        running.tasks.insert(seq, cancelled.clone());
+        Some(Self { link: Arc::clone(link), seq, cancelled })
+    }
+}
+
+impl Drop for TaskEntry {
+    fn drop(&mut self) {
+        self.link.running.lock().tasks.remove(&self.seq);
+    }
+}

@@ -1,0 +1,545 @@
+//! The gossip thread: its driver passes input to [`Control`], carries out what it returns, and publishes the view.
+//! Makes no protocol decisions.
+//!
+//! The thread has its own tokio runtime, so that an application that blocks its workers does not delay probes.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quinn::Connection;
+use swimring_membership::{Delivery, Event, Instant, NodeId, Peer};
+use swimring_proto::control::{Control, ControlEvent};
+use swimring_proto::detours::Followed;
+use swimring_proto::hello::{Answer, Class, Hello, Refusal};
+use swimring_proto::peers::{Command, ConnId, DialId, PeersEvent, Target};
+use swimring_proto::publishing::Publishing;
+use swimring_proto::view::{Rings, View};
+use swimring_ring::Placement;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::task::AbortHandle;
+use tokio::time::MissedTickBehavior;
+
+use self::driver_runtime::DriverRuntime;
+pub use self::name_lost::NameLost;
+pub(crate) use self::news::address_list;
+pub(crate) use self::requests::ControlRequest;
+use self::tasks::{accept, dial_task, receive, send_stream};
+use super::losses::Losses;
+use super::majority::MajorityState;
+use super::publisher::{self, Behind, Publication, Published};
+use super::state::State as StateDirectory;
+use crate::liveness_lease::{LivenessLease, RENEW_EVERY};
+use crate::telemetry::metrics;
+use crate::transport::endpoint::{Established, Port, TransportKeys, close, close_code};
+use crate::transport::handshake_limiter::HandshakePermit;
+use crate::transport::relay::Relay;
+use crate::transport::system::{Clock, Socket, System};
+use crate::transport::tls::{DATAGRAM_BYTES_MAX, Tls};
+
+mod detours;
+mod driver_runtime;
+mod name_lost;
+mod news;
+mod requests;
+mod tasks;
+mod voting;
+
+/// Most inputs handled before the outputs are sent. A higher limit would delay replies.
+const BATCH_MAX: usize = 64;
+/// Most inputs that wait for the driver. When the inbox is full, the tasks that read connections wait, and QUIC's flow
+/// control slows down the peers.
+const INBOX: usize = 4_096;
+/// Most requests to dial a member's port for calls that may wait.
+const DIAL_REQUESTS_MAX: usize = 256;
+/// Most messages in flight by stream on one connection. The peer allows no more.
+const STREAMS_MAX: usize = 16;
+/// While more bytes than this wait on a connection, further datagrams are dropped: a probe that leaves late proves
+/// nothing.
+const DATAGRAM_BYTES_WAITING: usize = 16 << 10;
+/// Most messages that wait for a stream on one connection. A complete member list, in parts, needs that many.
+const STREAMS_WAITING_MAX: usize = 1_536;
+/// Timeout for one message by stream.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the log forgets failed dials, and warns about them again.
+const WARN_AGAIN_EVERY: Duration = Duration::from_secs(600);
+/// How often the contacts are stored.
+const STORE_EVERY: Duration = Duration::from_secs(10);
+
+/// What the driver has to handle.
+pub(crate) enum Input {
+    Message(ConnId, Vec<u8>),
+    /// A peer has connected. It keeps its handshake slot until it has an answer.
+    Accepted(Box<Established>, NodeId, HandshakePermit),
+    Dialled(DialId, Box<Established>),
+    DialFailed(DialId, String),
+    Oneself(DialId),
+    Closed(ConnId),
+    /// A dial of this peer's port for calls has ended. True if the peer was reached.
+    CallsDialled(Peer, bool),
+    StreamDone(ConnId),
+    /// A member does not answer calls.
+    CallsUnanswered(NodeId),
+    /// A request of the application.
+    ControlRequest(ControlRequest),
+}
+
+/// The application's side of the gossip thread.
+pub(crate) struct Gossip {
+    pub(crate) inbox: mpsc::Sender<Input>,
+    pub(crate) published: Published,
+    pub(crate) lease: Arc<LivenessLease>,
+    pub(crate) losses: Arc<Losses>,
+    /// Why this process has lost its name, once it has.
+    pub(crate) name_lost: watch::Receiver<Option<NameLost>>,
+    /// When the application has cordoned the node, if it has.
+    pub(crate) cordoned_since: Mutex<Option<Instant>>,
+}
+
+/// Members that ask this node to dial their port for calls, because they want to know whether it can be reached.
+pub(crate) type ToDial = mpsc::Receiver<(Peer, SocketAddr)>;
+
+/// Everything that the thread needs to start.
+pub(crate) struct GossipStart {
+    pub(crate) control: Control,
+    pub(crate) state: StateDirectory,
+    pub(crate) tls: Tls,
+    pub(crate) system: Arc<dyn System>,
+    pub(crate) socket: Socket,
+    pub(crate) keys: TransportKeys,
+    pub(crate) placement: Placement,
+    pub(crate) relay: Arc<Relay>,
+    /// `None` without the majority rule.
+    pub(crate) majority: Option<Arc<MajorityState>>,
+}
+
+/// Starts the gossip thread. Without threads, it must be called within the runtime that starts the node.
+pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
+    let (rings, has_threads) = (Arc::new(Rings::default()), start.system.has_threads());
+    let membership = start.control.membership();
+    let first = View::of(membership, start.placement, &rings);
+    let publishing = Publishing::new(membership.id(), start.placement, rings);
+    let (publisher, published) = publisher::start(first, has_threads)?;
+    let (inbox, inputs) = mpsc::channel(INBOX);
+    let lease = Arc::new(LivenessLease::default());
+    let (lose_name, name_lost) = watch::channel(None);
+    let behind = Arc::clone(&published.behind);
+    let (dial_for_calls, to_dial) = mpsc::channel(DIAL_REQUESTS_MAX);
+    let losses = Arc::new(Losses::default());
+    let gossip = Gossip {
+        inbox: inbox.clone(),
+        published,
+        lease: Arc::clone(&lease),
+        losses: Arc::clone(&losses),
+        name_lost,
+        cordoned_since: Mutex::default(),
+    };
+    let runtime = DriverRuntime::new(has_threads)?;
+    let port =
+        runtime.within(|| Port::open(Class::Gossip, start.socket, &start.system, start.tls, start.keys, None))?;
+    let driver = Driver {
+        control: start.control,
+        state: start.state,
+        clock: Clock::new(start.system),
+        port,
+        inbox: inbox.downgrade(),
+        conns: BTreeMap::new(),
+        dials: HashMap::new(),
+        publishing,
+        publisher,
+        behind,
+        publish_waiters: Vec::new(),
+        lease,
+        losses,
+        seeds: Vec::new(),
+        draining: false,
+        cordoned: false,
+        publisher_ended: false,
+        is_view_outdated: false,
+        unpublished_events: Vec::new(),
+        lose_name,
+        dial_for_calls,
+        relay: start.relay,
+        majority: start.majority,
+        followed: Followed::default(),
+        warned: HashMap::new(),
+    };
+    runtime.run(driver.run(inputs, Arc::clone(&gossip.published.has_ring)))?;
+    Ok((gossip, to_dial))
+}
+
+/// A connection, and its messages by stream.
+struct Conn {
+    connection: Connection,
+    task: AbortHandle,
+    streams: usize,
+    waiting: VecDeque<Vec<u8>>,
+}
+
+struct Driver {
+    control: Control,
+    state: StateDirectory,
+    clock: Clock,
+    port: Port,
+    /// Weak, because the driver must not keep its own inbox open.
+    inbox: mpsc::WeakSender<Input>,
+    conns: BTreeMap<ConnId, Conn>,
+    dials: HashMap<DialId, AbortHandle>,
+    publishing: Publishing,
+    publisher: mpsc::UnboundedSender<Publication>,
+    behind: Behind,
+    /// Who to notify once the published view contains everything that is known now.
+    publish_waiters: Vec<oneshot::Sender<()>>,
+    lease: Arc<LivenessLease>,
+    losses: Arc<Losses>,
+    seeds: Vec<SocketAddr>,
+    /// The application wants to leave. This node takes no keys any more, even if it joins the cluster only now.
+    draining: bool,
+    /// The node is cordoned: it takes no keys for now.
+    cordoned: bool,
+    /// The publisher thread has ended, so no view will be published any more.
+    publisher_ended: bool,
+    /// This process was paused or has lost its majority, and the view that says so may not be published yet.
+    is_view_outdated: bool,
+    /// Events for the application, to be sent once the view contains them.
+    unpublished_events: Vec<Event>,
+    lose_name: watch::Sender<Option<NameLost>>,
+    dial_for_calls: mpsc::Sender<(Peer, SocketAddr)>,
+    relay: Arc<Relay>,
+    majority: Option<Arc<MajorityState>>,
+    followed: Followed,
+    /// The failures that were logged, by target. Cleared regularly.
+    warned: HashMap<Target, Vec<String>>,
+}
+
+impl Driver {
+    async fn run(mut self, mut inputs: mpsc::Receiver<Input>, has_ring: Arc<Notify>) {
+        let accepting = tokio::spawn(accept(self.port.clone(), self.inbox.clone()));
+        let mut store = tokio::time::interval(STORE_EVERY);
+        let mut forget = tokio::time::interval(WARN_AGAIN_EVERY);
+        let mut observe = tokio::time::interval(metrics::OBSERVE_EVERY);
+        let mut reported = metrics::ReportedTotals::default();
+        let mut renew = tokio::time::interval(RENEW_EVERY);
+        // After a pause, missed ticks are skipped.
+        for ticks in [&mut observe, &mut renew] {
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        }
+        self.control.set_lacks_ring(self.clock.now(), true);
+        self.settle();
+        loop {
+            let deadline = self.control.poll_timeout();
+            let continues = tokio::select! {
+                biased;
+                () = self.clock.wait_for(deadline) => {
+                    self.control.handle_timeout(self.clock.now());
+                    true
+                }
+                input = inputs.recv() => self.handle_batch(input, &mut inputs),
+                () = has_ring.notified() => {
+                    self.control.set_lacks_ring(self.clock.now(), false);
+                    true
+                }
+                _ = store.tick() => {
+                    self.store_contacts();
+                    true
+                }
+                _ = renew.tick() => true,
+                _ = forget.tick() => {
+                    self.warned.clear();
+                    true
+                }
+                _ = observe.tick() => {
+                    let membership = self.control.membership();
+                    metrics::observe_membership(&mut reported, &membership.stats(), membership.roster());
+                    if let Some(majority) = &self.majority {
+                        metrics::observe_majority(majority.has_lease(self.clock.now()));
+                    }
+                    metrics::observe_waiting(self.control.waiting().map(|(_, messages)| messages).sum());
+                    metrics::observe_connections(Class::Gossip, self.control.peers().len());
+                    true
+                }
+            };
+            self.settle();
+            if self.state.has_members() != (self.control.membership().roster().present_count() > 1) {
+                // At once, because the next process of this node looks for its cluster if it had one.
+                self.store_contacts();
+            }
+            if !continues || self.publisher_ended {
+                break;
+            }
+        }
+        accepting.abort();
+        self.store_contacts();
+        self.control.close();
+        self.settle();
+        close(self.port.take()).await;
+        // Dropped before the inbox closes: the application waits for that, and then everything must be stored.
+        drop(self);
+        drop(inputs);
+    }
+
+    /// Handles an input and others that wait, up to a limit. Returns false if the driver has to end.
+    fn handle_batch(&mut self, first: Option<Input>, inputs: &mut mpsc::Receiver<Input>) -> bool {
+        let Some(mut input) = first else { return false };
+        for _ in 0..BATCH_MAX {
+            if !self.handle(input) {
+                return false;
+            }
+            match inputs.try_recv() {
+                Ok(next) => input = next,
+                Err(_) => break,
+            }
+        }
+        true
+    }
+
+    fn handle(&mut self, input: Input) -> bool {
+        let now = self.clock.now();
+        self.follow_stored_votes(now);
+        match input {
+            Input::Message(conn, bytes) => {
+                if let Err(problem) = self.control.handle_message(now, conn, &bytes) {
+                    metrics::malformed(Class::Gossip);
+                    let address = self.conns.get(&conn).map(|conn| conn.connection.remote_address());
+                    if let Some(address) = address.filter(|address| self.port.is_new(*address, &problem)) {
+                        tracing::warn!(%address, %problem, "closed a connection: the node at the other end sent invalid data");
+                    }
+                }
+            }
+            Input::Accepted(established, node, place) => self.on_accepted(*established, node, place),
+            Input::Dialled(dial, established) => self.on_dialled(dial, *established),
+            Input::DialFailed(dial, why) => {
+                self.dials.remove(&dial);
+                self.control.handle_dial_failed(now, dial, why);
+            }
+            Input::Oneself(dial) => {
+                self.dials.remove(&dial);
+                self.control.handle_oneself(now, dial);
+            }
+            Input::Closed(conn) => {
+                self.conns.remove(&conn);
+                self.control.handle_closed(now, conn);
+            }
+            Input::CallsUnanswered(node) => self.control.command(now, |membership| membership.find_detour(now, node)),
+            Input::CallsDialled(peer, reached) => self.control.handle_calls_dial(now, peer, reached),
+            Input::StreamDone(id) => {
+                if let Some(conn) = self.conns.get_mut(&id) {
+                    conn.streams -= 1;
+                }
+                self.start_streams(id);
+            }
+            Input::ControlRequest(request) => return self.on_control_request(request),
+        }
+        true
+    }
+
+    fn on_accepted(&mut self, established: Established, node: NodeId, place: HandshakePermit) {
+        let now = self.clock.now();
+        if let Err(refusal) = self.control.judge(now, &established.hello, node, None) {
+            metrics::hello_refused(Class::Gossip, refusal);
+            let address = established.connection.remote_address();
+            if refusal != Refusal::Oneself && self.port.is_new(address, &refusal) {
+                tracing::warn!(event = "handshake_refused", %address, %refusal, "refused a connection");
+            }
+            tokio::spawn(async move {
+                let _place = place;
+                let mut established = established;
+                established.answer(&Answer::Refused(refusal)).await;
+            });
+            return;
+        }
+        let hello = established.hello;
+        let id = established.id;
+        let welcome = Answer::Welcome(self.control.hello(now));
+        self.adopt(established, Some(welcome));
+        self.control.handle_accepted(now, id, &hello);
+    }
+
+    fn on_dialled(&mut self, dial: DialId, established: Established) {
+        let now = self.clock.now();
+        self.dials.remove(&dial);
+        let certified = crate::transport::tls::certified(&established.connection);
+        let judge = |node| self.control.judge(now, &established.hello, node, Some(dial));
+        let judged = certified.ok_or(Refusal::Identity).and_then(judge);
+        match judged {
+            Ok(()) => {
+                let (hello, id) = (established.hello, established.id);
+                self.adopt(established, None);
+                self.control.handle_dialled(now, dial, id, &hello);
+            }
+            Err(Refusal::Oneself) => self.control.handle_oneself(now, dial),
+            Err(refusal) => {
+                metrics::dial_refused(Class::Gossip, refusal);
+                self.control.handle_dial_failed(now, dial, refusal.to_string());
+            }
+        }
+    }
+
+    fn adopt(&mut self, established: Established, answer: Option<Answer>) {
+        let (id, connection, accepted_by) = (established.id, established.connection.clone(), established.accepted_by);
+        let task = tokio::spawn(receive(established, answer, self.inbox.clone()));
+        let task = task.abort_handle();
+        self.conns.insert(id, Conn { connection: connection.clone(), task, streams: 0, waiting: VecDeque::new() });
+        self.port.recheck_certificate(&connection, accepted_by);
+    }
+
+    /// Handles due timeouts, carries out everything that the control plane wants, and publishes what has changed.
+    fn settle(&mut self) {
+        // The thread may have been paused before it woke up. That is detected here first, and the lease below is
+        // renewed from the same moment.
+        let now = self.clock.now();
+        self.follow_stored_votes(now);
+        self.control.handle_timeout(now);
+        let majority_for = self.follow_majority(now);
+        // Published before anything is sent, so that this node's own calls already use what its peers are about to
+        // learn.
+        self.take_events();
+        self.publish();
+        loop {
+            let mut idle = true;
+            while let Some(command) = self.control.poll_command() {
+                idle = false;
+                self.command(command);
+            }
+            idle &= !self.transmit();
+            idle &= !self.take_events();
+            if idle {
+                break;
+            }
+        }
+        self.follow_detours();
+        let membership = self.control.membership();
+        // Until the view after the pause is published, calls would use the old one.
+        self.is_view_outdated &= self.behind.load(Ordering::Acquire) > 0;
+        let is_confirmed = membership.is_confirmed() && !self.is_view_outdated;
+        let confirmed_for = is_confirmed.then(|| membership.stall_limit().min(majority_for));
+        self.lease.renew(now, confirmed_for);
+        self.publish();
+    }
+
+    /// Handles pending events. Returns false if there were none.
+    fn take_events(&mut self) -> bool {
+        let mut handled = false;
+        while let Some(event) = self.control.poll_event() {
+            handled = true;
+            self.on_event(event);
+        }
+        handled
+    }
+
+    fn publish(&mut self) {
+        let (waiting, events) =
+            (std::mem::take(&mut self.publish_waiters), std::mem::take(&mut self.unpublished_events));
+        let edition = self.publishing.next(self.clock.now(), &mut self.control);
+        // The stored value is ahead of the current fence, so the next process begins above every fence of this one.
+        self.state.store_fence(self.control.membership().fence());
+        if edition.is_some() {
+            self.behind.fetch_add(1, Ordering::AcqRel);
+        }
+        let has_changes = edition.is_some() || !waiting.is_empty() || !events.is_empty();
+        if has_changes && self.publisher.send(Publication { edition, events, waiting }).is_err() {
+            tracing::error!(
+                "the thread that publishes views has ended: this node ends, because its view would become outdated"
+            );
+            self.publisher_ended = true;
+        }
+    }
+
+    fn command(&mut self, command: Command) {
+        match command {
+            Command::Dial { dial, address, expect } => {
+                let (port, inbox, replaces_connection) =
+                    (self.port.clone(), self.inbox.clone(), self.control.peers().replaces_connection(dial));
+                let hello = Hello { replaces_connection, ..self.control.hello(self.clock.now()) };
+                let task = tokio::spawn(dial_task(port, inbox, dial, address, expect, hello));
+                self.dials.insert(dial, task.abort_handle());
+            }
+            Command::Abort { dial } => {
+                if let Some(task) = self.dials.remove(&dial) {
+                    if !self.control.peers().is_closing() {
+                        metrics::dial_failed(Class::Gossip, "silent");
+                    }
+                    task.abort();
+                }
+            }
+            Command::Close { conn, why } => {
+                if let Some(conn) = self.conns.remove(&conn) {
+                    conn.connection.close(close_code(why), b"");
+                    conn.task.abort();
+                }
+            }
+        }
+    }
+
+    /// Sends one message. Returns false if there was none.
+    fn transmit(&mut self) -> bool {
+        let mut bytes = Vec::new();
+        let Some(sending) = self.control.poll_transmit(self.clock.now(), &mut bytes) else {
+            return false;
+        };
+        let sent = match (self.conns.get_mut(&sending.conn), sending.delivery) {
+            (Some(conn), Delivery::Datagram) => {
+                let waiting = DATAGRAM_BYTES_MAX.saturating_sub(conn.connection.datagram_send_buffer_space());
+                waiting <= DATAGRAM_BYTES_WAITING && conn.connection.send_datagram(bytes.into()).is_ok()
+            }
+            (Some(conn), Delivery::Stream) if conn.waiting.len() < STREAMS_WAITING_MAX => {
+                conn.waiting.push_back(bytes);
+                self.start_streams(sending.conn);
+                true
+            }
+            _ => false,
+        };
+        if !sent {
+            self.control.handle_unsent(&sending);
+        }
+        true
+    }
+
+    /// Starts sending messages that wait for a stream, as many at once as the peer allows. A peer that allows none
+    /// delays only its own messages.
+    fn start_streams(&mut self, id: ConnId) {
+        let Some(conn) = self.conns.get_mut(&id) else { return };
+        while conn.streams < STREAMS_MAX
+            && let Some(bytes) = conn.waiting.pop_front()
+        {
+            conn.streams += 1;
+            tokio::spawn(send_stream(conn.connection.clone(), id, bytes, self.inbox.clone()));
+        }
+    }
+
+    fn on_event(&mut self, event: ControlEvent) {
+        match event {
+            ControlEvent::Membership(event) => {
+                self.publishing.note(self.control.membership(), &event);
+                self.losses.handle_event(&event);
+                self.on_membership_event(&event);
+                self.unpublished_events.push(event);
+            }
+            ControlEvent::Lost(loss) => self.losses.note(self.clock.time_of_day(), loss),
+            ControlEvent::Reach(event) => self.on_reach_event(event),
+            ControlEvent::Peers(PeersEvent::Failed { target, why, .. }) => self.warn_once(target, why),
+            // All nodes may have the same list of seeds, which then includes this node.
+            ControlEvent::Peers(PeersEvent::Oneself { .. }) if self.seeds.len() > 1 => {}
+            ControlEvent::Peers(PeersEvent::Oneself { address }) => {
+                metrics::finding("seed_is_oneself");
+                if self.port.is_new(address, &"oneself") {
+                    tracing::warn!(%address, "the only seed is the node itself: use the address of another node as the seed, or remove the seed to begin a new cluster");
+                }
+            }
+            ControlEvent::Peers(PeersEvent::Up { dialled, .. }) => {
+                if let Some(target) = dialled {
+                    self.warned.remove(&target);
+                }
+            }
+            ControlEvent::Peers(PeersEvent::Down { .. }) => {}
+        }
+    }
+
+    fn store_contacts(&mut self) {
+        let membership = self.control.membership();
+        self.state.store_contacts(membership.contacts(), membership.roster().present_count().saturating_sub(1));
+    }
+}

@@ -1,0 +1,165 @@
+//! How the gossip thread reacts to events: it logs them for the operator, stores what must survive a restart, and
+//! informs the application.
+
+use std::net::SocketAddr;
+
+use swimring_membership::wire::Belief;
+use swimring_membership::{Event, Incarnation, NodeId, State};
+use swimring_proto::hello::Class;
+use swimring_proto::peers::Target;
+use swimring_proto::reach::ReachEvent;
+
+use super::Driver;
+use super::name_lost::NameLost;
+use crate::telemetry::metrics;
+
+/// Most targets whose dial failures are logged, and most different reasons for each. Metrics count all failures.
+const WARNED_MAX: usize = 1_024;
+const REASONS_MAX: usize = 4;
+/// Most addresses in one line of the log.
+const LISTED_MAX: usize = 8;
+
+/// The first few addresses, for the log.
+pub(crate) fn address_list(addresses: &[SocketAddr]) -> String {
+    let shown: Vec<String> = addresses.iter().take(LISTED_MAX).map(SocketAddr::to_string).collect();
+    shown.join(", ") + if addresses.len() > LISTED_MAX { ", …" } else { "" }
+}
+
+impl Driver {
+    pub(super) fn on_membership_event(&mut self, event: &Event) {
+        match event {
+            Event::Changed { id, before, state, incarnation, .. } => {
+                self.log_state_change(*id, *before, (*state, *incarnation));
+            }
+            Event::Rebooted { boot } => {
+                metrics::finding("boot_raised");
+                if self.port.is_news(&"this node", &"boot") {
+                    tracing::warn!(
+                        boot,
+                        "the cluster knows a higher boot number of this node than the state directory: the boot was raised"
+                    );
+                }
+                self.state.store_boot(*boot);
+            }
+            Event::JoinRetrying { attempts, wait } => {
+                let (why, seeds) = (self.last_seed_failure(), address_list(&self.seeds));
+                tracing::warn!(
+                    event = "join_failed",
+                    attempts,
+                    wait_ms = wait.as_millis() as u64,
+                    why,
+                    seeds,
+                    "no seed has let this node in; trying again"
+                );
+            }
+            Event::Stalled { stall } => {
+                self.is_view_outdated = true;
+                tracing::warn!(
+                    event = "paused",
+                    stall_ms = stall.as_millis() as u64,
+                    "this process was paused; it runs no calls of other nodes until a peer confirms it"
+                );
+            }
+            Event::Confirmed => tracing::info!("a peer has confirmed this process"),
+            Event::NameTaken { holder } => {
+                tracing::error!(holder = %holder.address, "another live process has this name");
+                self.lose_name.send_replace(Some(NameLost::Taken(holder.address)));
+            }
+            Event::Superseded { by } => {
+                tracing::error!(%by, "a newer process has taken over this name; giving up the keys");
+                self.lose_name.send_replace(Some(NameLost::TakenOver(*by)));
+            }
+            Event::Joined => {
+                match self.control.membership().roster().present_count() {
+                    0 | 1 => {
+                        tracing::info!("began a new cluster, because this node has no seed and found no other member")
+                    }
+                    members => tracing::info!(event = "join_succeeded", members, "joined"),
+                }
+                self.update_phase();
+            }
+            other => tracing::debug!(event = ?other),
+        }
+    }
+
+    /// Logs whether other members can dial this node, and passes on their requests to be dialled.
+    pub(super) fn on_reach_event(&mut self, event: ReachEvent) {
+        let membership = self.control.membership();
+        let (name, own) =
+            (|id| membership.member(id).map(|member| &member.record.profile().name), membership.record().profile());
+        match event {
+            ReachEvent::Failed { by, class } => {
+                let (port, address) = match class {
+                    Class::Gossip => ("gossip", own.gossip),
+                    Class::Calls => ("calls", own.calls),
+                };
+                if let Some(member) = name(by).filter(|_| self.port.is_news(&by, &port)) {
+                    tracing::warn!(
+                        %member, %address, port,
+                        "a member cannot dial this node where it is advertised: check --advertise, the port mapping and the firewall (UDP)"
+                    );
+                }
+            }
+            ReachEvent::Reached => {
+                tracing::info!(
+                    event = "ready",
+                    "this node may take keys: other members can dial it, or there are no others"
+                )
+            }
+            ReachEvent::Lost => {
+                metrics::finding("unreachable");
+                tracing::error!(
+                    event = "unreachable", gossip = %own.gossip, calls = %own.calls,
+                    "most members could not dial this node for half a minute: it gives up its keys until they can"
+                );
+            }
+            ReachEvent::DialForCalls { peer, address } => {
+                // Dropped if too many wait; the member then asks another node.
+                _ = self.dial_for_calls.try_send((peer, address));
+            }
+        }
+    }
+
+    /// Logs members that join, leave or go down: operators look for these first.
+    fn log_state_change(&self, id: NodeId, before: Belief, (state, incarnation): (State, Incarnation)) {
+        let membership = self.control.membership();
+        // A node that joins learns about all members at once, which is not worth logging.
+        let Some(member) = membership.member(id).filter(|_| membership.is_joined()) else { return };
+        let (name, address) = (&member.record.profile().name, member.record.profile().gossip);
+        let was_present = before.is_some_and(|(state, _)| state.is_present());
+        let has_ended = before.is_some_and(|(_, before)| before.boot < incarnation.boot) && id != membership.id();
+        match state {
+            // Nobody has noticed that its earlier process was gone.
+            State::Alive if was_present && has_ended => {
+                tracing::info!(event = "down", %name, %address, "the process of a member has ended without leaving");
+                tracing::info!(event = "joined", %name, %address, "a member is alive again, with a new process");
+            }
+            State::Alive if !was_present => tracing::info!(event = "joined", %name, %address, "a member is alive"),
+            State::Down => tracing::warn!(event = "down", %name, %address, "a member is down"),
+            State::Left => tracing::info!(event = "left", %name, %address, "a member has left"),
+            State::Alive | State::Suspect => tracing::debug!(%name, ?state, "the state of a member has changed"),
+        }
+    }
+
+    /// Returns the last reason why a seed could not be reached.
+    fn last_seed_failure(&self) -> Option<&String> {
+        let seeds = self.warned.iter().filter(|(target, _)| matches!(target, Target::Seed(_)));
+        seeds.filter_map(|(_, reasons)| reasons.last()).next()
+    }
+
+    pub(super) fn warn_once(&mut self, target: Target, why: String) {
+        let address = match target {
+            Target::Peer(peer, _) => peer.address,
+            Target::Seed(address) => address,
+        };
+        if self.warned.len() >= WARNED_MAX && !self.warned.contains_key(&target) {
+            return;
+        }
+        // Limited, because the peer chooses some of the words.
+        let reasons = self.warned.entry(target).or_default();
+        if reasons.len() < REASONS_MAX && !reasons.contains(&why) {
+            tracing::warn!(%address, why, "cannot connect; trying again");
+            reasons.push(why);
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The tasks around the gossip driver: they accept, dial, receive, and send by stream. Each reports its result to the
+//! driver.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use quinn::Connection;
+use swimring_membership::NodeId;
+use swimring_membership::codec::BODY_BYTES_MAX;
+use swimring_membership::wire::ENVELOPE_BYTES;
+use swimring_proto::hello::{Answer, Class, Hello, Refusal};
+use swimring_proto::peers::{ConnId, DialId};
+use tokio::sync::mpsc;
+
+use super::{ControlRequest, Input, STREAM_TIMEOUT};
+use crate::telemetry::metrics;
+use crate::transport::endpoint::{Established, Port};
+use crate::transport::handshake_limiter::HandshakeLimiter;
+
+/// Passes an input to the driver, if it still runs.
+async fn tell(inbox: &mpsc::WeakSender<Input>, input: Input) {
+    if let Some(inbox) = inbox.upgrade() {
+        let _ = inbox.send(input).await;
+    }
+}
+
+/// Accepts connections and answers their handshakes.
+pub(super) async fn accept(port: Port, inbox: mpsc::WeakSender<Input>) {
+    let limiter = Arc::new(HandshakeLimiter::default());
+    while let Some((incoming, place)) = port.accept(&limiter).await {
+        let (port, inbox) = (port.clone(), inbox.clone());
+        tokio::spawn(async move {
+            let address = incoming.remote_address();
+            match port.greet(incoming).await {
+                Ok((established, node)) => {
+                    tell(&inbox, Input::Accepted(Box::new(established), node, place)).await;
+                }
+                Err(problem) => {
+                    metrics::handshake_refused(Class::Gossip, problem.reason());
+                    if !problem.is_given_up() && port.is_new(address, &problem.reason()) {
+                        tracing::warn!(event = "handshake_refused", %address, problem = problem.explain(), "refused a handshake");
+                    }
+                }
+            }
+        });
+    }
+    // The endpoint has ended, so the node has to end as well.
+    tell(&inbox, Input::ControlRequest(ControlRequest::Close)).await;
+}
+
+/// Dials, and reports the result.
+pub(super) async fn dial_task(
+    port: Port,
+    inbox: mpsc::WeakSender<Input>,
+    dial: DialId,
+    address: SocketAddr,
+    expect: Option<NodeId>,
+    hello: Hello,
+) {
+    let input = match port.dial(address, expect, hello).await {
+        Ok(established) => Input::Dialled(dial, Box::new(established)),
+        Err(crate::transport::endpoint::DialError::Refused(Refusal::Oneself)) => Input::Oneself(dial),
+        Err(problem) => {
+            metrics::dial_failed(Class::Gossip, problem.reason());
+            Input::DialFailed(dial, problem.explain())
+        }
+    };
+    tell(&inbox, input).await;
+}
+
+/// Receives messages on a connection until it ends.
+pub(super) async fn receive(mut established: Established, answer: Option<Answer>, inbox: mpsc::WeakSender<Input>) {
+    if let Some(answer) = answer {
+        established.answer(&answer).await;
+    }
+    let (id, connection) = (established.id, established.connection.clone());
+    loop {
+        let bytes = tokio::select! {
+            biased;
+            datagram = connection.read_datagram() => datagram.map(|bytes| bytes.to_vec()).ok(),
+            stream = connection.accept_uni() => match stream {
+                Ok(mut stream) => {
+                    let inbox = inbox.clone();
+                    tokio::spawn(async move {
+                        let whole = stream.read_to_end(BODY_BYTES_MAX + ENVELOPE_BYTES);
+                        if let Ok(Ok(bytes)) = tokio::time::timeout(STREAM_TIMEOUT, whole).await {
+                            tell(&inbox, Input::Message(id, bytes)).await;
+                        }
+                    });
+                    continue;
+                }
+                Err(_) => None,
+            },
+        };
+        match bytes {
+            Some(bytes) => {
+                tell(&inbox, Input::Message(id, bytes)).await;
+            }
+            None => break,
+        }
+    }
+    tell(&inbox, Input::Closed(id)).await;
+}
+
+/// Sends one message on its own stream. Reports when it was acknowledged, or has failed.
+pub(super) async fn send_stream(connection: Connection, id: ConnId, bytes: Vec<u8>, inbox: mpsc::WeakSender<Input>) {
+    let sent = async {
+        let mut stream = connection.open_uni().await.ok()?;
+        stream.write_all(&bytes).await.ok()?;
+        stream.finish().ok()?;
+        // Waits for the acknowledgement, because closing the connection discards data that has none.
+        stream.stopped().await.ok()
+    };
+    let _ = tokio::time::timeout(STREAM_TIMEOUT, sent).await;
+    tell(&inbox, Input::StreamDone(id)).await;
+}

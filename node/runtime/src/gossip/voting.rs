@@ -1,0 +1,47 @@
+//! Stores the votes of the majority rule, and tells the rest of the node whether it has a majority.
+
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_proto::majority::Majority;
+
+use super::Driver;
+use crate::majority::Change;
+
+impl Driver {
+    /// Tells the rule which of its votes have reached the disk.
+    pub(super) fn follow_stored_votes(&mut self, now: Instant) {
+        if let Some(stored) = self.state.poll_stored_votes() {
+            self.control.command_majority(now, |majority| majority.handle_stored(stored));
+        }
+    }
+
+    /// Returns for how much longer this node may serve the keys that its published view gives it.
+    pub(super) fn follow_majority(&mut self, now: Instant) -> Duration {
+        if let Some(unstored) = self.control.command_majority(now, Majority::poll_unstored) {
+            self.state.store_votes(unstored);
+        }
+        let majority = self.control.majority();
+        let Some((state, lease_until)) = self.majority.as_ref().zip(majority.lease_until()) else {
+            return Duration::MAX;
+        };
+        let voters = majority.count_voters();
+        match state.update(now, lease_until, voters, self.control.may_leave(now)) {
+            Some(Change::Gained) => {
+                tracing::info!(event = "majority", voters, "this node has a majority");
+                state.note_absent(majority.absent_voters(self.control.membership()));
+            }
+            Some(Change::Lost) => {
+                tracing::error!(
+                    event = "majority_lost",
+                    voters,
+                    "this node reaches no majority: it gives up its keys, and refuses calls until it does again"
+                );
+                self.is_view_outdated = true;
+            }
+            None => {}
+        }
+        // Without keys, the node still answers what is addressed to members, such as the questions of `swimring status`.
+        if now < lease_until { lease_until.since(now) } else { Duration::MAX }
+    }
+}

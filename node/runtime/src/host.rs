@@ -1,0 +1,384 @@
+//! A running node without values: its members, its ring and its calls. Values, Redis and the public API build on this handle.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::panic::resume_unwind;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use swimring_membership::{Event, Instant, InvalidProfile, Member, Name, NodeId, Phase, Profile, State as MemberState};
+use swimring_proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
+use swimring_proto::view::View;
+use swimring_ring::KeyHash;
+use tokio::sync::{broadcast, oneshot, watch};
+
+pub use self::call_request::{CALL_TIMEOUT, CallRequest};
+pub use self::fan_out::{CALLS_AT_ONCE_MAX, Gathered, OWNERS_MAX};
+use self::majority::VOTE_HANDED_OVER_WITHIN;
+use self::renewal::Renewal;
+use self::report::Reporters;
+pub use self::report::timestamp;
+pub use self::start::{HostSettings, Prepared, is_seed};
+pub use self::start_error::StartError;
+pub use self::stream_request::StreamRequest;
+use crate::arcs::ArcEvents;
+pub use crate::calls::CALL_TIMEOUT_MAX;
+use crate::calls::{CallResponse, Calls, Gone};
+pub use crate::gossip::NameLost;
+use crate::gossip::{ControlRequest, Gossip, Input};
+use crate::keeper::Keeper;
+use crate::losses::LostMember;
+use crate::publisher::{RingChange, listen};
+use crate::telemetry::journal::Journal;
+use crate::transport::system::Clock;
+
+mod address;
+mod call_request;
+mod discovery;
+mod fan_out;
+mod majority;
+mod renewal;
+mod report;
+mod start;
+mod start_error;
+mod stream_request;
+
+/// How often [`Swimring::ready`] checks the state when the view has not changed.
+const READY_CHECK_EVERY: Duration = Duration::from_millis(100);
+/// What the layers above need of a running node. Clones are handles to the same node.
+///
+/// `swimring::Swimring` passes its methods on to those of the same name here, and documents them.
+#[derive(Clone)]
+pub struct Host(Arc<Parts>);
+
+/// The parts of a running node.
+struct Parts {
+    cluster: Name,
+    name: Name,
+    gossip: Gossip,
+    calls: Arc<Calls>,
+    renewal: Renewal,
+    /// What it has logged, for other members that ask.
+    journal: Journal,
+    reporters: Reporters,
+    /// The secret of the cluster.
+    secret: [u8; 32],
+    started: Instant,
+    probe_period: Duration,
+}
+
+/// Why a node will never own keys.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
+pub enum NeverReady {
+    /// Another process has taken the node's name.
+    #[error(transparent)]
+    NameLost(#[from] NameLost),
+    /// The node has ended or is leaving.
+    #[error("the node has ended")]
+    Ended,
+}
+
+impl Host {
+    pub fn cluster(&self) -> &Name {
+        &self.0.cluster
+    }
+
+    pub fn name(&self) -> &Name {
+        &self.0.name
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.0.calls.me.node
+    }
+
+    pub fn gossip_address(&self) -> SocketAddr {
+        self.own_profile(|profile| profile.gossip)
+    }
+
+    pub fn calls_address(&self) -> SocketAddr {
+        self.own_profile(|profile| profile.calls)
+    }
+
+    fn own_profile<R>(&self, part: impl FnOnce(&Profile) -> R) -> R {
+        let view = self.view();
+        let own = view.member(view.me().node).expect("a node lists itself");
+        part(own.record.profile())
+    }
+
+    pub fn view(&self) -> Arc<View> {
+        self.0.calls.view()
+    }
+
+    pub fn members(&self) -> Vec<Member> {
+        self.view().members().cloned().collect()
+    }
+
+    pub fn hash(&self, key: &[u8]) -> KeyHash {
+        self.0.calls.hash(key)
+    }
+
+    pub fn derive_key(&self, purpose: &str) -> [u8; 32] {
+        *blake3::keyed_hash(&blake3::derive_key("swimring keys of applications", &self.0.secret), purpose.as_bytes())
+            .as_bytes()
+    }
+
+    pub fn owner(&self, key: &[u8]) -> Result<NodeId, swimring_ring::EmptyRing> {
+        self.view().ring().owner(self.hash(key))
+    }
+
+    pub fn events(&self) -> broadcast::Receiver<Event> {
+        listen(&self.0.gossip.published.events)
+    }
+
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.0.gossip.published.changed.clone()
+    }
+
+    pub async fn wait_for(&self, is_true: impl FnMut(&View) -> bool) -> Option<Arc<View>> {
+        self.0.gossip.published.wait_for(is_true).await
+    }
+
+    pub fn ring_changes(&self) -> broadcast::Receiver<RingChange> {
+        listen(&self.0.gossip.published.rings)
+    }
+
+    pub fn arc_events(&self) -> ArcEvents {
+        ArcEvents::new(&self.0.gossip.published, self.0.calls.clock.system().has_threads())
+    }
+
+    pub fn call(&self, request: CallRequest) -> impl Future<Output = CallResponse> + Send + '_ {
+        self.0.calls.call(request.options)
+    }
+
+    pub fn is_ready(&self) -> bool {
+        let view = self.view();
+        self.0.calls.is_confirmed_now(&view)
+            && view
+                .member(view.me().node)
+                .is_some_and(|own| own.record.phase() == Phase::Ready && own.state.is_present())
+    }
+
+    pub fn lost_members(&self) -> Vec<LostMember> {
+        let view = self.view();
+        let is_here = |name: &str| {
+            view.members().any(|member| member.state.is_present() && member.record.profile().name.as_str() == name)
+        };
+        let mut lost = self.0.gossip.losses.all();
+        lost.iter_mut().for_each(|lost| lost.is_back |= is_here(&lost.name));
+        lost
+    }
+
+    pub async fn ready(&self) -> Result<(), NeverReady> {
+        while !self.is_ready() {
+            tokio::select! {
+                biased;
+                lost = self.name_lost() => return Err(lost.into()),
+                ready = self.wait_for(|_| self.is_ready()) => return ready.map(drop).ok_or(NeverReady::Ended),
+                // A process that was paused can become ready again without a change of the view.
+                () = tokio::time::sleep(READY_CHECK_EVERY) => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub fn admission_stats(&self) -> swimring_forwarder::AdmissionStats {
+        self.0.calls.admission_stats()
+    }
+
+    pub async fn update_profile(
+        &self,
+        change: impl FnOnce(&mut Profile) + Send + 'static,
+    ) -> Result<(), InvalidProfile> {
+        let (done, result) = oneshot::channel();
+        self.ask(ControlRequest::Profile(Box::new(change), done)).await;
+        match result.await {
+            Ok(Ok(changed)) => changed,
+            Ok(Err(panic)) => resume_unwind(panic),
+            // If the node has ended, nobody answers, and there is nothing to change.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// The data plane of the node.
+    pub fn calls(&self) -> &Arc<Calls> {
+        &self.0.calls
+    }
+
+    /// The node's clock, and through it the node's `System`.
+    pub fn clock(&self) -> &Clock {
+        &self.0.calls.clock
+    }
+
+    pub fn uptime(&self) -> Duration {
+        self.clock().now().since(self.0.started)
+    }
+
+    /// Whether the certificate has expired, so that no other node accepts it.
+    pub fn is_certificate_expired(&self) -> bool {
+        self.0.renewal.is_expired()
+    }
+
+    /// Lets the store of this node see each view before it is published. Only the first keeper counts.
+    pub fn set_keeper(&self, keeper: Box<dyn Keeper>) {
+        self.0.gossip.published.keeper.get_or_init(|| keeper);
+    }
+
+    /// Lets the node take keys, if it has started without them.
+    pub async fn release_keys(&self) {
+        self.ask(ControlRequest::ReleaseKeys).await;
+    }
+
+    /// Begins a cluster without waiting any longer for a seed.
+    pub async fn begin_alone(&self) {
+        self.ask(ControlRequest::BeginAlone).await;
+    }
+
+    /// Whether the node has joined its cluster or begun one, even if it takes no keys. If so, its view has the members.
+    pub async fn is_joined(&self) -> bool {
+        let (answer, is_joined) = oneshot::channel();
+        let (done, published) = oneshot::channel();
+        self.ask(ControlRequest::IsJoined(answer)).await;
+        self.ask(ControlRequest::Publish(done)).await;
+        is_joined.await == Ok(true) && published.await.is_ok()
+    }
+
+    /// A view with everything that the node knows now.
+    pub async fn newest_view(&self) -> Arc<View> {
+        let (done, published) = oneshot::channel();
+        self.ask(ControlRequest::Publish(done)).await;
+        // This fails only if the node has ended.
+        _ = published.await;
+        self.view()
+    }
+
+    async fn ask(&self, ask: ControlRequest) {
+        let _ = self.0.gossip.inbox.send(Input::ControlRequest(ask)).await;
+    }
+
+    /// Sends a request to the gossip thread, and waits for the answer until `last`.
+    async fn ask_by(&self, clock: &Clock, last: Instant, ask: impl FnOnce(oneshot::Sender<()>) -> ControlRequest) {
+        let (done, answered) = oneshot::channel();
+        let request = async {
+            self.ask(ask(done)).await;
+            _ = answered.await;
+        };
+        tokio::select! {
+            // Poll the request first, so that it is sent even if `last` has passed.
+            biased;
+            () = request => {}
+            () = clock.wait_until(last) => {}
+        }
+    }
+
+    pub async fn cordon(&self, cordoned: bool) {
+        match cordoned {
+            true => tracing::info!(event = "draining", "this node is cordoned: it gives up its keys"),
+            false => tracing::info!(event = "ready", "this node takes keys again"),
+        }
+        let (done, applied) = oneshot::channel();
+        self.ask(ControlRequest::Cordon(cordoned, done)).await;
+        // If the node has ended, it owns no keys.
+        _ = applied.await;
+        let now = self.0.calls.clock.now();
+        let mut since = self.cordoned_since();
+        *since = cordoned.then(|| since.unwrap_or(now));
+    }
+
+    pub async fn uncordon(&self) {
+        self.cordon(false).await;
+    }
+
+    fn keeper(&self) -> Option<&dyn Keeper> {
+        self.0.gossip.published.keeper.get().map(|keeper| &**keeper)
+    }
+
+    fn cordoned_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.0.gossip.cordoned_since.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub async fn leave(&self, grace: Duration) -> Unfinished {
+        let (calls, clock) = (&self.0.calls, self.0.calls.clock());
+        let mut shutdown = Shutdown::new(clock.now(), grace);
+        shutdown.note_cordoned(*self.cordoned_since());
+        calls.long_streams.leaving.cancel();
+        let mut cut_off = Unfinished::default();
+        let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;
+        loop {
+            let unfinished = calls.unfinished();
+            let is_voter = clock.now() < votes_until && self.is_needed_as_voter();
+            shutdown.note_entries(is_voter || self.keeper().is_some_and(Keeper::has_leftovers));
+            match shutdown.next(clock.now(), unfinished, calls.connections()) {
+                ShutdownStep::GiveUpKeys => self.ask_by(&clock, shutdown.last(), ControlRequest::Drain).await,
+                ShutdownStep::StopAccepting => calls.stop_accepting(),
+                ShutdownStep::StopCalling => calls.leave(),
+                ShutdownStep::SayGoodbye => {
+                    cut_off = unfinished;
+                    calls.say_goodbye();
+                    self.ask_by(&clock, clock.now() + GOODBYE_MAX, ControlRequest::Leave).await;
+                }
+                ShutdownStep::Wait => clock.wait_until(clock.now() + LOOK_EVERY).await,
+                ShutdownStep::Close => break,
+            }
+        }
+        if !cut_off.is_over() {
+            // Some calls may have ended during the goodbye.
+            cut_off = self.0.calls.unfinished();
+            let Unfinished { own, of_others, unsaid } = cut_off;
+            tracing::warn!(own, of_others, unsaid, "the grace period is over: cutting off what is still in flight");
+        }
+        self.close().await;
+        cut_off
+    }
+
+    pub async fn name_lost(&self) -> NameLost {
+        let mut lost = self.0.gossip.name_lost.clone();
+        match lost.wait_for(Option::is_some).await.ok().and_then(|lost| *lost) {
+            Some(lost) => lost,
+            // The node has ended without losing its name.
+            None => std::future::pending().await,
+        }
+    }
+
+    pub async fn ended(&self) {
+        self.0.gossip.inbox.closed().await;
+    }
+
+    pub async fn close(&self) {
+        self.0.calls.close().await;
+        self.ask(ControlRequest::Close).await;
+        let _ = tokio::time::timeout(Duration::from_secs(2), self.0.gossip.inbox.closed()).await;
+        if let Some(keeper) = self.keeper() {
+            keeper.close().await;
+        }
+    }
+}
+
+/// How long the gossip thread may take to say goodbye.
+const GOODBYE_MAX: Duration = Duration::from_millis(200);
+
+/// Follows the view, and forgets the processes of members that are down or have left.
+async fn follow(node: Host) {
+    let (mut leaving, mut before) = (BTreeSet::new(), node.view());
+    while let Some(view) = node.wait_for(|view| !std::ptr::eq(view, &*before)).await {
+        node.0.calls.give_back_from_the_gone(&before, &view);
+        let gone = node.0.calls.gone(&before, &view);
+        before = view;
+        leaving.retain(|left| gone.iter().any(|gone| gone.instance == *left));
+        for Gone { peer, instance, state } in gone {
+            let calls = Arc::clone(&node.0.calls);
+            if state != MemberState::Left {
+                calls.forget(peer, instance.life);
+            } else if leaving.insert(instance) {
+                // A member that has left may still be sending its last answers. One that is down sends nothing.
+                tokio::spawn(async move {
+                    tokio::time::sleep(LAST_ANSWERS_TIMEOUT).await;
+                    calls.forget(peer, instance.life);
+                });
+            }
+        }
+    }
+}
+
+/// How long the connection to a member that has left is kept for its last answers.
+const LAST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(2);

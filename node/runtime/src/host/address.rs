@@ -1,0 +1,80 @@
+//! Changes the address that a running node advertises: on request, or because the machine got another one (from DHCP,
+//! say).
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::{Host, StartError};
+use crate::gossip::ControlRequest;
+use crate::transport::system::System;
+
+/// How often the node checks that the machine still has the advertised address.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+
+impl Host {
+    pub async fn advertise(&self, address: IpAddr) -> Result<(), StartError> {
+        let at = |port: u16| SocketAddr::new(address, port);
+        let (gossip, calls) = (at(self.gossip_address().port()), at(self.calls_address().port()));
+        if address.is_unspecified() {
+            return Err(StartError::Unspecified(gossip));
+        }
+        if gossip == self.gossip_address() {
+            return Ok(());
+        }
+        self.0.calls.move_to(gossip);
+        let (done, applied) = oneshot::channel();
+        self.ask(ControlRequest::Move([gossip, calls], done)).await;
+        // If the node has ended, nobody answers, and there is nothing to advertise.
+        _ = applied.await;
+        Ok(())
+    }
+}
+
+/// Follows the machine's own address for as long as the node advertises one of them. If the node advertises the
+/// address of a router, only the operator can change it.
+pub(crate) async fn follow_address(node: Host) {
+    let mut was_local = false;
+    loop {
+        let advertised = node.gossip_address().ip();
+        if node.0.calls.clock.system().has_address(advertised) {
+            was_local = true;
+        } else if was_local && let Some(address) = outgoing_address(&node) {
+            tracing::warn!(%advertised, %address, "this machine has lost the advertised address; advertising its new one");
+            if let Err(problem) = node.advertise(address).await {
+                tracing::warn!(%problem, "cannot advertise the new address of this machine");
+            }
+        }
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(CHECK_EVERY) => {}
+            () = node.0.gossip.inbox.closed() => return,
+        }
+    }
+}
+
+/// The local address that this machine uses to reach other members. Sends nothing.
+fn outgoing_address(node: &Host) -> Option<IpAddr> {
+    let (view, own) = (node.view(), node.gossip_address());
+    let others = view.members().map(|member| member.record.profile().gossip);
+    let mut others = others.filter(|other| *other != own && other.is_ipv4() == own.is_ipv4());
+    others.find_map(|other| local_address_for(node.0.calls.clock.system().as_ref(), other))
+}
+
+fn local_address_for(system: &dyn System, other: SocketAddr) -> Option<IpAddr> {
+    system.address_towards(other).filter(|local| !local.is_loopback() || other.ip().is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::system::OperatingSystem;
+
+    #[test]
+    fn the_loopback_address_is_local_and_reaches_itself() {
+        let (here, elsewhere) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([192, 0, 2, 1]));
+        assert_eq!([here, elsewhere].map(|address| OperatingSystem.has_address(address)), [true, false]);
+        assert_eq!(local_address_for(&OperatingSystem, SocketAddr::new(here, 9)), Some(here));
+    }
+}

@@ -1,0 +1,119 @@
+//! Calls that go to more than the owner of one key: to those of many keys, to the first owners of one key (with a quorum), to a
+//! certain member, or to every member.
+
+use futures_util::StreamExt;
+use swimring_forwarder::Outcome;
+use swimring_forwarder::wire::Scope;
+use swimring_membership::{Member, NodeId, Phase};
+use tokio::task::JoinSet;
+
+use super::{CallRequest, Host};
+use crate::calls::{CallOptions, CallResponse};
+
+/// The most owners of a key that one [`Swimring::call_owners`] addresses.
+pub const OWNERS_MAX: u8 = 16;
+/// The most calls that one [`Swimring::call_each`] or [`Swimring::call_members`] has in flight at a time.
+pub const CALLS_AT_ONCE_MAX: usize = 1_024;
+
+/// The result of [`Swimring::call_owners`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct Gathered {
+    /// The owners that were called, the key's owner first, each with its response. `None` if the call was still in flight
+    /// when the quorum was reached or had become impossible.
+    pub owners: Vec<(NodeId, Option<CallResponse>)>,
+    /// How many owners had to answer.
+    pub quorum: usize,
+}
+
+impl Gathered {
+    /// How many owners have run the call and answered.
+    pub fn answered(&self) -> usize {
+        self.owners.iter().flat_map(|(_, answered)| answered).filter(|answered| is_ok(answered)).count()
+    }
+
+    /// Whether enough owners have answered.
+    pub fn is_reached(&self) -> bool {
+        self.answered() >= self.quorum
+    }
+}
+
+fn is_ok(answered: &CallResponse) -> bool {
+    matches!(answered.outcome, Outcome::Ok(_))
+}
+
+impl CallRequest {
+    /// The same call, addressed to one node.
+    fn at(&self, node: NodeId, scope: Scope) -> CallOptions {
+        self.options.clone().at(node, scope)
+    }
+}
+
+impl Host {
+    /// Makes the calls, at most [`CALLS_AT_ONCE_MAX`] at a time, and returns their responses in the same order. All
+    /// deadlines count from now.
+    async fn each(&self, requests: impl Iterator<Item = CallOptions>) -> Vec<CallResponse> {
+        let started = self.0.calls.clock.now();
+        let calls = requests.enumerate().map(|(place, options)| async move {
+            let timeout = options.timeout.saturating_sub(self.0.calls.clock.now().since(started));
+            (place, self.0.calls.call(CallOptions { timeout, ..options }).await)
+        });
+        // Unordered, so that a slow call blocks only its own slot.
+        let mut responses: Vec<_> =
+            futures_util::stream::iter(calls).buffer_unordered(CALLS_AT_ONCE_MAX).collect().await;
+        responses.sort_unstable_by_key(|(place, _)| *place);
+        responses.into_iter().map(|(_, answered)| answered).collect()
+    }
+
+    pub async fn call_each(&self, requests: impl IntoIterator<Item = CallRequest>) -> Vec<CallResponse> {
+        self.each(requests.into_iter().map(|request| request.options)).await
+    }
+
+    pub async fn call_owners(&self, request: CallRequest, count: u8, quorum: usize) -> Gathered {
+        let count = count.min(OWNERS_MAX);
+        let view = self.view();
+        let nodes = view.ring().owners(self.hash(&request.options.payload.key), usize::from(count));
+        let owners = nodes.iter().map(|owner| (owner.id, None)).collect::<Vec<_>>();
+        let mut gathered = Gathered { owners, quorum };
+        if gathered.owners.len() < quorum {
+            return gathered;
+        }
+        let mut in_flight = JoinSet::new();
+        for (place, (node, _)) in gathered.owners.iter().enumerate() {
+            let (calls, options) = (std::sync::Arc::clone(&self.0.calls), request.at(*node, Scope::Owners(count)));
+            in_flight.spawn_on(async move { (place, calls.call(options).await) }, self.0.calls.runtime());
+        }
+        let (mut ok, mut failed) = (0, 0);
+        while ok < quorum
+            && gathered.owners.len() - failed >= quorum
+            && let Some(finished) = in_flight.join_next().await
+        {
+            let Ok((place, answered)) = finished else {
+                failed += 1;
+                continue;
+            };
+            if is_ok(&answered) {
+                ok += 1
+            } else {
+                failed += 1
+            }
+            gathered.owners[place].1 = Some(answered);
+        }
+        in_flight.detach_all();
+        gathered
+    }
+
+    pub fn call_member(&self, node: NodeId, request: CallRequest) -> impl Future<Output = CallResponse> + Send + '_ {
+        self.0.calls.call(request.at(node, Scope::Members))
+    }
+
+    pub async fn call_members(&self, request: CallRequest) -> Vec<(NodeId, CallResponse)> {
+        let view = self.view();
+        let stays = |member: &&Member| member.state.is_present() && member.record.phase() != Phase::Draining;
+        let nodes: Vec<NodeId> = view.members().filter(stays).map(|member| member.record.id()).collect();
+        // Collected first: with a closure over references across the `await`, the compiler would not take this future for `Send`.
+        let requests: Vec<CallOptions> = nodes.iter().map(|node| request.at(*node, Scope::Members)).collect();
+        let answered = self.each(requests.into_iter()).await;
+        nodes.into_iter().zip(answered).collect()
+    }
+}

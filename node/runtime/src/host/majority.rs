@@ -1,0 +1,35 @@
+//! The majority rule as applications use it.
+
+use std::time::Duration;
+
+use swimring_proto::supplement::MajorityReport;
+use tokio::sync::oneshot;
+
+use super::Host;
+use crate::gossip::ControlRequest;
+
+/// How long a node that leaves waits until the others can do without its vote.
+pub(super) const VOTE_HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
+
+impl Host {
+    pub fn has_majority(&self) -> bool {
+        let calls = &self.0.calls;
+        calls.majority.as_ref().is_none_or(|majority| majority.has_lease(calls.clock.now()))
+    }
+
+    pub async fn reset_majority(&self) -> bool {
+        let (answer, is_reset) = oneshot::channel();
+        self.ask(ControlRequest::ResetMajority(answer)).await;
+        is_reset.await == Ok(true)
+    }
+
+    pub(super) fn majority_report(&self) -> Option<MajorityReport> {
+        let voters = self.0.calls.majority.as_ref()?.voters();
+        Some(MajorityReport { has_majority: self.has_majority(), voters })
+    }
+
+    /// Whether the cluster still needs this node's vote.
+    pub(super) fn is_needed_as_voter(&self) -> bool {
+        self.0.calls.majority.as_ref().is_some_and(|majority| !majority.may_leave())
+    }
+}

@@ -1,0 +1,378 @@
+//! The settings of a node, and its assembly: the control plane, the data plane, and the tasks that follow both.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use swimring_forwarder::{Admission, Limits};
+use swimring_membership::{Config, Name, NodeId, Preset, Profile, Rng, Settings, Start};
+use swimring_proto::control::Control;
+use swimring_proto::hello::Class;
+use swimring_proto::link::LinkLimits;
+use swimring_proto::majority::LEASE;
+use swimring_proto::peers::{Peers, PeersConfig};
+use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement};
+
+use super::address::follow_address;
+use super::discovery::discover;
+use super::renewal::{Renewal, keep_identity};
+use super::{Host, Parts, StartError, follow, report};
+use crate::calls::long_streams::{LongStreams, StreamService};
+use crate::calls::{Calls, CallsStart};
+use crate::gossip::{self, GossipStart};
+use crate::service::{Entry, Services};
+use crate::state::{Found, State};
+use crate::telemetry::journal::Journal;
+use crate::telemetry::metrics;
+use crate::transport::endpoint::{Port, TransportKeys};
+use crate::transport::identity::Identity;
+use crate::transport::relay::Relay;
+use crate::transport::system::{Clock, OperatingSystem, Socket, System};
+use crate::transport::tls::{IdleTimeouts, Tls};
+
+/// What `swimring::Builder` collects. Its methods document the fields.
+#[non_exhaustive]
+pub struct HostSettings {
+    pub identity: PathBuf,
+    pub name: Option<Name>,
+    pub state: Option<PathBuf>,
+    pub listen: SocketAddr,
+    pub listen_calls: Option<SocketAddr>,
+    pub advertise: Option<std::net::IpAddr>,
+    /// The ports for gossip and for calls.
+    pub advertise_ports: Option<[u16; 2]>,
+    pub seeds: Vec<String>,
+    pub zone: Option<String>,
+    pub weight: u16,
+    pub tags: Vec<(String, String)>,
+    pub membership: Settings,
+    pub idle: IdleTimeouts,
+    pub placement: Placement,
+    pub hashing: Hashing,
+    pub limits: Limits,
+    pub services: BTreeMap<Arc<str>, Entry>,
+    pub stream_services: BTreeMap<String, StreamService>,
+    pub system: Arc<dyn System>,
+    pub journal: Journal,
+    /// With the majority rule: the expected number of members.
+    pub majority: Option<usize>,
+}
+
+/// A node that has its identity, its sockets and its state directory, and does not run yet.
+pub struct Prepared {
+    settings: HostSettings,
+    identity: Identity,
+    hasher: KeyHasher,
+    tls: Tls,
+    config: Config,
+    profile: Profile,
+    state: State,
+    gossip_socket: Socket,
+    calls_socket: Socket,
+    withholds_keys: bool,
+}
+
+impl HostSettings {
+    pub fn new(identity: PathBuf) -> Self {
+        Self {
+            identity,
+            name: None,
+            state: None,
+            listen: SocketAddr::from(([127, 0, 0, 1], 7_946)),
+            listen_calls: None,
+            advertise: None,
+            advertise_ports: None,
+            seeds: Vec::new(),
+            zone: None,
+            weight: 1,
+            tags: Vec::new(),
+            membership: Settings::preset(Preset::Lan),
+            idle: IdleTimeouts::default(),
+            placement: Placement::default(),
+            hashing: Hashing::default(),
+            limits: Limits::default(),
+            services: BTreeMap::new(),
+            stream_services: BTreeMap::new(),
+            system: Arc::new(OperatingSystem),
+            journal: Journal::default(),
+            majority: None,
+        }
+    }
+
+    /// Finds the mistakes that show without a look at the machine.
+    pub fn check(&self) -> Result<(), StartError> {
+        if self.limits.body_bytes_max > LinkLimits::default().bytes_max {
+            return Err(StartError::Bodies(self.limits.body_bytes_max));
+        }
+        if let Some(seed) = self.seeds.iter().find(|seed| !is_seed(seed)) {
+            return Err(StartError::Seed(seed.clone()));
+        }
+        let is_elsewhere = |seed: &&String| seed.parse().is_ok_and(|seed: SocketAddr| !seed.ip().is_loopback());
+        let listens_here = self.listen.ip().is_loopback();
+        if let Some(address) = self.advertise.filter(|address| address.is_loopback() != listens_here) {
+            tracing::warn!(
+                listen = %self.listen,
+                advertise = %address,
+                "only one of the two addresses is on loopback: other machines cannot reach this node"
+            );
+        } else if let Some(seed) = self.seeds.iter().find(is_elsewhere).filter(|_| listens_here) {
+            tracing::warn!(listen = %self.listen, seed, "this node listens on loopback only: its seed on another machine cannot reach it");
+        }
+        Ok(())
+    }
+
+    /// Reads the identity, binds both ports, and opens the state directory.
+    pub async fn prepare(mut self) -> Result<Prepared, StartError> {
+        metrics::describe();
+        let identity = self.system.identity(&self.identity)?;
+        if let Some(wanted) = self.name.take().filter(|name| *name != identity.name) {
+            return Err(StartError::OtherNode { certified: identity.name, wanted });
+        }
+        if self.majority.is_some() {
+            self.membership.suspicion_floor = self.membership.suspicion_floor.max(LEASE);
+        }
+        let config = Config::new(self.membership.clone())?;
+        if !(ARCS_LOG2_MIN..=ARCS_LOG2_MAX).contains(&self.placement.arcs_log2) {
+            return Err(StartError::Arcs(self.placement.arcs_log2));
+        }
+        let tls = Tls::new(&identity, self.idle, Clock::new(Arc::clone(&self.system)))?;
+        let (gossip_socket, calls_socket) = self.bind()?;
+        let [gossip_port, calls_port] =
+            self.advertise_ports.unwrap_or([gossip_socket.local_addr().port(), calls_socket.local_addr().port()]);
+        let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port)?;
+        let calls_address = self.advertised(calls_socket.local_addr(), calls_port)?;
+        let directory = self.state.clone().unwrap_or_else(|| self.identity.join("state"));
+        // Errors name it to people who do not know where the process was started.
+        let directory = std::path::absolute(&directory).unwrap_or(directory);
+        let state = open_state(self.system.as_ref(), &directory, identity.id()).await?;
+        self.tags.sort();
+        let profile = Profile {
+            name: identity.name.clone(),
+            gossip: gossip_address,
+            calls: calls_address,
+            zone: self.zone.clone(),
+            weight: self.weight,
+            tags: std::mem::take(&mut self.tags),
+        };
+        profile.validate()?;
+        let hasher = KeyHasher::new(self.hashing, &identity.secret);
+        Ok(Prepared {
+            settings: self,
+            identity,
+            hasher,
+            tls,
+            config,
+            profile,
+            state,
+            gossip_socket,
+            calls_socket,
+            withholds_keys: false,
+        })
+    }
+
+    fn bind(&self) -> Result<(Socket, Socket), StartError> {
+        let bind =
+            |address: SocketAddr| self.system.bind(address).map_err(|source| StartError::Listen { address, source });
+        let bind_calls = |address: SocketAddr| {
+            self.system.bind(address).map_err(|source| StartError::ListenCalls { address, source })
+        };
+        if let Some(calls) = self.listen_calls {
+            return Ok((bind(self.listen)?, bind_calls(calls)?));
+        }
+        if self.listen.port() != 0 {
+            let Some(next) = self.listen.port().checked_add(1) else {
+                let source = io::Error::new(io::ErrorKind::InvalidInput, "no port for calls comes after it");
+                return Err(StartError::Listen { address: self.listen, source });
+            };
+            return Ok((bind(self.listen)?, bind_calls(SocketAddr::new(self.listen.ip(), next))?));
+        }
+        // The system chooses both ports. They need not be neighbours, because members tell each other both.
+        Ok((bind(self.listen)?, bind(self.listen)?))
+    }
+
+    fn advertised(&self, local: SocketAddr, port: u16) -> Result<SocketAddr, StartError> {
+        let address = SocketAddr::new(self.advertise.unwrap_or(local.ip()), port);
+        if address.ip().is_unspecified() || port == 0 { Err(StartError::Unspecified(address)) } else { Ok(address) }
+    }
+}
+
+impl Prepared {
+    pub fn system(&self) -> &Arc<dyn System> {
+        &self.settings.system
+    }
+
+    pub fn name(&self) -> &Name {
+        &self.identity.name
+    }
+
+    pub fn hasher(&self) -> KeyHasher {
+        self.hasher
+    }
+
+    /// Makes the node take no keys until [`Host::release_keys`].
+    pub fn withhold_keys(&mut self) {
+        self.withholds_keys = true;
+    }
+
+    /// Adds a service of Swimring itself.
+    pub fn add_service(&mut self, name: &str, service: Entry) {
+        self.settings.services.insert(name.into(), service);
+    }
+
+    /// Adds a service of Swimring itself for long streams.
+    pub fn add_stream_service(&mut self, name: &str, service: StreamService) {
+        self.settings.stream_services.insert(name.into(), service);
+    }
+
+    /// Runs the node. `before_joining` starts the layers above, so that they see its first view.
+    pub fn start<T>(mut self, before_joining: impl FnOnce(Host) -> T) -> Result<T, StartError> {
+        let answering = report::Answering::default();
+        self.add_service(report::SERVICE, report::service(answering.clone()));
+        let local = self.gossip_socket.local_addr();
+        let seeds = std::mem::take(&mut self.settings.seeds);
+        let remembered = self.state.members();
+        let host = Host(Arc::new(self.assemble()?));
+        answering.set(Arc::downgrade(&host.0)).expect("it is set once");
+
+        let started = before_joining(host.clone());
+        tokio::spawn(follow(host.clone()));
+        tokio::spawn(keep_identity(host.clone()));
+        if local.ip().is_unspecified() {
+            tokio::spawn(follow_address(host.clone()));
+        }
+        tokio::spawn(discover(host, local, seeds, remembered));
+        Ok(started)
+    }
+
+    fn assemble(self) -> Result<Parts, StartError> {
+        let Self {
+            settings,
+            identity,
+            hasher,
+            tls,
+            config,
+            profile,
+            state,
+            gossip_socket,
+            calls_socket,
+            withholds_keys,
+        } = self;
+        let system = settings.system;
+        let fingerprint = identity.fingerprint(settings.placement, settings.hashing);
+        let secret = state.secret();
+        let keys = |class| TransportKeys::of(class, &secret, &fingerprint);
+        let clock = Clock::new(Arc::clone(&system));
+        let relay = Relay::new(&fingerprint, clock.clone(), calls_socket.local_addr());
+        let (cluster, process_id, seed) = (identity.cluster.clone(), system.seed(), system.seed());
+        let start = Start { cluster, profile, boot: state.boot(), process_id, seed };
+        let mut control = Control::new(clock.now(), config, PeersConfig::default(), start, fingerprint)?;
+        state.remind(clock.now(), &mut control);
+        let majority = settings.majority.map(|expected| {
+            control.obey_majority(clock.now(), expected);
+            Arc::default()
+        });
+        control.withhold_keys(clock.now(), withholds_keys);
+        let (me, peer) = (control.membership().record().instance(), control.membership().record().peer());
+        let (gossip, to_dial) = gossip::start(GossipStart {
+            control,
+            state,
+            tls: tls.clone(),
+            system: Arc::clone(&system),
+            socket: gossip_socket,
+            keys: keys(Class::Gossip),
+            placement: settings.placement,
+            relay: Arc::clone(&relay),
+            majority: majority.clone(),
+        })?;
+        let rng = Rng::new(system.seed());
+        let port = Port::open(Class::Calls, calls_socket, &system, tls.clone(), keys(Class::Calls), Some(relay))?;
+        let calls = Calls::start(CallsStart {
+            me,
+            fingerprint,
+            clock,
+            hasher,
+            view: Arc::clone(&gossip.published.view),
+            behind: Arc::clone(&gossip.published.behind),
+            lease: Arc::clone(&gossip.lease),
+            majority,
+            control: gossip.inbox.clone(),
+            to_dial,
+            services: Services::new(settings.services),
+            long_streams: LongStreams::new(settings.stream_services, gossip.published.clone()),
+            port,
+            peers: Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1)),
+            admission: Admission::new(me, settings.limits),
+            rng: rng.fork(2),
+        });
+        Ok(Parts {
+            cluster: identity.cluster.clone(),
+            name: identity.name.clone(),
+            secret: identity.secret,
+            renewal: Renewal::new(settings.identity, identity, tls, calls.clock.clone()),
+            journal: settings.journal,
+            reporters: report::Reporters::default(),
+            started: calls.clock.now(),
+            probe_period: settings.membership.probe_period,
+            gossip,
+            calls,
+        })
+    }
+}
+
+/// Whether the text is one seed, `HOST:PORT`, with a port above 0.
+pub fn is_seed(text: &str) -> bool {
+    text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0))
+}
+
+/// Whether the text can be a host name or an IP address. Lists and URLs are refused here: a lookup of one would fail
+/// forever.
+fn is_host(text: &str) -> bool {
+    let address = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    // A link-local address may name its interface after a `%`.
+    let is_ipv6 = address.split('%').next().is_some_and(|address| address.parse::<Ipv6Addr>().is_ok());
+    let is_invalid = |letter: char| letter.is_whitespace() || letter.is_control() || ":,;/[]\"'".contains(letter);
+    is_ipv6 || !text.is_empty() && !text.contains(is_invalid)
+}
+
+/// How long to wait for a process that is just ending to release the state directory.
+const STATE_TIMEOUT: Duration = Duration::from_secs(2);
+
+async fn open_state(system: &dyn System, directory: &Path, id: NodeId) -> Result<State, StartError> {
+    let end = tokio::time::Instant::now() + STATE_TIMEOUT;
+    let opened = loop {
+        match State::open(system, directory, id) {
+            Err(held) if held.kind() == io::ErrorKind::WouldBlock && tokio::time::Instant::now() < end => {
+                tokio::time::sleep(STATE_TIMEOUT / 40).await;
+            }
+            opened => break opened,
+        }
+    };
+    let (state, found) = opened.map_err(|source| StartError::State { path: directory.into(), source })?;
+    if let Found::Unusable(why) = found {
+        metrics::finding("state_unusable");
+        tracing::warn!(path = %directory.display(), why, "the state could not be used and was set aside; the node learns its last incarnation from the cluster");
+    }
+    Ok(state)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_is_one_host_with_a_port() {
+        for seed in
+            ["a:1", "node-1.swimring_net:7946", "10.0.0.1:7946", "[fd00::1]:7946", "fd00::1:7946", "fe80::1%eth0:7946"]
+        {
+            assert!(is_seed(seed), "{seed}");
+        }
+        for wrong in
+            ["", "a", ":1", "a:0", "a:b", "a:1 b:2", "a:1,b:2", "a:1;b:2", "http://a:1", "\"a:1", "a :1", "a\n:1"]
+        {
+            assert!(!is_seed(wrong), "{wrong:?}");
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! What a node needs from the part above it that keeps values.
+
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::BoxFuture;
+use swimring_proto::report::DataCounts;
+use swimring_proto::supplement::Supplement;
+use swimring_proto::view::View;
+use swimring_ring::KeyHash;
+
+/// Keeps values for the keys of a node.
+pub trait Keeper: Send + Sync + std::fmt::Debug {
+    /// Follows a view. Called before the view is published, so that no operation runs under it earlier. `retaken`: other nodes
+    /// have owned this node's keys for a time.
+    fn observe(&self, view: &View, retaken: bool);
+
+    /// Whether a node that leaves has to wait until others have taken over its values.
+    fn has_leftovers(&self) -> bool;
+
+    /// What the node reports of its values.
+    fn counts(&self) -> Option<DataCounts>;
+
+    /// How many values there are at a place of the ring, and their bytes.
+    fn at(&self, place: KeyHash) -> (usize, usize);
+
+    /// Adds its gaps and its lost writes to the node's report.
+    fn supplement(&self, supplement: &mut Supplement);
+
+    /// Notes that all members have said that they lack no copies.
+    fn note_whole(&self);
+
+    /// Waits until everything is saved that has to be. Called when the node serves no more calls.
+    fn close(&self) -> BoxFuture<'_, ()>;
+}
+
+/// The keeper of a node, once one has registered.
+pub(crate) type KeeperSlot = Arc<OnceLock<Box<dyn Keeper>>>;

@@ -1,0 +1,322 @@
+//! The thread that builds rings and publishes views, so that neither probes nor calls wait for a ring.
+//!
+//! Views arrive from the gossip thread in order. Each is published once its ring is built. If several wait, only the
+//! newest is published.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwap;
+use swimring_membership::{Event, Phase};
+use swimring_proto::publishing::Edition;
+use swimring_proto::transient_owners::TransientOwners;
+use swimring_proto::view::View;
+use swimring_ring::Ring;
+use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
+
+use super::keeper::KeeperSlot;
+use super::sabotage;
+
+/// Most events that a slow listener may lag behind.
+const EVENTS_LAG_MAX: usize = 1_024;
+/// Most ring changes that a slow listener may lag behind. Lower than for events, because each change holds a ring.
+const RING_CHANGES_LAG_MAX: usize = 128;
+
+/// A change of who owns which keys. Also sent with an unchanged ring, after other members owned this node's keys for a
+/// time.
+#[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct RingChange {
+    /// The ring that decides from now on, or an intermediate one if `passed` is true.
+    pub ring: Arc<Ring>,
+    /// Whether this ring never took effect here. It contains the current owners, and those that owned keys briefly
+    /// since the last change. Use it only to drop entries that this node lost to them.
+    pub passed: bool,
+    /// The fence of this node's hold on the keys that it owns by this ring. It may still rise, because nodes with equal
+    /// views share the highest one; each call states the fence under which it runs.
+    pub fence: u64,
+    /// Whether other members had removed this node and owned its keys for a time, even if this node's own rings never
+    /// showed that. Its entries may be outdated.
+    pub retaken: bool,
+}
+
+/// What the gossip thread passes to the publisher.
+pub(crate) struct Publication {
+    /// The view to publish, if anything has changed.
+    pub(crate) edition: Option<Edition>,
+    /// Membership events, which are sent to listeners once the published view contains them.
+    pub(crate) events: Vec<Event>,
+    /// Notified once everything passed so far is published.
+    pub(crate) waiting: Vec<oneshot::Sender<()>>,
+}
+
+/// The application's side of the publisher.
+#[derive(Clone)]
+pub(crate) struct Published {
+    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) changed: watch::Receiver<u64>,
+    /// Notified after `changed`, which wakes its receivers in a random order. Tests in virtual time could not be repeated with that.
+    changed_in_order: Arc<Notify>,
+    /// Weak, so that listeners notice when the thread has ended, even if this value still exists.
+    pub(crate) rings: broadcast::WeakSender<RingChange>,
+    pub(crate) events: broadcast::WeakSender<Event>,
+    pub(crate) behind: Behind,
+    /// Notified when this node knows other members, and has built the ring that it expects with them.
+    pub(crate) has_ring: Arc<Notify>,
+    /// Follows each view before that is published.
+    pub(crate) keeper: KeeperSlot,
+}
+
+impl Published {
+    /// Waits until `is_true` holds for the view. `None` if the publisher ends first.
+    pub(crate) async fn wait_for(&self, mut is_true: impl FnMut(&View) -> bool) -> Option<Arc<View>> {
+        loop {
+            let (changed, has_ended) = (self.changed_in_order.notified(), self.changed.has_changed().is_err());
+            let found = Some(self.view.load_full()).filter(|view| is_true(view));
+            if found.is_some() || has_ended {
+                return found;
+            }
+            changed.await;
+        }
+    }
+}
+
+#[derive(Default)]
+struct NotifyOnDrop(Arc<Notify>);
+
+impl Drop for NotifyOnDrop {
+    fn drop(&mut self) {
+        self.0.notify_waiters();
+    }
+}
+
+/// Subscribes to a channel. If its sender is gone, returns a receiver that is closed.
+pub(crate) fn listen<T: Clone>(sender: &broadcast::WeakSender<T>) -> broadcast::Receiver<T> {
+    sender.upgrade().map_or_else(|| broadcast::channel(1).1, |sender| sender.subscribe())
+}
+
+/// The number of views that were passed to the publisher and are not published yet.
+pub(crate) type Behind = Arc<AtomicU64>;
+
+/// Starts the thread with the first view. The thread ends when the sender is dropped. If there can be no threads, a task
+/// of the current runtime does its work.
+pub(crate) fn start(first: View, has_threads: bool) -> io::Result<(mpsc::UnboundedSender<Publication>, Published)> {
+    let (sender, mut receiver) = mpsc::unbounded_channel();
+    let (publish, changed) = watch::channel(first.version());
+    let ((rings, _), (events, _)) = (broadcast::channel(RING_CHANGES_LAG_MAX), broadcast::channel(EVENTS_LAG_MAX));
+    let view = Arc::new(ArcSwap::from_pointee(first));
+    let published = Published {
+        view: Arc::clone(&view),
+        changed,
+        changed_in_order: Arc::default(),
+        rings: rings.downgrade(),
+        events: events.downgrade(),
+        behind: Behind::default(),
+        keeper: Arc::default(),
+        has_ring: Arc::default(),
+    };
+    let (behind, keeper) = (Arc::clone(&published.behind), Arc::clone(&published.keeper));
+    let mut publisher = Publisher::new(view, keeper, publish, (rings, events), behind);
+    publisher.changed_in_order = NotifyOnDrop(Arc::clone(&published.changed_in_order));
+    publisher.has_ring = Arc::clone(&published.has_ring);
+    if has_threads {
+        let run = move || {
+            while let Some(first) = receiver.blocking_recv() {
+                publisher.publish(first, &mut receiver);
+            }
+        };
+        std::thread::Builder::new().name("swimring-views".into()).spawn(run)?;
+    } else {
+        tokio::spawn(async move {
+            while let Some(first) = receiver.recv().await {
+                publisher.publish(first, &mut receiver);
+            }
+        });
+    }
+    Ok((sender, published))
+}
+
+/// Builds the rings, and publishes the views with them.
+struct Publisher {
+    view: Arc<ArcSwap<View>>,
+    keeper: KeeperSlot,
+    changed: watch::Sender<u64>,
+    /// Dropped after `changed`.
+    changed_in_order: NotifyOnDrop,
+    rings: broadcast::Sender<RingChange>,
+    events: broadcast::Sender<Event>,
+    behind: Behind,
+    /// The digest of the last ring.
+    last: Option<u128>,
+    between: TransientOwners,
+    /// Built before it is needed, and kept so that it can be found then.
+    _expected: Option<Arc<Ring>>,
+    /// The ring before the last one. It is needed again when a member that has left comes back.
+    _previous: Option<Arc<Ring>>,
+    has_ring: Arc<Notify>,
+}
+
+impl Publisher {
+    fn new(
+        view: Arc<ArcSwap<View>>,
+        keeper: KeeperSlot,
+        changed: watch::Sender<u64>,
+        (rings, events): (broadcast::Sender<RingChange>, broadcast::Sender<Event>),
+        behind: Behind,
+    ) -> Self {
+        let mut between = TransientOwners::new(view.load().me().node);
+        between.next(Arc::clone(view.load().owners()));
+        Self {
+            view,
+            keeper,
+            changed,
+            rings,
+            events,
+            behind,
+            last: None,
+            between,
+            _expected: None,
+            _previous: None,
+            changed_in_order: NotifyOnDrop::default(),
+            has_ring: Arc::default(),
+        }
+    }
+
+    /// Publishes the newest of the first publication and of those that wait in `receiver`.
+    fn publish(&mut self, first: Publication, receiver: &mut mpsc::UnboundedReceiver<Publication>) {
+        let (mut newest, mut retaken, mut editions) = (None::<View>, false, 0);
+        let (mut waiting, mut events_waiting) = (Vec::new(), Vec::new());
+        let more = std::iter::from_fn(|| receiver.try_recv().ok());
+        for publication in std::iter::once(first).chain(more) {
+            waiting.extend(publication.waiting);
+            events_waiting.extend(publication.events);
+            let Some(edition) = publication.edition else { continue };
+            editions += 1;
+            if let Some(skipped) = newest.replace(edition.view) {
+                self.between.note_view(skipped.owners());
+            }
+            retaken |= edition.retaken;
+            edition.passing.into_iter().for_each(|owner| self.between.note_owner(owner));
+        }
+        if let Some(new) = newest {
+            let ring = Arc::clone(new.ring());
+            if self.last.is_some_and(|last| last != ring.digest()) {
+                self._previous = Some(Arc::clone(self.view.load().ring()));
+            }
+            let (fence, passed) = (new.fence(), self.between.next(Arc::clone(new.owners())));
+            retaken |= passed.retaken;
+            // A fence that other members have raised does not change who owns which keys.
+            if self.last.replace(ring.digest()) != Some(ring.digest()) || retaken || !passed.owners.is_empty() {
+                // Sent before the view is published: a handler that runs under the new view can then drop what this
+                // node lost in between, even if it owns the keys again.
+                if !passed.owners.is_empty() {
+                    let (ring, fence) = (new.ring_with(&passed.owners), fence.saturating_sub(1));
+                    let _ = self.rings.send(RingChange { ring, fence, retaken, passed: true });
+                }
+                let _ = self.rings.send(RingChange { ring, fence, retaken, passed: false });
+            }
+            self.keeper.get().into_iter().for_each(|keeper| keeper.observe(&new, retaken));
+            let version = new.version();
+            if !sabotage::keeps_old_view(new.members().count()) {
+                self.view.store(Arc::new(new));
+            }
+            self.changed.send_replace(version);
+            self.changed_in_order.0.notify_waiters();
+        }
+        events_waiting.into_iter().for_each(|event| _ = self.events.send(event));
+        self.behind.fetch_sub(editions, Ordering::AcqRel);
+        waiting.into_iter().for_each(|waiting| _ = waiting.send(()));
+        // A joining member will own keys soon. All nodes should have its ring by then: calls for its keys wait until it has.
+        let view = self.view.load();
+        let is_joining =
+            view.members().any(|member| member.state.is_present() && member.record.phase() == Phase::Joining);
+        self._expected = is_joining.then(|| view.expected_ring());
+        if view.members().nth(1).is_some() {
+            self.has_ring.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swimring_membership::{Config, Instant, Membership, Name, Preset, Profile, Settings, Start};
+    use swimring_proto::view::Rings;
+    use swimring_ring::{KeyHash, Placement};
+
+    use super::*;
+
+    fn cluster() -> Name {
+        Name::new("test").expect("the name follows the rule")
+    }
+
+    fn profile(number: u16) -> Profile {
+        let name = Name::new(&format!("n{number}")).expect("the name follows the rule");
+        let (gossip, calls) = (([127, 0, 0, 1], number).into(), ([127, 0, 0, 1], number + 1_000).into());
+        Profile::new(name, gossip, calls)
+    }
+
+    fn node(number: u16) -> Membership {
+        let config = Config::new(Settings::preset(Preset::Lan)).expect("presets are valid");
+        let start = Start { cluster: cluster(), profile: profile(number), boot: 1, process_id: 1, seed: 1 };
+        let mut membership = Membership::new(Instant::ORIGIN, config, start).expect("the profile keeps its limits");
+        membership.set_phase(Instant::ORIGIN, Phase::Ready);
+        membership
+    }
+
+    #[test]
+    fn a_member_is_in_the_published_view_before_its_event_arrives() {
+        let rings = Arc::new(Rings::default());
+        let view = |membership: &Membership| View::of(membership, Placement { arcs_log2: 10 }, &rings);
+        let (mut membership, other) = (node(1), node(2));
+        let (sender, published) = start(view(&membership), true).expect("a thread can be started");
+        let mut events = listen(&published.events);
+        merge_record_of(&mut membership, &other);
+        let events_waiting = std::iter::from_fn(|| membership.poll_event()).collect();
+        let edition = Edition { view: view(&membership), retaken: false, passing: Vec::new() };
+        let publication = Publication { edition: Some(edition), events: events_waiting, waiting: Vec::new() };
+        sender.send(publication).expect("the thread runs");
+        let newcomer = std::iter::from_fn(|| events.blocking_recv().ok())
+            .find_map(|event| if let Event::Changed { id, before: None, .. } = event { Some(id) } else { None });
+        assert!(newcomer == Some(other.id()) && published.view.load().member(other.id()).is_some());
+    }
+
+    fn merge_record_of(membership: &mut Membership, other: &Membership) {
+        membership.merge_record(Instant::ORIGIN, other.id(), other.record().bytes()).expect("the record is whole");
+    }
+
+    #[test]
+    fn keys_that_were_lost_and_regained_between_two_views_cause_a_ring_change() {
+        let rings = Arc::new(Rings::default());
+        let placement = Placement { arcs_log2: 10 };
+        let view = |membership: &Membership, fence| View::of(membership, placement, &rings).with_fence(fence);
+        let (mut membership, mut other) = (node(1), node(2));
+        let (sender, mut receiver) = mpsc::unbounded_channel();
+        let (changes, mut listener) = broadcast::channel(8);
+        let published = Arc::new(ArcSwap::from_pointee(view(&membership, 1)));
+        let publication = |view| Publication {
+            edition: Some(Edition { view, retaken: false, passing: Vec::new() }),
+            events: Vec::new(),
+            waiting: Vec::new(),
+        };
+        merge_record_of(&mut membership, &other);
+        sender.send(publication(view(&membership, 2))).unwrap();
+        other.set_phase(Instant::ORIGIN, Phase::Draining);
+        merge_record_of(&mut membership, &other);
+        sender.send(publication(view(&membership, 3))).unwrap();
+        drop(sender);
+        let behind = Behind::new(AtomicU64::new(2));
+        let listeners = (changes, broadcast::channel(1).0);
+        let mut publisher =
+            Publisher::new(published, Arc::default(), watch::channel(0).0, listeners, Arc::clone(&behind));
+        let first = receiver.try_recv().expect("two publications wait");
+        publisher.publish(first, &mut receiver);
+        assert_eq!(behind.load(Ordering::Relaxed), 0);
+        let (passed, last) = (listener.try_recv().unwrap(), listener.try_recv().unwrap());
+        let me = membership.id();
+        let lost = |ring: &Ring| (0..1_000u64).filter(|key| ring.owner(KeyHash(key << 54)) != Ok(me)).count();
+        assert!((300..700).contains(&lost(&passed.ring)), "the second node owned about half of the keys briefly");
+        assert_eq!((lost(&last.ring), passed.fence, last.fence), (0, 2, 3));
+        assert!(listener.try_recv().is_err());
+    }
+}

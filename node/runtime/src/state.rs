@@ -1,0 +1,431 @@
+//! The state directory: what a node has to remember across restarts. Files are replaced atomically.
+//!
+//! A node survives a lost, damaged or copied directory. Its boot number starts again, and the cluster tells it a higher
+//! one that it has used before. Two processes cannot use one boot number at the same time, because they cannot use one
+//! name at the same time.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread::JoinHandle;
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::{Instant, NodeId, Peer};
+use swimring_proto::control::Control;
+use swimring_proto::majority::Remembered;
+
+use crate::telemetry::metrics;
+use crate::transport::system::{StateDirectory, System};
+
+/// How far the stored fence is ahead of the current one. A larger value means fewer writes, and a larger jump at a
+/// restart.
+const FENCE_LEAD: u64 = 1_000;
+/// Most versions of the state that wait for the writer, which writes only the last one.
+const VERSIONS_WAITING_MAX: usize = 16;
+/// Most contacts stored.
+const CONTACTS_MAX: usize = 256;
+/// The file in the directory.
+const FILE: &str = "state.json";
+
+/// The open state directory of a node.
+pub(crate) struct State {
+    stored: Stored,
+    /// The fence that the last process stored.
+    fence: u64,
+    /// The version with the latest votes, until it is on the disk.
+    unconfirmed_votes: Option<u64>,
+    writer: Writer,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Stored {
+    /// The node's id, which covers the cluster and the name. Shows whether the directory belongs to another node.
+    id: String,
+    boot: u32,
+    /// At least as high as every fence that this node has minted.
+    #[serde(default)]
+    fence: u64,
+    contacts: Vec<(String, SocketAddr)>,
+    /// How many of the first contacts were members at the end. `None`: 0.1.1 or earlier wrote this.
+    #[serde(default)]
+    members: Option<usize>,
+    /// The secret from which the keys of the ports are derived. It stays the same when the certificate is renewed.
+    #[serde(default)]
+    ports: Secret,
+    /// The voters of the majority rule, and this node's vote. `None`: no member obeys the rule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    votes: Option<Remembered>,
+    /// Counts the changes of the votes in this process.
+    #[serde(skip)]
+    version: u64,
+}
+
+/// A secret that `Debug` does not show.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Secret([u8; 32]);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// What the directory contained.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Found {
+    /// The state of this node.
+    Kept,
+    /// No state.
+    New,
+    /// A state that cannot be read, or that of another node. It was renamed.
+    Unusable(String),
+}
+
+impl State {
+    /// Opens the directory, or creates it, and raises the boot number for this process. If another process has it open,
+    /// the error is [`WouldBlock`](io::ErrorKind::WouldBlock).
+    pub(crate) fn open(system: &dyn System, path: &Path, id: NodeId) -> io::Result<(Self, Found)> {
+        let directory = system.state(path)?;
+        let (mut stored, found) = match directory.read(FILE) {
+            Ok(bytes) => match serde_json::from_slice::<Stored>(&bytes) {
+                Ok(stored) if stored.id == id.to_string() => (stored, Found::Kept),
+                Ok(_) => (Stored::default(), Found::Unusable("it belongs to another node".into())),
+                Err(problem) => (Stored::default(), Found::Unusable(problem.to_string())),
+            },
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (Stored::default(), Found::New),
+            Err(error) => return Err(error),
+        };
+        if matches!(found, Found::Unusable(_)) {
+            directory.rename(FILE, "state.json.unusable")?;
+        }
+        stored.id = id.to_string();
+        if stored.ports.0 == [0; 32] {
+            system.random(&mut stored.ports.0);
+        }
+        stored.boot = stored.boot.saturating_add(1);
+        let fence = stored.fence;
+        stored.fence = fence.saturating_add(FENCE_LEAD);
+        write(directory.as_ref(), &stored)?;
+        let storing = Storing {
+            directory,
+            path: path.into(),
+            failed: Arc::default(),
+            written: Arc::default(),
+            is_failing: false,
+        };
+        Ok((
+            Self { stored, fence, unconfirmed_votes: None, writer: Writer::start(storing, system.has_threads())? },
+            found,
+        ))
+    }
+
+    /// Returns the boot number of this process.
+    pub(crate) fn boot(&self) -> u32 {
+        self.stored.boot
+    }
+
+    /// Returns a secret that stays the same across restarts.
+    pub(crate) fn secret(&self) -> [u8; 32] {
+        self.stored.ports.0
+    }
+
+    /// Returns a fence that no earlier process of this node has exceeded.
+    pub(crate) fn fence(&self) -> u64 {
+        self.fence
+    }
+
+    /// Notes the current fence. Writes only if the stored value is no longer far ahead.
+    pub(crate) fn store_fence(&mut self, fence: u64) {
+        let needs_write = fence.saturating_add(FENCE_LEAD / 2) > self.stored.fence;
+        if needs_write {
+            self.stored.fence = fence.saturating_add(FENCE_LEAD);
+            self.submit(true);
+        }
+    }
+
+    /// Returns the members that the last process knew.
+    pub(crate) fn contacts(&self) -> Vec<Peer> {
+        let peer = |(id, address): &(String, SocketAddr)| {
+            let id = u128::from_str_radix(id, 16).ok().map(NodeId::from_u128)?;
+            Some(Peer { id, address: *address })
+        };
+        self.stored.contacts.iter().filter_map(peer).collect()
+    }
+
+    /// Returns the addresses of the other members of the cluster in which the last process was, without those that it had lost.
+    pub(crate) fn members(&self) -> Vec<SocketAddr> {
+        let members = self.stored.members.unwrap_or(self.stored.contacts.len());
+        self.stored.contacts.iter().take(members).map(|(_, address)| *address).collect()
+    }
+
+    /// Whether there are other members.
+    pub(crate) fn has_members(&self) -> bool {
+        self.stored.members.is_none_or(|members| members > 0) && !self.stored.contacts.is_empty()
+    }
+
+    /// Stores a boot number that was raised at run time.
+    pub(crate) fn store_boot(&mut self, boot: u32) {
+        self.stored.boot = boot;
+        self.submit(true);
+    }
+
+    /// Stores the nodes that this process knows, of which the first ones are `members`.
+    pub(crate) fn store_contacts(&mut self, contacts: impl Iterator<Item = Peer>, members: usize) {
+        let contacts: Vec<_> = contacts.take(CONTACTS_MAX).map(|peer| (peer.id.to_string(), peer.address)).collect();
+        let is_new = contacts != self.stored.contacts || self.stored.members != Some(members);
+        (self.stored.contacts, self.stored.members) = (contacts, Some(members));
+        self.submit(is_new);
+    }
+
+    /// Tells the control plane what the last process knew.
+    pub(crate) fn remind(&self, now: Instant, control: &mut Control) {
+        control.command(now, |membership| {
+            membership.remember_contacts(self.contacts());
+            membership.remember_fence(self.fence());
+        });
+        if let Some(votes) = self.stored.votes.clone() {
+            control.command_majority(now, |majority| majority.remember(now, votes));
+        }
+    }
+
+    pub(crate) fn store_votes(&mut self, votes: Remembered) {
+        self.stored.votes = Some(votes);
+        self.stored.version += 1;
+        self.unconfirmed_votes = Some(self.stored.version);
+        self.submit(true);
+    }
+
+    /// Returns the latest votes once they are on the disk.
+    pub(crate) fn poll_stored_votes(&mut self) -> Option<Remembered> {
+        self.unconfirmed_votes.take_if(|version| *version <= self.writer.written.load(Ordering::Acquire))?;
+        self.stored.votes.clone()
+    }
+
+    /// Passes the state to the writer if it is new, or if the last write failed.
+    fn submit(&mut self, is_new: bool) {
+        if self.writer.failed.swap(false, Ordering::Relaxed) || is_new {
+            self.writer.submit(&self.stored);
+        }
+    }
+}
+
+/// Writes the state on a thread of its own, so that a slow disk does not delay probes.
+struct Writer {
+    latest: Option<SyncSender<Stored>>,
+    thread: Option<JoinHandle<()>>,
+    /// Takes the place of the thread if there can be none.
+    inline: Option<Storing>,
+    /// Whether the last write failed.
+    failed: Arc<AtomicBool>,
+    /// The version that was written last.
+    written: Arc<AtomicU64>,
+}
+
+impl Writer {
+    fn start(mut storing: Storing, has_threads: bool) -> io::Result<Self> {
+        let failed = Arc::clone(&storing.failed);
+        let written = Arc::clone(&storing.written);
+        if !has_threads {
+            return Ok(Self { latest: None, thread: None, inline: Some(storing), failed, written });
+        }
+        let (latest, waiting) = sync_channel::<Stored>(VERSIONS_WAITING_MAX);
+        let run = move || {
+            while let Ok(first) = waiting.recv() {
+                storing.store(&waiting.try_iter().last().unwrap_or(first));
+            }
+        };
+        let thread = std::thread::Builder::new().name("swimring-state".into()).spawn(run)?;
+        Ok(Self { latest: Some(latest), thread: Some(thread), inline: None, failed, written })
+    }
+
+    fn submit(&mut self, stored: &Stored) {
+        self.inline.iter_mut().for_each(|inline| inline.store(stored));
+        if self.latest.as_ref().is_some_and(|latest| latest.try_send(stored.clone()).is_err()) {
+            // The disk is slow. The next version contains everything.
+            self.failed.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.latest = None;
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Stores the state, and logs when that begins to fail and when it works again.
+struct Storing {
+    directory: Box<dyn StateDirectory>,
+    path: PathBuf,
+    failed: Arc<AtomicBool>,
+    written: Arc<AtomicU64>,
+    is_failing: bool,
+}
+
+impl Storing {
+    fn store(&mut self, stored: &Stored) {
+        let (path, was_failing) = (self.path.display(), self.is_failing);
+        self.is_failing = match write(self.directory.as_ref(), stored) {
+            Ok(()) => {
+                self.written.store(stored.version, Ordering::Release);
+                if was_failing {
+                    tracing::info!(event = "state_stored", %path, "the node's state can be stored again");
+                }
+                false
+            }
+            Err(problem) => {
+                self.failed.store(true, Ordering::Relaxed);
+                metrics::finding("state_not_stored");
+                if !was_failing {
+                    tracing::error!(event = "state_not_stored", %path, %problem, "the node's state cannot be stored; trying again");
+                }
+                true
+            }
+        };
+    }
+}
+
+fn write(directory: &dyn StateDirectory, stored: &Stored) -> io::Result<()> {
+    directory.replace(FILE, &serde_json::to_vec(stored).map_err(io::Error::other)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::transport::atomic_file::replace;
+    use crate::transport::certs::random;
+    use crate::transport::system::OperatingSystem;
+
+    fn directory(name: &str) -> PathBuf {
+        let mut tag = [0; 8];
+        random(&mut tag);
+        std::env::temp_dir().join(format!("swimring-state-{name}-{:016x}", u64::from_le_bytes(tag)))
+    }
+
+    fn open(directory: &Path, id: NodeId) -> io::Result<(State, Found)> {
+        State::open(&OperatingSystem, directory, id)
+    }
+
+    const ID: NodeId = NodeId::from_u128(7);
+
+    #[test]
+    fn every_restart_raises_the_boot_number_and_keeps_the_contacts() {
+        let directory = directory("kept");
+        let peer = Peer { id: NodeId::from_u128(9), address: SocketAddr::from(([127, 0, 0, 1], 7_946)) };
+        let (mut state, found) = open(&directory, ID).unwrap();
+        assert_eq!((state.boot(), found), (1, Found::New));
+        state.store_contacts([peer].into_iter(), 1);
+        drop(state);
+        let (mut state, found) = open(&directory, ID).unwrap();
+        assert_eq!((state.boot(), found, state.contacts()), (2, Found::Kept, vec![peer]));
+        assert_eq!(state.members(), [peer.address]);
+        state.store_contacts([peer].into_iter(), 0);
+        assert!(state.contacts() == [peer] && state.members().is_empty(), "a lost member is no member");
+        drop(state);
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn a_restarted_node_begins_above_every_earlier_fence_although_few_are_written() {
+        let directory = directory("fence");
+        let (mut state, _) = open(&directory, ID).unwrap();
+        fs::remove_file(directory.join("state.json")).unwrap();
+        (1..=FENCE_LEAD / 2).for_each(|fence| state.store_fence(fence));
+        drop(state);
+        assert!(!directory.join("state.json").exists(), "a fence far below the stored one must not be written");
+        let (mut state, _) = open(&directory, ID).unwrap();
+        state.store_fence(5_000);
+        drop(state);
+        let (state, _) = open(&directory, ID).unwrap();
+        assert!(state.fence() >= 5_000);
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_symbolic_link_in_place_of_the_temporary_file_is_not_followed() {
+        let directory = directory("link");
+        fs::create_dir(&directory).unwrap();
+        let [path, beside, other] = ["node.pem", "node.pem.new", "other"].map(|name| directory.join(name));
+        fs::write(&path, "old").unwrap();
+        fs::write(&other, "another's").unwrap();
+        std::os::unix::fs::symlink(&other, &beside).unwrap();
+        replace(&path, b"new", false).unwrap();
+        assert_eq!([&path, &other].map(|path| fs::read_to_string(path).unwrap()), ["new", "another's"]);
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_state_file_that_others_can_read_becomes_private_at_the_next_start() {
+        use std::os::unix::fs::PermissionsExt;
+        let directory = directory("mode");
+        drop(open(&directory, ID).unwrap());
+        let path = directory.join("state.json");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
+        drop(open(&directory, ID).unwrap());
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_created_is_an_error() {
+        let file = directory("file");
+        fs::write(&file, "no directory").unwrap();
+        let problem = open(&file.join("state"), ID).err().unwrap();
+        assert_eq!(problem.kind(), io::ErrorKind::NotADirectory);
+        fs::remove_file(file).unwrap();
+    }
+
+    #[test]
+    fn only_one_process_at_a_time_can_open_a_directory() {
+        let directory = directory("held");
+        let (state, _) = open(&directory, ID).unwrap();
+        let held = open(&directory, NodeId::from_u128(8)).err().unwrap();
+        assert_eq!(held.kind(), io::ErrorKind::WouldBlock);
+        drop(state);
+        assert_eq!(open(&directory, ID).unwrap().0.boot(), 2);
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn a_failed_write_is_repeated_with_the_next_one() {
+        let directory = directory("full");
+        let (mut state, _) = open(&directory, ID).unwrap();
+        // A directory in the file's place makes the write fail.
+        let path = directory.join("state.json");
+        fs::remove_file(&path).unwrap();
+        fs::create_dir(&path).unwrap();
+        state.store_boot(7);
+        while !state.writer.failed.load(Ordering::Relaxed) {
+            std::thread::yield_now();
+        }
+        fs::remove_dir(&path).unwrap();
+        state.store_contacts(std::iter::empty(), 0);
+        drop(state);
+        assert_eq!(open(&directory, ID).unwrap().0.boot(), 8);
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn a_damaged_file_and_another_nodes_file_are_renamed() {
+        let directory = directory("torn");
+        fs::create_dir_all(&directory).unwrap();
+        fs::write(directory.join("state.json"), b"{\"id\":\"00").unwrap();
+        let (state, found) = open(&directory, ID).unwrap();
+        assert!(matches!(found, Found::Unusable(_)) && state.boot() == 1);
+        drop(state);
+        let (_, found) = open(&directory, NodeId::from_u128(8)).unwrap();
+        assert!(matches!(found, Found::Unusable(_)));
+        assert!(directory.join("state.json.unusable").exists());
+        fs::remove_dir_all(directory).unwrap();
+    }
+}

@@ -1,0 +1,7 @@
+//! Metrics, and the deduplication of log lines.
+
+pub mod client_places;
+pub mod journal;
+pub mod log_dedup;
+pub mod metrics;
+pub mod trace;

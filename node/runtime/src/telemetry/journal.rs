@@ -1,0 +1,124 @@
+//! What a node has logged of late, for other members that ask. The `swimring` command fills it from its log.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use swimring_proto::report::{Entry, Finding};
+
+/// How many entries are kept.
+const ENTRIES_MAX: usize = 2_000;
+/// The longest text of an entry, in bytes.
+const TEXT_BYTES_MAX: usize = 400;
+/// A problem is reported for so long after it was logged, unless it has an end. The log repeats those that last.
+const PROBLEM_LASTS: Duration = Duration::from_secs(11 * 60);
+/// Problems that last until the log says that they are over: the event that reports each, and the one that ends it.
+const WITH_END: [(&str, &str); 5] = [
+    ("state_not_stored", "state_stored"),
+    ("identity_unusable", "identity_usable"),
+    ("join_failed", "join_succeeded"),
+    ("unreachable", "ready"),
+    ("seed_unknown", "seed_known"),
+];
+/// Most problems in one report, besides those that last until the log says that they are over.
+const FINDINGS_MAX: usize = 8;
+
+/// The latest entries of a node's log. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Journal(Arc<Mutex<VecDeque<Entry>>>);
+
+impl Journal {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Entry>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds an entry. Its time is set, and its text is cut if it is long.
+    pub fn note(&self, mut entry: Entry) {
+        entry.at_ms = unix_ms();
+        let end = (0..=TEXT_BYTES_MAX).rev().find(|end| entry.text.is_char_boundary(*end));
+        entry.text.truncate(end.unwrap_or_default());
+        let mut entries = self.lock();
+        if entries.len() >= ENTRIES_MAX {
+            entries.pop_front();
+        }
+        entries.push_back(entry);
+    }
+
+    /// The latest entries after a time, at most `count`, the latest last.
+    pub fn after(&self, at_ms: u64, count: usize) -> Vec<Entry> {
+        let entries = self.lock();
+        let new = entries.iter().rev().take(count).take_while(|entry| entry.at_ms > at_ms);
+        let mut new: Vec<Entry> = new.cloned().collect();
+        new.reverse();
+        new
+    }
+
+    /// The problems that still last, as far as the log says.
+    pub fn problems(&self) -> Vec<Finding> {
+        let (now, entries) = (unix_ms(), self.lock());
+        let mut found: Vec<Finding> = Vec::new();
+        for (number, entry) in entries.iter().enumerate().rev().filter(|(_, entry)| entry.is_problem) {
+            let since = now.saturating_sub(entry.at_ms);
+            let end = WITH_END.iter().find(|(event, _)| *event == entry.event).map(|(_, end)| *end);
+            let lasts = match end {
+                Some(end) => !entries.iter().skip(number).any(|later| later.event == end && later.about == entry.about),
+                None => since <= PROBLEM_LASTS.as_millis() as u64,
+            };
+            let is_known = found.iter().any(|known| (&known.kind, &known.about) == (&entry.event, &entry.about));
+            if lasts && !is_known && (end.is_some() || found.len() < FINDINGS_MAX) {
+                let Entry { event, about, text, .. } = entry.clone();
+                found.push(Finding { kind: event, about, text, for_s: Some(since / 1_000) });
+            }
+        }
+        found
+    }
+}
+
+/// The time of day, in milliseconds since 1970.
+pub fn unix_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(event: &str, is_problem: bool) -> Entry {
+        Entry { event: event.into(), is_problem, text: format!("{event} happened"), ..Entry::default() }
+    }
+
+    #[test]
+    fn a_problem_lasts_until_the_log_says_that_it_is_over() {
+        let journal = Journal::default();
+        let kinds = || journal.problems().into_iter().map(|found| found.kind).collect::<Vec<_>>();
+        journal.note(entry("state_not_stored", true));
+        journal.note(entry("handshake_refused", true));
+        journal.note(entry("handshake_refused", true));
+        assert_eq!(kinds(), ["handshake_refused", "state_not_stored"]);
+        journal.note(entry("state_stored", false));
+        assert_eq!(kinds(), ["handshake_refused"]);
+        journal.note(entry("state_not_stored", true));
+        assert_eq!(kinds().len(), 2, "it began again");
+        let about = |event: &str, seed: &str, is_problem| {
+            journal.note(Entry { about: Some(seed.into()), ..entry(event, is_problem) });
+        };
+        ["x", "y"].iter().for_each(|seed| about("seed_unknown", seed, true));
+        about("seed_known", "y", false);
+        assert_eq!(journal.problems()[0].about.as_deref(), Some("x"), "the other one was found");
+        (0..20).for_each(|peer| about("handshake_refused", &peer.to_string(), true));
+        assert!(kinds().contains(&"state_not_stored".into()), "many others do not hide it");
+    }
+
+    #[test]
+    fn the_journal_keeps_the_latest_entries_and_short_texts() {
+        let journal = Journal::default();
+        for _ in 0..ENTRIES_MAX + 5 {
+            journal.note(Entry { text: "ä".repeat(TEXT_BYTES_MAX), ..Entry::default() });
+        }
+        let all = journal.after(0, usize::MAX);
+        assert_eq!(all.len(), ENTRIES_MAX);
+        assert_eq!(all[0].text.len(), TEXT_BYTES_MAX);
+        assert_eq!(journal.after(0, 3).len(), 3);
+        assert!(journal.after(u64::MAX, 3).is_empty());
+    }
+}

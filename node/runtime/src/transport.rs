@@ -1,0 +1,29 @@
+//! QUIC with mutual TLS between nodes: sockets, endpoints, identities and certificates.
+
+pub(crate) mod atomic_file;
+pub mod certs;
+mod cgroup;
+#[cfg(feature = "clients")]
+pub mod client_tcp;
+#[cfg(feature = "clients")]
+pub mod client_tls;
+pub(crate) mod congestion;
+pub(crate) mod endpoint;
+pub(crate) mod families;
+pub(crate) mod handshake_limiter;
+pub mod identity;
+mod identity_text;
+pub(crate) mod keep_alive;
+pub(crate) mod relay;
+mod save_directory;
+#[cfg(feature = "clients")]
+mod server_certificate;
+#[cfg(feature = "test-kit")]
+pub mod simulated_identity;
+mod socket_watch;
+pub mod state_directory;
+pub mod stream_limits;
+pub mod system;
+pub mod tls;
+mod udp_filter;
+mod udp_socket;

@@ -1,0 +1,147 @@
+//! Carries packets for calls around broken links: sends this node's own through other members, and relays those of others.
+//!
+//! [`Detours`] decides which way a packet takes. This module applies that to the socket for calls, below quinn. quinn sees only the
+//! addresses of the two ends.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, IoSliceMut};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quinn::AsyncUdpSocket;
+use quinn::udp::{RecvMeta, Transmit};
+use swimring_proto::detours::packet::{Envelopes, Header};
+use swimring_proto::detours::{Detour, Detours};
+
+use super::system::Clock;
+use crate::telemetry::metrics;
+
+/// Most packets that wait for quinn. It reads them before it reads the socket again.
+const ARRIVED_MAX: usize = 1_024;
+
+/// The detours of the packets for calls of one node.
+pub(crate) struct Relay {
+    detours: Mutex<Detours>,
+    /// Whether any packet takes a detour, so that the others need no lock.
+    is_active: AtomicBool,
+    envelopes: Envelopes,
+    clock: Clock,
+    /// Whether the socket has IPv6 forms of IPv4 addresses.
+    is_ipv6: bool,
+    /// Packets that came through other members, with the address of their sender.
+    arrived: Mutex<VecDeque<(SocketAddr, Vec<u8>)>>,
+    has_arrived: AtomicBool,
+}
+
+impl Relay {
+    /// Creates the relay of a node whose socket for calls is bound to `local`. Only members of the cluster know the
+    /// `fingerprint`.
+    pub(crate) fn new(fingerprint: &[u8; 16], clock: Clock, local: SocketAddr) -> Arc<Self> {
+        Arc::new(Self {
+            detours: Mutex::default(),
+            is_active: AtomicBool::new(false),
+            envelopes: Envelopes::new(&blake3::derive_key("swimring 1 relayed packets", fingerprint)),
+            clock,
+            is_ipv6: local.is_ipv6(),
+            arrived: Mutex::default(),
+            has_arrived: AtomicBool::new(false),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Detours> {
+        self.detours.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets what membership knows: this node's own address for calls, and the relay for each member that does not answer directly.
+    pub(crate) fn set(&self, (own, found): (SocketAddr, BTreeMap<SocketAddr, SocketAddr>)) {
+        let mut detours = self.lock();
+        detours.set(own, found);
+        self.is_active.store(!detours.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Sends packets through another member if that is their way. Returns `None` if they go directly.
+    pub(crate) fn send(&self, socket: &dyn AsyncUdpSocket, transmit: &Transmit<'_>) -> Option<io::Result<()>> {
+        if !self.is_active.load(Ordering::Relaxed) {
+            return None;
+        }
+        let to = canonical(transmit.destination);
+        let (from, detour) = {
+            let mut detours = self.lock();
+            let detour = detours.of(self.clock.now(), to);
+            self.is_active.store(!detours.is_empty(), Ordering::Relaxed);
+            detours.own().zip(detour)?
+        };
+        let header = Header { from, to: Some(to), is_answer: detour.is_answer };
+        let mut packets = transmit.contents.chunks(transmit.segment_size.unwrap_or(transmit.contents.len()).max(1));
+        // If the socket is full in between, quinn repeats all of them. The other end discards those that it has.
+        Some(packets.try_for_each(|packet| self.send_to(socket, detour.relay, &self.envelopes.seal(header, packet))))
+    }
+
+    /// Handles a relayed packet that has arrived: passes it on, or keeps it for quinn. Returns whether a member has sealed it.
+    pub(crate) fn receive(&self, socket: &dyn AsyncUdpSocket, relay: SocketAddr, datagram: &[u8]) -> bool {
+        let Some((header, packet)) = self.envelopes.open(datagram) else { return false };
+        let now = self.clock.now();
+        match header.to {
+            Some(to) if self.lock().may_relay(now, packet.len()) => {
+                let onwards = self.envelopes.seal(Header { to: None, ..header }, packet);
+                // A packet that does not leave is sent again by its sender, like any lost one.
+                let is_sent = self.send_to(socket, to, &onwards).is_ok();
+                metrics::relayed(if is_sent { "passed_on" } else { "unsent" });
+            }
+            Some(_) => metrics::relayed("above_limit"),
+            None => {
+                self.lock().hear(now, header.from, Detour { relay: canonical(relay), is_answer: header.is_answer });
+                self.is_active.store(true, Ordering::Relaxed);
+                let mut arrived = self.arrived.lock().unwrap_or_else(PoisonError::into_inner);
+                if arrived.len() < ARRIVED_MAX {
+                    arrived.push_back((self.fitting(header.from), packet.to_vec()));
+                    self.has_arrived.store(true, Ordering::Relaxed);
+                }
+            }
+        }
+        true
+    }
+
+    /// Hands packets that came through other members to quinn. Returns their number.
+    pub(crate) fn take(&self, buffers: &mut [IoSliceMut<'_>], metas: &mut [RecvMeta]) -> usize {
+        if !self.has_arrived.load(Ordering::Relaxed) {
+            return 0;
+        }
+        let mut arrived = self.arrived.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = 0;
+        for (buffer, meta) in buffers.iter_mut().zip(metas) {
+            let Some((sender, packet)) = arrived.pop_front() else { break };
+            let len = packet.len().min(buffer.len());
+            buffer[..len].copy_from_slice(&packet[..len]);
+            *meta = RecvMeta { addr: sender, len, stride: len, ecn: None, dst_ip: None };
+            taken += 1;
+        }
+        self.has_arrived.store(!arrived.is_empty(), Ordering::Relaxed);
+        taken
+    }
+
+    fn send_to(&self, socket: &dyn AsyncUdpSocket, to: SocketAddr, datagram: &[u8]) -> io::Result<()> {
+        let destination = self.fitting(to);
+        socket.try_send(&Transmit { destination, ecn: None, contents: datagram, segment_size: None, src_ip: None })
+    }
+
+    /// The form of an address that the socket uses.
+    fn fitting(&self, address: SocketAddr) -> SocketAddr {
+        match address.ip() {
+            IpAddr::V4(ip) if self.is_ipv6 => SocketAddr::new(ip.to_ipv6_mapped().into(), address.port()),
+            _ => address,
+        }
+    }
+}
+
+impl std::fmt::Debug for Relay {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Relay")
+    }
+}
+
+/// Members know each other by IPv4 addresses in their usual form.
+fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}

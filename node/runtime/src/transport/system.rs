@@ -1,0 +1,247 @@
+//! What a node gets from the operating system: sockets, time, timers, tasks, threads, randomness and files.
+//!
+//! [`OperatingSystem`] is the default. Tests can implement [`System`] to simulate a bad network or another time.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use quinn::{AsyncUdpSocket, Runtime};
+use rustix::time::{ClockId, clock_gettime};
+use swimring_membership::Instant;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+use super::certs::random;
+use super::cgroup;
+use super::identity::{Identity, IdentityError};
+pub use super::save_directory::SaveDirectory;
+use super::save_directory::SavedFiles;
+use super::state_directory::Files;
+pub use super::state_directory::StateDirectory;
+use super::udp_socket::UdpSocket;
+
+/// Creates the transport's socket, within the runtime that will drive it.
+type Open = Box<dyn FnOnce(&dyn Runtime) -> io::Result<Arc<dyn AsyncUdpSocket>> + Send>;
+
+/// A bound UDP socket that is not yet driven by a runtime.
+pub struct Socket {
+    local: SocketAddr,
+    open: Open,
+}
+
+impl Socket {
+    /// A socket that is bound to `local`. `open` is called once, within the runtime that will drive the socket.
+    pub fn new(
+        local: SocketAddr,
+        open: impl FnOnce(&dyn Runtime) -> io::Result<Arc<dyn AsyncUdpSocket>> + Send + 'static,
+    ) -> Self {
+        Self { local, open: Box::new(open) }
+    }
+
+    /// The address that the socket is bound to.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.local
+    }
+
+    /// Hands the socket to a runtime.
+    ///
+    /// # Errors
+    /// If the runtime cannot drive it.
+    pub fn open(self, runtime: &dyn Runtime) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        (self.open)(runtime)
+    }
+}
+
+/// The addresses of a seed, once they are known.
+pub type Resolving = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
+
+/// The source of everything that a node gets from outside the process, and of its threads. The methods with a default
+/// use the operating system.
+pub trait System: Send + Sync + 'static {
+    /// Binds a UDP socket to `address`. With port 0, the system chooses a free port.
+    ///
+    /// # Errors
+    /// If the address cannot be used.
+    fn bind(&self, address: SocketAddr) -> io::Result<Socket>;
+
+    /// The runtime for the timers and tasks of the transport.
+    fn runtime(&self) -> Arc<dyn Runtime>;
+
+    /// The current time. The clock never goes back, and also counts the time for which the machine was suspended, if
+    /// the system supports that.
+    fn now(&self) -> Instant;
+
+    /// An unpredictable random number.
+    fn seed(&self) -> u64;
+
+    /// The time of day, as the time since the beginning of 1970. It may be wrong, and jump.
+    fn time_of_day(&self) -> Duration {
+        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
+
+    /// Fills `bytes` with unpredictable random numbers.
+    fn random(&self, bytes: &mut [u8]) {
+        random(bytes);
+    }
+
+    /// Whether the node may use threads. They keep its probes going while the application blocks its workers. Without
+    /// them, all of the node runs in tasks of the runtime that starts it.
+    fn has_threads(&self) -> bool {
+        true
+    }
+
+    /// Reads the identity in `directory`. The node does so when it starts, and every minute.
+    ///
+    /// # Errors
+    /// See [`Identity::load`].
+    fn identity(&self, directory: &Path) -> Result<Identity, IdentityError> {
+        Identity::load(directory)
+    }
+
+    /// Opens the state directory for this process alone, or creates it.
+    ///
+    /// # Errors
+    /// [`WouldBlock`](io::ErrorKind::WouldBlock) if another process has it open, or why it cannot be used.
+    fn state(&self, directory: &Path) -> io::Result<Box<dyn StateDirectory>> {
+        Ok(Box::new(Files::open(directory)?))
+    }
+
+    /// Opens the directory for saved values for this process alone. It need not exist yet.
+    ///
+    /// # Errors
+    /// [`WouldBlock`](io::ErrorKind::WouldBlock) if another process has it open, or why it can never be used.
+    fn saved(&self, directory: &Path) -> io::Result<Box<dyn SaveDirectory>> {
+        Ok(Box::new(SavedFiles::open(directory)?))
+    }
+
+    /// The most bytes of memory that the process may take, by its cgroup at the first call. `None`: it has no limit.
+    fn memory_limit(&self) -> Option<u64> {
+        cgroup::memory_limit()
+    }
+
+    /// Looks up the addresses of a seed, which is given as `HOST:PORT`.
+    fn resolve(&self, seed: &str) -> Resolving {
+        let seed = seed.to_owned();
+        Box::pin(async move { Ok(tokio::net::lookup_host(seed).await?.collect()) })
+    }
+
+    /// Whether this machine has the address. True if the system cannot tell.
+    fn has_address(&self, address: IpAddr) -> bool {
+        let bound = std::net::UdpSocket::bind((address, 0));
+        !bound.is_err_and(|problem| problem.kind() == io::ErrorKind::AddrNotAvailable)
+    }
+
+    /// The local address from which packets to `peer` leave. Sends nothing.
+    fn address_towards(&self, peer: SocketAddr) -> Option<IpAddr> {
+        let any: SocketAddr = if peer.is_ipv4() { ([0; 4], 0).into() } else { ([0; 16], 0).into() };
+        let socket = std::net::UdpSocket::bind(any).ok()?;
+        socket.connect(peer).ok()?;
+        socket.local_addr().ok().map(|local| local.ip())
+    }
+}
+
+/// The operating system's UDP sockets, clock and randomness, driven by tokio.
+#[derive(Copy, Clone, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct OperatingSystem;
+
+impl System for OperatingSystem {
+    fn bind(&self, address: SocketAddr) -> io::Result<Socket> {
+        let socket = std::net::UdpSocket::bind(address)?;
+        socket.set_nonblocking(true)?;
+        Ok(Socket::new(socket.local_addr()?, move |_| Ok(Arc::new(UdpSocket::new(socket)?))))
+    }
+
+    fn runtime(&self) -> Arc<dyn Runtime> {
+        Arc::new(quinn::TokioRuntime)
+    }
+
+    fn now(&self) -> Instant {
+        #[cfg(target_os = "linux")]
+        let clock = ClockId::Boottime;
+        #[cfg(not(target_os = "linux"))]
+        let clock = ClockId::Monotonic;
+        let time = clock_gettime(clock);
+        Instant::from_nanos(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
+    }
+
+    fn seed(&self) -> u64 {
+        let mut bytes = [0; 8];
+        random(&mut bytes);
+        u64::from_le_bytes(bytes)
+    }
+}
+
+/// Runs work that takes long or waits for a disk, where it does not hold up the tasks of `runtime`.
+#[doc(hidden)]
+pub fn spawn_blocking<T: Send + 'static>(
+    has_threads: bool,
+    runtime: &Handle,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    if has_threads { runtime.spawn_blocking(work) } else { runtime.spawn(async { work() }) }
+}
+
+/// How often a wait checks the clock.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The clock of a node.
+#[derive(Clone)]
+#[doc(hidden)]
+pub struct Clock(Arc<dyn System>);
+
+impl std::fmt::Debug for Clock {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Clock")
+    }
+}
+
+impl Clock {
+    pub(crate) fn new(system: Arc<dyn System>) -> Self {
+        Self(system)
+    }
+
+    /// The current time.
+    pub fn now(&self) -> Instant {
+        self.0.now()
+    }
+
+    /// See [`System::time_of_day`].
+    pub fn time_of_day(&self) -> Duration {
+        self.0.time_of_day()
+    }
+
+    /// Where the clock is from.
+    pub fn system(&self) -> &Arc<dyn System> {
+        &self.0
+    }
+
+    /// Waits until `at`. tokio's timers stop while the machine is suspended, but this clock does not, so check it
+    /// regularly.
+    pub async fn wait_until(&self, at: Instant) {
+        loop {
+            let left = at.since(self.now());
+            tokio::time::sleep(left.min(CHECK_EVERY)).await;
+            if left <= CHECK_EVERY {
+                return;
+            }
+        }
+    }
+
+    /// Waits until `at`, or forever if there is none.
+    pub async fn wait_for(&self, at: Option<Instant>) {
+        match at {
+            // tokio's timers round up to milliseconds. Do not use one for what is due now.
+            Some(at) if at <= self.now() => tokio::task::yield_now().await,
+            Some(at) => self.wait_until(at).await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// How long connections and tasks may take to end before the node stops waiting for them.
+pub(crate) const CLOSE_GRACE: Duration = Duration::from_secs(1);

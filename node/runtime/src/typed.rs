@@ -1,0 +1,186 @@
+//! Calls whose bodies are serde values, encoded with bincode.
+//!
+//! Caller and service must use the same types, because bincode's encoding does not describe itself. If a type
+//! changes, register the new version as a service of its own.
+
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::fmt::Display;
+use std::future::Future;
+use std::marker::PhantomData;
+
+use bincode::config::{self, Configuration, Limit, LittleEndian, Varint};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use swimring_forwarder::{NotExecuted, Outcome, Unknown};
+
+use self::bounded_decode::Bounded;
+use crate::calls::CallResponse;
+use crate::host::CallRequest;
+use crate::service::{Handler, Request, ServiceError, handler};
+
+#[doc(hidden)]
+pub mod bounded_decode;
+
+/// The most bytes that bincode may claim while it decodes one value.
+const VALUE_BYTES_MAX: usize = 256 * 1_024 * 1_024;
+/// How much memory the decoded elements may take for each byte of the body. A small `u64` is 1 byte in the body, and
+/// 8 bytes in memory.
+const ELEMENT_BYTES_EACH: usize = 8;
+/// How much more memory they may take in any case, in bytes: a list of mostly empty records is legitimate, and grows
+/// by a larger factor.
+const ELEMENT_BYTES_FREE: usize = 64 * 1_024 * 1_024;
+
+const CONFIG: Configuration<LittleEndian, Varint, Limit<VALUE_BYTES_MAX>> = config::standard().with_limit();
+
+/// The value cannot be encoded, for example because it contains a map without a known length.
+#[derive(Debug, thiserror::Error)]
+#[error("the value cannot be encoded: {0}")]
+pub struct Unencodable(#[source] bincode::error::EncodeError);
+
+/// Why a call has no value.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
+pub enum CallError {
+    /// The handler ran and failed with this error.
+    #[error("{0}")]
+    Executed(String),
+    /// The call has not run, and will not run.
+    #[error(transparent)]
+    NotExecuted(#[from] NotExecuted),
+    /// The call may have run.
+    #[error(transparent)]
+    Unknown(#[from] Unknown),
+    /// The handler ran, but its answer does not decode as the expected type.
+    #[error("the answer does not decode")]
+    Undecodable,
+}
+
+impl CallError {
+    /// Whether the call has definitely not run. A call that must not run twice may be repeated only then.
+    pub fn is_not_executed(&self) -> bool {
+        matches!(self, Self::NotExecuted(_))
+    }
+}
+
+impl CallRequest {
+    /// A call of a [`typed`] service, with `value` as its body. Otherwise like [`CallRequest::new`].
+    ///
+    /// # Errors
+    /// If the value cannot be encoded.
+    pub fn with_value<T: Serialize>(
+        service: impl Into<Cow<'static, str>>,
+        key: impl Into<Bytes>,
+        value: &T,
+    ) -> Result<Self, Unencodable> {
+        Ok(Self::new(service, key, encode(value)?))
+    }
+}
+
+impl CallResponse {
+    /// Decodes the answer of a [`typed`] service.
+    ///
+    /// # Errors
+    /// Why there is no value, and whether the call may have run.
+    pub fn value<T: DeserializeOwned>(self) -> Result<T, CallError> {
+        decode(&self.into_result()?).ok_or(CallError::Undecodable)
+    }
+
+    /// The body that the handler answered with.
+    ///
+    /// # Errors
+    /// Why there is no answer, and whether the call may have run.
+    pub fn into_result(self) -> Result<Bytes, CallError> {
+        match self.outcome {
+            Outcome::Ok(body) => Ok(body),
+            Outcome::Executed(error) => Err(CallError::Executed(String::from_utf8_lossy(&error).into_owned())),
+            Outcome::NotExecuted(no) => Err(no.into()),
+            Outcome::Unknown(unknown) => Err(unknown.into()),
+        }
+    }
+}
+
+/// Encodes a value as the body of a call.
+#[doc(hidden)]
+pub fn encode(value: &impl Serialize) -> Result<Vec<u8>, Unencodable> {
+    bincode::serde::encode_to_vec(value, CONFIG).map_err(Unencodable)
+}
+
+/// How much memory the elements of a value may take that is decoded from `body`.
+#[doc(hidden)]
+pub fn memory_for(body: &[u8]) -> Cell<usize> {
+    Cell::new(ELEMENT_BYTES_FREE + body.len() * ELEMENT_BYTES_EACH)
+}
+
+/// Decodes the body of a call. `None` if it is no such value, or would take too much memory.
+#[doc(hidden)]
+pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
+    let left = memory_for(body);
+    let seed = Bounded::new(PhantomData::<T>, &left);
+    let (value, used) = bincode::serde::seed_decode_from_slice(seed, body, CONFIG).ok()?;
+    (used == body.len()).then_some(value)
+}
+
+/// Makes a service of an async function that takes the request and the value decoded from its body. If the function
+/// fails, or the body does not decode, the caller gets the error's text as [`CallError::Executed`].
+pub fn typed<F, Fut, T, R, E>(function: F) -> Handler<impl Fn(Request) -> TypedFuture + Clone + Send + Sync + 'static>
+where
+    F: Fn(Request, T) -> Fut + Clone + Send + Sync + 'static,
+    Fut: Future<Output = Result<R, E>> + Send + 'static,
+    T: DeserializeOwned + Send + 'static,
+    R: Serialize + Send + 'static,
+    E: Display + Send + 'static,
+{
+    handler(move |request: Request| -> TypedFuture {
+        let begun = decode::<T>(&request.body).map(|value| function(request, value));
+        Box::pin(async move {
+            let begun = begun.ok_or_else(|| ServiceError("the body is no value of this service".into()))?;
+            let result = begun.await.map_err(|error| ServiceError::from(error.to_string()))?;
+            encode(&result).map(Bytes::from).map_err(|problem| ServiceError::from(problem.to_string()))
+        })
+    })
+}
+
+/// The future of a [`typed`] service.
+pub type TypedFuture = std::pin::Pin<Box<dyn Future<Output = Result<Bytes, ServiceError>> + Send>>;
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde::Deserialize;
+
+    use super::*;
+
+    fn encode(value: &impl Serialize) -> Vec<u8> {
+        super::encode(value).unwrap()
+    }
+
+    #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+    enum Shape {
+        Nothing,
+        Wrapped(Box<Self>),
+        Pair(u8, Vec<u64>),
+        Named { name: Option<String>, of: BTreeMap<u16, (char, [i8; 3])> },
+    }
+
+    #[test]
+    fn every_kind_of_value_survives_a_round_trip() {
+        let of = BTreeMap::from([(1, ('a', [1, -2, 3])), (2, ('b', [0; 3]))]);
+        let named = Shape::Named { name: Some("x".into()), of };
+        let value = vec![Shape::Nothing, Shape::Wrapped(Box::new(named)), Shape::Pair(7, vec![1, 1 << 60])];
+        assert_eq!(decode::<Vec<Shape>>(&encode(&value)), Some(value));
+    }
+
+    #[test]
+    fn a_value_that_needs_far_more_memory_than_its_encoded_size_is_refused() {
+        let empty = |count: usize| [encode(&count), vec![0; count]].concat();
+        assert_eq!(decode::<Vec<Vec<u8>>>(&empty(100_000)).map(|all| all.len()), Some(100_000));
+        assert!(decode::<Vec<Vec<u8>>>(&empty(16_000_000)).is_none(), "the vectors would take 384 MB");
+        assert!(
+            decode::<Vec<()>>(&encode(&(1_u64 << 40))).is_none(),
+            "2^40 empty elements would take forever to decode"
+        );
+    }
+}

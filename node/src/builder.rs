@@ -1,0 +1,404 @@
+//! The settings of a node, and the order in which its layers start.
+
+use std::fmt::{self, Debug, Formatter};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use swimring_forwarder::Limits;
+use swimring_forwarder::wire::SERVICE_BYTES_MAX;
+use swimring_membership::{Name, Preset, Settings};
+#[cfg(feature = "runtime")]
+use swimring_redis::node::RedisSetup;
+use swimring_ring::{Hashing, Placement};
+use swimring_runtime::calls::long_streams::StreamService;
+use swimring_runtime::host::HostSettings;
+use swimring_runtime::service::Entry;
+use swimring_runtime::transport::tls::IdleTimeouts;
+use swimring_values::node::ValuesSetup;
+use tower::Service;
+
+use crate::system::System;
+use crate::{Journal, LongStream, Method, Request, ServiceError, StartError, Store, Swimring, Turn};
+
+/// The shortest idle timeout. QUIC takes zero for "never", and needs time for a few keep-alive packets.
+const IDLE_MIN: Duration = Duration::from_secs(1);
+
+/// Configures a node. [`start`](Self::start) starts it.
+///
+/// Only the identity directory is required. A new node without [seeds](Self::seed) begins a cluster of its own.
+///
+/// ```no_run
+/// use swimring::{Builder, Preset};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Builder::new("/etc/swimring/a")
+///     .listen("10.0.0.7:7946".parse()?)
+///     .seed("10.0.0.1:7946")
+///     .preset(Preset::Lan)
+///     .start()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "a builder does nothing until it is started"]
+pub struct Builder {
+    host: HostSettings,
+    values: ValuesSetup,
+    /// The last name of a service that was refused.
+    invalid_service: Option<String>,
+}
+
+impl Builder {
+    /// A node with the identity in this directory, which `swimring certs issue` or
+    /// [`certs::issue`](crate::certs::issue) creates.
+    pub fn new(identity: impl Into<PathBuf>) -> Self {
+        Self { host: HostSettings::new(identity.into()), values: ValuesSetup::default(), invalid_service: None }
+    }
+
+    /// The name that the certificate must be for. Default: any; the node takes its name from the certificate.
+    pub fn name(mut self, name: Name) -> Self {
+        self.host.name = Some(name);
+        self
+    }
+
+    /// The directory for what the node must remember across restarts: its boot counter, its fence, and the members
+    /// that it knew. Default: `state` in the identity directory.
+    pub fn state(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.host.state = Some(directory.into());
+        self
+    }
+
+    /// The UDP address to listen on for gossip. Default: 127.0.0.1:7946, which only nodes on the same machine can
+    /// reach. With port 0, the system chooses the ports for gossip and for calls.
+    pub fn listen(mut self, address: SocketAddr) -> Self {
+        self.host.listen = address;
+        self
+    }
+
+    /// The UDP address to listen on for calls. Default: the gossip address with the next port.
+    pub fn listen_calls(mut self, address: SocketAddr) -> Self {
+        self.host.listen_calls = Some(address);
+        self
+    }
+
+    /// The IP address at which other nodes reach this node. Default: the one that it listens on. Required if that is
+    /// `0.0.0.0` or `::`.
+    pub fn advertise(mut self, address: std::net::IpAddr) -> Self {
+        self.host.advertise = Some(address);
+        self
+    }
+
+    /// The ports at which other nodes reach this node for gossip and for calls, if a container or a router maps them.
+    /// Default: the ports that the node listens on.
+    pub fn advertise_ports(mut self, gossip: u16, calls: u16) -> Self {
+        self.host.advertise_ports = Some([gossip, calls]);
+        self
+    }
+
+    /// The gossip address of a cluster member to join through, as `HOST:PORT`. Can be called several times. Host
+    /// names are resolved again every 10 s.
+    ///
+    /// Give all nodes the same few seeds, themselves included. A node without seeds looks for the members that its state directory
+    /// remembers. It begins a cluster of its own if there are none, or if none of them answers within about 20 s.
+    pub fn seed(mut self, seed: impl Into<String>) -> Self {
+        self.host.seeds.push(seed.into());
+        self
+    }
+
+    /// The node's failure domain, such as a data centre or a rack: 1 to 32 printable bytes. The first owners of a key
+    /// are in different zones as far as possible. Default: none.
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.host.zone = Some(zone.into());
+        self
+    }
+
+    /// The node's share of the keys relative to other nodes, from 0 to 1,024. Default: 1. A node with weight 0 owns no
+    /// keys.
+    pub fn weight(mut self, weight: u16) -> Self {
+        self.host.weight = weight;
+        self
+    }
+
+    /// A key and a value that other members see in this node's profile. Swimring does not use them. At most 16 tags,
+    /// each with a different key of 1 to 32 printable bytes and a value of at most 128.
+    pub fn tag(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.host.tags.push((key.into(), value.into()));
+        self
+    }
+
+    /// Sets all membership timing for a kind of network. Default: [`Preset::Lan`]. Replaces earlier
+    /// [`settings`](Self::settings).
+    pub fn preset(self, preset: Preset) -> Self {
+        self.settings(Settings::preset(preset))
+    }
+
+    /// Sets each membership setting, if no preset fits. Default: those of [`Preset::Lan`].
+    pub fn settings(mut self, settings: Settings) -> Self {
+        self.host.membership = settings;
+        self
+    }
+
+    /// How long a connection may be silent before it counts as lost, for gossip and calls alike. At least 1 s;
+    /// shorter values are raised. Default: 10 min for gossip and 2 min for calls.
+    ///
+    /// Gossip connections need more than the time between two probes of the same member, because nothing else keeps
+    /// them alive.
+    pub fn idle_timeout(mut self, timeout: Duration) -> Self {
+        let timeout = timeout.max(IDLE_MIN);
+        self.host.idle = IdleTimeouts { gossip: timeout, calls: timeout };
+        self
+    }
+
+    /// The number of arcs on the ring, as a power of two: 8 to 24. Default: 20 (1,048,576 arcs). Must be the same on
+    /// all nodes of a cluster: others are refused.
+    pub fn arcs_log2(mut self, arcs_log2: u32) -> Self {
+        self.host.placement = Placement { arcs_log2 };
+        self
+    }
+
+    /// How keys are hashed. Default: [`Hashing::Keyed`]. Must be the same on all nodes of a cluster: others are
+    /// refused.
+    pub fn hashing(mut self, hashing: Hashing) -> Self {
+        self.host.hashing = hashing;
+        self
+    }
+
+    /// Registers a service, which runs the calls for keys that this node owns. `name` has 1 to 64 bytes and is unique
+    /// on the node. Names that begin with `swimring.` are those of the node itself.
+    ///
+    /// A call from another node runs in a task of its own. A call from this node runs within the caller's future.
+    pub fn service<S>(self, name: &str, service: S) -> Self
+    where
+        S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send + Sync + 'static,
+        S::Future: Send + 'static,
+    {
+        self.add(name, Entry::new(service))
+    }
+
+    /// Registers a service whose handlers take microseconds, or only wait. A call from another node starts in the
+    /// task that reads it from the network, and gets a task of its own only if it waits for long. This saves much of
+    /// the cost of a short call.
+    ///
+    /// The handler must never block its thread, not even with `block_in_place`: other calls on the same connection
+    /// wait behind it. If handlers that take more than 100 us to start use more than 1 % of the time, their calls get
+    /// tasks of their own for a while.
+    pub fn quick_service<S>(self, name: &str, service: S) -> Self
+    where
+        S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send + Sync + 'static,
+        S::Future: Send + 'static,
+    {
+        self.add(name, Entry::new(service).quick())
+    }
+
+    /// Registers a service that other members than a key's owner may run as well: [`Swimring::call_owners`],
+    /// [`Swimring::call_member`] and [`Swimring::call_members`] reach it. [`Request::scope`] says at which members a
+    /// call may run.
+    pub fn service_everywhere<S>(self, name: &str, service: S) -> Self
+    where
+        S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send + Sync + 'static,
+        S::Future: Send + 'static,
+    {
+        self.add(name, Entry::new(service).everywhere())
+    }
+
+    fn add(mut self, name: &str, entry: Entry) -> Self {
+        let replaced = self.host.services.insert(name.into(), entry);
+        self.check_service_name(name, replaced.is_some())
+    }
+
+    fn check_service_name(mut self, name: &str, is_taken: bool) -> Self {
+        if is_taken || name.starts_with(OWN_SERVICES) || name.is_empty() || name.len() > SERVICE_BYTES_MAX {
+            self.invalid_service = Some(name.into());
+        }
+        self
+    }
+
+    /// How many calls and bytes this node accepts from other nodes, and how long the bodies of its own calls may be.
+    /// A call above a limit is refused at once, and has not run. Default: [`Limits::default`], with bodies of up to
+    /// 16 MiB. Bodies can have at most 128 MiB.
+    pub fn limits(mut self, limits: Limits) -> Self {
+        self.host.limits = limits;
+        self
+    }
+
+    /// Lets at most one side of a partition go on: that with more than half of the members, or with half of them and the oldest one.
+    /// Set it at all nodes. Default: both sides go on.
+    ///
+    /// A node that has reached no majority for 4 s gives up its keys, is not [ready](Swimring::is_ready), runs no timers, and refuses
+    /// calls as not executed. The other side takes over after that, so a crash takes about 2 s longer to get over. That side refuses
+    /// the keys whose values [may be missing](crate::MapError::MayBeMissing), except to replace them.
+    ///
+    /// `expected_members` matters only for a new cluster, which begins once more than half of them are there. From then on, the
+    /// members count each other as they join and leave, and remember that in their [state directories](Self::state).
+    ///
+    /// A cluster also stops if most of its members crash at once, until they return or an operator
+    /// [resets](Swimring::reset_majority) it. So the rule needs at least three nodes to be of use.
+    pub fn majority(mut self, expected_members: usize) -> Self {
+        self.host.majority = Some(expected_members);
+        self
+    }
+
+    /// The source of sockets, time, randomness, files and threads. Default: the operating system. Tests can replace it.
+    pub fn system(mut self, system: Arc<dyn System>) -> Self {
+        self.host.system = system;
+        self
+    }
+
+    /// Where the application writes what the node has logged. Other members show it to operators. Default: nowhere.
+    pub fn journal(mut self, journal: Journal) -> Self {
+        self.host.journal = journal;
+        self
+    }
+
+    /// Starts the node: it listens, joins its cluster in the background, and then owns keys. [`Swimring::ready`]
+    /// waits for that. Must be called within a tokio runtime, which the node uses for its calls.
+    ///
+    /// Metrics go to the recorder of the [`metrics`](::metrics) facade, if one was installed before.
+    ///
+    /// # Errors
+    /// If the identity, an address, the state directory, a service or a setting is invalid or cannot be used.
+    pub async fn start(mut self) -> Result<Swimring, StartError> {
+        if let Some(name) = self.invalid_service {
+            return Err(StartError::Service(name));
+        }
+        self.host.check()?;
+        self.values.check(&self.host.limits)?;
+        let mut prepared = self.host.prepare().await?;
+        self.values.prepare(&mut prepared).await?;
+        #[cfg(feature = "runtime")]
+        let redis = RedisSetup::prepare(&mut prepared, self.values.store.as_ref());
+        prepared.start(|host| {
+            let values = self.values.start(host.clone());
+            Swimring {
+                #[cfg(feature = "runtime")]
+                redis: redis.start(values.clone()),
+                host,
+                values,
+            }
+        })
+    }
+}
+
+/// # Values
+impl Builder {
+    /// Lets this node keep values of [maps](crate::Map) in its memory. [`limits`](Self::limits) must allow bodies of at least
+    /// 1 MiB. Default: it keeps none, so it should own no keys that have some.
+    pub fn store(mut self, store: Store) -> Self {
+        self.values.store = Some(store);
+        self
+    }
+
+    /// Registers a method, which [`Map::call`](crate::Map::call) runs at the owner of a key, one at a time for that key. What it has
+    /// changed is stored; if it only reads, nothing is written. Gives the node a default [store](Self::store) if it has none.
+    ///
+    /// The function must not block or have effects outside the value: it runs again if the key moves or changes meanwhile, and only
+    /// the last run counts. Its changes are kept whatever it returns, so check first and change afterwards.
+    pub fn method<V, A, R>(
+        mut self,
+        method: Method<V, A, R>,
+        function: impl Fn(&mut V, A, &mut Turn<V>) -> R + Send + Sync + 'static,
+    ) -> Self
+    where
+        V: Default + Serialize + DeserializeOwned,
+        A: DeserializeOwned,
+        R: Serialize,
+    {
+        self.values.functions.add_method(method, function);
+        self.values.store.get_or_insert_default();
+        self
+    }
+
+    /// Registers a method that only reads. It is faster than the same [`method`](Self::method), because the value need not be
+    /// compared.
+    pub fn reading_method<V, A, R>(
+        mut self,
+        method: Method<V, A, R>,
+        function: impl Fn(&V, A) -> R + Send + Sync + 'static,
+    ) -> Self
+    where
+        V: Default + DeserializeOwned,
+        A: DeserializeOwned,
+        R: Serialize,
+    {
+        self.values.functions.add_reading_method(method, function);
+        self.values.store.get_or_insert_default();
+        self
+    }
+
+    /// Registers how two values of the map with this name are joined if they were written apart, on both sides of a partition. The
+    /// function gets the earlier value and the later one. Default: the later one wins.
+    ///
+    /// Both contain what was written before they parted, so take unions and maxima rather than sums. The function must be quick and
+    /// must not use the node: the store is locked meanwhile. If it panics, the later value wins.
+    pub fn merge<V>(mut self, map: &str, function: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self
+    where
+        V: Serialize + DeserializeOwned,
+    {
+        self.values.functions.add_merge(map, function);
+        self
+    }
+
+    /// Registers a function that [`Map::update`](crate::Map::update) runs at the owner of a key. It gets the value, if there is one, and the caller's
+    /// argument. It may change or remove the value, and its result goes to the caller.
+    ///
+    /// The function must not block. It may run again on a newer value if another operation comes first, and only the last run
+    /// counts. A name that is used twice means the last function. Unlike a [`method`](Self::method), it is not repeated when its owner dies.
+    pub fn update_function<V, A, R>(
+        mut self,
+        name: &str,
+        function: impl Fn(&mut Option<V>, A) -> R + Send + Sync + 'static,
+    ) -> Self
+    where
+        V: Serialize + DeserializeOwned,
+        A: DeserializeOwned,
+        R: Serialize,
+    {
+        self.values.functions.add_update_function(name, function);
+        self
+    }
+}
+
+/// # Long streams
+impl Builder {
+    /// Registers a handler for the long streams to keys that this node owns. Each runs in a task of its own. `name` follows the rules
+    /// of [`service`](Self::service).
+    pub fn stream_service<F>(self, name: &str, handler: impl Fn(LongStream) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.add_stream_service(name, StreamService::new(false, handler))
+    }
+
+    /// Like [`stream_service`](Self::stream_service), also for streams to this member ([`StreamRequest::at`](crate::StreamRequest::at)).
+    pub fn stream_service_everywhere<F>(
+        self,
+        name: &str,
+        handler: impl Fn(LongStream) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.add_stream_service(name, StreamService::new(true, handler))
+    }
+
+    fn add_stream_service(mut self, name: &str, service: StreamService) -> Self {
+        let replaced = self.host.stream_services.insert(name.into(), service);
+        self.check_service_name(name, replaced.is_some())
+    }
+}
+
+impl Debug for Builder {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let (identity, listen, seeds) = (&self.host.identity, &self.host.listen, &self.host.seeds);
+        let mut output = f.debug_struct("Builder");
+        output.field("identity", identity).field("listen", listen).field("seeds", seeds).finish_non_exhaustive()
+    }
+}
+
+/// How the names of the node's own services begin, also those of later releases.
+const OWN_SERVICES: &str = "swimring.";

@@ -1,0 +1,428 @@
+//! The node as an application uses it. The packages below do the work; this is where their methods are documented.
+
+use std::borrow::Cow;
+use std::convert::Infallible;
+use std::fmt::{self, Debug, Formatter};
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use swimring_membership::{InvalidProfile, Profile};
+use swimring_proto::report::{Question, Report};
+#[cfg(feature = "runtime")]
+use swimring_redis::node::Redis;
+use swimring_ring::KeyHash;
+use swimring_runtime::host::Host;
+use swimring_runtime::transport::identity::IdentityError;
+use swimring_values::node::Values;
+use tokio::sync::{broadcast, watch};
+
+use crate::arcs::ArcEvents;
+use crate::{
+    Builder, CallRequest, CallResponse, Event, Gathered, LongStream, LostMember, Map, Member, Name, NameLost,
+    NeverReady, NodeId, RingChange, StartError, StreamRequest, Unfinished, View, Why,
+};
+
+/// A running node of the cluster. Clones are handles to the same node.
+///
+/// The node runs until it [leaves](Self::leave), is [closed](Self::close), or its runtime ends. Dropping all handles
+/// does not stop it.
+#[derive(Clone)]
+pub struct Swimring {
+    pub(crate) host: Host,
+    pub(crate) values: Values,
+    #[cfg(feature = "runtime")]
+    pub(crate) redis: Redis,
+}
+
+/// # Starting and stopping
+impl Swimring {
+    /// Configures a node with the identity in this directory. Same as [`Builder::new`].
+    pub fn builder(identity: impl Into<PathBuf>) -> Builder {
+        Builder::new(identity)
+    }
+
+    /// Waits until this node has joined its cluster and owns keys. If no seed answers, this waits forever: wrap it in a
+    /// timeout. Calls that are made earlier wait as well, until their deadline. Then they end as
+    /// [`NoOwner`](swimring_forwarder::Why::NoOwner).
+    ///
+    /// # Errors
+    /// If the node will never be ready, because it has ended or lost its name.
+    pub async fn ready(&self) -> Result<(), NeverReady> {
+        self.host.ready().await
+    }
+
+    /// Whether this node has joined its cluster and owns keys.
+    pub fn is_ready(&self) -> bool {
+        self.host.is_ready()
+    }
+
+    /// Gives up this node's keys (`true`) or takes keys again (`false`). Use it when the application is unhealthy but
+    /// still running.
+    ///
+    /// A cordoned node stays a member, finishes the calls it has, and can call other nodes.
+    /// [`call_members`](Self::call_members) leaves it out. Returns once this node's own view has the change; the
+    /// other members learn it within moments.
+    pub async fn cordon(&self, cordoned: bool) {
+        self.host.cordon(cordoned).await;
+    }
+
+    /// Takes keys again after [`cordon`](Self::cordon). The same as `cordon(false)`.
+    pub async fn uncordon(&self) {
+        self.host.uncordon().await;
+    }
+
+    /// Leaves the cluster without failing calls: gives up the keys, finishes the calls in flight, tells the other
+    /// members, and closes.
+    ///
+    /// Calls in flight may run until the last 1.5 s of `grace` (or its last quarter, if that is shorter); the rest is
+    /// for the goodbye. `grace` is at most one day. Closing may take up to 4 s longer if tasks or threads hang.
+    /// Returns what was cut off.
+    pub async fn leave(&self, grace: Duration) -> Unfinished {
+        self.host.leave(grace).await
+    }
+
+    /// Stops the node at once, without leaving the cluster. The other members lose their connections and remove this
+    /// node as after a crash. A store that [saves](crate::Store::saved_in) writes its last changes.
+    pub async fn close(&self) {
+        self.host.close().await;
+    }
+
+    /// Waits until the node has ended, because it was closed, or because its gossip thread or its store has panicked.
+    pub async fn ended(&self) {
+        self.host.ended().await;
+    }
+
+    /// Waits until another process has taken this node's name, and returns the reason. This node owns no keys from
+    /// then on: close it. Returns at once if that has already happened.
+    pub async fn name_lost(&self) -> NameLost {
+        self.host.name_lost().await
+    }
+}
+
+/// # Calls
+impl Swimring {
+    /// Runs the call at the owner of its key, which may be this node. Returns exactly one outcome, by the deadline.
+    ///
+    /// The future can be polled on any tokio runtime, or on none. However, a handler that runs on this node starts
+    /// within this future: if it needs tokio's timers or tasks at once, it fails without a runtime.
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    /// use swimring::{CallRequest, Swimring};
+    ///
+    /// # async fn example(node: Swimring) {
+    /// let request = CallRequest::new("greet", "user:42", "hello").timeout(Duration::from_secs(1)).idempotent();
+    /// let answer = node.call(request).await.into_result();
+    /// # }
+    /// ```
+    #[inline]
+    pub fn call(&self, request: CallRequest) -> impl Future<Output = CallResponse> + Send + '_ {
+        self.host.call(request)
+    }
+
+    /// Runs each call at the owner of its key, at most [`CALLS_AT_ONCE_MAX`](crate::CALLS_AT_ONCE_MAX) at a time. Returns one response for each
+    /// request, in the same order. The calls are independent: one that fails does not affect the others.
+    ///
+    /// Each timeout counts from now, so a call that waits for a free slot has less time left to run.
+    pub async fn call_each(&self, requests: impl IntoIterator<Item = CallRequest>) -> Vec<CallResponse> {
+        self.host.call_each(requests).await
+    }
+
+    /// Runs the call at the first `count` owners of its key (the owner and its successors, at most [`OWNERS_MAX`](crate::OWNERS_MAX)) at
+    /// once. Returns when `quorum` of them have answered, when that has become impossible, or at the deadline.
+    ///
+    /// This node's view decides now which nodes are called. Each of them runs the call only if its own ring also
+    /// lists it among the first `count` owners. When this returns early, calls that are still in flight continue;
+    /// when this future is dropped, they are cancelled. If fewer than `quorum` members own keys, nothing runs at all.
+    ///
+    /// The service must be registered with [`Builder::service_everywhere`].
+    pub async fn call_owners(&self, request: CallRequest, count: u8, quorum: usize) -> Gathered {
+        self.host.call_owners(request, count, quorum).await
+    }
+
+    /// Runs the call at one member, whatever the key: for example, to fetch the values of an arc from its previous
+    /// owner.
+    ///
+    /// The service must be registered with [`Builder::service_everywhere`].
+    pub fn call_member(&self, node: NodeId, request: CallRequest) -> impl Future<Output = CallResponse> + Send + '_ {
+        self.host.call_member(node, request)
+    }
+
+    /// Runs the call at every member that is present in this node's view and not draining, this node included,
+    /// whatever the key. At most [`CALLS_AT_ONCE_MAX`](crate::CALLS_AT_ONCE_MAX) calls are in flight at a time. Waits for all of them, and
+    /// returns one response for each member. The timeout counts from now.
+    ///
+    /// The service must be registered with [`Builder::service_everywhere`].
+    pub async fn call_members(&self, request: CallRequest) -> Vec<(NodeId, CallResponse)> {
+        self.host.call_members(request).await
+    }
+
+    /// Opens a stream of bytes in both directions, without a deadline. The other node accepts it only if it owns the key.
+    ///
+    /// # Errors
+    /// Why no stream was opened in time. [`Why::Overloaded`] if this node has [`LONG_STREAMS_MAX`](crate::LONG_STREAMS_MAX) (32,768) open
+    /// to that node, or 65,536 in all.
+    pub async fn open_stream(&self, request: StreamRequest) -> Result<LongStream, Why> {
+        self.host.open_stream(request).await
+    }
+}
+
+/// # Values
+impl Swimring {
+    /// The map with this name, which all nodes share. It need not be created. Maps are independent of each other and of the
+    /// key-value store.
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    /// use serde::{Deserialize, Serialize};
+    /// use swimring::{Copies, Map, Method, Store, Swimring};
+    ///
+    /// #[derive(Default, Serialize, Deserialize)]
+    /// struct Cart {
+    ///     items: Vec<String>,
+    /// }
+    ///
+    /// const ADD: Method<Cart, String, usize> = Method::new("cart.add");
+    ///
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Swimring::builder("a")
+    ///     .store(Store::default())
+    ///     .method(ADD, |cart, item, _| {
+    ///         cart.items.push(item);
+    ///         cart.items.len()
+    ///     })
+    ///     .start()
+    ///     .await?;
+    /// node.ready().await?;
+    /// let carts: Map<str, Cart> = node.map("carts").copies(Copies::Before(1)).expires_after(Duration::from_secs(3_600));
+    /// let count = carts.call(ADD, "user:42", "a book").await?;
+    /// let cart = carts.get("user:42").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Panics
+    /// If the name is empty, longer than [`MAP_NAME_BYTES_MAX`](crate::MAP_NAME_BYTES_MAX) (64) bytes, or `kv`.
+    pub fn map<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned>(
+        &self,
+        name: impl Into<Cow<'static, str>>,
+    ) -> Map<K, V> {
+        self.values.map(name.into())
+    }
+}
+
+/// # Members and ownership
+impl Swimring {
+    /// The current view: a consistent snapshot of members and ring.
+    pub fn view(&self) -> Arc<View> {
+        self.host.view()
+    }
+
+    /// Every member in the current view, this node included.
+    pub fn members(&self) -> Vec<Member> {
+        self.host.members()
+    }
+
+    /// The key's position on the ring.
+    pub fn hash(&self, key: &[u8]) -> KeyHash {
+        self.host.hash(key)
+    }
+
+    /// The owner of `key` in this node's view.
+    ///
+    /// # Errors
+    /// If no member owns keys.
+    pub fn owner(&self, key: &[u8]) -> Result<NodeId, swimring_ring::EmptyRing> {
+        self.host.owner(key)
+    }
+
+    /// Subscribes to membership events. When an event arrives, [`view`](Self::view) already contains the change. A
+    /// receiver that falls behind gets an error with the number of missed events.
+    pub fn events(&self) -> broadcast::Receiver<Event> {
+        self.host.events()
+    }
+
+    /// Watches the version of the view. Read the view itself with [`view`](Self::view).
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.host.changes()
+    }
+
+    /// Waits until `is_true` holds for the view, and returns that view: for example, until all nodes of a test have
+    /// met. Returns `None` if the node ends first.
+    pub async fn wait_for(&self, is_true: impl FnMut(&View) -> bool) -> Option<Arc<View>> {
+        self.host.wait_for(is_true).await
+    }
+
+    /// Subscribes to ring changes. Each is sent before the view that uses the new ring. A receiver that falls behind
+    /// gets an error with the number of missed changes.
+    pub fn ring_changes(&self) -> broadcast::Receiver<RingChange> {
+        self.host.ring_changes()
+    }
+
+    /// The arcs that this node loses, wins, and expects to lose or win: for applications that keep state by key.
+    pub fn arc_events(&self) -> ArcEvents {
+        self.host.arc_events()
+    }
+
+    /// The last 100 members that this node removed since it started, the latest last. Members that came back are
+    /// included.
+    pub fn lost_members(&self) -> Vec<LostMember> {
+        self.host.lost_members()
+    }
+
+    /// Whether this node has reached a majority of its cluster within the last 4 s. Always true without [`Builder::majority`].
+    pub fn has_majority(&self) -> bool {
+        self.host.has_majority()
+    }
+
+    /// Lets this node and the members that it reaches go on although they are no majority. Returns false, and changes nothing, if
+    /// the node has a majority.
+    ///
+    /// Use it only if the other members are gone for good. If they still run, both sides serve until they meet again.
+    pub async fn reset_majority(&self) -> bool {
+        self.host.reset_majority().await
+    }
+}
+
+/// # This node
+impl Swimring {
+    /// The cluster's name, from the node's certificate.
+    pub fn cluster(&self) -> &Name {
+        self.host.cluster()
+    }
+
+    /// This node's name, from its certificate.
+    pub fn name(&self) -> &Name {
+        self.host.name()
+    }
+
+    /// This node's id, as [`owner`](Self::owner) returns it.
+    pub fn id(&self) -> NodeId {
+        self.host.id()
+    }
+
+    /// The address at which other nodes reach this node for gossip. Other nodes can use it as a seed.
+    pub fn gossip_address(&self) -> SocketAddr {
+        self.host.gossip_address()
+    }
+
+    /// The address at which other nodes reach this node for calls.
+    pub fn calls_address(&self) -> SocketAddr {
+        self.host.calls_address()
+    }
+
+    /// A secret key for one purpose. All nodes of the cluster get the same one, and it reveals neither the cluster's secret nor any other key.
+    pub fn derive_key(&self, purpose: &str) -> [u8; 32] {
+        self.host.derive_key(purpose)
+    }
+
+    /// Counts of what this node decided about calls from other nodes.
+    pub fn admission_stats(&self) -> swimring_forwarder::AdmissionStats {
+        self.host.admission_stats()
+    }
+
+    /// Changes this node's tags, zone or weight while it runs. Returns once the change is in effect here.
+    ///
+    /// `change` runs on the gossip thread and must not block.
+    ///
+    /// # Errors
+    /// If the new profile breaks a limit (see [`Profile`]). Nothing has changed then.
+    ///
+    /// # Panics
+    /// If `change` panics. Nothing has changed then.
+    pub async fn update_profile(
+        &self,
+        change: impl FnOnce(&mut Profile) + Send + 'static,
+    ) -> Result<(), InvalidProfile> {
+        self.host.update_profile(change).await
+    }
+
+    /// Advertises this node at another IP address, with the same ports. Replaces all of the node's connections; calls
+    /// in flight on them end as on a lost connection. Returns once this node's own view has the address; the other
+    /// members learn it within moments.
+    ///
+    /// # Errors
+    /// [`StartError::Unspecified`] if the address is `0.0.0.0` or `::`, which no other member can reach. Nothing has
+    /// changed then.
+    pub async fn advertise(&self, address: IpAddr) -> Result<(), StartError> {
+        self.host.advertise(address).await
+    }
+
+    /// Reads the identity directory now. The node also does this every minute. New connections use a renewed
+    /// certificate and the authorities that are now in `ca.pem`. Connections to members whose certificate is no
+    /// longer accepted are closed. Returns whether anything has changed.
+    ///
+    /// # Errors
+    /// If a file is missing or invalid, or the identity is for another node or cluster. The node keeps the identity
+    /// that it has.
+    pub async fn renew_identity(&self) -> Result<bool, IdentityError> {
+        self.host.renew_identity().await
+    }
+
+    /// Lets a function add to what this node says of itself when `swimring status` or the dashboard ask. It can add a
+    /// [`Finding`](crate::proto::report::Finding), for example. It must not block.
+    pub fn on_report(&self, reporter: impl Fn(&Question, &mut Report) + Send + Sync + 'static) {
+        self.host.on_report(reporter);
+    }
+}
+
+impl Debug for Swimring {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "Swimring({}/{})", self.cluster(), self.name())
+    }
+}
+
+/// Lets [`Store::follow`](crate::Store::follow) take a node.
+#[doc(hidden)]
+impl From<Swimring> for Values {
+    fn from(node: Swimring) -> Self {
+        node.values
+    }
+}
+
+/// Makes calls through [`tower`], so that its layers also apply to outgoing calls.
+impl tower::Service<CallRequest> for Swimring {
+    type Response = CallResponse;
+    type Error = Infallible;
+    type Future = Pin<Box<dyn Future<Output = Result<CallResponse, Infallible>> + Send>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: CallRequest) -> Self::Future {
+        let node = self.clone();
+        Box::pin(async move { Ok(Self::call(&node, request).await) })
+    }
+}
+
+#[cfg(feature = "library-test-kit")]
+#[cfg(test)]
+mod tests {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    use crate::{Map, Store, test_kit};
+
+    #[test]
+    fn a_panic_under_the_lock_ends_the_node_and_its_copies_take_over() {
+        test_kit::seeds([0]).run(async |sim| {
+            let nodes = sim.start(3, |builder| builder.store(Store::default())).await;
+            let map: Map<str, u64> = nodes[0].map("numbers");
+            let key = (0..).map(|number| format!("k{number}")).find(|key| sim.owner(key) == 2).unwrap();
+            map.put(&key, &7).await.unwrap();
+
+            let store = nodes[2].values.store().unwrap();
+            assert!(catch_unwind(AssertUnwindSafe(|| store.change::<()>(|_| panic!("a bug")))).is_err());
+            nodes[2].ended().await;
+            sim.eventually("the others take over", async || nodes[0].view().ring().members().len() == 2).await;
+            assert!(!nodes[2].is_ready());
+            assert_eq!(map.get(&key).await.unwrap(), Some(7));
+        });
+    }
+}

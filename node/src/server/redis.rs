@@ -1,0 +1,23 @@
+//! Serves clients that speak the Redis protocol. They can ask any node; the owner of each key runs the command.
+
+pub use swimring_redis::clients::{RedisListener, RedisSettings, needs_password};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use crate::Swimring;
+
+/// Serves clients until `ending` is cancelled. Then each connection is closed right after an answer, and those that stay idle last. The
+/// node needs a [store](crate::Builder::store).
+pub async fn serve(listener: TcpListener, node: Swimring, settings: RedisSettings, ending: CancellationToken) {
+    serve_all(vec![RedisListener::plain(listener)], node, settings, ending).await;
+}
+
+/// Like [`serve`], for several listeners. They share one list of clients and one limit.
+pub async fn serve_all(
+    listeners: Vec<RedisListener>,
+    node: Swimring,
+    settings: RedisSettings,
+    ending: CancellationToken,
+) {
+    swimring_redis::clients::serve_all(listeners, node.redis, settings, ending).await;
+}

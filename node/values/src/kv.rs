@@ -1,0 +1,141 @@
+//! The built-in key-value service. The values of a key follow it from one owner to the next, and survive crashes in copies.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use serde::{Deserialize, Serialize};
+use swimring_runtime::sabotage;
+use swimring_runtime::service::{Request, ServiceError};
+use sync_wrapper::SyncFuture;
+
+use crate::replica::Terms;
+use crate::replica::entries::Entry;
+pub use crate::store::{BYTES_MAX, ENTRIES_MAX, Store, StoredData};
+use crate::store::{Mode, Step, content, stored_key};
+
+/// The name of the service.
+pub const SERVICE: &str = "kv";
+/// Longest time to live in seconds: a century.
+const TTL_S_MAX: u64 = 3_155_760_000;
+
+/// What is encoded in a listed key: everything that could end it in a URL, a line or a shell.
+const ENCODED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':').remove(b'/').remove(b'@');
+
+/// A command for the service. Encoded as JSON, followed by the value.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
+pub enum Command {
+    /// Stores the value, optionally with a time to live.
+    Put {
+        /// The time to live, in seconds.
+        ttl_s: Option<u64>,
+    },
+    /// Returns the value.
+    Get,
+    /// Removes the value.
+    Delete,
+}
+
+impl Command {
+    /// Encodes the command and its value as the body of a call.
+    pub fn encode(&self, value: &[u8]) -> Bytes {
+        let head = serde_json::to_vec(self).expect("a command has a fixed shape");
+        let mut body = (head.len() as u16).to_le_bytes().to_vec();
+        body.extend_from_slice(&head);
+        body.extend_from_slice(value);
+        body.into()
+    }
+
+    fn decode(body: &Bytes) -> Option<(Self, Bytes)> {
+        let length = usize::from(u16::from_le_bytes(*body.first_chunk()?));
+        let head = body.get(2..2 + length)?;
+        Some((serde_json::from_slice(head).ok()?, body.slice(2 + length..)))
+    }
+}
+
+/// First byte of a response: the key has no value.
+pub const ABSENT: u8 = 0;
+/// First byte of a response: the command succeeded. For a get, the number of writes (4 bytes) and the value follow.
+pub const FOUND: u8 = 1;
+/// Added to the first byte if the view under which the command ran named another owner, so the call was misrouted.
+pub const MISROUTED: u8 = 0x80;
+/// Added to the first byte if the key moved to another node after the call was admitted, and its value is not kept there: by
+/// 0.1.0, and by a store that is not the first one of its node.
+pub const MOVED: u8 = 0x40;
+
+/// Some keys whose values a node owns.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct Keys {
+    /// The keys, percent-encoded as in `/kv/KEY`, in no particular order.
+    pub keys: Vec<String>,
+    /// What to ask for next (`/keys?from=N`), if there are more.
+    #[serde(default)]
+    pub next: Option<usize>,
+}
+
+impl Store {
+    /// Runs a command for a key.
+    ///
+    /// # Errors
+    /// If the body is not a command, or the store is full.
+    pub async fn serve(self, request: Request) -> Result<Bytes, ServiceError> {
+        let Some((command, value)) = Command::decode(&request.body) else {
+            return Err(ServiceError(Bytes::from_static(b"the body is not a command")));
+        };
+        let (place, key) = (request.hash, stored_key(SERVICE, &request.key));
+        // Copied before the lock is taken: a value may be long.
+        let mut new = matches!(command, Command::Put { .. }).then(|| content(&key, &value));
+        let misrouted = request.view.ring().owner(place) != Ok(request.view.me().node);
+        let (mode, mark) = if misrouted { (Mode::Anywhere, MISROUTED) } else { (Mode::Normal, 0) };
+        let terms = Terms { expires: None, copies: self.copies(), awaits_copies: true };
+        let keys = [&*key];
+        let step = self.run(&request, &keys, mode, |replica, now| match (&command, new.take()) {
+            (Command::Put { .. }, Some(_))
+                if sabotage::reads_are_stale() && replica.get(now, place, &key).is_some() =>
+            {
+                Ok(answer(FOUND | mark, &[]))
+            }
+            (Command::Put { ttl_s }, Some(content)) => {
+                let expires = ttl_s.map(|seconds| now + Duration::from_secs(seconds.min(TTL_S_MAX)));
+                let stored = replica.put(now, place, content, Terms { expires, ..terms });
+                stored.map(|_| answer(FOUND | mark, &[])).map_err(|_| ServiceError(Bytes::from_static(FULL)))
+            }
+            _ if replica.refuses(place, &key, terms.copies) => Err(ServiceError(Bytes::from_static(MAY_BE_MISSING))),
+            (Command::Get, _) => Ok(match replica.get(now, place, &key) {
+                Some(entry) => answer(FOUND | mark, &[&Entry::writes(entry).to_le_bytes(), entry.content().value()]),
+                None => answer(ABSENT | mark, &[]),
+            }),
+            _ => Ok(answer(if replica.delete(now, place, &key, terms) { FOUND } else { ABSENT } | mark, &[])),
+        });
+        match step.await {
+            Step::Done(result) => result,
+            Step::Elsewhere => {
+                // The future of this function is `Sync`, as in 0.1.0.
+                let answered = SyncFuture::new(self.pass_on(SERVICE, &request, command == Command::Get)).await?;
+                let first = if matches!(command, Command::Put { .. }) { FOUND } else { ABSENT };
+                Ok(answered.unwrap_or_else(|| answer(first | MOVED, &[])))
+            }
+        }
+    }
+
+    /// Some of the keys whose values this node owns, beginning with [`Keys::next`] of the last answer, or 0.
+    pub fn list(&self, from: usize) -> Keys {
+        let (keys, next) = self.keys(SERVICE, from);
+        Keys { keys: keys.iter().map(|key| percent_encode(key, ENCODED).to_string()).collect(), next }
+    }
+}
+
+fn answer(first: u8, rest: &[&[u8]]) -> Bytes {
+    let mut answer = Vec::with_capacity(1 + rest.iter().map(|part| part.len()).sum::<usize>());
+    answer.push(first);
+    rest.iter().for_each(|part| answer.extend_from_slice(part));
+    answer.into()
+}
+
+/// The error for a key in a gap, under the majority rule.
+pub const MAY_BE_MISSING: &[u8] = b"the value may be at members that cannot be reached";
+/// The error for a value that does not fit.
+pub const FULL: &[u8] = b"the store is full";

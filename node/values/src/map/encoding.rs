@@ -1,0 +1,141 @@
+//! How the values of maps, and the arguments and answers of methods, become bytes.
+
+use std::marker::PhantomData;
+
+use rmp_serde::config::BytesMode;
+use serde::de::{DeserializeOwned, DeserializeSeed};
+use serde::{Deserialize, Serialize};
+use swimring_runtime::typed;
+use swimring_runtime::typed::bounded_decode::Bounded;
+
+use super::wire::Failure;
+
+/// How a map writes its values. It always reads both.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Encoding {
+    /// MessagePack with the names of fields and variants. Types can change as they can with JSON.
+    Named,
+    /// bincode, which 0.1.1 reads too. It is shorter, but a type must never change: an added field makes values
+    /// unreadable, and reordered fields silently exchange their contents.
+    Positional,
+}
+
+/// MessagePack's `nil`. It stands for `None`, `Some(())` and `Some(None)` alike, so at the top level bincode follows to say which.
+const NIL: u8 = 0xc0;
+/// `None`, with names.
+pub(super) const NONE: &[u8] = &[NIL, 0];
+/// From this length on, lists of bytes are packed if the type can read them so. Otherwise a `Vec<u8>` takes up to twice its length.
+const PACKED_FROM: usize = 1 << 20;
+
+impl Encoding {
+    pub(super) fn encode(self, value: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, Failure> {
+        match self {
+            Self::Named => encode_named(value, BytesMode::Normal),
+            Self::Positional => typed::encode(&value).map_err(|problem| Failure::Unencodable(problem.to_string())),
+        }
+    }
+
+    /// Like [`encode`](Self::encode), for a value that is stored.
+    pub(super) fn encode_value<V: Serialize + DeserializeOwned>(self, value: &V) -> Result<Vec<u8>, Failure> {
+        let bytes = self.encode(value)?;
+        if self == Self::Positional || bytes.len() < PACKED_FROM {
+            return Ok(bytes);
+        }
+        let packed = encode_named(value, BytesMode::ForceIterables)?;
+        Ok(if packed.len() < bytes.len() && self.decode::<V>(&packed).is_ok() { packed } else { bytes })
+    }
+
+    pub(super) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, Failure> {
+        if self == Self::Positional {
+            return typed::decode(bytes).ok_or_else(|| Failure::OtherType("it was written without field names".into()));
+        }
+        if let Some(value) =
+            bytes.strip_prefix(&[NIL]).filter(|which| which.first() == Some(&1)).and_then(typed::decode)
+        {
+            return Ok(value);
+        }
+        let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
+        let decoded = Bounded::new(PhantomData::<T>, &typed::memory_for(bytes)).deserialize(&mut deserializer);
+        decoded.map_err(|problem| Failure::OtherType(problem.to_string()))
+    }
+}
+
+fn encode_named(value: &(impl Serialize + ?Sized), mode: BytesMode) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::with_capacity(256);
+    // As for people, because serde reads flattened fields and tagged enums that way.
+    let mut serializer =
+        rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable().with_bytes(mode);
+    value
+        .serialize(&mut serializer)
+        .map_err(|problem| Failure::Unencodable(format!("the value cannot be encoded: {problem}")))?;
+    if bytes == [NIL] {
+        bytes.extend(Encoding::Positional.encode(value)?);
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::net::IpAddr;
+
+    use super::Encoding::Named;
+    use super::*;
+
+    fn survives<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value: T) {
+        assert_eq!(Named.decode(&Named.encode_value(&value).unwrap()), Ok(value));
+    }
+
+    #[test]
+    fn fields_may_be_added_removed_reordered_and_renamed() {
+        #[derive(Serialize)]
+        struct Before {
+            user: u8,
+            credit: u8,
+            gone: Vec<u8>,
+        }
+        #[derive(PartialEq, Debug, Deserialize)]
+        struct After {
+            #[serde(alias = "credit")]
+            cents: u64,
+            user: Option<u64>,
+            #[serde(default)]
+            items: Vec<String>,
+        }
+        let bytes = Named.encode(&Before { user: 1, credit: 2, gone: vec![3] }).unwrap();
+        assert_eq!(bytes, b"\x83\xa4user\x01\xa6credit\x02\xa4gone\x91\x03", "all later releases have to read these");
+        assert_eq!(Named.decode(&bytes), Ok(After { cents: 2, user: Some(1), items: Vec::new() }));
+        assert_eq!(Named.decode::<After>(b"\x80"), Err(Failure::OtherType("missing field `cents`".into())));
+    }
+
+    #[test]
+    fn what_json_or_bincode_can_keep_survives() {
+        #[derive(PartialEq, Debug, Serialize, Deserialize)]
+        #[serde(tag = "kind")]
+        enum Tagged {
+            Device {
+                address: IpAddr,
+                bytes: Vec<u8>,
+                #[serde(flatten)]
+                rest: BTreeMap<String, Plain>,
+            },
+        }
+        #[derive(PartialEq, Debug, Serialize, Deserialize)]
+        enum Plain {
+            Unit,
+            Pair(u8, char),
+            Named { time: std::time::Duration },
+        }
+        #[derive(PartialEq, Debug, Serialize, Deserialize)]
+        struct Unit;
+        let rest = [("a".into(), Plain::Unit), ("b".into(), Plain::Pair(1, 'é'))].into();
+        survives(Tagged::Device { address: [10, 0, 0, 1].into(), bytes: vec![200; PACKED_FROM], rest });
+        survives((Plain::Unit, Plain::Pair(1, 'x'), Plain::Named { time: Default::default() }, Unit, Ok::<(), u8>(())));
+        survives((u128::MAX, i128::MIN, f64::INFINITY, BTreeMap::from([((1, 2), 3)])));
+        [serde_json::json!({ "a": [1, null, 2.5] }), serde_json::Value::Null].into_iter().for_each(survives);
+        [None, Some(None), Some(Some(()))].into_iter().for_each(survives);
+        assert_eq!(Named.encode(&None::<()>).unwrap(), NONE);
+        assert_eq!(Named.encode_value(&vec![200_u8; PACKED_FROM]).unwrap().len(), PACKED_FROM + 5);
+    }
+}

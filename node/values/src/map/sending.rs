@@ -1,0 +1,219 @@
+//! Sends the operations of a map to the owners of their keys, and repeats calls of methods so that each takes effect once.
+
+use std::borrow::Cow;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use swimring_forwarder::wire::Refusal;
+use swimring_forwarder::{NotExecuted, Outcome, Why};
+use swimring_membership::Instant;
+use swimring_membership::codec::Slice;
+use swimring_proto::view::View;
+use swimring_runtime::calls::{CallOptions, CallResponse};
+use swimring_runtime::host::CALL_TIMEOUT;
+use swimring_runtime::typed::CallError;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::upgrade::EarlierMembers;
+use super::waits::lock;
+use super::wire::{Action, InGap, Operation, SERVICE};
+use super::{Copies, Encoding, MapError};
+use crate::encode;
+use crate::node::Values;
+use crate::replica::entity::CallId;
+
+/// How many sets of slots a node has. Keys that share one share its limit.
+const SLOT_SETS: usize = 4_096;
+/// The first and the longest pause before a call is sent again.
+const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(250));
+
+/// What the maps of one node share.
+#[derive(Default)]
+pub(crate) struct Sending {
+    /// The version of the last view in which all members understood entities, plus 1.
+    upgraded_view: AtomicU64,
+    earlier: Mutex<EarlierMembers>,
+    calls_so_far: AtomicU64,
+    slots: OnceLock<Box<[Slots]>>,
+}
+
+/// Notes the members of 0.1.1 or earlier in every view, because they may be gone from it at the next write.
+pub(crate) async fn follow_releases(values: Values) {
+    let observe = |view: &View| {
+        lock(&values.sending().earlier).observe(values.calls().clock.now(), view);
+        false
+    };
+    values.host().wait_for(observe).await;
+}
+
+/// The 64 slots for the calls to a key. See [`CallId`].
+struct Slots {
+    free: Semaphore,
+    /// A bit for each slot in use.
+    used: AtomicU64,
+}
+
+struct Slot<'a> {
+    of: &'a Slots,
+    number: u8,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl Slots {
+    fn new() -> Self {
+        Self { free: Semaphore::new(u64::BITS as usize), used: AtomicU64::new(0) }
+    }
+
+    /// Takes the lowest free slot, so that entities remember few calls.
+    fn take<'a>(&'a self, permit: SemaphorePermit<'a>) -> Slot<'a> {
+        let (Ok(used) | Err(used)) =
+            self.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, |used| Some(used | (used + 1)));
+        Slot { of: self, number: used.trailing_ones() as u8, _permit: permit }
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        self.of.used.fetch_and(!(1 << self.number), Ordering::AcqRel);
+    }
+}
+
+/// A [`Map`](super::Map) without its types.
+#[derive(Clone)]
+pub(super) struct RawMap {
+    pub(super) values: Values,
+    shared: Arc<Sending>,
+    pub(super) name: Cow<'static, str>,
+    pub(super) copies: Copies,
+    pub(super) ttl: Option<Duration>,
+    pub(super) timeout: Duration,
+    pub(super) encoding: Encoding,
+    pub(super) in_gap: InGap,
+}
+
+impl RawMap {
+    pub(super) fn new(values: Values, name: Cow<'static, str>) -> Self {
+        let (shared, copies) = (Arc::clone(values.sending()), Copies::Before(1));
+        Self {
+            values,
+            shared,
+            name,
+            copies,
+            ttl: None,
+            timeout: CALL_TIMEOUT,
+            encoding: Encoding::Named,
+            in_gap: InGap::Guess,
+        }
+    }
+
+    /// Checks that all members understand entities.
+    pub(super) async fn require_entities(&self) -> Result<(), MapError> {
+        if self.shared.upgraded_view.load(Ordering::Relaxed) == self.values.calls().view_version() + 1 {
+            return Ok(());
+        }
+        // A node that has not joined knows only itself.
+        let joined = self.until(self.deadline(), Why::NoOwner, self.values.host().wait_for(View::has_joined));
+        let view = Box::pin(joined).await?.ok_or_else(|| not_executed(Why::Leaving))?;
+        if let Some(earlier) = lock(&self.shared.earlier).observe(self.values.calls().clock.now(), &view) {
+            return Err(MapError::EarlierRelease(earlier.to_string()));
+        }
+        self.shared.upgraded_view.store(view.version() + 1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// How to write a value now.
+    pub(super) async fn encoding(&self) -> Result<Encoding, MapError> {
+        match self.require_entities().await {
+            Err(MapError::EarlierRelease(_)) => Ok(Encoding::Positional),
+            checked => checked.map(|()| self.encoding),
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        self.values.calls().clock.now() + self.timeout
+    }
+
+    /// Waits for `future` on any runtime. At the deadline, fails for the reason `why`.
+    async fn until<F: Future>(&self, deadline: Instant, why: Why, future: F) -> Result<F::Output, MapError> {
+        let calls = self.values.calls();
+        tokio::select! {
+            biased;
+            done = future => Ok(done),
+            () = calls.ending().cancelled_owned() => Err(not_executed(Why::Leaving)),
+            () = calls.within(calls.clock.wait_until(deadline)) => Err(not_executed(why)),
+        }
+    }
+
+    /// Waits before the next attempt, longer after each failed one. Returns false if no time is left for it.
+    pub(super) async fn pause(&self, failures: u32, deadline: Instant) -> bool {
+        let next = self.values.calls().clock.now() + (RETRY_AFTER.0 * (1 << failures.min(8))).min(RETRY_AFTER.1);
+        _ = Box::pin(self.until(next.min(deadline), Why::Deadline, std::future::pending::<()>())).await;
+        next < deadline
+    }
+
+    pub(super) fn options(&self, key: &[u8], action: Action<'_>) -> CallOptions {
+        let copies = match self.copies {
+            Copies::None => (0, false, false),
+            Copies::Behind(count) => (count, false, false),
+            Copies::Before(count) => (count, true, false),
+            Copies::Exactly(count) => (count, true, true),
+        };
+        let (ttl_ms, idempotent) =
+            (self.ttl.map(|ttl| ttl.as_millis().min(u64::MAX.into()) as u64), action.is_repeatable());
+        let operation = encode(&(Operation { map: &self.name, copies, ttl_ms, action }, self.in_gap));
+        CallOptions::new(SERVICE, key.to_vec(), operation, self.timeout).idempotent(idempotent)
+    }
+
+    pub(super) async fn send(&self, key: &[u8], action: Action<'_>) -> Result<Bytes, MapError> {
+        Ok(self.values.calls().call(self.options(key, action)).await.into_result()?)
+    }
+
+    /// Calls a method, and again under the same id until it has an answer or its deadline has passed.
+    pub(super) async fn call_once(&self, key: &[u8], method: &str, argument: &[u8]) -> Result<Bytes, MapError> {
+        let (calls, deadline) = (self.values.calls(), self.deadline());
+        self.require_entities().await?;
+        let hash = calls.hash(key);
+        let slots = self.shared.slots.get_or_init(|| std::iter::repeat_with(Slots::new).take(SLOT_SETS).collect());
+        let slots = &slots[hash.0 as usize % SLOT_SETS];
+        let slot = slots.take(match slots.free.try_acquire() {
+            Ok(permit) => permit,
+            Err(_) => {
+                Box::pin(self.until(deadline, Why::Deadline, slots.free.acquire())).await?.expect("it is never closed")
+            }
+        });
+        let number = self.shared.calls_so_far.fetch_add(1, Ordering::Relaxed);
+        let id = CallId { process: calls.me.life, slot: slot.number, number };
+        let (mut failures, mut unknown) = (0, None);
+        loop {
+            let mut options = self.options(key, Action::Call(method, Slice(argument), id));
+            (options.hash, options.timeout) = (Some(hash), deadline.since(calls.clock.now()));
+            let response = calls.call(options).await;
+            if let Outcome::Unknown(why) = response.outcome {
+                unknown = Some(why);
+            }
+            if !is_passing(&response) || !self.pause(failures, deadline).await {
+                // A refusal of the last attempt says nothing about earlier ones.
+                let refusal = |error: CallError| unknown.map_or(error, Into::into);
+                return Ok(response.into_result().map_err(refusal)?);
+            }
+            failures += 1;
+        }
+    }
+}
+
+/// Whether a call has failed, and may succeed a little later.
+pub(super) fn is_passing(response: &CallResponse) -> bool {
+    match &response.outcome {
+        Outcome::Ok(_) | Outcome::Executed(_) => false,
+        Outcome::NotExecuted(no) => {
+            !matches!(no.why(), Why::Leaving | Why::Invalid(_) | Why::Refused(Refusal::NoService | Refusal::Invalid))
+        }
+        Outcome::Unknown(_) => true,
+    }
+}
+
+pub(super) fn not_executed(why: Why) -> MapError {
+    MapError::Call(NotExecuted::because(why).into())
+}

@@ -1,0 +1,179 @@
+//! Runs the operations of maps at the owner of their key.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use swimring_membership::{Instant, codec};
+use swimring_runtime::service::{Entry, Request, ServiceError, handler};
+
+use super::Encoding;
+use super::change::{Change, Decision, Write};
+use super::functions::Functions;
+use super::stored::{StoredKeys, found};
+use super::wire::{Action, Failure, InGap, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
+use crate::encode;
+use crate::replica::entity::NO_NOTES;
+use crate::replica::{Basis, entries};
+use crate::store::{Copied, Mode, Replica, Retry, Step, Store, content_with_head};
+
+/// How many locks the keys share. A method delays the operations of other keys that have the same one.
+const KEY_LOCKS: usize = 1_024;
+
+struct Owner {
+    store: Store,
+    functions: Functions,
+    /// Held from the read of an entry to its write, so that methods run one at a time for a key, and a slow one does not starve.
+    key_locks: Box<[Mutex<()>]>,
+}
+
+/// A reply, and whether the operation has written something.
+type Answered = (Result<Bytes, Failure>, bool);
+
+pub(crate) fn service(store: Store, functions: Functions) -> Entry {
+    let key_locks = std::iter::repeat_with(Mutex::default).take(KEY_LOCKS).collect();
+    let owner = Arc::new(Owner { store, functions, key_locks });
+    Entry::new(handler(move |request| Arc::clone(&owner).serve(request))).quick()
+}
+
+impl Owner {
+    async fn serve(self: Arc<Self>, request: Request) -> Result<Bytes, ServiceError> {
+        let (operation, mut appended): (Operation<'_>, _) =
+            codec::decode_long_prefix(&request.body).map_err(|_| "this is not an operation of a map")?;
+        let in_gap = codec::decode_appended(&mut appended);
+        if !(1..=MAP_NAME_BYTES_MAX).contains(&operation.map.len()) {
+            return Err("the name of the map is too long".into());
+        }
+        let attempt = || std::future::ready(self.attempt(&request, &operation, in_gap));
+        let Step::Done(((reply, has_written), copied)) = Store::retry(attempt).await else {
+            let answered = Box::pin(self.store.pass_on(SERVICE, &request, operation.action.is_repeatable())).await?;
+            return answered.ok_or_else(|| "the key has moved to a node without maps".into());
+        };
+        if !copied.exist() {
+            copied.wait().await;
+        }
+        let (copies, _, is_strict) = operation.copies;
+        if has_written
+            && is_strict
+            && self.store.with(|replica| replica.has_holders(request.hash, copies)) != Some(true)
+        {
+            // The nodes for its copies were lost before they had them. At its deadline, the caller hears that it may have run.
+            std::future::pending::<()>().await;
+        }
+        reply.or_else(|failure| match operation.action {
+            Action::Update(..) | Action::UpdateNamed(..) => Err(of_update_function(failure)),
+            _ => Ok(encode(&Reply::Failed(failure))),
+        })
+    }
+
+    fn refuses_in_gaps(&self, action: &Action<'_>, in_gap: InGap) -> bool {
+        let is_blind = action.basis() == Basis::Nothing;
+        if self.store.obeys_majority() {
+            // The answer to a deletion says whether the key had a value.
+            return !is_blind || matches!(action, Action::Delete);
+        }
+        in_gap == InGap::Refuse && !is_blind
+    }
+
+    /// The most frequent operations take the lock of the store once, and copy no entry.
+    fn attempt(
+        &self,
+        request: &Request,
+        operation: &Operation<'_>,
+        in_gap: InGap,
+    ) -> Result<(Answered, Copied), Retry> {
+        let keys = StoredKeys::new(request.hash, operation.map, &request.key);
+        if self.refuses_in_gaps(&operation.action, in_gap) {
+            let may_be_missing = |replica: &mut Replica, _| keys.may_be_missing(replica, operation.copies.0);
+            if let (true, copied) = self.store.attempt(request, &keys.both, Mode::Normal, may_be_missing)? {
+                return Ok(((Ok(encode(&Reply::Failed(Failure::MayBeMissing))), false), copied));
+            }
+        }
+        match operation.action {
+            Action::Get => {
+                return self.store.attempt(request, &keys.both, Mode::Normal, |replica, now| {
+                    (Ok(found(keys.get(replica, now))), false)
+                });
+            }
+            Action::PutNamed(value, None) if !self.functions.merges.contains_key(operation.map) => {
+                let new = content_with_head(keys.of(Encoding::Named), NO_NOTES, value.0);
+                let put = |replica: &mut Replica, now| {
+                    let held = replica.get(now, keys.place, new.key());
+                    let is_plain = held.is_none_or(|held| held.content().value().starts_with(NO_NOTES));
+                    is_plain.then(|| write(replica, now, (operation, &keys), (Some(new), operation.terms(now)), None))
+                };
+                if let (Some(answered), copied) = self.store.attempt(request, &keys.both, Mode::Normal, put)? {
+                    return Ok((answered, copied));
+                }
+            }
+            _ => {}
+        }
+        self.change(request, operation, &keys)
+    }
+
+    /// Reads the entry, decides without the lock of the store, and writes if the entry is still the same.
+    fn change(
+        &self,
+        request: &Request,
+        operation: &Operation<'_>,
+        keys: &StoredKeys,
+    ) -> Result<(Answered, Copied), Retry> {
+        let _turn = self.key_locks[keys.place.0 as usize % KEY_LOCKS].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bytes = Vec::new();
+        let ((mut change, versions), copied) = self.store.read(request, &keys.both, |replica, now| {
+            let stored = keys
+                .get(replica, now)
+                .inspect(|stored| bytes = stored.bytes.to_vec())
+                .map(|stored| stored.with_bytes(&[]));
+            let deleted =
+                || replica.entries().find(keys.place, keys.of(Encoding::Named)).map_or(0, entries::Entry::version);
+            let last_version = stored.map_or_else(deleted, |stored| stored.version);
+            let (key, functions, deadline) = (&request.key, &self.functions, request.deadline);
+            Change { operation, key, keys, functions, stored, last_version, writer: replica.writer(now), now, deadline }
+        })?;
+        change.stored = change.stored.map(|stored| stored.with_bytes(&bytes));
+        if let Some((new, terms)) = change.overdue_timer(request.received)
+            && self
+                .store
+                .write(request, &keys.both, &versions, |replica, now| {
+                    keys.set(replica, now, new, terms, Basis::EarlierValue)
+                })?
+                .0
+                .is_ok()
+        {
+            return Err(Retry::Changed);
+        }
+        match change.decide() {
+            Ok(Decision::Write(new, reply)) => self.store.write(request, &keys.both, &versions, |replica, now| {
+                write(replica, now, (operation, keys), new, reply)
+            }),
+            Ok(Decision::Reply(reply)) => Ok(((Ok(reply), false), copied)),
+            Err(failure) => Ok(((Err(failure), false), copied)),
+        }
+    }
+}
+
+fn write(
+    replica: &mut Replica,
+    now: Instant,
+    (operation, keys): (&Operation<'_>, &StoredKeys),
+    (new, terms): Write,
+    reply: Option<Bytes>,
+) -> Answered {
+    let (copies, _, is_strict) = operation.copies;
+    if is_strict && !replica.has_holders(keys.place, copies) {
+        return (Ok(encode(&Reply::TooFewCopies)), false);
+    }
+    match keys.set(replica, now, new, terms, operation.action.basis()) {
+        Ok(version) => (Ok(reply.unwrap_or_else(|| encode(&Reply::Stored(version)))), true),
+        Err(entries::Full) => (Ok(encode(&Reply::Full)), false),
+    }
+}
+
+/// Callers of 0.1.1 know these failures as errors of the call.
+fn of_update_function(failure: Failure) -> ServiceError {
+    match failure {
+        Failure::Unencodable(why) => why.into(),
+        Failure::Panicked => "the handler panicked".into(),
+        _ => "the value or the argument has another type than the function".into(),
+    }
+}

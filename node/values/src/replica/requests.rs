@@ -1,0 +1,249 @@
+//! The requests of a replica to others: which one is next, and what follows from its answer.
+
+use std::time::Duration;
+
+use swimring_membership::{Instance, Instant, NodeId};
+
+use super::conflicts::Source;
+use super::entries::PeerId;
+use super::message::{self, Appended, Cursor, Edits, Request, Response};
+use super::peer::{Kind, Peer, VersionRef};
+use super::{OTHER_RING_RETRY_AFTER, RETRY_AFTER, Replica, barrier};
+
+/// A request for another process.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct Outgoing {
+    /// Names the request in [`Replica::handle_answer`].
+    pub id: u64,
+    /// The process.
+    pub to: Instance,
+    /// The encoded [`Request`].
+    pub body: Vec<u8>,
+}
+
+/// What became of a request.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
+pub enum Answer<'a> {
+    /// The body of the answer.
+    Body(&'a [u8]),
+    /// There was none.
+    Failed,
+    /// The process cannot keep entries of others: it runs 0.1.0.
+    Unable,
+}
+
+/// A request in flight.
+#[derive(Debug)]
+pub(super) struct Sent {
+    pub(super) to: NodeId,
+    pub(super) peer: PeerId,
+    pub(super) kind: Kind,
+    /// For a claim: the groups, the number of each claim, and where to begin.
+    pub(super) claims: Vec<(u16, u64, Option<Cursor>)>,
+    /// For copies and offers: the entries.
+    pub(super) entries: Vec<VersionRef>,
+    /// The groups of these entries. For repairs and offers, they have to be looked at again after a failure.
+    pub(super) groups: Vec<u16>,
+    /// The round of the barrier.
+    pub(super) round: u64,
+}
+
+impl<W> Replica<W> {
+    /// Whether [`poll_request`](Self::poll_request) may have something.
+    pub fn has_requests(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// The next request for another process.
+    pub fn poll_request(&mut self, now: Instant) -> Option<Outgoing> {
+        while let Some(node) = self.ready.first().copied() {
+            if let Some((sent, request)) = self.next_request(now, node) {
+                let peer = self.peers.get_mut(&node)?;
+                peer.note_sent(sent.kind);
+                self.requests_so_far += 1;
+                self.requests.insert(self.requests_so_far, sent);
+                return Some(Outgoing { id: self.requests_so_far, to: peer.process, body: request });
+            }
+            self.ready.remove(&node);
+        }
+        None
+    }
+
+    fn next_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
+        self.peers.get(&node).filter(|peer| peer.not_before <= now && peer.is_able && peer.has_work())?;
+        for kind in Kind::ALL {
+            if !self.peers[&node].has_room_for(kind) {
+                continue;
+            }
+            let request = match kind {
+                Kind::UrgentClaim | Kind::Claim => self.claim_request(now, node, kind),
+                Kind::Change | Kind::LargeChange => self.change_request(now, node, kind),
+                Kind::Repair => self.repair_request(now, node),
+                Kind::Offer => self.offer_request(now, node),
+                Kind::Barrier => self.barrier_request(now, node),
+            };
+            if request.is_some() {
+                return request;
+            }
+        }
+        None
+    }
+
+    pub(super) fn sent(&self, to: NodeId, kind: Kind) -> Sent {
+        let peer = self.peers[&to].id;
+        Sent {
+            to,
+            peer,
+            kind,
+            claims: Vec::new(),
+            entries: Vec::new(),
+            groups: Vec::new(),
+            round: self.barrier.round(),
+        }
+    }
+
+    /// Handles the answer to a request.
+    pub fn handle_answer(&mut self, now: Instant, id: u64, answer: Answer<'_>) {
+        let Some(sent) = self.requests.remove(&id) else { return };
+        let from = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer).map(|peer| peer.process);
+        self.apply_answer(now, sent, answer);
+        if let (Some(from), Answer::Body(_)) = (from, answer) {
+            self.note_heard(now, from);
+        }
+        self.assert_invariants();
+    }
+
+    fn note_heard(&mut self, now: Instant, from: Instance) {
+        if let Some(peer) = self.peers.get_mut(&from.node).filter(|peer| peer.process == from) {
+            peer.heard_at = self.time.at(now);
+        }
+    }
+
+    fn apply_answer(&mut self, now: Instant, sent: Sent, answer: Answer<'_>) {
+        let Some(peer) = self.peers.get_mut(&sent.to).filter(|peer| peer.id == sent.peer) else { return };
+        peer.note_answered(sent.kind);
+        if matches!(sent.kind, Kind::Change | Kind::LargeChange) {
+            sent.groups.iter().for_each(|group| peer.changes.end(*group));
+        }
+        self.ready.insert(sent.to);
+        for entry in &sent.entries {
+            if peer.sent.get(entry.key) == Some(&entry.version) {
+                peer.sent.remove(entry.key);
+            }
+        }
+        let (response, Appended { missing, history, outages, conflicts }) = match answer {
+            Answer::Unable => return self.note_unable(now, sent.to),
+            Answer::Body(body) if sent.kind == Kind::Barrier => return self.handle_barrier_answer(now, &sent, body),
+            // It keeps nothing, and has nothing to give.
+            Answer::Body([]) if !sent.claims.is_empty() => {
+                let groups = sent.claims.iter().map(|(group, ..)| message::HeldGroup::empty(*group)).collect();
+                (Some(Response::Have { time: 0, groups, items: Vec::new() }), Default::default())
+            }
+            Answer::Body(body) => message::decode_with_appended(body)
+                .map_or_else(|_| Default::default(), |(response, appended)| (Some(response), appended)),
+            Answer::Failed => Default::default(),
+        };
+        let retry_after = match &response {
+            // One of the two is a few milliseconds behind.
+            Some(Response::OtherRing) => OTHER_RING_RETRY_AFTER,
+            None => RETRY_AFTER,
+            Some(_) => Duration::ZERO,
+        };
+        if !retry_after.is_zero() {
+            return self.send_again(now, retry_after, sent);
+        }
+        (peer.failures, peer.answered) = (0, now);
+        let counts = |time: u64| time >= peer.counts_since;
+        match response {
+            Some(Response::Have { time, groups, items }) => {
+                let source = Source { holder: counts(time).then_some(sent.peer), apart_since: peer.apart_since };
+                self.time.hear(now, time);
+                self.missing.hear(now, missing, |node| node == self.config.me || self.peers.contains_key(&node));
+                self.hear_history(now, history);
+                self.hear_outages(now, outages);
+                self.take(now, &sent, source, groups, &items);
+            }
+            Some(Response::Copied { time, refused, outdated }) => {
+                let counts = counts(time);
+                self.time.hear(now, time);
+                self.note_reported_conflicts(now, &sent, &conflicts);
+                match counts {
+                    true => self.note_copied(now, &sent, &refused, &outdated),
+                    false => self.send_again(now, Duration::ZERO, sent),
+                }
+            }
+            Some(Response::Offered { time, verdicts }) => {
+                let counts = counts(time);
+                self.time.hear(now, time);
+                match counts {
+                    true => self.note_verdicts(now, &sent, &verdicts),
+                    false => self.send_again(now, Duration::ZERO, sent),
+                }
+            }
+            Some(Response::OtherRing) | None => {}
+        }
+    }
+
+    /// Sends a failed request again, `after` this time or a multiple of it.
+    fn send_again(&mut self, now: Instant, after: Duration, sent: Sent) {
+        let Some(peer) = self.peers.get_mut(&sent.to) else { return };
+        let at = peer.retry_at(now, after);
+        self.retries.insert((at, sent.to));
+        match sent.kind {
+            Kind::UrgentClaim | Kind::Claim => {
+                for (group, number, cursor) in sent.claims {
+                    if self.claims.get(&group).is_some_and(|claim| claim.number == number) {
+                        peer.claims.entry(group).or_insert(cursor);
+                        if sent.kind == Kind::UrgentClaim {
+                            peer.urgent.insert(group);
+                        }
+                    }
+                }
+            }
+            Kind::Change | Kind::LargeChange => {
+                let again = sent.entries.into_iter().map(|change| peer.changes.push(change));
+                if !again.fold(true, |all, queued| all & queued) {
+                    self.check_all(at);
+                }
+            }
+            Kind::Repair => peer.repairs.extend(sent.groups),
+            Kind::Offer => peer.offers.extend(sent.groups),
+            // The next look at the barrier asks again.
+            Kind::Barrier => {}
+        }
+    }
+
+    /// Notes that a process runs 0.1.0, which keeps no entries of others.
+    fn note_unable(&mut self, now: Instant, node: NodeId) {
+        self.peers.get_mut(&node).into_iter().for_each(Peer::give_up);
+        self.forget_holders();
+        self.renew_claims(now, None);
+        self.send_pending(now);
+        self.check_all(now);
+    }
+
+    /// Answers a request of another process. An empty answer means that the body is not a request.
+    pub fn handle_request(&mut self, now: Instant, from: Instance, body: &[u8]) -> Vec<u8> {
+        let answer = self.answer(now, from, body);
+        self.note_heard(now, from);
+        self.assert_invariants();
+        answer
+    }
+
+    fn answer(&mut self, now: Instant, from: Instance, body: &[u8]) -> Vec<u8> {
+        if let Some(Edits { time, items, bases }) = Edits::decode(body) {
+            return self.handle_copies(now, from, time, &items, &bases);
+        }
+        if let Some(question) = barrier::Question::decode(body) {
+            return self.handle_barrier_question(now, from, &question);
+        }
+        let Ok(request) = message::decode::<Request<'_>>(body) else { return Vec::new() };
+        match request {
+            Request::Claim { ring, time, groups } => self.handle_claim(now, from, (ring, time), &groups),
+            Request::Copy { time, items } => self.handle_copies(now, from, time, &items, &[]),
+            Request::Offer { time, entries } => self.handle_offers(now, from, time, &entries),
+        }
+    }
+}

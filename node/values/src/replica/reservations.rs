@@ -1,0 +1,27 @@
+//! Key hashes that are reserved for one operation, and the callers that wait for its end.
+//!
+//! A reservation only ensures progress. Its holder still checks versions, because merges, imports and evictions ignore it.
+
+use swimring_ring::KeyHash;
+
+use super::Replica;
+
+impl<W> Replica<W> {
+    pub(crate) fn reserve(&mut self, place: KeyHash) {
+        self.reservations.entry(place).or_default();
+    }
+
+    /// Whether an operation has reserved this key hash.
+    pub fn is_reserved(&self, place: KeyHash) -> bool {
+        self.reservations.contains_key(&place)
+    }
+
+    /// Releases the caller once the key hash is free.
+    pub(crate) fn await_end_of_reservation(&mut self, place: KeyHash, caller: W) {
+        self.reservations.get_mut(&place).unwrap_or(&mut self.released).push(caller);
+    }
+
+    pub(crate) fn end_reservation(&mut self, place: KeyHash) {
+        self.released.extend(self.reservations.remove(&place).unwrap_or_default());
+    }
+}

@@ -1,0 +1,439 @@
+//! When a node that saves values may begin to serve, and which of its files it may use.
+//!
+//! The node asks all members what they have. If one of them serves the values that the files belong to, the node joins it. Otherwise
+//! the whole cluster is starting, and waits for the members that the latest files name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::{Instant, Name, NodeId, codec};
+
+use super::log::Mark;
+use super::notes::{Losses, Moment};
+use super::{Coverage, History};
+use crate::replica::gaps::ToldOutage;
+
+/// How long to wait for members whose values all have copies at those that are there. They may have later ones.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The files of one node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Saved {
+    /// The node that has written them. Its files may have been copied to another one.
+    pub(crate) node: String,
+    /// The last mark.
+    pub(crate) mark: Mark,
+    /// They travel in the [`Addendum`].
+    #[serde(skip)]
+    pub(crate) facts: Facts,
+}
+
+/// What is known of files besides their last mark. Those of 0.1.2 have no notes.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Facts {
+    /// Whether a block or a file is missing before the last mark.
+    pub(crate) is_damaged: bool,
+    pub(crate) written: Option<Moment>,
+    pub(crate) coverage: Coverage,
+    pub(crate) losses: Option<Losses>,
+}
+
+/// What a node that starts tells the others, and what they answer.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    /// The store time. 0: it has none yet.
+    pub(crate) time: u64,
+    /// Of the values that it serves. Empty: it does not serve yet.
+    pub(crate) history: History,
+    /// The files that it has not taken yet.
+    pub(crate) saved: Vec<Saved>,
+    /// Whether it has found that members are missing.
+    pub(crate) is_waiting: bool,
+    /// Whether it runs 0.1.1 or earlier, which can say none of this.
+    #[serde(skip)]
+    pub(crate) is_earlier: bool,
+    #[serde(skip)]
+    pub(crate) addendum: Addendum,
+}
+
+/// What follows a [`Standing`] since 0.1.3. The facts of its files come next, and a later release may append more.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Addendum {
+    /// A digest of the processes that its store knows.
+    pub(super) members: Option<u128>,
+    /// Those that its store has lost.
+    pub(super) losses: Losses,
+    pub(crate) time_of_day_ms: u64,
+}
+
+impl Standing {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let facts: Vec<&Facts> = self.saved.iter().map(|saved| &saved.facts).collect();
+        let mut bytes = Vec::new();
+        codec::encode(&(self, &self.addendum, facts), &mut bytes);
+        bytes
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (mut standing, rest): (Self, _) = codec::decode_long_prefix(bytes).ok()?;
+        let (addendum, facts): (Addendum, Vec<Facts>) = codec::decode_long(rest).unwrap_or_default();
+        standing.addendum = addendum;
+        for (saved, facts) in standing.saved.iter_mut().zip(facts) {
+            saved.facts = facts;
+        }
+        Some(standing)
+    }
+
+    fn serves(&self) -> bool {
+        self.history.since > 0
+    }
+
+    /// The present store time by this machine's clock, which may be wrong. `None` if the node has no files.
+    fn estimate_time(&self) -> Option<u64> {
+        let time_of_day_ms = self.addendum.time_of_day_ms;
+        let latest = self.saved.iter().max_by_key(|saved| saved.mark.at).filter(|_| time_of_day_ms > 0)?;
+        let written = latest.facts.written.unwrap_or_default();
+        Some(written.time_at(time_of_day_ms).unwrap_or(written.time))
+    }
+}
+
+/// What a node waits for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Awaited {
+    /// Members that are present have not answered.
+    Answers,
+    /// Nodes whose files are needed.
+    Nodes(Vec<String>),
+    /// No node has files, and so many members are expected besides those that are there.
+    Members(usize),
+}
+
+/// How a node goes on.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Resumption {
+    pub(crate) history: History,
+    /// The latest time of the stores that have one. 0: there are none.
+    pub(super) time_of_others: u64,
+    /// Up to when the files show that the cluster has served. Nodes write marks for longer, as long as they run.
+    pub(super) served_until: u64,
+    /// The present as the files and the machines' clocks give it. 0: there are no files.
+    pub(super) time_of_files: u64,
+    /// See [`Mark::complete_until`].
+    pub(super) complete_until: u64,
+    /// Of this node's own files. `None`: it has none, or they lack values.
+    pub(super) coverage: Option<Coverage>,
+    pub(super) losses: Losses,
+    /// The members that the latest files name, and whose own files are not there, not whole or not current.
+    pub(crate) lacking: BTreeMap<NodeId, String>,
+}
+
+impl Resumption {
+    /// Whether files with this mark may have values that were deleted since, and whose deletion is forgotten.
+    pub(crate) fn is_outdated(&self, mark: &Mark) -> bool {
+        self.history.covers(mark) && mark.complete_until < self.history.forgotten
+    }
+
+    /// Whether these files may lack deletions that the cluster has forgotten. Their older entries only fill gaps.
+    pub(crate) fn is_doubtful(&self, saved: &Saved) -> bool {
+        saved.facts.is_damaged || self.is_outdated(&saved.mark)
+    }
+
+    /// Whether these files have their node's changes for as long as the cluster has served.
+    fn is_current(&self, saved: &Saved) -> bool {
+        !self.is_outdated(&saved.mark) && !saved.facts.coverage.ends_before(self.served_until)
+    }
+}
+
+/// The start of one node.
+#[derive(Debug)]
+pub(crate) struct Start {
+    cluster: Name,
+    name: String,
+    /// How many members a cluster without files needs.
+    expected: usize,
+    /// How many copies the values have.
+    copies: u8,
+    /// Since when the missing members are so few that no value is missing.
+    nearly_whole_since: Option<Instant>,
+}
+
+/// What a node that starts has heard in one round.
+struct Round<'a> {
+    own: &'a Standing,
+    /// Of all other members, by name. `None`: it has not answered.
+    answers: &'a [(String, Option<Standing>)],
+}
+
+impl<'a> Round<'a> {
+    fn others(&self) -> impl Iterator<Item = &'a Standing> + use<'a> {
+        self.answers.iter().filter_map(|(_, standing)| standing.as_ref())
+    }
+
+    fn files(&self) -> impl Iterator<Item = &'a Saved> + use<'a> {
+        self.others().chain([self.own]).flat_map(|standing| &standing.saved)
+    }
+
+    fn latest(&self) -> Option<&'a Saved> {
+        self.files().max_by_key(|saved| saved.mark.at)
+    }
+
+    /// The members that the latest files name.
+    fn needed(&self) -> &'a [String] {
+        self.latest().map_or(&[], |saved| &saved.mark.members)
+    }
+
+    fn served_until(&self) -> u64 {
+        self.files().map(|saved| saved.mark.complete_until).max().unwrap_or(0)
+    }
+
+    /// The latest files, and those of the nodes that owned keys until the end. In a partition, they tell of different sides.
+    fn witnesses(&self) -> impl Iterator<Item = &'a Saved> + use<'a> {
+        let served_until = self.served_until();
+        let has_served =
+            move |mark: &Mark| mark.copies > 0 && !Coverage::until(mark.complete_until).ends_before(served_until);
+        self.files().filter(move |saved| saved.facts.losses.is_some() && has_served(&saved.mark)).chain(self.latest())
+    }
+
+    /// Whether a member serves the values that the files belong to.
+    fn is_continued(&self) -> bool {
+        let mut serving = self.others().filter(|standing| standing.serves());
+        let continues = serving.any(|standing| self.latest().is_none_or(|saved| standing.history.covers(&saved.mark)));
+        let has_only_own = self.files().count() == self.own.saved.len();
+        continues || has_only_own && self.others().any(|standing| standing.is_earlier)
+    }
+
+    /// Whether the node joins a running cluster. One node that serves other values than the saved ones has probably lost its disk.
+    /// Several are a cluster that has begun anew.
+    fn is_running(&self) -> bool {
+        self.is_continued() || self.others().filter(|standing| standing.serves()).count() > 1
+    }
+
+    /// Whether all members have answered, and know which processes are gone. Only then are the gaps known.
+    fn knows_gaps(&self) -> bool {
+        let agrees = |standing: &Standing| {
+            standing.addendum.members.is_none() || standing.addendum.members == self.own.addendum.members
+        };
+        self.answers.iter().all(|(_, standing)| standing.as_ref().is_some_and(agrees))
+    }
+
+    /// The lower median of the machines' estimates, so that clocks which are ahead count only if most are.
+    fn estimate_time(&self) -> u64 {
+        let mut estimates: Vec<u64> = self.others().chain([self.own]).filter_map(Standing::estimate_time).collect();
+        estimates.sort_unstable();
+        estimates.get(estimates.len().saturating_sub(1) / 2).copied().unwrap_or(0)
+    }
+}
+
+impl Start {
+    pub(crate) fn new(cluster: Name, name: String, expected: usize, copies: u8) -> Self {
+        Self { cluster, name, expected, copies, nearly_whole_since: None }
+    }
+
+    /// Decides by the answers of all other members, `None` where there was none. `is_forced`: an operator has said to go on.
+    pub(crate) fn decide(
+        &mut self,
+        now: Instant,
+        own: &Standing,
+        answers: &[(String, Option<Standing>)],
+        is_forced: bool,
+    ) -> Result<Resumption, Awaited> {
+        let round = Round { own, answers };
+        let resumption = self.resumption(&round);
+        if is_forced {
+            return Ok(resumption);
+        }
+        if !round.is_running() {
+            self.await_members(now, &round, &resumption)?;
+            self.await_files(&round, &resumption)?;
+        } else if own.saved.iter().any(|saved| resumption.is_doubtful(saved)) && !round.knows_gaps() {
+            return Err(Awaited::Answers);
+        }
+        Ok(resumption)
+    }
+
+    fn resumption(&self, round: &Round<'_>) -> Resumption {
+        let saved_at = round.latest().map_or(0, |saved| saved.mark.at);
+        let mut resumption = Resumption {
+            time_of_others: round.others().map(|standing| standing.time).max().unwrap_or(0),
+            served_until: round.served_until(),
+            time_of_files: if round.is_running() { saved_at } else { saved_at.max(round.estimate_time()) },
+            ..Resumption::default()
+        };
+        for saved in round.files() {
+            resumption.history.hear(saved.mark.history);
+        }
+        for standing in round.others().filter(|standing| standing.serves()) {
+            resumption.history.hear(standing.history);
+            resumption.losses.outages.extend_from_slice(&standing.addendum.losses.outages);
+            resumption.losses.missing.extend_from_slice(&standing.addendum.losses.missing);
+        }
+        let complete_until = round.own.saved.iter().map(|saved| saved.mark.complete_until).min();
+        resumption.complete_until = complete_until.unwrap_or(resumption.time_of_others.max(saved_at));
+        if !round.is_continued() {
+            resumption.lacking = self.without(round, |saved| resumption.is_current(saved) && !saved.facts.is_damaged);
+            resumption.losses.outages.extend(self.saved_outages(round, &resumption.lacking));
+            let losses = round.files().filter_map(|saved| saved.facts.losses.as_ref());
+            resumption.losses.missing.extend(losses.flat_map(|losses| &losses.missing));
+        }
+        resumption.coverage = self.own_coverage(round, &resumption);
+        resumption
+    }
+
+    /// If the files end before the node was lost, later stamps must not hide that.
+    fn own_coverage(&self, round: &Round<'_>, resumption: &Resumption) -> Option<Coverage> {
+        let own = round.own.saved.iter().find(|saved| saved.node == self.name && !saved.facts.is_damaged)?;
+        let me = self.id_of(&self.name)?;
+        let lost_at = resumption.losses.outages.iter().filter_map(|outage| outage.heard_at(me));
+        let mut needed = lost_at.chain(resumption.lacking.contains_key(&me).then_some(resumption.served_until));
+        needed.all(|time| !own.facts.coverage.ends_before(time)).then_some(own.facts.coverage)
+    }
+
+    fn id_of(&self, name: &str) -> Option<NodeId> {
+        Some(NodeId::of(&self.cluster, &Name::new(name).ok()?))
+    }
+
+    /// The members that the witnesses name, and that have no files which count.
+    fn without(&self, round: &Round<'_>, counts: impl Fn(&Saved) -> bool) -> BTreeMap<NodeId, String> {
+        let with: BTreeSet<&String> = round.files().filter(|saved| counts(saved)).map(|saved| &saved.node).collect();
+        let named: BTreeSet<&String> = round.witnesses().flat_map(|saved| &saved.mark.members).collect();
+        let without = named.into_iter().filter(|name| !with.contains(name));
+        without.filter_map(|name| Some((self.id_of(name)?, name.clone()))).collect()
+    }
+
+    /// The outages that the witnesses have saved. The files of 0.1.2 do not say which member had which keys.
+    fn saved_outages(&self, round: &Round<'_>, lacking: &BTreeMap<NodeId, String>) -> Vec<ToldOutage> {
+        if round.latest().is_some_and(|saved| saved.facts.losses.is_some()) {
+            let losses = round.witnesses().filter_map(|saved| saved.facts.losses.as_ref());
+            return losses.flat_map(|losses| &losses.outages).cloned().collect();
+        }
+        let has_gap = lacking.len() > usize::from(self.copies).min(round.needed().len().saturating_sub(1));
+        has_gap.then(|| ToldOutage::of_unknown_ring(lacking.keys().copied())).into_iter().collect()
+    }
+
+    /// Waits for the processes of the needed members. A few are awaited only for a while.
+    fn await_members(&mut self, now: Instant, round: &Round<'_>, resumption: &Resumption) -> Result<(), Awaited> {
+        let answered = round.answers.iter().filter(|(_, standing)| standing.is_some()).map(|(name, _)| name);
+        let present: BTreeSet<&String> =
+            answered.chain(round.files().map(|saved| &saved.node)).chain([&self.name]).collect();
+        let needed = round.needed();
+        let absent: Vec<String> = needed.iter().filter(|name| !present.contains(name)).cloned().collect();
+
+        let is_usable = |saved: &Saved| needed.contains(&saved.node) && !resumption.is_outdated(&saved.mark);
+        let copies = round.files().filter(|saved| is_usable(saved)).map(|saved| saved.mark.copies).min();
+        let lacking = self.without(round, is_usable).values().filter(|name| needed.contains(name)).count();
+        let is_nearly_whole = lacking <= copies.unwrap_or(0).into() && 2 * lacking < needed.len();
+        self.nearly_whole_since = is_nearly_whole.then(|| self.nearly_whole_since.unwrap_or(now));
+        if !absent.is_empty() && self.nearly_whole_since.is_none_or(|since| now < since + PATIENCE) {
+            return Err(Awaited::Nodes(absent));
+        }
+        if round.others().count() < round.answers.len() && absent.is_empty() {
+            return Err(Awaited::Answers);
+        }
+        if round.latest().is_none() && present.len() < self.expected {
+            return Err(Awaited::Members(self.expected - present.len()));
+        }
+        Ok(())
+    }
+
+    /// Waits if going on would open a gap, because members have started on empty or old directories. Damaged files are no reason to
+    /// wait: there are no better ones.
+    fn await_files(&self, round: &Round<'_>, resumption: &Resumption) -> Result<(), Awaited> {
+        let lacking = self.without(round, |saved| resumption.is_current(saved));
+        let opens_gap = |outage: &ToldOutage| outage.depends_on(|node| lacking.contains_key(&node), self.copies);
+        if !self.saved_outages(round, &lacking).iter().any(opens_gap) {
+            return Ok(());
+        }
+        let mut names: Vec<String> = lacking.into_values().collect();
+        names.sort();
+        Err(Awaited::Nodes(names))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: History = History { since: 10, forgotten: 50 };
+
+    fn saved(node: &str, at: u64, members: &str, copies: u8) -> Saved {
+        let members = members.chars().map(String::from).collect();
+        let mark = Mark { places: 0, at, complete_until: at, history: OLD, copies, members };
+        Saved { node: node.into(), mark, facts: Facts::default() }
+    }
+
+    fn starting(saved: Saved) -> (String, Option<Standing>) {
+        (saved.node.clone(), Some(Standing { saved: vec![saved], ..Standing::default() }))
+    }
+
+    fn serving(node: &str, history: History) -> (String, Option<Standing>) {
+        (node.into(), Some(Standing { history, ..Standing::default() }))
+    }
+
+    /// What the node `a` decides at once, and after a minute.
+    fn decide(own: &[Saved], answers: &[(String, Option<Standing>)]) -> [Result<Resumption, Awaited>; 2] {
+        let mut start = Start::new(Name::new("test").unwrap(), "a".into(), 3, 1);
+        let own = Standing { saved: own.to_vec(), ..Standing::default() };
+        [1_000, 61_000].map(|ms| start.decide(Instant::from_millis(ms), &own, answers, false))
+    }
+
+    fn awaits(names: &str) -> Result<Resumption, Awaited> {
+        Err(Awaited::Nodes(names.chars().map(String::from).collect()))
+    }
+
+    #[test]
+    fn a_cluster_waits_for_the_members_that_its_latest_files_name() {
+        let of = |node| saved(node, 100, "abc", 1);
+        assert_eq!(decide(&[of("a")], &[])[1], awaits("bc"));
+        assert!(decide(&[of("a")], &[starting(of("b")), starting(of("c"))])[0].is_ok());
+        assert!(decide(&[of("a"), of("b"), of("c")], &[])[0].is_ok(), "the files of all nodes were copied to one");
+        assert!(decide(&[], &[starting(of("b")), starting(of("c"))])[0].is_ok(), "a has lost its disk");
+        assert_eq!(decide(&[of("a")], &[starting(saved("b", 200, "bd", 1))])[1], awaits("d"));
+        assert_eq!(decide(&[], &[])[1], Err(Awaited::Members(2)));
+    }
+
+    #[test]
+    fn it_goes_on_without_members_only_if_no_value_is_missing_then() {
+        let of = |node| saved(node, 100, "abc", 1);
+        let [at_once, later] = decide(&[of("a")], &[starting(of("b"))]);
+        assert_eq!(at_once, awaits("c"));
+        assert!(later.unwrap().lacking.into_values().eq(["c"]));
+        let empty = |node: &str| (node.into(), Some(Standing::default()));
+        assert_eq!(decide(&[of("a")], &[empty("b"), empty("c")])[1], awaits("bc"), "two volumes are not mounted");
+        assert_eq!(decide(&[], &[starting(of("b"))])[1], awaits("c"), "two disks are missing");
+        assert_eq!(decide(&[saved("a", 100, "ab", 1)], &[])[1], awaits("b"), "b may have gone on alone");
+        assert_eq!(
+            decide(&[saved("a", 100, "abc", 0)], &[starting(of("b"))])[1],
+            awaits("c"),
+            "a had handed over to c"
+        );
+    }
+
+    #[test]
+    fn a_standing_is_one_of_the_last_release_with_more_fields() {
+        let mut standing = Standing { time: 7, saved: vec![saved("a", 100, "ab", 1)], ..Standing::default() };
+        let mut earlier = Vec::new();
+        codec::encode(&standing, &mut earlier);
+        assert_eq!(Standing::decode(&earlier).as_ref(), Some(&standing));
+        standing.addendum.time_of_day_ms = 5;
+        standing.saved[0].facts.is_damaged = true;
+        standing.saved[0].facts.coverage = Coverage { from: 2, until: 3 };
+        assert_eq!(standing.encode(), [&earlier[..], &[0, 0, 0, 5], &[1, 1, 0, 2, 3, 0]].concat());
+        assert_eq!(Standing::decode(&standing.encode()), Some(standing));
+    }
+
+    #[test]
+    fn files_are_outdated_once_their_cluster_has_forgotten_later_deletions() {
+        let own = saved("a", 100, "abc", 1);
+        let is_outdated =
+            |answers: &[_]| decide(std::slice::from_ref(&own), answers)[0].clone().map(|it| it.is_outdated(&own.mark));
+        assert_eq!(is_outdated(&[serving("b", OLD)]), Ok(false));
+        assert_eq!(is_outdated(&[serving("b", History { forgotten: 101, ..OLD })]), Ok(true));
+        let anew = History { since: 500, forgotten: 900 };
+        assert_eq!(
+            is_outdated(&[serving("b", anew), starting(saved("c", 100, "abc", 1))]),
+            Ok(false),
+            "b has lost its disk"
+        );
+    }
+}

@@ -1,0 +1,113 @@
+//! What the copy of a large collection is sent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use swimring_membership::codec::Slice;
+use swimring_membership::{Instance, Instant, NodeId};
+use swimring_ring::{KeyHash, Placement, Ring, RingMember};
+
+use crate::replica::cells::{Cells, Layout};
+use crate::replica::collection::{Collection, Edit, Kind, encode_edits};
+use crate::replica::entries::{KeyValue, StoreLimits};
+use crate::replica::{Answer, Replica, StoreConfig, Surroundings, Terms};
+
+const KEY: &[u8] = b"list";
+const ELEMENTS: usize = 1_000;
+const TERMS: Terms = Terms { expires: None, copies: 1, awaits_copies: true };
+
+/// An owner with a long list, and the node with its copy.
+struct Pair {
+    stores: [Replica<()>; 2],
+    place: KeyHash,
+    now: Instant,
+}
+
+fn process(number: usize) -> Instance {
+    Instance { node: NodeId::from_u128(number as u128 + 1), life: 1 }
+}
+
+impl Pair {
+    fn new(takes_edits: bool) -> Self {
+        let (now, layout) = (Instant::from_millis(1_000), Layout::new(4, 8));
+        let members = [0, 1].map(|number| RingMember { id: process(number).node, weight: 1, zone: None });
+        let ring = Arc::new(Ring::build(Placement { arcs_log2: 8 }, members));
+        let stores = [0, 1].map(|number| {
+            let (me, limits, allocate) = (process(number).node, StoreLimits::default(), KeyValue::new);
+            let mut store = Replica::new(StoreConfig {
+                me,
+                process_id: 1,
+                layout,
+                limits,
+                message_bytes_max: 1 << 20,
+                seed: 1,
+                allocate,
+            });
+            let (owned, others) = (Arc::new(Cells::owned(layout, &ring, me)), vec![(process(1 - number), false)]);
+            store.observe(
+                now,
+                Surroundings { ring: Arc::clone(&ring), owned, others, down: Vec::new(), retaken: false },
+            );
+            store.observe_formats(|_| takes_edits);
+            store
+        });
+        let place = (0..256).map(|arc| KeyHash(arc << 56)).find(|place| ring.owner(*place) == Ok(process(0).node));
+        let mut pair = Self { stores, place: place.expect("it owns some"), now };
+        pair.exchange(0);
+        let mut list = Collection::new(Kind::List);
+        list.apply(&encode_edits([Edit::Insert(0, Slice(b"element")); ELEMENTS]));
+        pair.stores[0].put(pair.now, pair.place, KeyValue::new(KEY, &list.encode()), TERMS).expect("it fits");
+        pair.exchange(0);
+        pair
+    }
+
+    /// Carries requests for a second, and loses the first ones. Returns the bytes of the owner's.
+    fn exchange(&mut self, mut lost: usize) -> usize {
+        let mut bytes = 0;
+        for turn in 0..200 {
+            let (from, now) = (turn % 2, self.now);
+            while self.stores[from].handle_timeout(now) {}
+            while let Some(request) = self.stores[from].poll_request(now) {
+                bytes += if from == 0 { request.body.len() } else { 0 };
+                let answer =
+                    (lost == 0).then(|| self.stores[1 - from].handle_request(now, process(from), &request.body));
+                lost = lost.saturating_sub(1);
+                self.stores[from].handle_answer(
+                    now,
+                    request.id,
+                    answer.as_deref().map_or(Answer::Failed, Answer::Body),
+                );
+            }
+            self.now = now + Duration::from_millis(5);
+        }
+        bytes
+    }
+
+    /// Pushes two elements. Returns how many bytes bring the copy up to date.
+    fn push(&mut self, lost: usize) -> usize {
+        for element in [b"one", b"two"] {
+            let edits = encode_edits([Edit::Insert(1, Slice(element))]);
+            self.stores[0].edit(self.now, (self.place, KEY), &edits, TERMS).expect("it fits");
+        }
+        let bytes = self.exchange(lost);
+        let [owned, copied] = self
+            .stores
+            .each_ref()
+            .map(|store| store.get(self.now, self.place, KEY).map(|it| (it.version(), it.whole())));
+        assert!(owned.is_some() && owned == copied);
+        bytes
+    }
+}
+
+#[test]
+fn a_copy_gets_only_the_edits_unless_it_has_missed_some() {
+    let mut pair = Pair::new(true);
+    let sent = [0, 0, 1, 0, 0].map(|lost| pair.push(lost));
+    assert!(sent[0] < 100 && sent[1] < 100 && sent[2] > ELEMENTS && sent[4] < 100, "{sent:?}");
+}
+
+#[test]
+fn a_node_of_an_earlier_release_gets_whole_values() {
+    let mut pair = Pair::new(false);
+    assert!([0, 0].iter().all(|lost| pair.push(*lost) > ELEMENTS));
+}

@@ -1,0 +1,217 @@
+//! The writes of an owner: values, edits of collections and deletions, and how it makes room for them.
+
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+
+use super::collection::{self, Collection, ELEMENT_BYTES};
+use super::entries::{self, Change, Edited, Entry, Eviction, Full, KeyValue, PeerId, Victim};
+use super::guesses::written_at;
+use super::peer::VersionRef;
+use super::{Access, Basis, FRAME_BYTES, Replica, Terms, entity};
+
+/// How long an eviction is remembered while deletions take much memory. Its copies need far less.
+pub(super) const EVICTED_FOR: Duration = Duration::from_secs(5);
+/// About how much memory a deletion takes besides its key.
+const DELETION_BYTES: usize = 130;
+
+/// How a store evicts values.
+#[derive(Debug, Default)]
+pub(super) struct Evictions {
+    pub(super) policy: Eviction,
+    /// The group that was looked at last.
+    cursor: usize,
+    pub(super) count: u64,
+}
+
+impl<W> Replica<W> {
+    /// Sets what the store does when it is full.
+    pub(crate) fn set_eviction(&mut self, policy: Eviction) {
+        self.evictions.policy = policy;
+    }
+
+    /// How many values the store has evicted.
+    pub(crate) fn evicted(&self) -> u64 {
+        self.evictions.count
+    }
+
+    /// Whether a key and its value, with so many bytes together, are too long to be copied.
+    pub fn is_too_long(&self, bytes: usize) -> bool {
+        bytes + FRAME_BYTES > self.config.message_bytes_max
+    }
+
+    /// Whether a collection with so many elements could not be opened even in an empty store.
+    pub fn are_too_many(&self, elements: usize) -> bool {
+        elements.saturating_mul(ELEMENT_BYTES) > self.entries.limits().bytes_max
+    }
+
+    /// Stores a value under a key that this node serves, in place of whatever it has. Returns its version.
+    ///
+    /// # Errors
+    /// If it does not fit, or is too long to be copied. The key has not changed then.
+    pub fn put(&mut self, now: Instant, place: KeyHash, content: KeyValue, terms: Terms) -> Result<u64, Full> {
+        self.write(now, place, content, terms, Basis::Nothing)
+    }
+
+    /// Like [`put`](Self::put), for a value that may build on the earlier one.
+    pub fn write(
+        &mut self,
+        now: Instant,
+        place: KeyHash,
+        content: KeyValue,
+        terms: Terms,
+        basis: Basis,
+    ) -> Result<u64, Full> {
+        if self.is_too_long(content.bytes()) {
+            return Err(Full);
+        }
+        if !self.entries.fits((1, content.bytes()), 1)
+            && let Some(growth) = self.entries.growth(now, place, &content)
+        {
+            self.make_room(now, place, growth)?;
+        }
+        let version = self.version_for(now, place, content.key(), terms.copies, basis);
+        let writes = self.get(now, place, content.key()).map_or(0, Entry::writes).saturating_add(1);
+        let (key, due) = (self.entries.key_number(content.key()), entity::due(&content));
+        let Terms { expires, copies, awaits_copies } = terms;
+        self.entries.replace(Change { place, content, version, expires, writes, copies, is_deleted: false });
+        self.copy(now, place, VersionRef { group: self.group(place), key, version }, copies, awaits_copies);
+        self.schedule(now, self.group(place), key, due);
+        self.release_watchers(place);
+        Ok(version)
+    }
+
+    /// The collection under a key. Drop it before an [`edit`](Self::edit), which otherwise has to copy parts of it.
+    pub fn open(&mut self, place: KeyHash, key: &[u8]) -> Option<Collection> {
+        self.entries.open(place, key)
+    }
+
+    /// Changes the collection under a key that this node serves. One without elements is deleted.
+    ///
+    /// # Errors
+    /// If the key has none, or if it may not fit or be too long afterwards. It has not changed then.
+    pub fn edit(
+        &mut self,
+        now: Instant,
+        (place, key): (KeyHash, &[u8]),
+        edits: &[u8],
+        terms: Terms,
+    ) -> Result<(), Full> {
+        let held = self.get(now, place, key).ok_or(Full)?;
+        let (writes, (elements, bytes)) = (held.writes().saturating_add(1), collection::growth(edits));
+        if elements > 0 {
+            if self.is_too_long(key.len() + held.whole_bytes() + bytes) {
+                return Err(Full);
+            }
+            let cached_bytes = held.cached_bytes().unwrap_or(0);
+            self.make_room(now, place, (0, cached_bytes + bytes + elements * ELEMENT_BYTES))?;
+        }
+        let Terms { expires, copies, awaits_copies } = terms;
+        let version = self.version_for(now, place, key, copies, Basis::EarlierValue);
+        self.entries.edit(Edited { place, key, edits, version, expires, writes, copies }).ok_or(Full)?;
+        let change = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
+        self.copy(now, place, change, copies, awaits_copies);
+        if self.get(now, place, key).and_then(Entry::collection).is_some_and(|collection| collection.len() == 0) {
+            self.remove(now, place, key, terms, Basis::EarlierValue);
+        }
+        Ok(())
+    }
+
+    /// Takes an entry as it was in another store of this process.
+    ///
+    /// # Errors
+    /// If it does not fit.
+    pub fn restore(&mut self, now: Instant, entry: Change) -> Result<(), Full> {
+        self.last_version = self.last_version.max(entry.version);
+        self.entries.take(now, entry)
+    }
+
+    /// Like [`restore`](Self::restore), for an open collection. The entry then remembers its edits for `follower`.
+    pub fn restore_open(&mut self, head: Change, collection: Collection, follower: PeerId) {
+        self.last_version = self.last_version.max(head.version);
+        self.entries.share(head, collection, follower);
+    }
+
+    /// Removes a key that this node serves. Returns whether it had a value.
+    pub fn delete(&mut self, now: Instant, place: KeyHash, key: &[u8], terms: Terms) -> bool {
+        self.remove(now, place, key, terms, Basis::Nothing)
+    }
+
+    /// Like [`delete`](Self::delete), for a deletion that may depend on the earlier value.
+    pub fn remove(&mut self, now: Instant, place: KeyHash, key: &[u8], terms: Terms, basis: Basis) -> bool {
+        let held_copies = self.get(now, place, key).map(Entry::copies);
+        // In a gap, the value may be at a lost member, and must not come back with it.
+        if held_copies.is_some() || basis == Basis::Nothing && self.gaps.cover(place, terms.copies) {
+            let copies = held_copies.unwrap_or(0).max(terms.copies);
+            let terms = Terms { copies, expires: Some(entries::deletion_ends(now)), ..terms };
+            self.put_deletion(now, place, KeyValue::new(key, b""), terms, basis);
+        }
+        held_copies.is_some()
+    }
+
+    fn put_deletion(&mut self, now: Instant, place: KeyHash, content: KeyValue, terms: Terms, basis: Basis) {
+        let Terms { expires, copies, awaits_copies } = terms;
+        let version = self.version_for(now, place, content.key(), copies, basis);
+        let change = VersionRef { group: self.group(place), key: self.entries.key_number(content.key()), version };
+        self.entries.replace(Change { place, content, version, expires, writes: 0, copies, is_deleted: true });
+        self.copy(now, place, change, copies, awaits_copies);
+        self.schedule(now, change.group, change.key, None);
+        self.release_watchers(place);
+    }
+
+    /// Removes expired values, and evicts others, until so many more values and bytes fit. Values at `place` stay, because the running
+    /// command or transaction may use them.
+    ///
+    /// A store that is far above its limits, as after the death of another node, evicts twice what each write adds. So no write takes long.
+    fn make_room(&mut self, now: Instant, place: KeyHash, growth: (usize, usize)) -> Result<(), Full> {
+        let (limits, mut freed) = (self.entries.limits(), (0, 0));
+        if growth.0 > limits.entries_max || growth.1 > limits.bytes_max {
+            return Err(Full);
+        }
+        while !self.entries.fits(growth, 1) {
+            if freed.0 > growth.0 && freed.1 >= 2 * growth.1 {
+                break;
+            }
+            if self.sweep(now) {
+                continue;
+            }
+            let is_own = |entry: &Entry| entry.place() != place && self.access(entry.place()) == Access::Served;
+            let mut cursor = self.evictions.cursor;
+            let victim = self.entries.victim(self.evictions.policy, &mut cursor, is_own);
+            self.evictions.cursor = cursor;
+            let victim = match victim {
+                Victim::Found(victim) => victim,
+                // Copies fill the store. Their owners evict them.
+                Victim::OfOthers if !self.peers.is_empty() && self.entries.fits(growth, 2) => break,
+                Victim::OfOthers | Victim::None => return Err(Full),
+            };
+            freed = (freed.0 + 1, freed.1 + victim.bytes());
+            let remembered = self.entries.deleted() * DELETION_BYTES + self.entries.deleted_bytes();
+            let ends = if self.entries.deleted() > limits.entries_max || remembered > limits.bytes_max / 4 {
+                now + EVICTED_FOR
+            } else {
+                entries::deletion_ends(now)
+            };
+            let terms = Terms { expires: Some(ends), copies: victim.copies(), awaits_copies: false };
+            self.put_deletion(
+                now,
+                victim.place(),
+                KeyValue::new(victim.content().key(), b""),
+                terms,
+                Basis::EarlierValue,
+            );
+            self.evictions.count += 1;
+        }
+        Ok(())
+    }
+
+    /// Removes some expired entries. Returns false if there are none.
+    pub(super) fn sweep(&mut self, now: Instant) -> bool {
+        let is_needed = |tombstone: &Entry| {
+            let is_unknown_to_missing = !self.missing.is_empty() && written_at(tombstone.version()) > self.settled;
+            is_unknown_to_missing || self.gaps.cover(tombstone.place(), tombstone.copies())
+        };
+        self.entries.sweep_next(now, is_needed)
+    }
+}

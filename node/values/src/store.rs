@@ -1,0 +1,328 @@
+//! The store of a node: runs operations on its replica once it serves their keys, and lets their answers wait for copies.
+
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use memmap2::MmapOptions;
+use smallvec::SmallVec;
+use swimring_forwarder::wire::Refusal;
+use swimring_forwarder::{Outcome, Why};
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+use swimring_runtime::calls::{CallOptions, Calls};
+use swimring_runtime::majority::MajorityState;
+use swimring_runtime::service::{Request, ServiceError};
+use swimring_runtime::transport::system::Clock;
+use tokio::sync::{Notify, oneshot};
+
+pub use self::contents::StoredData;
+use self::locking::Locked;
+pub use self::operations::{Copied, Mode, Retry, Step};
+pub use self::reserving::Reservation;
+use self::saving::Saving;
+use self::time_of_day::DayOffset;
+use super::replica::GROUPS_LOG2;
+use super::replica::cells::Cells;
+use super::replica::entries::{Eviction, KeyValue, StoreLimits};
+
+mod contents;
+pub(super) mod driver;
+mod files;
+mod following;
+pub(super) mod gaps;
+pub(super) mod loading;
+mod locking;
+mod operations;
+mod reserving;
+mod saving;
+mod time_of_day;
+
+/// How long to wait before a call for a key that has just moved is tried again.
+const RETRY_AFTER: Duration = Duration::from_millis(5);
+/// Values of at least this many bytes get their own memory pages, which return to the system when the value is removed.
+/// The allocator would keep them: after a thousand values of 1 MiB had expired, the process still held 1,066 of 1,126
+/// MiB.
+const OWN_PAGES_FROM: usize = 128 * 1_024;
+
+/// What waits for a replica. It goes on once all its clones are dropped, so an answer that waits for many copies is woken once.
+pub type Caller = Arc<oneshot::Sender<()>>;
+
+/// A caller, and what completes when it may go on.
+pub(crate) fn caller() -> (Caller, oneshot::Receiver<()>) {
+    let (sender, released) = oneshot::channel();
+    (Arc::new(sender), released)
+}
+
+/// The entries of a node, and what they are waiting for.
+pub type Replica = crate::replica::Replica<Caller>;
+
+/// The entries of one node. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Store(Arc<Shared>);
+
+// A panic elsewhere leaves the entries whole, and one under their lock ends the node.
+impl UnwindSafe for Store {}
+impl RefUnwindSafe for Store {}
+
+#[derive(Debug)]
+struct Shared {
+    limits: StoreLimits,
+    copies: u8,
+    settings: Mutex<Settings>,
+    held: Mutex<Held>,
+    /// Whether all members know sets, sorted sets, and the commands that came with them.
+    has_collections: AtomicBool,
+    /// Whether this node waits for nodes with saved values, and whether its claims wait for such a node.
+    awaits_nodes: AtomicBool,
+    awaits_files: AtomicBool,
+    /// The node's calls and its clock, once the store belongs to a node.
+    node: OnceLock<(Weak<Calls>, Clock)>,
+    /// Empty without the majority rule.
+    majority: OnceLock<Arc<MajorityState>>,
+    /// Whether everything was here once.
+    was_complete: AtomicBool,
+    day_offset: DayOffset,
+    /// Another store of the same node.
+    next: OnceLock<Store>,
+    /// Notified when something may have to be done earlier than planned.
+    timers: Notify,
+    /// Notified when there may be requests for other stores.
+    requests: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Settings {
+    eviction: Eviction,
+    saving: Option<Arc<Saving>>,
+    expected: usize,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    /// Whether the node has another store, which talks to other nodes. This one drops what it loses.
+    is_alone: bool,
+    replica: Option<Replica>,
+    /// The latest view that it follows.
+    version: u64,
+    /// The cells that the node owns by its latest ring, and the digest of that.
+    owned: Option<(u128, Arc<Cells>)>,
+    /// How often the node had lost its majority by that view.
+    lapses: u64,
+    /// When the timers are looked at next.
+    planned: Instant,
+    /// Whether the task that sends requests is about to look for some.
+    is_sending: bool,
+}
+
+impl Default for Store {
+    fn default() -> Self {
+        Self::with_limits(StoreLimits::default())
+    }
+}
+
+/// Most entries on one node.
+pub const ENTRIES_MAX: usize = 1_000_000;
+/// Most bytes of keys and values on one node.
+pub const BYTES_MAX: usize = 1 << 30;
+
+impl Store {
+    /// A store with limits of its own.
+    pub fn with_limits(limits: StoreLimits) -> Self {
+        Self::new(limits, 1)
+    }
+
+    /// A store with limits of its own, whose key-value service keeps `copies` of each value at other nodes: at most 2.
+    pub fn new(limits: StoreLimits, copies: u8) -> Self {
+        let (held, node, was_complete) = (Mutex::default(), OnceLock::new(), AtomicBool::new(false));
+        let (next, timers, requests) = (OnceLock::new(), Notify::new(), Notify::new());
+        let (settings, has_collections, awaits_nodes, awaits_files) = Default::default();
+        Self(Arc::new(Shared {
+            limits,
+            copies,
+            settings,
+            held,
+            has_collections,
+            awaits_nodes,
+            awaits_files,
+            node,
+            majority: OnceLock::new(),
+            was_complete,
+            day_offset: DayOffset::default(),
+            next,
+            timers,
+            requests,
+        }))
+    }
+
+    /// Saves the values in a directory, so that they survive a stop of the whole cluster. A power cut costs the last second at most. Set it
+    /// at all nodes, before the store is given to [`Builder::store`](crate::Builder::store). Default: values are in memory only.
+    ///
+    /// The node then takes no keys until the nodes with the other saved values are there.
+    #[must_use]
+    pub fn saved_in(self, directory: impl Into<PathBuf>) -> Self {
+        let directory = directory.into();
+        self.settings().saving = Some(Arc::new(Saving::new(std::path::absolute(&directory).unwrap_or(directory))));
+        self
+    }
+
+    /// How many members to wait for if none of those that are there has [saved values](Self::saved_in). A node that has lost its disk
+    /// cannot know otherwise that values exist. Default: 1.
+    #[must_use]
+    pub fn expecting(self, members: usize) -> Self {
+        self.settings().expected = members;
+        self
+    }
+
+    /// What the store does with a new value when it is full. Default: it refuses the value.
+    #[must_use]
+    pub fn evicting(self, policy: Eviction) -> Self {
+        self.settings().eviction = policy;
+        self.change(|replica| replica.set_eviction(policy));
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn eviction(&self) -> Eviction {
+        self.settings().eviction
+    }
+
+    /// Whether all members know sets, sorted sets, and the commands that came with them.
+    #[doc(hidden)]
+    pub fn has_collections(&self) -> bool {
+        self.0.has_collections.load(Relaxed)
+    }
+
+    fn settings(&self) -> MutexGuard<'_, Settings> {
+        self.0.settings.lock().expect("nothing panics while it holds the lock")
+    }
+
+    /// Looks at the entries, if there are any.
+    #[doc(hidden)]
+    pub fn with<R>(&self, look: impl FnOnce(&Replica) -> R) -> Option<R> {
+        self.lock().replica.as_ref().map(look)
+    }
+
+    /// Changes the entries, no matter which node owns them.
+    #[doc(hidden)]
+    pub fn change<R: Default>(&self, change: impl FnOnce(&mut Replica) -> R) -> R {
+        let mut held = self.lock();
+        let changed = held.replica.as_mut().map(change).unwrap_or_default();
+        if let Some(now) = self.now() {
+            self.release(now, held);
+        }
+        changed
+    }
+
+    /// Waits until this node serves those keys of a group that it owns.
+    #[doc(hidden)]
+    pub async fn claimed(&self, group: usize) {
+        let (caller, served) = caller();
+        self.change(|replica| replica.await_claim(KeyHash((group as u64) << (64 - GROUPS_LOG2)), caller));
+        _ = served.await;
+    }
+
+    /// The calls of the node that the store belongs to.
+    #[doc(hidden)]
+    pub fn calls(&self) -> Option<Arc<Calls>> {
+        self.0.node.get()?.0.upgrade()
+    }
+
+    pub(crate) fn obeys_majority(&self) -> bool {
+        self.majority().is_some()
+    }
+
+    /// Whether the majority rule forbids to list or count keys, because some would be left out.
+    #[doc(hidden)]
+    pub fn refuses_to_list(&self) -> bool {
+        self.majority().is_some_and(|majority| majority.is_lost() || !self.gap_members().is_empty())
+    }
+
+    fn majority(&self) -> Option<&Arc<MajorityState>> {
+        self.0.majority.get()
+    }
+
+    /// The place of a key on the ring.
+    pub(crate) fn place(&self, key: &[u8]) -> Option<KeyHash> {
+        self.calls().map(|calls| calls.hash(key))
+    }
+
+    /// The time of the node's clock.
+    #[doc(hidden)]
+    pub fn now(&self) -> Option<Instant> {
+        self.0.node.get().map(|(_, clock)| clock.now())
+    }
+
+    /// Wakes the callers that can go on, and the tasks that have something to do. Called after every change.
+    fn release(&self, now: Instant, mut held: Locked<'_>) {
+        let Held { replica: Some(replica), planned, is_sending, .. } = &mut *held else { return };
+        let released: SmallVec<[Caller; 32]> = std::iter::from_fn(|| replica.poll_released()).collect();
+        self.0.awaits_files.store(replica.awaits_files(), Relaxed);
+        let sends = replica.has_requests() && !std::mem::replace(is_sending, true);
+        if replica.is_due_before(now, *planned) {
+            *planned = now;
+            self.0.timers.notify_one();
+        }
+        drop(held);
+        released.into_iter().rev().for_each(drop);
+        if sends {
+            self.0.requests.notify_one();
+        }
+    }
+
+    /// Passes a request to the owner of its key, which has moved since this node accepted the request. Returns `None` if the
+    /// owner has nothing to do with this store.
+    #[doc(hidden)]
+    pub async fn pass_on(
+        &self,
+        service: &'static str,
+        request: &Request,
+        idempotent: bool,
+    ) -> Result<Option<Bytes>, ServiceError> {
+        if self.lock().is_alone {
+            return Ok(None);
+        }
+        loop {
+            let Some(calls) = self.calls() else { return Ok(None) };
+            let timeout = request.deadline.since(calls.clock.now());
+            let mut options = CallOptions::new(service, request.key.clone(), request.body.clone(), timeout);
+            (options.payload.context, options.idempotent) = (request.context.clone(), idempotent);
+            match calls.call(options).await.outcome {
+                Outcome::Ok(body) => return Ok(Some(body)),
+                Outcome::Executed(error) => return Err(ServiceError(error)),
+                Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => return Ok(None),
+                Outcome::NotExecuted(_) => tokio::time::sleep(RETRY_AFTER).await,
+                // The caller must not hear that it has not run. At its deadline, it hears that it may have.
+                Outcome::Unknown(_) => std::future::pending().await,
+            }
+        }
+    }
+}
+
+/// Joins the key and the value. A large value gets its own memory pages.
+pub fn content(key: &[u8], value: &[u8]) -> KeyValue {
+    content_with_head(key, &[], value)
+}
+
+/// Like [`content`], for a value in two parts.
+pub(super) fn content_with_head(key: &[u8], head: &[u8], rest: &[u8]) -> KeyValue {
+    let (rest_at, is_large) = (key.len() + head.len(), rest.len() >= OWN_PAGES_FROM);
+    // Linux allows a process 65,530 mappings. Without a free one, the value gets ordinary memory.
+    let Some(Ok(mut pages)) = is_large.then(|| MmapOptions::new().len(rest_at + rest.len()).populate().map_anon())
+    else {
+        return KeyValue::Owned(u16::try_from(key.len()).expect("keys are short"), [key, head, rest].concat().into());
+    };
+    pages[..key.len()].copy_from_slice(key);
+    pages[key.len()..rest_at].copy_from_slice(head);
+    pages[rest_at..].copy_from_slice(rest);
+    KeyValue::provided(Bytes::from_owner(pages), key.len())
+}
+
+/// The key under which a value of a map is stored: the name of the map, with its length, and the key.
+pub fn stored_key(map: &str, key: &[u8]) -> Vec<u8> {
+    [&[map.len() as u8], map.as_bytes(), key].concat()
+}

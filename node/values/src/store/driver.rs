@@ -1,0 +1,143 @@
+//! Carries the requests of a replica to the stores of other nodes, answers theirs, and runs its timers.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use swimring_forwarder::wire::{Refusal, Scope};
+use swimring_forwarder::{Outcome, Why};
+use swimring_membership::Instant;
+use swimring_runtime::calls::streams::yield_once;
+use swimring_runtime::calls::{CallOptions, Calls};
+use swimring_runtime::keeper::Keeper;
+use swimring_runtime::service::{Entry, Request, handler};
+use swimring_runtime::telemetry::metrics;
+
+use super::{Held, Replica, Store};
+use crate::replica::{Answer, Outgoing};
+
+/// The service through which stores talk to each other.
+pub(crate) const SERVICE: &str = "swimring.store";
+/// How long a request to another store may take. A process that is gone is noticed earlier.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// So many changes leave without waiting for more.
+const WORTH_A_REQUEST: usize = 16;
+/// The shortest time between two looks at the timers.
+const TURN: Duration = Duration::from_millis(1);
+/// After a turn of checks, the store pauses this many times as long, up to a limit. Each check leads to copies and offers that cost several times
+/// as much, and in a deploy all nodes make them at once while calls wait for claims. It does not pause while it restores copies after a death.
+const PAUSE_FACTOR: u32 = 20;
+const PAUSE_MAX: Duration = Duration::from_millis(3);
+
+/// The service that answers other stores. `store` has the node's store, if there is one.
+pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
+    let answer = move |Request { received, caller, body, .. }| {
+        let answer = store.get().map(|store| store.change(|replica| replica.handle_request(received, caller, &body)));
+        std::future::ready(Ok(answer.unwrap_or_default().into()))
+    };
+    Entry::new(handler(answer)).quick().everywhere()
+}
+
+impl Store {
+    /// Sends requests to other stores, and hands their answers to the replica.
+    pub(super) async fn send_requests(self, calls: Arc<Calls>) {
+        let mut in_flight = FuturesUnordered::new();
+        loop {
+            let answered = tokio::select! {
+                biased;
+                Some(answered) = in_flight.next() => Some(answered),
+                () = self.0.requests.notified() => {
+                    // Other tasks that are ready may add their changes to the same request.
+                    if self.with(Replica::awaited_changes) < Some(WORTH_A_REQUEST) {
+                        yield_once().await;
+                    }
+                    None
+                }
+            };
+            let (now, mut held) = (calls.clock.now(), self.lock());
+            held.is_sending = false;
+            let Some(replica) = &mut held.replica else { continue };
+            if let Some((id, outcome)) = &answered {
+                replica.handle_answer(now, *id, answer_of(outcome));
+            }
+            in_flight.extend(std::iter::from_fn(|| replica.poll_request(now)).map(|request| send(&calls, request)));
+            self.release(now, held);
+        }
+    }
+
+    /// Does what has to be done over time, until the node ends.
+    pub(super) async fn run_timers(self) {
+        let Some((clock, ending)) = self.calls().map(|calls| (calls.clock(), calls.ending())) else { return };
+        let (mut observe_at, mut pause) = (Instant::ORIGIN, Duration::ZERO);
+        let mut lost_writes = 0;
+        while !ending.is_cancelled() {
+            let now = clock.now();
+            let Some(next) = self.handle_timeout(now) else {
+                if self.with(Replica::is_restoring) == Some(false) {
+                    pause += clock.now().since(now) * PAUSE_FACTOR;
+                }
+                match pause >= TURN {
+                    true => tokio::time::sleep(std::mem::take(&mut pause).min(PAUSE_MAX)).await,
+                    false => tokio::task::yield_now().await,
+                }
+                continue;
+            };
+            if observe_at <= now {
+                observe_at = now + metrics::OBSERVE_EVERY;
+                self.observe_metrics();
+                self.report_lost_writes(&mut lost_writes);
+            }
+            tokio::select! {
+                biased;
+                () = self.0.timers.notified() => {}
+                () = clock.wait_until(next.min(observe_at)) => {}
+                () = ending.cancelled() => {}
+            }
+        }
+    }
+
+    fn observe_metrics(&self) {
+        let is_alone = self.lock().is_alone;
+        if let Some(counts) = self.counts().filter(|_| !is_alone) {
+            metrics::observe_store(&counts, self.awaited_members(None).len());
+        }
+    }
+
+    /// Does a little of what has to be done by now. Returns when the next look is due, or `None` if there is more to do.
+    fn handle_timeout(&self, now: Instant) -> Option<Instant> {
+        let mut held = self.lock();
+        let Held { replica, planned, .. } = &mut *held;
+        let replica = replica.as_mut()?;
+        if let Some(majority) = self.majority() {
+            replica.note_majority(majority.confirmed_at());
+        }
+        let has_more = replica.handle_timeout(now);
+        if let Some(calls) = self.calls().filter(|_| replica.poll_needs_majority()) {
+            calls.confirm_majority();
+        }
+        let next = replica.poll_timeout(now).unwrap_or(now + Duration::from_secs(1));
+        *planned = next;
+        if !self.0.was_complete.load(Relaxed) && replica.is_complete() && replica.owns_keys() {
+            self.0.was_complete.store(true, Relaxed);
+        }
+        self.release(now, held);
+        // Not in `planned`: `release` would find a timer that is due earlier, and wake this task again at once.
+        (!has_more).then_some(next.max(now + TURN))
+    }
+}
+
+async fn send(calls: &Arc<Calls>, Outgoing { id, to, body }: Outgoing) -> (u64, Outcome<Bytes>) {
+    let options = CallOptions::new(SERVICE, "store", body, REQUEST_TIMEOUT);
+    (id, calls.call(options.at(to.node, Scope::Members).idempotent(true)).await.outcome)
+}
+
+fn answer_of(outcome: &Outcome<Bytes>) -> Answer<'_> {
+    match outcome {
+        Outcome::Ok(body) => Answer::Body(body),
+        Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => Answer::Unable,
+        _ => Answer::Failed,
+    }
+}

@@ -1,0 +1,156 @@
+//! Reads the files of a directory at a start, and finds out which are obsolete, damaged or missing.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_runtime::transport::system::{SaveDirectory, System};
+
+use super::{DAMAGED, File, Files};
+use crate::replica::saving::log::FileName;
+use crate::replica::saving::notes::Stamp;
+use crate::replica::saving::reading::{Ending, Reader, ending};
+use crate::replica::saving::start::{Facts, Saved};
+use crate::store::content;
+
+/// What was read from the files of one node.
+pub(in crate::store) struct Series {
+    node: String,
+    /// The deadlines of its entries are times of day.
+    pub(in crate::store) reader: Reader,
+    stamp: Option<Stamp>,
+    is_damaged: bool,
+}
+
+impl Series {
+    pub(in crate::store) fn saved(&self) -> Saved {
+        let facts = Facts {
+            is_damaged: self.is_damaged,
+            written: self.stamp.as_ref().map(|stamp| stamp.written),
+            coverage: self.stamp.as_ref().map(|stamp| stamp.coverage).unwrap_or_default(),
+            losses: self.reader.losses.clone().filter(|_| self.stamp.is_some()),
+        };
+        // Files whose marks are all damaged name no members.
+        Saved { node: self.node.clone(), mark: self.reader.mark.clone().unwrap_or_default(), facts }
+    }
+}
+
+impl Files {
+    /// Reads all files, those of each node by themselves.
+    pub(in crate::store) fn read(
+        directory: Box<dyn SaveDirectory>,
+        system: Arc<dyn System>,
+        node: String,
+    ) -> io::Result<(Self, Vec<Series>)> {
+        let mut names: Vec<FileName> = directory.list()?.iter().filter_map(|name| FileName::parse(name)).collect();
+        names.sort();
+        let mut files = Self {
+            directory,
+            system,
+            node,
+            files: Vec::new(),
+            obsolete: Vec::new(),
+            is_open: false,
+            replaced: 0,
+            is_rewriting: false,
+            rewritten_until: 0,
+            next_number: names.iter().map(|name| name.number.saturating_add(1)).max().unwrap_or(1),
+            damaged_bytes: 0,
+        };
+        let mut all = Vec::new();
+        for names in names.chunk_by(|one, other| one.node == other.node) {
+            let series = files.read_series(names)?;
+            if series.reader.mark.is_some() || !series.reader.entries.is_empty() {
+                all.push(series);
+            }
+        }
+        Ok((files, all))
+    }
+
+    /// Reads the files of one node.
+    fn read_series(&mut self, names: &[FileName]) -> io::Result<Series> {
+        let node = names[0].node.clone();
+        let stamped = self.last_stamp(names)?;
+        let mut expected = Vec::new();
+        let mut later = names;
+        if let Some((at, stamp)) = &stamped {
+            for file in &stamp.files {
+                let name = FileName { node: node.clone(), number: file.number, marker: file.marker };
+                expected.push(File::new(name, file.bytes));
+            }
+            let is_obsolete = |name: &&FileName| expected.iter().all(|file| file.name != **name);
+            for name in names[..*at].iter().filter(is_obsolete) {
+                tracing::info!(file = %name, "later files have replaced this one: the node sets it aside");
+                self.obsolete.push(name.clone());
+            }
+            later = &names[*at..];
+        }
+        expected.extend(later.iter().map(|name| File::new(name.clone(), 0)));
+
+        let reader = Reader::new(Instant::ORIGIN, Duration::ZERO, self.system.seed(), content);
+        let mut series = Series { node, reader, stamp: stamped.map(|(_, stamp)| stamp), is_damaged: false };
+        for mut file in expected {
+            if names.contains(&file.name) {
+                self.replay(&mut file, &mut series)?;
+            } else if file.bytes > 0 {
+                tracing::warn!(file = %file.name, "a file with saved values is missing; the node uses the others");
+                self.damaged_bytes += file.bytes;
+                file.is_removed = true;
+                series.is_damaged = true;
+            }
+            self.files.push(file);
+        }
+        Ok(series)
+    }
+
+    /// The last stamp of a series, and the position of its file. `None` if 0.1.2 has written the last mark.
+    fn last_stamp(&self, names: &[FileName]) -> io::Result<Option<(usize, Stamp)>> {
+        for (at, name) in names.iter().enumerate().rev() {
+            let (bytes, _) = self.read_file(name)?;
+            match ending(name.marker, &bytes) {
+                Ending::Stamped(stamp) => return Ok(Some((at, stamp))),
+                Ending::Unstamped => break,
+                Ending::Torn => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// As much of a file as can be read, and why the rest cannot.
+    fn read_file(&self, name: &FileName) -> io::Result<(Vec<u8>, Option<io::Error>)> {
+        let mut bytes = Vec::new();
+        match self.directory.read(&name.to_string(), &mut bytes) {
+            Err(problem) if problem.kind() == io::ErrorKind::PermissionDenied => Err(about(name, &problem)),
+            read => Ok((bytes, read.err())),
+        }
+    }
+
+    /// Replays a file, of which [`File::bytes`] should be whole.
+    fn replay(&mut self, file: &mut File, series: &mut Series) -> io::Result<()> {
+        let name = &file.name;
+        let (bytes, unread) = self.read_file(name)?;
+        let damage = series.reader.read(name.marker, &bytes).map_err(|later| about(name, &later))?;
+        let whole_until = (bytes.len() - damage.at_end) as u64;
+        let cut_off = file.bytes.saturating_sub(whole_until);
+        let is_damaged = damage.within > 0 || cut_off > 0 || unread.is_some();
+        // A power cut can leave a new file without a single whole block.
+        let is_unreadable = whole_until == 0 && !bytes.is_empty();
+        if is_damaged || is_unreadable {
+            let bytes = damage.within as u64 + cut_off.max(damage.at_end as u64);
+            let problem = unread.map(|problem| problem.to_string());
+            tracing::warn!(file = %name, bytes, problem, "a file with saved values is damaged; the node uses the rest of it");
+            self.damaged_bytes += bytes.max(1);
+            file.kept_as = Some(DAMAGED);
+        } else if damage.at_end > 0 {
+            tracing::info!(file = %name, bytes = damage.at_end, "the end of a file with saved values is torn; the node uses the rest of it");
+        }
+        series.is_damaged |= is_damaged;
+        file.bytes = file.bytes.max(whole_until);
+        Ok(())
+    }
+}
+
+fn about(name: &FileName, problem: &dyn std::fmt::Display) -> io::Error {
+    io::Error::other(format!("{name}: {problem}"))
+}

@@ -1,0 +1,163 @@
+//! How a store comes to belong to a node, and follows its views.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures_util::future::BoxFuture;
+use swimring_membership::{Formats, Instant, Record, State};
+use swimring_proto::report::DataCounts;
+use swimring_proto::supplement::{LostWrites, Supplement};
+use swimring_proto::view::View;
+use swimring_ring::KeyHash;
+use swimring_runtime::keeper::Keeper;
+use swimring_runtime::service::Request;
+use swimring_runtime::transport::system::{OperatingSystem, System};
+
+use super::{Held, Replica, Store, content};
+use crate::node::Values;
+use crate::replica::cells::Layout;
+use crate::replica::{GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, StoreConfig, Surroundings};
+
+impl Store {
+    /// Makes this the store of `node`, and removes all entries that it had before. Until the node ends, the returned future
+    /// removes expired values, and moves entries to other nodes and back.
+    ///
+    /// If the node has another store already, or its calls carry less than 1 MiB, this one drops the values whose keys move away.
+    pub fn follow(self, node: impl Into<Values>) -> impl Future<Output = ()> + Send {
+        let values = node.into();
+        let calls = values.calls();
+        if let Some(majority) = &calls.majority {
+            self.0.majority.get_or_init(|| Arc::clone(majority));
+        }
+        if self.0.node.set((Arc::downgrade(calls), calls.clock())).is_ok() {
+            calls.spawn(self.clone().send_requests(Arc::clone(calls)));
+        }
+        let mut store = values.adopt(&self);
+        values.host().set_keeper(Box::new(store.clone()));
+        let is_alone = !Arc::ptr_eq(&store.0, &self.0) || calls.body_bytes_max < MESSAGE_BYTES_MAX_MIN;
+        while !Arc::ptr_eq(&store.0, &self.0) {
+            store = store.0.next.get_or_init(|| self.clone());
+        }
+        *self.lock() = Held { is_alone, ..Held::default() };
+        self.observe_at(calls.clock.now(), &calls.view(), false);
+        self.run_timers()
+    }
+
+    /// A store without a node follows the views under which its requests run.
+    pub(super) fn observe_if_newer(&self, request: &Request) {
+        let held = self.lock();
+        let is_newer = held.replica.is_none() || held.version < request.view.version();
+        drop(held);
+        if is_newer {
+            self.observe_at(request.received, &request.view, false);
+        }
+    }
+
+    fn observe_at(&self, now: Instant, view: &View, retaken: bool) {
+        let layout = Layout::new(GROUPS_LOG2, view.placement().arcs_log2);
+        let digest = view.ring().digest();
+        let known = self.lock().owned.clone().filter(|(of, _)| *of == digest).map(|(_, owned)| owned);
+        // Without the lock, because it looks at all arcs.
+        let mut seen = Surroundings::of(view, layout, known.as_ref(), retaken);
+        let (calls, eviction, saves) = (self.calls(), self.eviction(), self.saving().is_some());
+        let message_bytes_max = calls.as_ref().map_or(usize::MAX, |calls| calls.body_bytes_max);
+        let mut held = self.lock();
+        if held.replica.is_some() && held.version > view.version() && !retaken {
+            return;
+        }
+        let is_alone = held.is_alone || self.0.node.get().is_none();
+        if is_alone {
+            seen.others.clear();
+        }
+        held.version = view.version().max(held.version);
+        held.owned = Some((digest, Arc::clone(&seen.owned)));
+        let lapses = self.majority().map_or(0, |majority| majority.lapses());
+        let has_lost_majority = std::mem::replace(&mut held.lapses, lapses) != lapses;
+        let replica = held.replica.get_or_insert_with(|| {
+            let clock = calls.as_ref().map(|calls| calls.clock());
+            let mut replica = Replica::new(StoreConfig {
+                me: view.me().node,
+                process_id: view.me().life,
+                layout,
+                limits: self.0.limits,
+                message_bytes_max,
+                seed: clock.as_ref().map_or_else(|| OperatingSystem.seed(), |clock| clock.system().seed()),
+                allocate: content,
+            });
+            clock.iter().for_each(|clock| replica.set_time_of_day(now, clock.time_of_day()));
+            replica.set_eviction(eviction);
+            replica
+        });
+        if let Some(majority) = self.majority() {
+            replica.note_majority(majority.confirmed_at());
+            replica.note_absent_voters(majority.absent_at_first());
+        }
+        if has_lost_majority {
+            replica.note_majority_lost();
+        }
+        replica.observe(now, seen);
+        replica.observe_suspects(now, view.members().any(|member| member.state == State::Suspect));
+        replica.name_peers(|node| Some(view.member(node)?.record.profile().name.to_string()));
+        let present = || view.members().filter(|member| member.state.is_present()).map(|member| &member.record);
+        let has_collections = |record: &Record| record.formats().contains(Formats::COLLECTIONS);
+        replica.observe_formats(|node| view.member(node).is_some_and(|member| has_collections(&member.record)));
+        self.0.has_collections.store(present().all(has_collections), Relaxed);
+        if saves {
+            let may_own = present().filter(|record| record.profile().weight > 0);
+            replica.observe_names(may_own.map(|record| (record.id(), record.profile().name.to_string())));
+        }
+        if is_alone {
+            replica.drop_lost(retaken);
+        }
+        self.release(now, held);
+    }
+}
+
+impl Keeper for Store {
+    fn observe(&self, view: &View, retaken: bool) {
+        self.now().into_iter().for_each(|now| self.observe_at(now, view, retaken));
+        self.0.next.get().into_iter().for_each(|next| next.observe(view, retaken));
+    }
+
+    fn has_leftovers(&self) -> bool {
+        self.leftovers() > 0
+    }
+
+    fn counts(&self) -> Option<DataCounts> {
+        let now = self.now()?;
+        Some(DataCounts { saving: self.saving_report(), ..self.with(|replica| replica.counts(now, self.copies()))? })
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            // After a panic, the entries may be half changed.
+            let saving = self.saving().filter(|_| !self.is_poisoned());
+            if let (Some(saving), Some((_, clock))) = (saving, self.0.node.get()) {
+                saving.close(clock).await;
+            }
+        })
+    }
+
+    fn at(&self, place: KeyHash) -> (usize, usize) {
+        let now = self.now().unwrap_or_default();
+        let found = self.with(|replica| {
+            let group = replica.entries().group_of(place);
+            let here =
+                replica.entries().group(group).iter().filter(|entry| entry.place() == place && entry.is_live(now));
+            here.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.whole_bytes()))
+        });
+        found.unwrap_or_default()
+    }
+
+    fn supplement(&self, supplement: &mut Supplement) {
+        supplement.gap_members = self.gap_members();
+        let lost = self.with(Replica::lost_writes).filter(|lost| lost.count > 0);
+        let now = self.now().unwrap_or_default();
+        supplement.lost_writes =
+            lost.map(|lost| LostWrites { count: lost.count, ago_s: now.since(lost.last).as_secs() });
+    }
+
+    fn note_whole(&self) {
+        self.change(Replica::note_whole);
+    }
+}

@@ -1,0 +1,269 @@
+//! How a store that saves its values starts: it reads its files, asks the other members, and takes the values once it may.
+//!
+//! Until then the node takes no keys, so calls wait or go to other nodes.
+
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use swimring_forwarder::wire::{Refusal, Scope};
+use swimring_forwarder::{Outcome, Why};
+use swimring_membership::NodeId;
+use swimring_ring::KeyHasher;
+use swimring_runtime::calls::CallOptions;
+use swimring_runtime::host::{CALL_TIMEOUT, Host, StartError};
+use swimring_runtime::service::{Entry, Request, ServiceError, handler};
+use swimring_runtime::transport::system::{Clock, System, spawn_blocking};
+use tokio::runtime::Handle;
+
+use super::files::{Files, Series};
+use super::saving::{Saving, Writer};
+use super::{Replica, Store};
+use crate::replica::GROUPS_LOG2;
+use crate::replica::saving::start::{Awaited, Resumption, Saved, Standing, Start};
+
+/// The service with which a store that starts asks the others.
+pub(crate) const SERVICE: &str = "swimring.store.start";
+/// How long a member may take to answer.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause before a waiting node asks again, for each member and at least.
+const ASK_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
+/// How often a node looks whether it has joined its cluster, or taken its values.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Until then, commands wait for a node that has not joined its cluster. Later, they would only wait in vain.
+const JOINED_WITHIN: Duration = CALL_TIMEOUT;
+/// How long to wait for a process that is just ending to release the directory.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The files of a node, and what was read from them.
+pub(crate) struct Loaded {
+    files: Files,
+    series: Vec<Series>,
+    /// The place of a fixed key in this cluster.
+    places: u64,
+}
+
+/// The service that answers stores that start. `store` has the node's store, if there is one.
+pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
+    let answer = move |request: Request| {
+        let answer = || {
+            let theirs = Standing::decode(&request.body).ok_or("this is not the question of a store")?;
+            let Some((store, calls)) = store.get().and_then(|store| Some((store, store.calls()?))) else {
+                return Ok(Standing::default().encode().into());
+            };
+            for Saved { mark, .. } in &theirs.saved {
+                store
+                    .change(|replica| replica.note_starting(request.received, request.caller, mark, theirs.is_waiting));
+            }
+            Ok::<Bytes, ServiceError>(store.standing(&calls.clock).encode().into())
+        };
+        std::future::ready(answer())
+    };
+    Entry::new(handler(answer)).everywhere()
+}
+
+impl Store {
+    /// Whether the values cannot be served yet, because nodes with saved values are missing.
+    pub fn is_awaiting_nodes(&self) -> bool {
+        self.0.awaits_nodes.load(Relaxed) || self.0.awaits_files.load(Relaxed)
+    }
+
+    /// Lets a cluster that waits for nodes with saved values go on without them. Values that only they have are
+    /// [missing](Self::gap_members) until they start with their files. Returns false if this node does not wait.
+    pub fn resume(&self) -> bool {
+        self.saving().is_some_and(|saving| {
+            let mut state = saving.state();
+            state.is_forced = state.report.is_loading;
+            state.is_forced
+        })
+    }
+
+    /// Why the store cannot save its values just now. After the node has ended: why its last changes are not saved.
+    pub fn save_problem(&self) -> Option<String> {
+        self.saving()?.state().report.problem.clone()
+    }
+
+    /// Waits until the store has taken its saved values, so that a list of its keys is complete.
+    #[doc(hidden)]
+    pub async fn loaded(&self) {
+        while self.saving().is_some_and(|saving| !saving.state().saved.is_empty()) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    pub(super) fn saving(&self) -> Option<Arc<Saving>> {
+        self.settings().saving.clone()
+    }
+
+    fn standing(&self, clock: &Clock) -> Standing {
+        let mut standing = self.with(|replica| replica.standing(clock.now())).unwrap_or_default();
+        if standing.history.since == 0 {
+            standing.saved = self.saving().map(|saving| saving.state().saved.clone()).unwrap_or_default();
+        }
+        standing.is_waiting = self.0.awaits_nodes.load(Relaxed);
+        standing.addendum.time_of_day_ms = clock.time_of_day().as_millis() as u64;
+        standing
+    }
+
+    /// Reads the files, before the node joins its cluster. `None` if the store saves nothing.
+    pub(crate) async fn read_files(
+        &self,
+        system: Arc<dyn System>,
+        name: String,
+        hasher: KeyHasher,
+    ) -> Result<Option<Loaded>, StartError> {
+        let Some(saving) = self.saving() else { return Ok(None) };
+        let began = system.now();
+        let failure = |source| StartError::Saved { path: saving.directory.clone(), source };
+        let directory = loop {
+            match system.saved(&saving.directory) {
+                Err(held) if held.kind() == io::ErrorKind::WouldBlock && system.now() < began + LOCK_TIMEOUT => {
+                    tokio::time::sleep(LOCK_TIMEOUT / 40).await;
+                }
+                opened => break opened.map_err(failure)?,
+            }
+        };
+        let reader = Arc::clone(&system);
+        let read =
+            spawn_blocking(system.has_threads(), &Handle::current(), move || Files::read(directory, reader, name));
+        let (files, series) = read.await.map_err(io::Error::other).and_then(|read| read).map_err(failure)?;
+        let places = hasher.hash(b"swimring").0;
+        if series.iter().filter_map(|series| series.reader.mark.as_ref()).any(|mark| mark.places != places) {
+            let why = "they belong to a cluster with another cluster.key; `swimring data export` and `import` move values between clusters";
+            return Err(failure(io::Error::other(why)));
+        }
+        let values: usize = series.iter().map(|series| series.reader.entries.len()).sum();
+        let took = system.now().since(began);
+        tracing::info!(directory = %saving.directory.display(), values, bytes = files.bytes(), ?took, "read the saved values");
+        let mut state = saving.state();
+        state.saved = series.iter().map(Series::saved).collect();
+        (state.report.is_loading, state.report.file_bytes, state.report.damaged_bytes) =
+            (true, files.bytes(), files.damaged_bytes);
+        Ok(Some(Loaded { files, series, places }))
+    }
+
+    /// Takes the saved values once the node may, lets it take keys, and saves changes until it ends.
+    pub(crate) fn load(&self, node: Host, loaded: Loaded) -> impl Future<Output = ()> + Send + use<> {
+        let (store, saving) = (self.clone(), self.saving().expect("only a store that saves has files"));
+        saving.state().has_task = true;
+        if !saving.state().saved.is_empty() {
+            self.change(Replica::expect_files);
+        }
+        async move {
+            let _closed = saving.closed.clone().drop_guard();
+            let Some(resumption) = saving.closing.run_until_cancelled(store.await_members(&node, &saving)).await else {
+                return;
+            };
+            let Loaded { mut files, series, places } = loaded;
+            store.take_values(&node, &resumption, series, &mut files).await;
+            {
+                let mut state = saving.state();
+                state.saved.clear();
+                (state.report.is_loading, state.report.awaited, state.report.awaited_members) = (false, Vec::new(), 0);
+            }
+            store.0.awaits_nodes.store(false, Relaxed);
+            tracing::info!(event = "loaded", values = store.len(), "this node has its saved values");
+            node.release_keys().await;
+            Writer::new(store, Arc::clone(&saving), node.calls().clock(), (files, places)).run().await;
+        }
+    }
+
+    async fn await_members(&self, node: &Host, saving: &Saving) -> Resumption {
+        let expected = self.settings().expected;
+        let mut start = Start::new(node.cluster().clone(), node.name().to_string(), expected, self.copies());
+        let (clock, began) = (node.calls().clock(), node.calls().clock.now());
+        while !node.is_joined().await {
+            if clock.now() >= began + JOINED_WITHIN
+                && let Err(awaited) = start.decide(clock.now(), &self.standing(&clock), &[], false)
+            {
+                self.note_awaited(saving, awaited);
+            }
+            if saving.state().is_forced {
+                node.begin_alone().await;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        loop {
+            let view = node.view();
+            let question = Bytes::from(self.standing(&clock).encode());
+            let others = view.members().filter(|member| member.state.is_present());
+            let others = others.map(|member| &member.record).filter(|record| record.id() != node.id());
+            let ask = |record: &swimring_membership::Record| {
+                let (name, asked) = (record.profile().name.to_string(), ask(node, record.id(), question.clone()));
+                async move { (name, asked.await) }
+            };
+            let answers = join_all(others.map(ask).collect::<Vec<_>>()).await;
+            let is_forced = saving.state().is_forced;
+            match start.decide(clock.now(), &self.standing(&clock), &answers, is_forced) {
+                Ok(resumption) => return resumption,
+                Err(awaited) => self.note_awaited(saving, awaited),
+            }
+            tokio::time::sleep((ASK_EVERY.0 * answers.len() as u32).max(ASK_EVERY.1)).await;
+        }
+    }
+
+    fn note_awaited(&self, saving: &Saving, awaited: Awaited) {
+        let (nodes, members) = match awaited {
+            Awaited::Answers => return,
+            Awaited::Nodes(nodes) => (nodes, 0),
+            Awaited::Members(members) => (Vec::new(), members),
+        };
+        self.0.awaits_nodes.store(true, Relaxed);
+        let report = &mut saving.state().report;
+        if (&report.awaited, report.awaited_members) != (&nodes, members) {
+            let awaited = if nodes.is_empty() { format!("{members} more") } else { nodes.join(",") };
+            tracing::info!(
+                awaited,
+                "this node waits for others before it serves values; `swimring data resume` goes on without them"
+            );
+            (report.awaited, report.awaited_members) = (nodes, members);
+        }
+    }
+
+    async fn take_values(&self, node: &Host, resumption: &Resumption, series: Vec<Series>, files: &mut Files) {
+        let clock = node.calls().clock();
+        if !resumption.lacking.is_empty() {
+            let lacking = resumption.lacking.values().cloned().collect::<Vec<_>>().join(",");
+            tracing::warn!(lacking, "the cluster goes on without complete and current files of some nodes");
+        }
+        self.change(|replica| replica.continue_history(clock.now(), resumption));
+        for mut series in series {
+            let saved = series.saved();
+            let is_own = saved.node == node.name().as_str();
+            let begin = |replica: &mut Replica| {
+                Some(replica.begin_taking(clock.now(), clock.time_of_day(), resumption, &saved, is_own))
+            };
+            let Some(taking) = self.change(begin) else { return };
+            let mut left_out = 0;
+            for group in 0..1 << GROUPS_LOG2 {
+                left_out += self.change(|replica| replica.take_saved(clock.now(), &mut series.reader, group, taking));
+                tokio::task::coop::consume_budget().await;
+            }
+            if resumption.is_outdated(&saved.mark) || left_out > 0 {
+                tracing::info!(
+                    of = saved.node,
+                    left_out,
+                    "the cluster has gone on since these values were saved: the node takes only those that may be missing, and sets \
+                     their files aside"
+                );
+                files.note_outdated(&saved.node);
+            }
+        }
+        self.change(|replica| replica.resume(clock.now(), clock.time_of_day(), files.are_to_be_replaced()));
+    }
+}
+
+async fn ask(node: &Host, member: NodeId, question: Bytes) -> Option<Standing> {
+    let options = CallOptions::new(SERVICE, "store", question, ASK_TIMEOUT);
+    match node.calls().call(options.at(member, Scope::Members).idempotent(true)).await.outcome {
+        Outcome::Ok(answer) => Standing::decode(&answer),
+        // It runs 0.1.1 or earlier, which saves nothing.
+        Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => {
+            Some(Standing { is_earlier: true, ..Standing::default() })
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,193 @@
+//! Runs operations on keys once this node serves them: under the lock, or as a read and a write with other code in between.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+use swimring_runtime::majority::MajorityState;
+use swimring_runtime::service::Request;
+use tokio::sync::oneshot;
+
+use super::{Replica, Store, caller};
+use crate::replica::Access;
+
+/// How an operation runs.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Mode {
+    /// At the owner.
+    Normal,
+    /// At the owner, for the caller that has reserved the key hash.
+    Reserved,
+    /// Here, whoever the owner is.
+    Anywhere,
+}
+
+/// What an operation on a key comes to.
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Step<T> {
+    /// It has run.
+    Done(T),
+    /// The key belongs to another node.
+    Elsewhere,
+}
+
+/// Why an attempt has changed nothing.
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Retry {
+    /// The key belongs to another node.
+    Elsewhere,
+    /// This node does not serve the key yet, or another operation has reserved it.
+    Waiting(oneshot::Receiver<()>),
+    /// Another operation has changed a key since it was read.
+    Changed,
+}
+
+/// The copies that an answer depends on, and that do not exist yet.
+#[derive(Default)]
+#[must_use]
+pub struct Copied {
+    copied: Option<oneshot::Receiver<()>>,
+    /// With the majority rule: how often the node had lost its majority when the wait began.
+    majority: Option<(Arc<MajorityState>, u64)>,
+}
+
+impl Copied {
+    /// The copies of the last changes of `keys`.
+    #[doc(hidden)]
+    pub fn of(store: &Store, replica: &mut Replica, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        if replica.awaited_changes() == 0 {
+            return Self::default();
+        }
+        let mut waiting = None;
+        for key in keys {
+            replica.await_copies(key.as_ref(), || waiting.get_or_insert_with(caller).0.clone());
+        }
+        let majority = store.majority().filter(|_| waiting.is_some());
+        Self {
+            copied: waiting.map(|(_, copied)| copied),
+            majority: majority.map(|majority| (Arc::clone(majority), majority.lapses())),
+        }
+    }
+
+    /// Whether there is nothing to wait for.
+    #[doc(hidden)]
+    pub fn exist(&self) -> bool {
+        self.copied.is_none()
+    }
+
+    /// Never ends if the node loses its majority meanwhile: the other side goes on without the change, so it must not be acknowledged.
+    #[doc(hidden)]
+    pub async fn wait(self) {
+        if let Some(copied) = self.copied {
+            _ = copied.await;
+        }
+        if self.majority.is_some_and(|(majority, lapses)| majority.lapses() != lapses) {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// The version of each key that was read, and whether it had a value.
+#[derive(PartialEq)]
+pub(crate) struct Versions(SmallVec<[(u64, bool); 2]>);
+
+impl Versions {
+    fn of(replica: &Replica, now: Instant, place: KeyHash, keys: &[impl AsRef<[u8]>]) -> Self {
+        let entries = keys.iter().map(|key| replica.entries().find(place, key.as_ref()));
+        Self(entries.map(|entry| entry.map_or((0, false), |entry| (entry.version(), entry.is_live(now)))).collect())
+    }
+}
+
+impl Store {
+    /// Repeats an attempt until it has run here, or its key has another owner.
+    pub(crate) async fn retry<T, F: Future<Output = Result<T, Retry>>>(mut attempt: impl FnMut() -> F) -> Step<T> {
+        loop {
+            let retry = match attempt().await {
+                Ok(done) => return Step::Done(done),
+                Err(retry) => retry,
+            };
+            match retry {
+                Retry::Elsewhere => return Step::Elsewhere,
+                Retry::Waiting(served) => _ = served.await,
+                // Lets the deadline of the call end the attempts.
+                Retry::Changed => tokio::task::coop::consume_budget().await,
+            }
+        }
+    }
+
+    /// Runs an operation under the lock, and returns its answer once the last changes of `keys` have their copies.
+    #[doc(hidden)]
+    pub async fn run<T>(
+        &self,
+        request: &Request,
+        keys: &[impl AsRef<[u8]>],
+        mode: Mode,
+        mut operation: impl FnMut(&mut Replica, Instant) -> T,
+    ) -> Step<T> {
+        let attempt = || std::future::ready(self.attempt(request, keys, mode, &mut operation));
+        let Step::Done((answer, copied)) = Self::retry(attempt).await else { return Step::Elsewhere };
+        copied.wait().await;
+        Step::Done(answer)
+    }
+
+    /// Reads `keys` for a later [`write`](Self::write).
+    pub(crate) fn read<T>(
+        &self,
+        request: &Request,
+        keys: &[impl AsRef<[u8]>],
+        look: impl FnOnce(&mut Replica, Instant) -> T,
+    ) -> Result<((T, Versions), Copied), Retry> {
+        self.attempt(request, keys, Mode::Normal, |replica, now| {
+            (look(replica, now), Versions::of(replica, now, request.hash, keys))
+        })
+    }
+
+    /// Changes `keys`, if they are as they were [`read`](Self::read).
+    pub(crate) fn write<T>(
+        &self,
+        request: &Request,
+        keys: &[impl AsRef<[u8]>],
+        read: &Versions,
+        change: impl FnOnce(&mut Replica, Instant) -> T,
+    ) -> Result<(T, Copied), Retry> {
+        let (changed, copied) = self.attempt(request, keys, Mode::Normal, |replica, now| {
+            (Versions::of(replica, now, request.hash, keys) == *read).then(|| change(replica, now))
+        })?;
+        Ok((changed.ok_or(Retry::Changed)?, copied))
+    }
+
+    /// Runs an operation on `keys` under the lock, if this node serves the key of the request.
+    #[doc(hidden)]
+    pub fn attempt<T>(
+        &self,
+        request: &Request,
+        keys: &[impl AsRef<[u8]>],
+        mode: Mode,
+        operation: impl FnOnce(&mut Replica, Instant) -> T,
+    ) -> Result<(T, Copied), Retry> {
+        let now = self.now().unwrap_or_else(|| {
+            self.observe_if_newer(request);
+            request.received
+        });
+        let mut held = self.lock();
+        let replica = held.replica.as_mut().ok_or(Retry::Elsewhere)?;
+        let attempt = match replica.access(request.hash) {
+            Access::Elsewhere if mode != Mode::Anywhere => return Err(Retry::Elsewhere),
+            Access::Claiming if mode != Mode::Anywhere => {
+                let (caller, served) = caller();
+                replica.await_claim(request.hash, caller);
+                Err(Retry::Waiting(served))
+            }
+            Access::Served if mode == Mode::Normal && replica.is_reserved(request.hash) => {
+                let (caller, free) = caller();
+                replica.await_end_of_reservation(request.hash, caller);
+                Err(Retry::Waiting(free))
+            }
+            _ => Ok((operation(replica, now), Copied::of(self, replica, keys))),
+        };
+        self.release(now, held);
+        attempt
+    }
+}

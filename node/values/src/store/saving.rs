@@ -1,0 +1,289 @@
+//! Writes the log of a store to its files, behind the answers, and goes on when the disk fails.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_proto::report::SavingReport;
+use swimring_runtime::transport::system::{Clock, spawn_blocking};
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use super::files::{Files, Size};
+use super::{Replica, Store};
+use crate::replica::saving::log::{Batch, Mark, Trailer};
+use crate::replica::saving::start::Saved;
+
+/// How often changes are written. With a disk that takes as long again, a power cut costs less than half a second.
+const WRITE_EVERY: Duration = Duration::from_millis(200);
+/// After a batch of so many bytes, the next one follows sooner. Otherwise a burst would overflow the log although the disk keeps up.
+const BURST_BYTES: usize = 2 << 20;
+const WRITE_EVERY_IN_BURST: Duration = Duration::from_millis(20);
+/// How often an idle store writes a mark. It has to be more often than deletions are forgotten, or its files would count as outdated.
+const MARK_EVERY: Duration = Duration::from_secs(10);
+/// How often a busy store looks whether its files are still there.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Smaller files are not worth a rewrite.
+const REWRITE_FROM_BYTES: u64 = 64 << 20;
+/// About how many bytes an entry takes in a file besides its key and value.
+const RECORD_BYTES: usize = 40;
+/// The first and the longest pause after the disk has failed.
+const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// How long a node that ends waits for one write.
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Where a store saves its values, and how that goes.
+#[derive(Debug)]
+pub(super) struct Saving {
+    pub(super) directory: PathBuf,
+    state: Mutex<State>,
+    /// Cancelled when the node ends, and when everything is written then.
+    pub(super) closing: CancellationToken,
+    pub(super) closed: CancellationToken,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub(super) report: SavingReport,
+    /// The files that the store has not taken yet.
+    pub(super) saved: Vec<Saved>,
+    /// Whether an operator has said to go on without the nodes that are missing.
+    pub(super) is_forced: bool,
+    /// Whether a node has started the task that loads and writes.
+    pub(super) has_task: bool,
+    /// When the oldest batch that is not on the disk was taken, and the one that is being written.
+    unsaved_since: Option<Instant>,
+    writing_since: Option<Instant>,
+}
+
+impl Saving {
+    pub(super) fn new(directory: PathBuf) -> Self {
+        let (state, closing, closed) = Default::default();
+        Self { directory, state, closing, closed }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn report(&self, now: Instant) -> SavingReport {
+        let state = self.state();
+        let mut report = state.report.clone();
+        report.unsaved_for_s = state.unsaved_since.map_or(0, |since| now.since(since).as_secs());
+        report
+    }
+
+    /// Waits until everything is written, or the disk hangs.
+    pub(super) async fn close(&self, clock: &Clock) {
+        self.closing.cancel();
+        if !self.state().has_task {
+            return;
+        }
+        while tokio::time::timeout(WRITE_EVERY, self.closed.cancelled()).await.is_err() {
+            if self.state().writing_since.is_some_and(|since| clock.now().since(since) > LAST_WRITE_TIMEOUT) {
+                self.state().report.problem = Some("the disk does not answer".into());
+                return tracing::error!(directory = %self.directory.display(), "the disk does not answer: the last changes are not saved");
+            }
+        }
+    }
+}
+
+/// About how many bytes a rewrite takes.
+fn needed_bytes(replica: &Replica) -> usize {
+    let entries = replica.entries();
+    entries.bytes() + (entries.len() + entries.deleted()) * RECORD_BYTES + entries.deleted_bytes()
+}
+
+/// The task that writes.
+pub(super) struct Writer {
+    store: Store,
+    saving: Arc<Saving>,
+    clock: Clock,
+    /// See [`Mark::places`].
+    places: u64,
+    files: Arc<Mutex<Files>>,
+    size: Size,
+    /// Of the last batch.
+    batch_bytes: usize,
+    /// When to look next whether the files are still there.
+    look_at: Instant,
+    /// The last mark that was written, and when.
+    marked: Option<(Mark, Instant)>,
+    /// How long to wait, while the disk fails.
+    retry_after: Option<Duration>,
+}
+
+impl Writer {
+    pub(super) fn new(store: Store, saving: Arc<Saving>, clock: Clock, (files, places): (Files, u64)) -> Self {
+        let size = files.size();
+        let files = Arc::new(Mutex::new(files));
+        Self {
+            store,
+            saving,
+            clock,
+            places,
+            files,
+            size,
+            batch_bytes: 0,
+            look_at: Instant::ORIGIN,
+            marked: None,
+            retry_after: None,
+        }
+    }
+
+    /// Writes until the node ends.
+    pub(super) async fn run(mut self) {
+        loop {
+            let is_last = self.saving.closing.is_cancelled();
+            self.look_for_files(is_last).await;
+            let had_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
+            let written = self.write_next(is_last).await;
+            let has_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
+            let pause = match written {
+                Err(problem) => self.note_failure(&problem, is_last).await,
+                Ok(is_rewriting) if is_rewriting && (has_unsaved || !is_last) => continue,
+                // The mark after a rewrite says that the files are complete.
+                Ok(is_rewriting) if has_unsaved || !is_rewriting && had_unsaved => continue,
+                Ok(_) if self.batch_bytes > BURST_BYTES => WRITE_EVERY_IN_BURST,
+                Ok(_) => WRITE_EVERY,
+            };
+            if is_last {
+                return;
+            }
+            _ = tokio::time::timeout(pause, self.saving.closing.cancelled()).await;
+        }
+    }
+
+    /// Runs work on the files where it holds up no other task.
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let files = Arc::clone(&self.files);
+        let work = move || work(&mut files.lock().unwrap_or_else(PoisonError::into_inner));
+        self.saving.state().writing_since = Some(self.clock.now());
+        let done = spawn_blocking(self.clock.system().has_threads(), &Handle::current(), work).await;
+        self.saving.state().writing_since = None;
+        done.map_err(io::Error::other)?
+    }
+
+    /// Has all values written anew if files were removed under the node.
+    async fn look_for_files(&mut self, is_last: bool) {
+        if !is_last && self.clock.now() < self.look_at {
+            return;
+        }
+        self.look_at = self.clock.now() + LOOK_EVERY;
+        let directory = self.saving.directory.display();
+        match self.on_disk(Files::find_removed).await {
+            Ok(removed) if removed.is_empty() => {}
+            Ok(removed) => {
+                let files = removed.join(",");
+                tracing::warn!(%directory, files, "files with saved values were removed; the node writes all values anew");
+                self.store.change(Replica::abandon_log);
+            }
+            // The next write reports a broken disk.
+            Err(problem) => tracing::debug!(%directory, %problem, "cannot list the files with saved values"),
+        }
+    }
+
+    /// Whether the files are so much larger than the entries that a rewrite is due. It has to fit beside them into three times the
+    /// limit of the store.
+    fn is_large(&self, replica: &Replica) -> bool {
+        let needed = needed_bytes(replica);
+        let waste_max = needed.min(replica.entries().limits().bytes_max / 2).max(needed / 4);
+        self.size.weight() > REWRITE_FROM_BYTES.max((needed + waste_max) as u64)
+    }
+
+    /// Writes one batch. Returns whether a rewrite has more.
+    async fn write_next(&mut self, is_last: bool) -> io::Result<bool> {
+        let (store, clock) = (self.store.clone(), self.clock.clone());
+        let begins = store.change(|replica| {
+            let begins = replica.needs_rewrite(self.is_large(replica)) && (!is_last || replica.has_unsaved());
+            if begins {
+                replica.begin_rewrite();
+            }
+            begins
+        });
+        let bytes_max = store.with(Replica::rewrite_batch_bytes).unwrap_or(0);
+        while store.change(|replica| replica.continue_rewrite(bytes_max)) {
+            tokio::task::yield_now().await;
+        }
+        let now = clock.now();
+        let batch = store.change(|replica| replica.take_batch(now, clock.time_of_day(), (self.places, store.copies())));
+        let batch = batch.ok_or_else(|| io::Error::other("the disk is too slow for the changes"))?;
+        self.batch_bytes = batch.len();
+        if !is_last && !self.is_needed(now, &batch) {
+            return Ok(false);
+        }
+        let Trailer { ref mark, rewritten, .. } = batch.trailer;
+        let mark = mark.clone();
+        self.saving.state().unsaved_since.get_or_insert(now);
+        let write = move |files: &mut Files| {
+            if begins {
+                files.begin_rewrite();
+            }
+            files.write(&batch).map(|()| files.size())
+        };
+        self.size = self.on_disk(write).await?;
+        // After a rewrite, the next mark says that the files are complete.
+        self.marked = Some((mark, now)).filter(|_| rewritten.is_none());
+        if rewritten == Some(true) {
+            store.change(Replica::end_rewrite);
+        }
+        self.note_success();
+        Ok(rewritten == Some(false))
+    }
+
+    fn is_needed(&self, now: Instant, batch: &Batch) -> bool {
+        let Trailer { mark: new, rewritten, losses, .. } = &batch.trailer;
+        let is_known = |(mark, at): &(Mark, Instant)| {
+            mark.members == new.members
+                && mark.copies == new.copies
+                && mark.history.since == new.history.since
+                && now < *at + MARK_EVERY
+        };
+        batch.len() > 0 || rewritten.is_some() || losses.is_some() || !self.marked.as_ref().is_some_and(is_known)
+    }
+
+    fn note_success(&mut self) {
+        let is_saved = self.store.with(Replica::has_unsaved) == Some(false);
+        let mut state = self.saving.state();
+        state.report.file_bytes = self.size.bytes;
+        if is_saved {
+            (state.unsaved_since, state.report.problem) = (None, None);
+            if self.retry_after.take().is_some() {
+                tracing::info!(directory = %self.saving.directory.display(), "the node saves its values again");
+            }
+        }
+    }
+
+    /// Returns how long to wait before the next attempt.
+    async fn note_failure(&mut self, problem: &io::Error, is_last: bool) -> Duration {
+        self.store.change(Replica::abandon_log);
+        let (directory, was_failing) = (self.saving.directory.display(), self.retry_after.is_some());
+        if is_last {
+            tracing::error!(%directory, %problem, "the node ends, and cannot save its last changes");
+        } else if !was_failing {
+            tracing::warn!(%directory, %problem, "cannot save values; the node serves from memory, and tries again");
+        }
+        {
+            let mut state = self.saving.state();
+            state.report.problem = Some(format!("{directory}: {problem}"));
+            state.unsaved_since.get_or_insert(self.clock.now());
+        }
+        // The first rewrite that fails has changes that the earlier files lack.
+        if was_failing && let Err(problem) = self.on_disk(Files::undo_rewrite).await {
+            tracing::debug!(%problem, "cannot remove an unfinished file");
+        }
+        if !is_last && matches!(problem.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+            let values_max = self.store.with(needed_bytes).unwrap_or(0).max(self.store.limits().bytes_max);
+            let bytes_max = REWRITE_FROM_BYTES.max(values_max.saturating_mul(2) as u64);
+            if let Err(problem) = self.on_disk(move |files| files.make_room(bytes_max)).await {
+                tracing::debug!(%problem, "cannot remove a file to make room");
+            }
+        }
+        *self.retry_after.insert(self.retry_after.map_or(RETRY_AFTER.0, |last| (last * 2).min(RETRY_AFTER.1)))
+    }
+}
