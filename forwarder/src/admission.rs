@@ -471,7 +471,8 @@ mod tests {
     #[test]
     fn a_node_that_is_not_the_owner_names_the_owner_and_the_record_that_decides() {
         let mut admission = admission();
-        let (owner, record) = (NodeId::from_u128(7), Blob(vec![9]));
+        let owner = NodeId::from_u128(7);
+        let record = Blob(vec![9]);
         let first = header(1);
         let incoming = Incoming { caller: CALLER, header: &first, body_bytes: 0 };
         let verdict = admission.admit(NOW, incoming, true, || Ownership::Theirs(owner, record.clone()));
@@ -491,7 +492,8 @@ mod tests {
         assert!(matches!(admit(&mut admission, &header(4)), Verdict::Run(_)));
         let fifth = header(5);
         let from = |caller| Incoming { caller, header: &fifth, body_bytes: 0 };
-        let (next, other) = (Instance { life: 21, ..CALLER }, Instance { node: NodeId::from_u128(3), ..CALLER });
+        let next = Instance { life: 21, ..CALLER };
+        let other = Instance { node: NodeId::from_u128(3), ..CALLER };
         let verdict = admission.admit(NOW, from(next), true, || Ownership::Mine);
         assert!(is_overloaded(&verdict), "another process of the same peer shares its limit");
         assert!(matches!(admission.admit(NOW, from(other), true, || Ownership::Mine), Verdict::Run(_)));
@@ -535,7 +537,8 @@ mod tests {
         let mut admission = admission();
         let first = header(1);
         let Verdict::Run(_) = admit(&mut admission, &first) else { panic!("there is room") };
-        let (owner, record) = (NodeId::from_u128(7), Blob(vec![9]));
+        let owner = NodeId::from_u128(7);
+        let record = Blob(vec![9]);
         let late = NOW + Duration::from_secs(1);
         assert_eq!(admission.begin(NOW, first.latest(), true, || Ownership::Mine), Ok(()));
         assert_eq!(admission.begin(late, first.latest(), true, || Ownership::Mine), Err((Refusal::Expired, None)));

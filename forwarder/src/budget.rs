@@ -112,11 +112,14 @@ mod tests {
 
     #[test]
     fn calls_may_be_counted_all_at_once() {
-        let (mut at_once, mut later) = (Budget::default(), Budget::default());
+        let mut at_once = Budget::default();
+        let mut later = Budget::default();
         for budget in [&mut at_once, &mut later] {
             while budget.spend(Repeat::Trouble) || budget.spend(Repeat::Moving) {}
         }
-        (1..=35).for_each(|begun| at_once.count(begun));
+        for begun in 1..=35 {
+            at_once.count(begun);
+        }
         later.count(35);
         later.count(30);
         for why in Repeat::ALL {

@@ -201,7 +201,8 @@ impl<B> Call<B> {
 
     fn start_attempt(&mut self, to: Instance, hop: u8) {
         self.attempt += 1;
-        (self.to, self.hop) = (Some(to), hop);
+        self.to = Some(to);
+        self.hop = hop;
         self.hops = self.hops.max(hop);
         self.state = State::Starting;
     }

@@ -49,10 +49,10 @@ mod tests {
         let mut pace = Pace::default();
         assert_eq!(pace.retry_after(at(0)), WAIT_MIN);
         let mut told = |from: u64, wait: u64| {
-            (0..100).for_each(|turn| {
+            for turn in 0..100 {
                 pace.retry_after(at(from + turn * wait));
                 pace.on_call_ended(at(from + (turn + 1) * wait));
-            });
+            }
             pace.retry_after(at(from + 100 * wait)).as_millis()
         };
         assert!((19..=20).contains(&told(1_000, 20)));

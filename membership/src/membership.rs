@@ -399,7 +399,8 @@ impl Membership {
         let mut delivery = Delivery::Datagram;
         let message = match outgoing {
             Outgoing::Ping { seq, accusation, delivery: how } => {
-                (probe, delivery) = (Some(seq), how);
+                probe = Some(seq);
+                delivery = how;
                 self.prober.sent(seq);
                 let mut header = self.header(peer, false);
                 header.belief = accusation.or(header.belief);
@@ -590,7 +591,9 @@ mod tests {
             (false, 1),
             "a new member cannot know whether the node died long ago"
         );
-        (1..600).for_each(|turn| local.handle_timeout(Instant::from_millis(turn * 100)));
+        for turn in 1..600 {
+            local.handle_timeout(Instant::from_millis(turn * 100));
+        }
         assert_eq!(
             lists(&mut local, Instant::from_millis(60_000)),
             (true, 0),
@@ -600,7 +603,8 @@ mod tests {
 
     #[test]
     fn an_unanswered_ping_is_sent_again_on_a_new_connection() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
         let other = Record::mint(&cluster(), &profile("b", 2), Incarnation::new(1, 0), Phase::Ready, 1);
         local.admit_and_spread(now, other.clone());
         local.outbox.clear();

@@ -74,7 +74,8 @@ impl Rng {
 
     /// A random duration from `low` (inclusive) to `high` (exclusive), or `low` if the range is empty.
     pub fn span(&mut self, low: Duration, high: Duration) -> Duration {
-        let (low, high) = (low.as_nanos() as u64, high.as_nanos() as u64);
+        let low = low.as_nanos() as u64;
+        let high = high.as_nanos() as u64;
         if high <= low { Duration::from_nanos(low) } else { Duration::from_nanos(low + self.below(high - low)) }
     }
 

@@ -258,7 +258,8 @@ impl Roster {
     }
 
     fn replace(&mut self, id: NodeId, row: Member) {
-        let (before, after) = (self.members.get(id).and_then(Member::ownership), row.ownership());
+        let before = self.members.get(id).and_then(Member::ownership);
+        let after = row.ownership();
         if before != after {
             let [before, after] = [before, after].map(|owner| owner.map_or(0, |owner| owner_hash(id, owner)));
             self.owners = self.owners.wrapping_sub(before).wrapping_add(after);
@@ -342,7 +343,9 @@ mod tests {
         let mut roster = Roster::default();
         // A state is admitted only for a listed member. This record is older than all updates.
         roster.admit_record(Instant::ORIGIN, &record(1, 0, 1));
-        order.iter().for_each(|update| admit(&mut roster, update));
+        for update in order {
+            admit(&mut roster, update);
+        }
         assert_eq!(roster.digest(), roster.digest_from_scratch());
         let id = record(1, 0, 1).id();
         (roster.belief(id), roster.get(id).map(|m| m.record.hash()), roster.digest())
@@ -365,7 +368,8 @@ mod tests {
 
     #[test]
     fn the_owners_digest_changes_only_with_what_decides_who_owns_keys() {
-        let (mut roster, now) = (Roster::default(), Instant::ORIGIN);
+        let mut roster = Roster::default();
+        let now = Instant::ORIGIN;
         let says = |count, phase, change: fn(&mut crate::Profile)| {
             let mut profile = profile("a", 1);
             change(&mut profile);
@@ -438,7 +442,8 @@ mod tests {
 
     #[test]
     fn a_reaped_goodbye_does_not_end_a_later_boot() {
-        let (mut roster, now) = (Roster::default(), Instant::ORIGIN);
+        let mut roster = Roster::default();
+        let now = Instant::ORIGIN;
         let id = record(1, 0, 1).id();
         roster.admit_record(now, &record(1, 0, 1));
         roster.admit_state(now, id, State::Left, Incarnation::new(1, 0));

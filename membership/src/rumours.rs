@@ -91,7 +91,9 @@ impl Rumours {
         };
         let stale = self.by_key.range(low..=high).filter(older).map(|(_, number)| *number);
         let stale: Vec<u64> = stale.collect();
-        stale.into_iter().for_each(|number| self.remove(number));
+        for number in stale {
+            self.remove(number);
+        }
     }
 
     fn remove(&mut self, number: u64) {
@@ -129,7 +131,9 @@ impl Rumours {
     /// rumours.
     fn remove_sent(&mut self, limit: u32) {
         let sent: Vec<u64> = self.order.range((limit, 0, 0)..).map(|&(_, _, number)| number).collect();
-        sent.into_iter().for_each(|number| self.remove(number));
+        for number in sent {
+            self.remove(number);
+        }
     }
 
     /// Confirms that the last [`fill`](Self::fill) was sent. It can no longer be refunded.
@@ -206,7 +210,9 @@ mod tests {
 
     fn queue(updates: &[(NodeId, Incarnation, Update)]) -> Rumours {
         let mut rumours = Rumours::default();
-        updates.iter().cloned().for_each(|(id, incarnation, update)| rumours.push(id, incarnation, update));
+        for (id, incarnation, update) in updates.iter().cloned() {
+            rumours.push(id, incarnation, update);
+        }
         rumours
     }
 
@@ -257,7 +263,9 @@ mod tests {
         let mut rumours = queue(&updates);
         let sent = rumours.fill(200, 128, 3);
         let mut bytes = Vec::new();
-        sent.iter().for_each(|update| crate::codec::encode(update, &mut bytes));
+        for update in &sent {
+            crate::codec::encode(update, &mut bytes);
+        }
         assert!(bytes.len() <= 200 && bytes.len() > 160, "{}", bytes.len());
     }
 

@@ -23,10 +23,12 @@ impl TokenBucket {
         let earned =
             u32::try_from(now.since(self.refilled_at).as_millis() / self.interval.as_millis()).unwrap_or(u32::MAX);
         if earned >= self.burst - self.tokens {
-            (self.tokens, self.refilled_at) = (self.burst, now);
+            self.tokens = self.burst;
+            self.refilled_at = now;
         } else {
             // The rest of the time counts towards the next token.
-            (self.tokens, self.refilled_at) = (self.tokens + earned, self.refilled_at + self.interval * earned);
+            self.tokens += earned;
+            self.refilled_at = self.refilled_at + self.interval * earned;
         }
         let may = self.tokens > 0;
         self.tokens -= u32::from(may);

@@ -77,7 +77,8 @@ async fn run_node(identity: &str, seed: &str, build: &str) {
         _ => builder.method(Method::new("count"), |entity: &mut Second, (), _| entity.calls += 1),
     };
     let is_settled = typed(move |request: swimring::Request, (): ()| {
-        let (data, owners) = (store.data(), request.view.ring().members().iter().filter(|member| member.weight > 0));
+        let data = store.data();
+        let owners = request.view.ring().members().iter().filter(|member| member.weight > 0);
         std::future::ready(Ok::<_, String>(
             owners.count() == NODES && data.claiming + data.offering + data.checking == 0 && data.copying < 10,
         ))
@@ -106,7 +107,9 @@ impl Cluster {
         }
         let node = builder(&directory.join("caller")).weight(0).start().await.expect("the node starts");
         let mut cluster = Self { directory, node, processes: Default::default() };
-        (0..NODES).for_each(|number| cluster.spawn(number, "first"));
+        for number in 0..NODES {
+            cluster.spawn(number, "first");
+        }
         cluster.settled().await;
         cluster
     }
@@ -163,7 +166,9 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.processes.iter_mut().flatten().for_each(|process| _ = process.kill().and_then(|()| process.wait()));
+        for process in self.processes.iter_mut().flatten() {
+            _ = process.kill().and_then(|()| process.wait());
+        }
         _ = std::fs::remove_dir_all(&self.directory);
     }
 }
@@ -175,14 +180,17 @@ async fn under_load(
     made: &mut u64,
     faults: impl Future<Output = ()>,
 ) -> Value {
-    let (map, first, entities, (stop, stopped)) =
-        (map.clone(), *made, arguments.entities, tokio::sync::watch::channel(false));
+    let map = map.clone();
+    let first = *made;
+    let entities = arguments.entities;
+    let (stop, stopped) = tokio::sync::watch::channel(false);
     let mut ticks = tokio::time::interval(Duration::from_secs(1) / arguments.rate);
     let load = tokio::spawn(async move {
         let mut calls = JoinSet::new();
         while !*stopped.borrow() {
-            let (due, map, key) =
-                (ticks.tick().await, map.clone(), ((first + calls.len() as u64) % entities).to_string());
+            let due = ticks.tick().await;
+            let map = map.clone();
+            let key = ((first + calls.len() as u64) % entities).to_string();
             calls.spawn(async move { map.call(COUNT, &key, &()).await.map(|()| due.elapsed()) });
         }
         calls.join_all().await.into_iter().collect::<Result<Vec<Duration>, _>>()
@@ -197,7 +205,8 @@ async fn under_load(
 }
 
 async fn idle_watchers(cluster: &Cluster, map: &Map<str, First>, count: u64) -> Value {
-    let (before, mut watchers) = (cluster.usage().await, JoinSet::new());
+    let before = cluster.usage().await;
+    let mut watchers = JoinSet::new();
     for (key, map) in (0..count).map(|key| (key.to_string(), map.clone())) {
         watchers.spawn(async move { map.wait_for(ABOVE, &key, &u64::MAX).await });
     }
@@ -219,7 +228,9 @@ async fn main() {
         _ if !arguments.bench => return,
         _ => {}
     }
-    let (mut cluster, mut figures, mut made) = (Cluster::start().await, json!({}), 0);
+    let mut cluster = Cluster::start().await;
+    let mut figures = json!({});
+    let mut made = 0;
     let mut note = |name: &str, figure: Value| {
         println!("{name}: {figure}");
         figures[name] = figure;
@@ -242,9 +253,12 @@ async fn main() {
         cluster.settled().await;
     };
     note("kills", under_load(&map, &arguments, &mut made, kills).await);
-    let (begun, calls) = (Instant::now(), all.iter().map(|(key, _)| (key.clone(), map.clone())));
+    let begun = Instant::now();
+    let calls = all.iter().map(|(key, _)| (key.clone(), map.clone()));
     let calls: JoinSet<_> = calls.map(|(key, map)| async move { map.call(COUNT, &key, &()).await }).collect();
-    calls.join_all().await.into_iter().for_each(|called| called.expect("no call fails"));
+    for called in calls.join_all().await {
+        called.expect("no call fails");
+    }
     note("all_called_at_once_ms", json!(begun.elapsed().as_millis()));
     let read = map.get_many(all.iter().map(|(key, _)| &**key)).await.into_iter().zip(0..);
     let calls_of = |user| 1 + made / arguments.entities + u64::from(user < made % arguments.entities);

@@ -41,14 +41,18 @@ fn main() {
     say(format!("{NODES} processes, lan preset, mutual TLS"));
 
     std::thread::park_timeout(SETTLING);
-    let (before, begun) = (loopback(), Instant::now());
+    let before = loopback();
+    let begun = Instant::now();
     while begun.elapsed() < IDLE {
         std::thread::park_timeout(IDLE - begun.elapsed());
     }
-    let (after, seconds) = (loopback(), begun.elapsed().as_secs_f64());
-    let (packets, bytes) = (after.0 - before.0, after.1 - before.1 - (after.0 - before.0) * LINK_HEADER_BYTES);
+    let after = loopback();
+    let seconds = begun.elapsed().as_secs_f64();
+    let packets = after.0 - before.0;
+    let bytes = after.1 - before.1 - (after.0 - before.0) * LINK_HEADER_BYTES;
     let per_node = |count: u64| count as f64 / seconds / NODES as f64;
-    let (packets_s, bytes_s) = (per_node(packets), per_node(bytes));
+    let packets_s = per_node(packets);
+    let bytes_s = per_node(bytes);
     say(format!(
         "idle for {seconds:.0} s: each node sends {bytes_s:.0} bytes/s in {packets_s:.1} packets/s, including IP headers"
     ));
@@ -144,7 +148,9 @@ fn pause_and_resume(nodes: &[Node]) -> Value {
     let held_down = others.iter().filter(|node| node.status_of(&name).is_none_or(|(state, _)| state == "down")).count();
     stopped.signal(Signal::CONT);
     let since = Instant::now();
-    let (mut believed_ms, mut well_ms, mut downs) = (None, None, 0);
+    let mut believed_ms = None;
+    let mut well_ms = None;
+    let mut downs = 0;
     while since.elapsed() < TIMEOUT {
         let now = since.elapsed().as_millis() as u64;
         let seen = member_states(stopped);

@@ -125,9 +125,14 @@ impl Pair {
             let begun = Begun::now();
             let until = Instant::now() + span;
             let tasks = (0..in_flight).map(|task| {
-                let (what, keys, map, node) = (what.to_owned(), Arc::clone(&keys), map.clone(), node.clone());
+                let what = what.to_owned();
+                let keys = Arc::clone(&keys);
+                let map = map.clone();
+                let node = node.clone();
                 tokio::spawn(async move {
-                    let (mut latencies, mut asked, mut turn) = (Vec::new(), Instant::now(), task * 7);
+                    let mut latencies = Vec::new();
+                    let mut asked = Instant::now();
+                    let mut turn = task * 7;
                     while asked < until {
                         turn += 1;
                         let key = &keys[turn % KEYS];
@@ -163,7 +168,8 @@ impl Pair {
         let (dialled, accepted) = connection::connect(&self.caller, &self.other);
         let begun = Instant::now();
         self.caller.spawn(async move {
-            let (mut stream, chunk) = (dialled.open_uni().await.ok()?, bytes::Bytes::from(vec![7; 1 << 20]));
+            let mut stream = dialled.open_uni().await.ok()?;
+            let chunk = bytes::Bytes::from(vec![7; 1 << 20]);
             stream.write_all_chunks(&mut vec![chunk; mib]).await.ok()?;
             stream.finish().ok()?;
             Some(dialled.closed().await)
@@ -181,7 +187,8 @@ impl Pair {
         let [node, other] = &self.nodes;
         let map: Map<str, Vec<u64>> = node.map("moved");
         let map = map.copies(Copies::None);
-        let (count, stream_rate) = (mib * 1_024, self.stream_rate(mib));
+        let count = mib * 1_024;
+        let stream_rate = self.stream_rate(mib);
         self.caller.block_on(async {
             other.cordon(true).await;
             while node.view().ring().members().len() != 1 {

@@ -213,7 +213,10 @@ impl Cluster {
         let (callers, service, bytes) = trouble.calls();
         for caller in 0..callers {
             let body = bytes::Bytes::from(vec![caller as u8; bytes]);
-            let (node, key, body, over) = (self.caller.clone(), self.keys[1].clone(), body.clone(), Arc::clone(&over));
+            let node = self.caller.clone();
+            let key = self.keys[1].clone();
+            let body = body.clone();
+            let over = Arc::clone(&over);
             self.runtimes[0].spawn(async move {
                 while !over.load(Ordering::Relaxed) {
                     let request = CallRequest::new(service, key.clone(), body.clone());
@@ -235,16 +238,21 @@ impl Cluster {
 
     /// Makes calls at a steady rate for `span`, whether they succeed or not. Returns once each has its outcome.
     fn load(&self, tally: &Arc<Tally>, key: &str, service: &'static str, rate: f64, span: Duration) {
-        let (node, key, tally) =
-            (self.caller.clone(), bytes::Bytes::copy_from_slice(key.as_bytes()), Arc::clone(tally));
+        let node = self.caller.clone();
+        let key = bytes::Bytes::copy_from_slice(key.as_bytes());
+        let tally = Arc::clone(tally);
         self.runtimes[0].block_on(async move {
-            let (begun, mut made, mut ticks) = (Instant::now(), 0u64, tokio::time::interval(Duration::from_millis(1)));
+            let begun = Instant::now();
+            let mut made = 0u64;
+            let mut ticks = tokio::time::interval(Duration::from_millis(1));
             let mut calls = tokio::task::JoinSet::new();
             while begun.elapsed() < span {
                 ticks.tick().await;
                 let due = (begun.elapsed().as_secs_f64() * rate) as u64;
                 for _ in made..due {
-                    let (node, key, tally) = (node.clone(), key.clone(), Arc::clone(&tally));
+                    let node = node.clone();
+                    let key = key.clone();
+                    let tally = Arc::clone(&tally);
                     calls.spawn(async move {
                         let asked = Instant::now();
                         let answered = node.call(CallRequest::new(service, key, vec![7; BODY])).await;
@@ -265,7 +273,8 @@ impl Cluster {
         let peak = Arc::new(AtomicU64::new(0));
         let over = Arc::new(AtomicBool::new(false));
         let watching = {
-            let (peak, over) = (Arc::clone(&peak), Arc::clone(&over));
+            let peak = Arc::clone(&peak);
+            let over = Arc::clone(&over);
             std::thread::spawn(move || {
                 while !over.load(Ordering::Relaxed) {
                     peak.fetch_max(resident_mib(), Ordering::Relaxed);
@@ -278,7 +287,8 @@ impl Cluster {
         self.load(&tally, &self.keys[2], "slot", capacity * OVERLOAD_FACTOR, span);
         over.store(true, Ordering::Relaxed);
         watching.join().expect("the thread does not panic");
-        let (answered, refused) = (tally.take(&tally.answered), tally.take(&tally.refused));
+        let answered = tally.take(&tally.answered);
+        let refused = tally.take(&tally.refused);
         let goodput = answered.len() as f64 / span.as_secs_f64();
         let refusals = [0.5, 0.99, 0.999].map(|of| quantile(&refused, of) / 1e3);
         let refusal_times = refusal_times.take();
@@ -302,7 +312,8 @@ impl Cluster {
         ));
         say(format!("  memory of this process: {before} MiB before, {peak} MiB at most"));
         let ended = Instant::now();
-        let (mut back, mut windows) = (None, Vec::new());
+        let mut back = None;
+        let mut windows = Vec::new();
         while ended.elapsed() < after {
             let window = Arc::new(Tally::default());
             self.load(&window, &self.keys[2], "slot", capacity / 2.0, WINDOW);

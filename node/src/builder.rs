@@ -394,7 +394,9 @@ impl Builder {
 
 impl Debug for Builder {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (identity, listen, seeds) = (&self.host.identity, &self.host.listen, &self.host.seeds);
+        let identity = &self.host.identity;
+        let listen = &self.host.listen;
+        let seeds = &self.host.seeds;
         let mut output = f.debug_struct("Builder");
         output.field("identity", identity).field("listen", listen).field("seeds", seeds).finish_non_exhaustive()
     }

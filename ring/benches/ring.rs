@@ -138,11 +138,14 @@ fn changes() {
     println!("|---|---|---|---|---|---|---|---|");
     for &nodes in sizes() {
         let all = members(nodes + 1, &[1]);
-        let (fewer, newcomer) = (&all[..nodes], &all[nodes]);
+        let fewer = &all[..nodes];
+        let newcomer = &all[nodes];
         let before = MEMORY.current_usage();
         let (ring, _) = timed(|| Ring::build(Placement::default(), fewer.iter().cloned()));
         let kib = (MEMORY.current_usage() - before) / 1_024;
-        let (mut builds, mut joins, mut leaves) = (Vec::new(), Vec::new(), Vec::new());
+        let mut builds = Vec::new();
+        let mut joins = Vec::new();
+        let mut leaves = Vec::new();
         let mut moves = Vec::new();
         for _ in 0..ROUNDS {
             let (_, build) = timed(|| black_box(Ring::build(Placement::default(), fewer.iter().cloned())));
@@ -174,7 +177,9 @@ fn keys() -> Vec<Key> {
     let mut rng = Rng::new(1);
     let mut key = || {
         let mut bytes = [0; KEY_BYTES];
-        bytes.chunks_mut(8).for_each(|word| word.copy_from_slice(&rng.next_u64().to_le_bytes()));
+        for word in bytes.chunks_mut(8) {
+            word.copy_from_slice(&rng.next_u64().to_le_bytes());
+        }
         bytes
     };
     (0..KEYS).map(|_| key()).collect()
@@ -283,7 +288,8 @@ fn peers() {
         }
         for peer in all_peers(nodes, keys) {
             let mut owned = vec![0usize; nodes];
-            let (mut moved, mut ideal) = (0, 0);
+            let mut moved = 0;
+            let mut ideal = 0;
             for key in keys {
                 let owner = (peer.owner)(key);
                 owned[owner] += 1;

@@ -40,7 +40,9 @@ impl Ring {
             latest = latest.max(race::award_vacant(&stayed, &mut table));
         }
         let mut is_new: Vec<bool> = alloc::vec![true; new.len()];
-        stayed.iter().for_each(|(index, _)| is_new[usize::from(*index)] = false);
+        for (index, _) in &stayed {
+            is_new[usize::from(*index)] = false;
+        }
         for index in (0..new.len()).filter(|index| is_new[*index]) {
             race::add_racer(new.racers(), index as u16, latest, &mut table);
         }

@@ -90,7 +90,8 @@ impl Racer {
     }
 
     fn time(&self, darts: &Darts, dart: u32) -> Time {
-        let (early, late) = (self.logs[dart as usize], self.logs[dart as usize + 1]);
+        let early = self.logs[dart as usize];
+        let late = self.logs[dart as usize + 1];
         (early + (((late - early) * u64::from(darts.phase)) >> 16)) / self.weight
     }
 
@@ -331,7 +332,8 @@ mod tests {
     #[test]
     fn a_member_with_a_higher_weight_only_wins_more_arcs() {
         for weight in 1..20 {
-            let (light, heavy) = (racer(5, weight, 14), racer(5, weight + 1, 14));
+            let light = racer(5, weight, 14);
+            let heavy = racer(5, weight + 1, 14);
             assert!((0..1 << 14).all(|arc| heavy.arrival(arc) <= light.arrival(arc)));
         }
     }

@@ -395,7 +395,8 @@ impl Ring {
         assert_eq!(old.placement, new.placement, "rings of one cluster have the same arcs");
         let mut moves: Vec<ArcMove> = Vec::new();
         for arc in 0..old.arcs() {
-            let (from, to) = (old.owner_of_arc(Arc(arc)), new.owner_of_arc(Arc(arc)));
+            let from = old.owner_of_arc(Arc(arc));
+            let to = new.owner_of_arc(Arc(arc));
             if from == to {
                 continue;
             }

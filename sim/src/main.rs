@@ -253,13 +253,13 @@ fn run(cli: &Cli) -> Result<ExitCode, String> {
             let mut world = World::new(read(plan)?, *seed);
             world.keep_log();
             let verdict = world.run(*until);
-            world.log().iter().for_each(|line| {
+            for line in world.log() {
                 if cli.json {
                     say!("{}", serde_json::json!({ "event": line }));
                 } else {
                     say!("{line}");
                 }
-            });
+            }
             Ok(print_verdict(cli.json, &world, &verdict))
         }
         Command::Shrink { plan, seed, budget, out } => shrink(&read(plan)?, *seed, *budget, out.as_deref(), cli.json),
@@ -415,10 +415,18 @@ fn print_verdict(json: bool, world: &World, verdict: &Verdict) -> ExitCode {
             world.node_seconds(),
             world.trace.hash()
         );
-        world.panic.iter().for_each(|panic| say!("the code panicked: {panic}"));
-        world.agreement().iter().for_each(|agreement| say!("{agreement}"));
-        world.measured.iter().for_each(|measured| say!("{measured}"));
-        world.statuses().iter().for_each(|status| say!("{status}"));
+        if let Some(panic) = &world.panic {
+            say!("the code panicked: {panic}");
+        }
+        if let Some(agreement) = &world.agreement() {
+            say!("{agreement}");
+        }
+        for measured in &world.measured {
+            say!("{measured}");
+        }
+        for status in world.statuses() {
+            say!("{status}");
+        }
         for v in &world.findings.violations {
             say!("{v}");
         }

@@ -247,7 +247,9 @@ impl Network {
     pub fn lets_in(&mut self, host: usize, class: Class) -> bool {
         let shuts = |layer: &Layer| matches!(layer, Layer::Firewall(hosts, only) if hosts.contains(&host) && only.is_none_or(|only| only == class));
         let shut = self.active_layers.iter().copied().find(|layer| shuts(&self.layers[*layer].layer));
-        shut.into_iter().for_each(|layer| self.layers[layer].has_hit = true);
+        if let Some(layer) = shut {
+            self.layers[layer].has_hit = true;
+        }
         shut.is_none()
     }
 
@@ -256,7 +258,9 @@ impl Network {
         let forgets =
             |layer: &Layer| matches!(layer, Layer::Router(hosts, memory) if hosts.contains(&host) && silence > *memory);
         let forgotten = self.active_layers.iter().copied().find(|layer| forgets(&self.layers[*layer].layer));
-        forgotten.into_iter().for_each(|layer| self.layers[layer].has_hit = true);
+        if let Some(layer) = forgotten {
+            self.layers[layer].has_hit = true;
+        }
         forgotten.is_some()
     }
 
@@ -357,7 +361,9 @@ impl Network {
     pub fn fate(&mut self, from: usize, to: usize, bytes: usize, carried: Carried) -> Fate {
         let fate = self.decide(from, to, bytes, carried);
         self.traffic[from].sent.count(bytes);
-        fate.arrivals.iter().flatten().for_each(|_| self.traffic[to].received.count(bytes));
+        for _ in fate.arrivals.iter().flatten() {
+            self.traffic[to].received.count(bytes);
+        }
         fate
     }
 
@@ -377,7 +383,9 @@ impl Network {
     /// The traffic of all hosts.
     pub fn total(&self) -> Traffic {
         let mut total = Traffic::default();
-        self.traffic.iter().for_each(|traffic| total.add(traffic));
+        for traffic in &self.traffic {
+            total.add(traffic);
+        }
         total
     }
 
@@ -389,7 +397,8 @@ impl Network {
         let rule = self.rule(from, to).map(|rule| (rule.latency, rule.loss, rule.dup, rule.corrupt, rule.reorder));
         let (latency, mut loss, mut dup, corrupt, mut reorder) =
             rule.unwrap_or((DEFAULT_LATENCY, 0, 0, 0, Duration::ZERO));
-        let (mut loses, mut doubles) = (None, None);
+        let mut loses = None;
+        let mut doubles = None;
         for number in &self.active_layers {
             let applied = &mut self.layers[*number];
             let before = (loss, dup);
@@ -422,10 +431,16 @@ impl Network {
             }
         }
         let rng = &mut self.streams[from];
-        let (lost, damaged, doubled) = (rng.chance(loss), rng.chance(corrupt), rng.chance(dup));
+        let lost = rng.chance(loss);
+        let damaged = rng.chance(corrupt);
+        let doubled = rng.chance(dup);
         let mut arrive = || draw(rng, latency) + rng.span(Duration::ZERO, reorder);
-        loses.into_iter().for_each(|layer| self.layers[layer].has_hit |= lost);
-        doubles.into_iter().for_each(|layer| self.layers[layer].has_hit |= doubled);
+        if let Some(layer) = loses {
+            self.layers[layer].has_hit |= lost;
+        }
+        if let Some(layer) = doubles {
+            self.layers[layer].has_hit |= doubled;
+        }
         match (lost, damaged, doubled) {
             (true, ..) => Fate { arrivals: [None; 2], dropped: Some("lost") },
             (_, true, _) => Fate { arrivals: [None; 2], dropped: Some("corrupted") },
@@ -484,7 +499,9 @@ mod tests {
     #[test]
     fn a_cut_blocks_packets_and_its_end_is_recorded() {
         let mut network = Network::new(Vec::new(), 1);
-        (0..3).for_each(|_| network.add_host('a'));
+        for _ in 0..3 {
+            network.add_host('a');
+        }
         let cut = network.lay(Layer::Groups(vec![0, 1, 1]));
         network.fate(1, 2, 100, Carried::Streams);
         assert!(network.take_hits().is_empty(), "no packet was affected yet");
@@ -511,7 +528,9 @@ mod tests {
     #[test]
     fn a_oneway_cut_blocks_one_direction() {
         let mut network = Network::new(Vec::new(), 1);
-        (0..2).for_each(|_| network.add_host('a'));
+        for _ in 0..2 {
+            network.add_host('a');
+        }
         network.lay(Layer::Oneway(BTreeSet::from([0]), BTreeSet::from([1])));
         assert!(!network.passes(0, 1) && network.passes(1, 0));
     }

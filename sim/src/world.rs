@@ -253,15 +253,20 @@ impl World {
             self.panic = Some(panic.downcast_ref::<String>().cloned().or(literal).unwrap_or_default());
             self.note_violations();
         }
-        self.network.take_hits().into_iter().for_each(|kind| *self.faults.entry(kind).or_insert(0) += 1);
+        for kind in self.network.take_hits() {
+            *self.faults.entry(kind).or_insert(0) += 1;
+        }
         if until.is_none() {
-            (0..self.measured.len()).for_each(|number| self.end_measure(number));
+            for number in 0..self.measured.len() {
+                self.end_measure(number);
+            }
         }
         self.verdict()
     }
 
     fn run_to(&mut self, end: Instant) {
-        let (mut events_this_ms, most) = (0, EVENTS_PER_MS_MAX + EVENTS_PER_MS_PER_NODE * self.hosts.len());
+        let mut events_this_ms = 0;
+        let most = EVENTS_PER_MS_MAX + EVENTS_PER_MS_PER_NODE * self.hosts.len();
         let stops_early = self.stop_at_first_violation || self.hasty;
         while !self.over && (!stops_early || self.findings.violations.is_empty()) {
             let Some((at, happening)) = self.queue.pop(end) else { break };
@@ -273,7 +278,8 @@ impl World {
                 break;
             }
             self.node_nanos += at.since(self.now).as_nanos() * self.up_count as u128;
-            (self.now, self.network.now) = (at, at);
+            self.now = at;
+            self.network.now = at;
             self.dispatch(happening);
             self.note_violations();
         }
@@ -351,7 +357,9 @@ impl World {
     fn handle_input(&mut self, index: usize, input: Input) {
         let dialled = input.dialled();
         self.dispatch_input(index, input);
-        dialled.into_iter().for_each(|conn| self.read_early(conn.0));
+        if let Some(conn) = dialled {
+            self.read_early(conn.0);
+        }
     }
 
     fn dispatch_input(&mut self, index: usize, input: Input) {
@@ -418,7 +426,9 @@ impl World {
         match self.flip {
             Some(Flip::Bit { message }) if message == self.trace.messages => {
                 let mut bytes = bytes.to_vec();
-                bytes.iter_mut().last().into_iter().for_each(|last| *last ^= 1);
+                if let Some(last) = bytes.iter_mut().last() {
+                    *last ^= 1;
+                }
                 Some(bytes)
             }
             Some(Flip::Draw { message }) if message == self.trace.messages => {

@@ -75,7 +75,9 @@ fn a_sweep_continues_from_its_progress_file() {
     let mut resumed = sweep("1..3", true);
     let mut whole = sweep("1..3", false);
     assert_eq!(resumed["plans"], 2);
-    [&mut resumed, &mut whole].into_iter().for_each(|answer| answer["wall_s"] = 0.into());
+    for answer in [&mut resumed, &mut whole] {
+        answer["wall_s"] = 0.into();
+    }
     assert_eq!(resumed, whole);
     let output = sim(&["sweep", "--profile", "forward", "--seeds", "1..2", "--progress", path.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(2));
@@ -88,7 +90,8 @@ fn a_shrunk_plan_is_smaller_and_still_fails() {
                 at 20s pause n3 for 5s\nat 40s loss 20% for 5s\nquiet at 60s core=70%\nexpect converged<=0s\n";
     let path = file("failing.plan", text);
     let small = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("small-failing.plan");
-    let (path, out) = (path.to_str().unwrap(), small.to_str().unwrap());
+    let path = path.to_str().unwrap();
+    let out = small.to_str().unwrap();
     let output = sim(&["--json", "shrink", path, "--seed", "1", "--out", out]);
     let answer = json(&output);
     assert_eq!((output.status.code(), &answer["oracle"]), (Some(0), &"L4".into()));
@@ -101,7 +104,9 @@ fn a_shrunk_plan_is_smaller_and_still_fails() {
 fn a_report_is_the_same_from_the_run_and_from_its_trace() {
     let path = file("shown.plan", SMALL);
     let within = |name: &str| PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
-    let (trace, now, later) = (within("trace"), within("now.html"), within("later.html"));
+    let trace = within("trace");
+    let now = within("now.html");
+    let later = within("later.html");
     let [path, trace, now, later] = [&path, &trace, &now, &later].map(|path| path.to_str().unwrap());
     let plain = sim(&["--json", "run", path, "--seed", "5"]);
     let output = sim(&["--json", "run", path, "--seed", "5", "--trace", trace, "--report", now]);

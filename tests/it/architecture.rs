@@ -101,7 +101,8 @@ const MAY_USE_IT: [(&str, &str); 11] = [
 #[test]
 fn a_node_gets_everything_from_outside_through_its_system() {
     let packages = ["runtime", "values"].map(|package| root().join("node").join(package).join("src"));
-    let (mut checked, mut wrong) = (0, Vec::new());
+    let mut checked = 0;
+    let mut wrong = Vec::new();
     for path in sources() {
         let Some(name) = packages.iter().find_map(|folder| path.strip_prefix(folder).ok()) else { continue };
         let is_exempt = MAY_USE_IT.iter().any(|(file, _)| name == Path::new(file)) || name.ends_with("tests.rs");

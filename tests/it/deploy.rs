@@ -57,7 +57,8 @@ fn deployments_use_existing_options_and_variables() {
     let exists = |variable: &str| sources.contains(&format!("env = \"{variable}\""));
     let mut files = files(&root().join("docs/deploy"));
     files.push(root().join("docs/deploying.md"));
-    let (mut variables_seen, mut options_seen) = (0, 0);
+    let mut variables_seen = 0;
+    let mut options_seen = 0;
     for file in files {
         let text = read(&file);
         for variable in names(&text, "SWIMRING_") {

@@ -133,7 +133,9 @@ fn an_isolated_node_waits_longer_before_it_removes_the_others() {
 #[test]
 fn time_spent_asleep_does_not_count_as_isolation() {
     let plan = include_str!("../../sim/plans/asleep.plan");
-    (0..6).for_each(|seed| _ = run_clean(plan, seed));
+    for seed in 0..6 {
+        _ = run_clean(plan, seed);
+    }
 }
 
 #[test]
@@ -143,7 +145,9 @@ fn a_node_probes_again_after_isolation_before_it_removes_members() {
         world nodes=32 seeds=1 arcs=2^10
         at 3s cut isolate n10 for 56s
         quiet at 62s core=100%";
-    [10, 24, 26, 12_078].into_iter().for_each(|seed| _ = run_clean(plan, seed));
+    for seed in [10, 24, 26, 12_078] {
+        _ = run_clean(plan, seed);
+    }
 }
 
 #[test]
@@ -183,7 +187,9 @@ fn a_node_that_missed_a_rumour_compares_views_with_the_next_peer_it_probes() {
         world nodes=120 seeds=3 arcs=2^12 limits=shipped
         quiet at 20s core=100%
         expect converged<=5s";
-    (1..4).for_each(|seed| _ = run_clean(plan, seed));
+    for seed in 1..4 {
+        _ = run_clean(plan, seed);
+    }
 }
 
 #[test]
@@ -253,7 +259,9 @@ fn nodes_that_waited_for_a_seed_join_soon_after_it_returns() {
         at 6s join 12 over 2s
         quiet at 90s core=100%
         expect converged<=8s";
-    (60..70).for_each(|seed| _ = run_clean(plan, seed));
+    for seed in 60..70 {
+        _ = run_clean(plan, seed);
+    }
 }
 
 #[test]
@@ -297,7 +305,9 @@ fn a_final_probe_that_was_lost_with_its_connection_is_sent_again() {
         load rate=7 keys=zipf(1.1,10000) deadline=1017ms idempotent=45.5701% handler=exp(55ms) body=1
         at 30s cut isolate n52 for 63s
         quiet at 96s core=100%";
-    (129..135).for_each(|seed| _ = run_clean(plan, seed));
+    for seed in 129..135 {
+        _ = run_clean(plan, seed);
+    }
 }
 
 #[test]
@@ -309,7 +319,9 @@ fn a_node_replaces_a_connection_that_its_peer_has_closed_when_the_peer_dials_aga
         load rate=40 keys=uniform(1000) deadline=800ms handler=const(5ms) body=16
         at 20s oneway n5 -> n2 for 55s
         quiet at 110s core=100%";
-    (1..7).for_each(|seed| _ = run_clean(plan, seed));
+    for seed in 1..7 {
+        _ = run_clean(plan, seed);
+    }
 }
 
 #[test]
@@ -337,7 +349,9 @@ fn calls_around_a_broken_link_take_another_way_when_their_relay_dies() {
         at 40s crash n5
         quiet at 100s core=50%
         expect converged<=10s";
-    (0..10).for_each(|seed| assert!(checks(&run_clean(plan, seed), Property::F20) >= 50));
+    for seed in 0..10 {
+        assert!(checks(&run_clean(plan, seed), Property::F20) >= 50);
+    }
 }
 
 #[test]
@@ -351,7 +365,9 @@ fn calls_to_a_member_that_returns_do_not_take_the_way_of_an_earlier_detour() {
         at 60s crash n2
         quiet at 100s core=50%
         expect converged<=10s";
-    (0..10).for_each(|seed| _ = run_clean(plan, seed));
+    for seed in 0..10 {
+        _ = run_clean(plan, seed);
+    }
 }
 
 #[test]
@@ -397,7 +413,9 @@ fn the_few_survivors_of_a_mass_crash_agree_as_soon_as_many_would() {
             quiet at 60s core={left}
             expect converged<={within}s"
         );
-        (1..5).for_each(|seed| assert!(converged(&run_clean(&plan, seed)) <= Duration::from_secs(within), "{nodes}"));
+        for seed in 1..5 {
+            assert!(converged(&run_clean(&plan, seed)) <= Duration::from_secs(within), "{nodes}");
+        }
     }
 }
 
@@ -430,7 +448,8 @@ fn a_plan_can_crash_the_owner_of_a_key() {
         let ledger = run_clean(plan, 5).ledger;
         ledger.calls() - ledger.outcomes["ok"]
     };
-    let (owned, spared) = (lost(plan), lost(&plan.replace("owner(\"k0\")", "random(0)")));
+    let owned = lost(plan);
+    let spared = lost(&plan.replace("owner(\"k0\")", "random(0)"));
     assert!(owned > spared, "{owned} calls failed with a crash of the owner, and {spared} without");
 }
 
@@ -504,7 +523,9 @@ fn a_single_node_or_a_small_core_survives_a_restart_of_all_nodes() {
             quiet at 12s core={share}%
             expect converged<=10s"
         );
-        (0..5).for_each(|seed| _ = run_clean(&plan, seed));
+        for seed in 0..5 {
+            _ = run_clean(&plan, seed);
+        }
     }
 }
 
@@ -516,7 +537,9 @@ fn calls_to_slow_nodes_may_time_out_until_the_faults_end() {
         at 6s slow random(2) x1212 for 4s
         quiet at 9s core=100%
         expect converged<=20s";
-    (0..40).for_each(|seed| _ = run_clean(plan, seed));
+    for seed in 0..40 {
+        _ = run_clean(plan, seed);
+    }
 }
 
 #[test]

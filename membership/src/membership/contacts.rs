@@ -78,7 +78,8 @@ impl Membership {
         if self.me.stopped {
             return;
         }
-        let (present, lost) = (self.roster.present_count(), self.contacts.lost.len());
+        let present = self.roster.present_count();
+        let lost = self.contacts.lost.len();
         // A node that has not joined sends join requests to contacts instead, because another process may hold its
         // name.
         if self.joiner.joined
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_seed_is_absent_while_no_present_member_has_its_address() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
         let record = |name| Record::mint(&cluster(), &profile(name, 2), Incarnation::new(1, 0), Phase::Ready, 1);
         let seed = record("b").profile().gossip;
         local.on_seeds(now, &[seed]);
@@ -139,7 +141,8 @@ mod tests {
 
     #[test]
     fn a_lost_member_is_not_tried_at_an_address_that_another_one_has() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
         let record = |name| Record::mint(&cluster(), &profile(name, 2), Incarnation::new(1, 0), Phase::Ready, 1);
         local.admit_and_spread(now, record("b"));
         local.declare_gone(now, record("b").id(), State::Down, Incarnation::new(1, 0));
@@ -150,12 +153,15 @@ mod tests {
 
     #[test]
     fn a_node_that_has_not_joined_sends_contacts_only_join_requests() {
-        let (mut local, mut now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let mut now = Instant::from_millis(1_000);
         local.on_seeds(now, &[profile("b", 2).gossip]);
         let contacts = [3, 4, 5].map(|number| Peer { id: NodeId::from_u128(number), address: profile("c", 3).gossip });
         let contacts =
             contacts.map(|peer| Peer { address: SocketAddr::from(([10, 0, 0, peer.id.to_u128() as u8], 1)), ..peer });
-        contacts.into_iter().for_each(|peer| local.contacts.add_lost(peer, 8));
+        for peer in contacts {
+            local.contacts.add_lost(peer, 8);
+        }
         let mut asked = Vec::new();
         for _ in 0..40 {
             now = now + local.config.heal_period;

@@ -156,7 +156,9 @@ impl Membership {
         let observers = self.observer_reports.observers_of(id, &self.roster);
         let neighbours = self.overlay.neighbour_ids(&self.roster);
         let mut groups = [Vec::from_iter(bridges), observers, neighbours];
-        groups.iter_mut().for_each(|group| self.detours.rng.shuffle(group));
+        for group in &mut groups {
+            self.detours.rng.shuffle(group);
+        }
         let is_eligible = |helper: &NodeId| {
             let is_alive = self.roster.get(*helper).is_some_and(|member| member.state == State::Alive);
             ![id, self.me.id].contains(helper) && !asked.contains(helper) && is_alive && self.takes_detours(*helper)
@@ -210,7 +212,8 @@ impl Membership {
     fn end_search(&mut self, now: Instant, id: NodeId) -> bool {
         let Some(search) = self.detours.searches.get_mut(&id).filter(|search| !search.is_over) else { return false };
         // Answers of helpers that are still in flight no longer count.
-        (search.is_over, search.asked) = (true, BTreeSet::new());
+        search.is_over = true;
+        search.asked = BTreeSet::new();
         self.timers.set(Timer::Detour(id), now + SEARCH_AGAIN_AFTER);
         true
     }
@@ -233,7 +236,9 @@ mod tests {
             Record::mint(&cluster(), &profile, Incarnation::new(1, 0), Phase::Ready, 1)
         };
         let others: Vec<Record> = (2..2 + count).map(mint).collect();
-        others.iter().for_each(|other| local.merge_record(NOW, other.id(), other.bytes()).unwrap());
+        for other in &others {
+            local.merge_record(NOW, other.id(), other.bytes()).unwrap();
+        }
         (local, others)
     }
 
@@ -251,7 +256,9 @@ mod tests {
         let (mut local, others) = node_with_others(2);
         let [target, helper] = [&others[0], &others[1]].map(Record::peer);
         local.start_probe(NOW, target, Purpose::Round);
-        (1..5).for_each(|turn| local.handle_timeout(NOW + Duration::from_millis(turn * 50)));
+        for turn in 1..5 {
+            local.handle_timeout(NOW + Duration::from_millis(turn * 50));
+        }
         let seq = local.outbox.iter().find_map(|(_, sent)| match sent {
             Outgoing::PingReq { seq, target: of, .. } if *of == target => Some(*seq),
             _ => None,
@@ -267,7 +274,8 @@ mod tests {
     #[test]
     fn a_search_asks_more_members_each_time_and_bridges_first() {
         let (mut local, others) = node_with_others(40);
-        let (target, bridge) = (&others[0], others[39].peer());
+        let target = &others[0];
+        let bridge = others[39].peer();
         local.find_detour(NOW, target.id());
         let mut now = NOW;
         let mut next = |local: &mut Membership| {
@@ -286,10 +294,14 @@ mod tests {
     #[test]
     fn when_many_members_are_silent_few_requests_are_sent_for_each() {
         let (mut local, others) = node_with_others(60);
-        others[..20].iter().for_each(|other| local.find_detour(NOW, other.id()));
+        for other in &others[..20] {
+            local.find_detour(NOW, other.id());
+        }
         let mut count = 0;
         for turn in 1..4 {
-            others[..20].iter().for_each(|other| local.on_detour_due(NOW + ASK_AGAIN_AFTER * turn, other.id()));
+            for other in &others[..20] {
+                local.on_detour_due(NOW + ASK_AGAIN_AFTER * turn, other.id());
+            }
             count += asked(&mut local).len();
         }
         assert!((64..70).contains(&count), "{count}");

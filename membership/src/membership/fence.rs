@@ -129,7 +129,8 @@ mod tests {
 
     #[test]
     fn member_lists_carry_the_highest_known_fence() {
-        let (mut node, now) = (node("a"), Instant::from_millis(1_000));
+        let mut node = node("a");
+        let now = Instant::from_millis(1_000);
         let seed = Record::mint(&cluster(), &profile("b", 2), Incarnation::new(1, 0), Phase::Ready, 1);
         node.on_seeds(now, &[seed.profile().gossip]);
         let hears = |node: &mut Membership, message: Message| {

@@ -105,7 +105,9 @@ impl Membership {
     /// Resets the health score to 0. Suspicions have no cost left to refund then.
     pub(super) fn reset_health(&mut self) {
         self.health = 0;
-        self.suspicions.values_mut().for_each(|suspicion| suspicion.cost = 0);
+        for suspicion in self.suspicions.values_mut() {
+            suspicion.cost = 0;
+        }
     }
 
     /// Whether this node seems to be cut off: at most one of the last eight rounds was answered.
@@ -132,7 +134,8 @@ mod tests {
     #[test]
     fn answers_are_prompt_after_arriving_in_time_for_a_period() {
         let period = Duration::from_secs(1);
-        let (mut answers, at) = (Answers::default(), Instant::from_millis);
+        let mut answers = Answers::default();
+        let at = Instant::from_millis;
         answers.note(at(10_010), at(10_000), period);
         assert!(!answers.are_prompt(at(11_100), period), "one answer may have been a brief exception");
         answers.note(at(11_020), at(11_010), period);

@@ -94,7 +94,8 @@ impl Membership {
         change(&mut profile);
         profile.validate()?;
         profile.name = self.me.profile.name.clone();
-        (profile.gossip, profile.calls) = (self.me.profile.gossip, self.me.profile.calls);
+        profile.gossip = self.me.profile.gossip;
+        profile.calls = self.me.profile.calls;
         if profile != self.me.profile && !self.me.stopped {
             let moves_keys = (profile.weight, &profile.zone) != (self.me.profile.weight, &self.me.profile.zone);
             self.me.profile = profile;
@@ -321,7 +322,8 @@ impl Membership {
         if self.me.stopped {
             return;
         }
-        let (id, incarnation) = (self.me.id, self.me.incarnation);
+        let id = self.me.id;
+        let incarnation = self.me.incarnation;
         self.roster.admit_state(now, id, State::Left, incarnation);
         self.rumours.push(id, incarnation, Update::Left(id, incarnation));
         self.events.push_back(Event::Changed {
@@ -345,9 +347,9 @@ impl Membership {
     /// After several announcements in a row, changes wait for the rumour rounds.
     pub(super) fn tell_neighbours(&mut self, now: Instant) {
         if self.me.announcements.take(now) {
-            self.pick_neighbours(ANNOUNCED_TO_MAX, None)
-                .into_iter()
-                .for_each(|peer| self.send(peer, Outgoing::OwnRecord));
+            for peer in self.pick_neighbours(ANNOUNCED_TO_MAX, None) {
+                self.send(peer, Outgoing::OwnRecord);
+            }
         }
     }
 
@@ -395,7 +397,8 @@ mod tests {
 
     #[test]
     fn a_node_that_takes_keys_tells_its_neighbours_at_once() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
         local.join(now, &[]);
         for port in 2..100 {
             let profile = crate::testing::profile(&alloc::format!("n{port}"), port);

@@ -80,7 +80,8 @@ impl Joiner {
         }
         let (held, seen) = self.lists.entry(from).or_default();
         if *held != list {
-            (*held, *seen) = (list, BTreeSet::new());
+            *held = list;
+            *seen = BTreeSet::new();
         }
         if seen.insert(part) && self.seeds.contains(&from.address) {
             self.sending.insert(from.address);
@@ -124,7 +125,9 @@ impl Membership {
             // Discovery may report seeds one by one. Ask the new ones now, without restarting the attempts.
             let new = self.joiner.seeds.iter().filter(|seed| !before.contains(seed)).take(SEEDS_ASKED);
             let new: Vec<SocketAddr> = new.copied().collect();
-            new.into_iter().for_each(|seed| self.ask_seed(Destination::Seed(seed)));
+            for seed in new {
+                self.ask_seed(Destination::Seed(seed));
+            }
         }
     }
 
@@ -137,13 +140,17 @@ impl Membership {
         let sending = core::mem::take(&mut self.joiner.sending);
         for _ in 0..asked {
             let seed = self.joiner.next_seed().filter(|seed| !sending.contains(seed));
-            seed.into_iter().for_each(|seed| self.ask_seed(Destination::Seed(seed)));
+            if let Some(seed) = seed {
+                self.ask_seed(Destination::Seed(seed));
+            }
         }
         if self.joiner.may_settle_for_joiners(now, &self.config) {
             // No seed answers, so also ask members that this node has met and contacts from earlier.
             let known = self.pick_neighbours(OTHERS_ASKED, None);
             let before = self.contacts.next_few(OTHERS_ASKED);
-            known.into_iter().chain(before).for_each(|peer| self.ask_seed(Destination::Peer(peer)));
+            for peer in known.into_iter().chain(before) {
+                self.ask_seed(Destination::Peer(peer));
+            }
         }
         let doubled = self.config.join_retry * (1 << (self.joiner.attempts.max(1) - 1).min(8));
         let wait = self.joiner.rng.jitter(doubled.min(self.config.join_retry_max));
@@ -183,10 +190,14 @@ impl Membership {
         self.rumours = Rumours::default();
         self.overlay.set_mesh(self.roster.present_count() <= self.config.mesh_max);
         let others = self.roster.iter().filter(|(id, member)| *id != self.me.id && member.state.is_present());
-        others.for_each(|(id, _)| _ = self.overlay.add(id));
+        for (id, _) in others {
+            _ = self.overlay.add(id);
+        }
         let observed =
             if self.overlay.is_mesh() { self.overlay.neighbour_ids(&self.roster) } else { self.overlay.observed() };
-        observed.into_iter().for_each(|id| self.prober.add(id));
+        for id in observed {
+            self.prober.add(id);
+        }
         self.on_joined(now);
     }
 
@@ -393,7 +404,8 @@ mod tests {
     fn a_node_started_among_members_is_like_one_that_has_met_them() {
         let now = Instant::from_millis(1_000);
         for others in [20, 300] {
-            let (mut joined_normally, mut started_among) = (node("a"), node("a"));
+            let mut joined_normally = node("a");
+            let mut started_among = node("a");
             let mut all = Roster::default();
             all.admit_record(now, started_among.record());
             for port in 2..others {
@@ -447,7 +459,8 @@ mod tests {
 
     #[test]
     fn a_joiner_is_refused_only_when_the_holder_itself_answers() {
-        let (mut joiner, now) = (node("a"), Instant::ORIGIN);
+        let mut joiner = node("a");
+        let now = Instant::ORIGIN;
         let holder = Peer { id: joiner.id(), address: address(9) };
         let third_party = Peer { id: NodeId::from_u128(9), address: address(2) };
         joiner.join(now, &[third_party.address]);
@@ -467,7 +480,8 @@ mod tests {
 
     #[test]
     fn of_two_joiners_with_one_name_that_ask_each_other_one_is_refused() {
-        let (mut joiner, now) = (node("a"), Instant::ORIGIN);
+        let mut joiner = node("a");
+        let now = Instant::ORIGIN;
         let twin = profile("a", 2);
         joiner.join(now, &[twin.gossip]);
         let mut refuses = |process_id| {
@@ -482,11 +496,14 @@ mod tests {
 
     #[test]
     fn a_joiner_waits_for_a_seed_it_has_just_connected_to() {
-        let (mut joiner, other) = (node("a"), node("b"));
+        let mut joiner = node("a");
+        let other = node("b");
         let seed = Peer { id: NodeId::from_u128(9), address: address(2) };
         joiner.join(Instant::ORIGIN, &[seed.address]);
         let now = Instant::ORIGIN + Duration::from_secs(2);
-        (0..3).for_each(|second| joiner.handle_timeout(Instant::ORIGIN + Duration::from_secs(second)));
+        for second in 0..3 {
+            joiner.handle_timeout(Instant::ORIGIN + Duration::from_secs(second));
+        }
         joiner.handle_connected(now, seed);
         let asks = |joiner: &mut Membership, at| {
             let record = Blob(other.record().bytes().to_vec());
@@ -500,7 +517,8 @@ mod tests {
 
     #[test]
     fn a_node_that_cannot_read_a_members_record_does_not_join() {
-        let (mut joiner, seed) = (node("a"), node("b"));
+        let mut joiner = node("a");
+        let seed = node("b");
         let now = Instant::from_millis(100);
         joiner.join(Instant::ORIGIN, &[address(2)]);
         let row = |record: &Record, bytes: &[u8]| RowBody {
@@ -509,7 +527,8 @@ mod tests {
             incarnation: record.incarnation(),
             record: Some(Blob(bytes.to_vec())),
         };
-        let (known, later) = (seed.record().clone(), node("c").record().clone());
+        let known = seed.record().clone();
+        let later = node("c").record().clone();
         let mut reply = |bytes: &[u8]| {
             let rows = alloc::vec![row(&known, known.bytes()), row(&later, bytes)];
             joiner.on_join_reply(now, known.peer(), (1, 0, 1), true, rows);
@@ -521,7 +540,8 @@ mod tests {
 
     #[test]
     fn a_node_is_healthy_after_joining_however_long_it_took() {
-        let (mut joiner, other) = (node("a"), node("b"));
+        let mut joiner = node("a");
+        let other = node("b");
         let now = Instant::ORIGIN + Duration::from_secs(9);
         joiner.join(Instant::ORIGIN, &[address(2)]);
         joiner.worsen(7);
@@ -550,7 +570,9 @@ mod tests {
         assert!(joiner.add_part(seed(1), 7, 1, 3));
         assert!(!joiner.add_part(seed(1), 8, 1, 3), "a part of another list starts a new one");
         assert!(joiner.add_part(seed(3), 7, 0, 1));
-        (10..100).for_each(|number| assert!(!joiner.add_part(seed(number), 7, 0, 2)));
+        for number in 10..100 {
+            assert!(!joiner.add_part(seed(number), 7, 0, 2));
+        }
         assert!(joiner.lists.len() <= LISTS_MAX);
     }
 }

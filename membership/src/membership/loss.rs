@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn a_loss_names_the_member_and_those_that_reported_it_silent() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
         let [dead, other] = [("b", 2), ("c", 3)].map(|(name, port)| {
             let record = Record::mint(&cluster(), &profile(name, port), Incarnation::new(1, 0), Phase::Ready, 1);
             local.merge_record(now, record.id(), record.bytes()).unwrap();

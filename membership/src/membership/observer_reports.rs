@@ -90,7 +90,8 @@ impl ObserverReports {
             && (held.observers.is_empty() || held.view != roster.digest())
         {
             let find = self.finder.unwrap_or(overlay::observers);
-            (held.observers, held.view) = (find(id, roster), roster.digest());
+            held.observers = find(id, roster);
+            held.view = roster.digest();
         }
     }
 
@@ -158,7 +159,8 @@ impl Membership {
             self.observer_reports.newcomers.get(id).is_some_and(|newcomers| went.is_some_and(|went| *newcomers > went))
         };
         let is_alive = |id: &&NodeId| self.roster.get(**id).is_some_and(|member| member.state == State::Alive);
-        let (mut silent, mut expected) = (0, 0);
+        let mut silent = 0;
+        let mut expected = 0;
         for observer in reports.observers.iter().filter(|observer| !is_over || is_alive(observer)) {
             let has_found = reports.marks.contains(&overlay::mark(*observer));
             silent += usize::from(has_found);
@@ -179,7 +181,8 @@ impl Membership {
     /// refutation, and waits again.
     pub(super) fn evaluate_reports(&mut self, now: Instant, id: NodeId) {
         let Some(suspicion) = self.suspicions.get(&id).filter(|suspicion| !suspicion.answered) else { return };
-        let (incarnation, removal_at) = (suspicion.incarnation, suspicion.removal_at);
+        let incarnation = suspicion.incarnation;
+        let removal_at = suspicion.removal_at;
         if !self.most_report_silence(id, incarnation, now >= suspicion.deadline()) {
             return;
         }
@@ -211,7 +214,8 @@ impl Membership {
     pub(super) fn must_probe_directly(&mut self, now: Instant, id: NodeId) -> bool {
         let members = self.roster.present_count();
         let Some(suspicion) = self.suspicions.get(&id) else { return false };
-        let (deadline, removal_at) = (suspicion.deadline(), suspicion.removal_at);
+        let deadline = suspicion.deadline();
+        let removal_at = suspicion.removal_at;
         let due = if suspicion.unlisted {
             deadline - self.config.period(members)
         } else if now < deadline {
@@ -285,7 +289,9 @@ mod tests {
         let mut node = node("a");
         node.handle_timeout(NOW);
         node.join(NOW, &[]);
-        (2..400).map(record).for_each(|record| node.merge_record(NOW, record.id(), record.bytes()).unwrap());
+        for record in (2..400).map(record) {
+            node.merge_record(NOW, record.id(), record.bytes()).unwrap();
+        }
         assert!(!node.is_mesh());
         let afar = (2..400).map(|number| record(number).id()).find(|id| !node.overlay.is_neighbour(*id)).unwrap();
         let marks: Vec<u16> = overlay::observers(afar, &node.roster).into_iter().map(overlay::mark).collect();
@@ -300,7 +306,8 @@ mod tests {
     #[test]
     fn a_majority_of_observers_is_believed_once_a_refutation_could_have_arrived() {
         let (mut node, subject, marks) = one_of_many();
-        let (few, enough) = (marks.len() / 2, marks.len() / 2 + 1);
+        let few = marks.len() / 2;
+        let enough = marks.len() / 2 + 1;
         node.on_down(NOW, REPORTER, subject, Incarnation::new(1, 0), &marks[..few]);
         assert_eq!(node.suspicions[&subject].removal_at, None, "half of the observers are no majority");
         node.on_down(NOW, REPORTER, subject, Incarnation::new(1, 0), &marks[few..enough]);
@@ -372,7 +379,8 @@ mod tests {
     #[test]
     fn a_down_report_after_the_suspicion_timeout_leads_to_a_final_probe() {
         let (mut node, subject, marks) = one_of_many();
-        let (other, incarnation) = (record(2).peer(), Incarnation::new(1, 0));
+        let other = record(2).peer();
+        let incarnation = Incarnation::new(1, 0);
         node.suspect(NOW, subject, incarnation, REPORTER);
         let deadline = node.suspicions[&subject].deadline();
         let before = deadline - Duration::from_millis(1);
@@ -412,7 +420,8 @@ mod tests {
 
     #[test]
     fn reports_add_up_within_an_incarnation_and_are_bounded() {
-        let (id, mut observer_reports) = (NodeId::from_u128(1), ObserverReports::default());
+        let id = NodeId::from_u128(1);
+        let mut observer_reports = ObserverReports::default();
         let at = |count| Incarnation::new(1, count);
         assert!(
             observer_reports.add(id, at(1), &[7])

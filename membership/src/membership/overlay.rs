@@ -47,7 +47,8 @@ impl Overlay {
     pub(super) fn add(&mut self, id: NodeId) -> bool {
         let mut changed = false;
         for ring in 0..RINGS {
-            let (mine, theirs) = (position(ring, self.me), position(ring, id));
+            let mine = position(ring, self.me);
+            let theirs = position(ring, id);
             for (held, distance) in [
                 (&mut self.predecessors[ring], mine.wrapping_sub(theirs)),
                 (&mut self.successors[ring], theirs.wrapping_sub(mine)),
@@ -173,7 +174,9 @@ impl Membership {
     pub(super) fn on_mesh_again(&mut self) {
         self.overlay.set_mesh(true);
         let neighbours: Vec<NodeId> = self.neighbours().map(|peer| peer.id).collect();
-        neighbours.into_iter().for_each(|id| self.prober.add(id));
+        for id in neighbours {
+            self.prober.add(id);
+        }
     }
 }
 
@@ -245,14 +248,18 @@ mod tests {
 
     fn roster(members: u16) -> Roster {
         let mut roster = Roster::default();
-        (0..members).for_each(|number| _ = roster.admit_record(Instant::ORIGIN, &record(number)));
+        for number in 0..members {
+            _ = roster.admit_record(Instant::ORIGIN, &record(number));
+        }
         roster
     }
 
     fn overlay(me: u16, roster: &Roster) -> Overlay {
         let mut overlay = Overlay::new(record(me).id());
         overlay.mesh = false;
-        others(roster, overlay.me).for_each(|id| _ = overlay.add(id));
+        for id in others(roster, overlay.me) {
+            _ = overlay.add(id);
+        }
         overlay
     }
 
@@ -292,7 +299,9 @@ mod tests {
             local.roster.admit_record(now, &record(number));
             local.on_presence(now, record(number).id(), true);
         };
-        (0..most - 1).for_each(|number| come(&mut local, number));
+        for number in 0..most - 1 {
+            come(&mut local, number);
+        }
         assert!(local.is_mesh(), "this node and 255 others");
         come(&mut local, most);
         assert!(!local.is_mesh() && local.timers.deadline(Timer::Mesh).is_none());
@@ -315,7 +324,9 @@ mod tests {
         let mut local = crate::testing::node("a");
         local.handle_timeout(now);
         let reporter = record(0).id();
-        (2..400).map(record).for_each(|record| local.merge_record(now, record.id(), record.bytes()).unwrap());
+        for record in (2..400).map(record) {
+            local.merge_record(now, record.id(), record.bytes()).unwrap();
+        }
         let ids = || (2..400).map(|number| record(number).id());
         let suspect = ids().find(|id| !local.is_neighbour(*id)).unwrap();
         local.suspect(now, suspect, Incarnation::new(1, 0), reporter);

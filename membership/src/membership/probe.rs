@@ -106,7 +106,9 @@ impl Prober {
 
     /// Starts afresh after joining: earlier rounds say nothing about the members of this cluster.
     pub(super) fn reset(&mut self, settled_at: Instant) {
-        (self.round_history, self.isolated_since, self.settled_at) = (u8::MAX, None, settled_at);
+        self.round_history = u8::MAX;
+        self.isolated_since = None;
+        self.settled_at = settled_at;
     }
 
     /// Adds a member to the probe rounds.
@@ -202,7 +204,8 @@ impl Membership {
             self.prober.last_round_at = now;
             return;
         }
-        (self.prober.skipped_rounds, self.prober.last_round_at) = (0, now);
+        self.prober.skipped_rounds = 0;
+        self.prober.last_round_at = now;
         let heard = self.last_heard.ids().find(|id| Some(*id) != self.prober.last_answered_by);
         match heard.and_then(|id| self.roster.present(id)).map(|member| member.record.peer()) {
             Some(heard) if may_be_reachable && !self.me.stopped => self.start_probe(now, heard, Purpose::Round),
@@ -215,7 +218,9 @@ impl Membership {
     /// Skips suspects that have all their confirmations, because they get a final probe anyway. They are probed only if
     /// no other member is left, or if most rounds fail.
     fn probe_next(&mut self, now: Instant, purpose: Purpose) {
-        let (roster, overlay, suspicions) = (&self.roster, &self.overlay, &self.suspicions);
+        let roster = &self.roster;
+        let overlay = &self.overlay;
+        let suspicions = &self.suspicions;
         let is_observed = |id| overlay.observes(id) && roster.present(id).is_some();
         let skips_confirmed = self.prober.is_mostly_answered();
         let is_confirmed_by_others = |id| suspicions.get(&id).is_some_and(Suspicion::is_confirmed_by_others);
@@ -327,7 +332,8 @@ impl Membership {
         let helpers_at = probe.started + timeout * HELPERS_AT_STEP / STEPS;
         let lacks_helpers = probe.purpose.is_thorough() && !probe.helpers_asked;
         let ask_helpers = lacks_helpers && now >= helpers_at;
-        let (target, accusation) = (probe.target, probe.purpose.accusation());
+        let target = probe.target;
+        let accusation = probe.purpose.accusation();
         let step =
             self.prober.round_trips.get(&target.id).map_or(floor, |trip| (*trip * 3).max(floor)).min(timeout / STEPS);
         // Direct pings go out after 0, 1, 3 and 7 steps. Once the helpers are asked, a ping follows every quarter of
@@ -395,7 +401,8 @@ impl Membership {
             && (self.prober.isolated_since.is_none() || is_prompt);
         let unproven = is_final && !proven && self.awaits_answers(now);
         if unproven || thorough && (unsound || no_other_heard) && !probe.was_extended {
-            let (target, in_doubt) = (probe.target.id, unsound || no_other_heard);
+            let target = probe.target.id;
+            let in_doubt = unsound || no_other_heard;
             self.extend_probe(now, seq, period, in_doubt);
             return self.probe_controls(now, target);
         }
@@ -419,7 +426,8 @@ impl Membership {
     fn extend_probe(&mut self, now: Instant, seq: u32, wait: Duration, in_doubt: bool) {
         let isolated = !self.prober.is_answered();
         let Some(probe) = self.prober.probes.get_mut(&seq) else { return };
-        (probe.was_extended, probe.deadline) = (probe.was_extended || in_doubt, now + wait);
+        probe.was_extended = probe.was_extended || in_doubt;
+        probe.deadline = now + wait;
         probe.isolated |= isolated;
         // Pings go on every quarter of the extension, in case some are lost.
         self.timers.set(Timer::Probe(seq), now + wait / 4);
@@ -449,7 +457,9 @@ impl Membership {
         match probe.purpose {
             Purpose::Round | Purpose::Check => {
                 self.accuse(now, probe.target);
-                self.suspicions.get_mut(&id).into_iter().for_each(|suspicion| suspicion.cost += cost);
+                if let Some(suspicion) = self.suspicions.get_mut(&id) {
+                    suspicion.cost += cost;
+                }
             }
             Purpose::FinalProbe { incarnation } => self.on_final_probe_unanswered(now, id, incarnation),
             Purpose::Challenge { accusation: (State::Suspect, incarnation), by } => {
@@ -502,7 +512,8 @@ impl Membership {
     }
 
     pub(super) fn on_ack(&mut self, now: Instant, from: Peer, seq: u32, header: Header) {
-        let (belief, digest) = (header.belief, header.digest);
+        let belief = header.belief;
+        let digest = header.digest;
         let introduce = self.on_header(now, from, header);
         self.on_relayed(from, seq);
         self.end_detour(now, from.id);
@@ -607,7 +618,9 @@ mod tests {
                 local.merge_record(Instant::ORIGIN, other.id(), other.bytes()).unwrap();
             }
             local.worsen(trouble);
-            (1..=4).for_each(|second| local.on_probe_round(Instant::from_millis(second * 1_000)));
+            for second in 1..=4 {
+                local.on_probe_round(Instant::from_millis(second * 1_000));
+            }
             local.prober.probes.len()
         };
         assert_eq!([0, 1, 3].map(asked), [4, 2, 1]);
@@ -618,7 +631,9 @@ mod tests {
         let mut nodes: Vec<Membership> = (0..20).map(|number| node(&alloc::format!("n{number}"))).collect();
         let records: Vec<Record> = nodes.iter().map(|node| node.record().clone()).collect();
         for node in &mut nodes {
-            records.iter().for_each(|other| node.merge_record(Instant::ORIGIN, other.id(), other.bytes()).unwrap());
+            for other in &records {
+                node.merge_record(Instant::ORIGIN, other.id(), other.bytes()).unwrap();
+            }
         }
         for suspect in &records {
             let partners = nodes
@@ -636,7 +651,9 @@ mod tests {
         let mut local = node("a");
         let other = Record::mint(&cluster(), &profile("b", 2), Incarnation::new(1, 0), Phase::Ready, 1);
         local.merge_record(now, other.id(), other.bytes()).unwrap();
-        (0..8).for_each(|_| local.prober.note_round(now, false));
+        for _ in 0..8 {
+            local.prober.note_round(now, false);
+        }
         local.worsen(7);
         for (answer, health) in [6, 0].into_iter().enumerate() {
             local.start_probe(now, other.peer(), Purpose::Round);
@@ -655,8 +672,11 @@ mod tests {
             Record::mint(&cluster(), &profile, Incarnation::new(1, 0), Phase::Ready, 1)
         });
         let now = Instant::from_millis(1_000);
-        others.iter().for_each(|other| local.merge_record(now, other.id(), other.bytes()).unwrap());
-        let (suspect, well) = (others[0].id(), others[1].id());
+        for other in &others {
+            local.merge_record(now, other.id(), other.bytes()).unwrap();
+        }
+        let suspect = others[0].id();
+        let well = others[1].id();
         local.last_heard.note(now, well);
         local.suspect(now, suspect, Incarnation::new(1, 0), local.me.id);
         local.start_final_probe(now, suspect);
@@ -696,8 +716,12 @@ mod tests {
                 1,
             )
         });
-        others.iter().for_each(|other| local.merge_record(now, other.id(), other.bytes()).unwrap());
-        (0..8).for_each(|_| local.prober.note_round(now, false));
+        for other in &others {
+            local.merge_record(now, other.id(), other.bytes()).unwrap();
+        }
+        for _ in 0..8 {
+            local.prober.note_round(now, false);
+        }
         let answers = |local: &mut Membership, other: &Record| {
             local.start_probe(now, other.peer(), Purpose::Round);
             let (seq, probe) = local.prober.probes.first_key_value().map(|(seq, probe)| (*seq, probe.clone())).unwrap();

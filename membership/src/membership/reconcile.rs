@@ -137,7 +137,8 @@ impl Membership {
 
     /// Probes the peer whose view has differed for the longest time, to learn whether it still does.
     pub(super) fn on_compare_due(&mut self, now: Instant) {
-        let (own, reconcile_delay) = (self.roster.digest(), self.reconcile_delay());
+        let own = self.roster.digest();
+        let reconcile_delay = self.reconcile_delay();
         let Some((id, held)) = self.reconciler.next(own) else { return };
         if now.since(held.since) >= reconcile_delay {
             held.asked = true;
@@ -275,7 +276,9 @@ impl Membership {
         let is_doubted = |id: &NodeId| *id != self.me.id && self.roster.get(*id).is_some_and(is_old);
         let mut doubted: Vec<NodeId> = unlisted.into_iter().filter(is_doubted).collect();
         self.rng.shuffle(&mut doubted);
-        doubted.into_iter().take(UNLISTED_PROBES_MAX).for_each(|id| self.probe_soon(now, id));
+        for id in doubted.into_iter().take(UNLISTED_PROBES_MAX) {
+            self.probe_soon(now, id);
+        }
     }
 
     /// What this node believes of `id`, as a row for a message.
@@ -409,7 +412,9 @@ impl Membership {
             }
             return;
         };
-        let (peer, held, accusation) = (member.record.peer(), member.incarnation, (row.state, row.incarnation));
+        let peer = member.record.peer();
+        let held = member.incarnation;
+        let accusation = (row.state, row.incarnation);
         if row.incarnation < held || !self.is_plausible(now, row.id, row.incarnation) {
             return;
         }
@@ -439,7 +444,8 @@ fn in_order<T>(ranges: &[T], bounds: impl Fn(&T) -> (NodeId, NodeId)) -> impl It
 
 /// Splits the range from `low` to `high` into at most [`SPLIT`] parts.
 fn split(low: NodeId, high: NodeId) -> Vec<(NodeId, NodeId)> {
-    let (low, high) = (low.to_u128(), high.to_u128());
+    let low = low.to_u128();
+    let high = high.to_u128();
     let step = ((high - low) / SPLIT).max(1);
     let mut parts = Vec::new();
     let mut start = low;
@@ -473,7 +479,8 @@ mod tests {
         for _ in 0..20 {
             for turn in 0..2 {
                 let (from, to) = if turn == 0 { (&mut *local, &mut *other) } else { (&mut *other, &mut *local) };
-                let (sender, receiver) = (from.record().peer(), Destination::Peer(to.record().peer()));
+                let sender = from.record().peer();
+                let receiver = Destination::Peer(to.record().peer());
                 let mut message = Vec::new();
                 while let Some(transmit) = from.poll_transmit(&mut message) {
                     if transmit.to == receiver {
@@ -490,7 +497,8 @@ mod tests {
     #[test]
     fn one_different_record_in_a_thousand_is_reconciled_with_four_kilobytes() {
         let now = Instant::ORIGIN;
-        let (mut local, mut other) = (node("a"), node("b"));
+        let mut local = node("a");
+        let mut other = node("b");
         local.join(now, &[]);
         other.join(now, &[]);
         let records = [local.record().clone(), other.record().clone()];
@@ -515,7 +523,8 @@ mod tests {
     #[test]
     fn a_member_with_a_long_record_is_listed_without_a_probe() {
         let now = Instant::from_millis(1_000);
-        let (mut local, mut other) = (node("a"), node("b"));
+        let mut local = node("a");
+        let mut other = node("b");
         let mut newcomer = profile("c", 7);
         newcomer.tags = (0..5).map(|tag| (alloc::format!("tag-{tag}"), "x".repeat(60))).collect();
         let newcomer = Record::mint(&cluster(), &newcomer, Incarnation::new(1, 0), Phase::Ready, 7);
@@ -523,7 +532,9 @@ mod tests {
         let records = [local.record().clone(), other.record().clone()];
         for node in [&mut local, &mut other] {
             node.join(now, &[]);
-            records.iter().for_each(|record| node.merge_record(now, record.id(), record.bytes()).unwrap());
+            for record in &records {
+                node.merge_record(now, record.id(), record.bytes()).unwrap();
+            }
         }
         local.merge_record(now, newcomer.id(), newcomer.bytes()).unwrap();
         let asked = other.stats().probes;
@@ -535,12 +546,15 @@ mod tests {
 
     #[test]
     fn a_record_that_many_members_announce_is_requested_from_one_at_a_time() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
-        let (subject, later) = (record(99, false).id(), now + local.config.rumour_period);
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
+        let subject = record(99, false).id();
+        let later = now + local.config.rumour_period;
         let mut requests = |now, count| {
             local.outbox.clear();
-            (2..50)
-                .for_each(|from| local.on_notice(now, record(from, false).peer(), subject, Incarnation::new(1, count)));
+            for from in 2..50 {
+                local.on_notice(now, record(from, false).peer(), subject, Incarnation::new(1, count));
+            }
             local.outbox.len()
         };
         assert_eq!(requests(now, 0), 1);
@@ -551,9 +565,11 @@ mod tests {
     #[test]
     fn a_peer_with_another_view_is_probed_again_unless_updates_have_made_the_views_equal() {
         let now = Instant::from_millis(1_000);
-        let (peer, newer) = (record(2, false), record(2, true));
+        let peer = record(2, false);
+        let newer = record(2, true);
         for has_news in [false, true] {
-            let (mut local, mut other) = (node("a"), node("a"));
+            let mut local = node("a");
+            let mut other = node("a");
             local.join(now, &[]);
             local.overlay.set_mesh(false);
             local.merge_record(now, peer.id(), peer.bytes()).unwrap();
@@ -562,8 +578,8 @@ mod tests {
             if has_news {
                 local.merge_record(now, newer.id(), newer.bytes()).unwrap();
             }
-            let (asked, due) =
-                (local.stats().probes, local.timers.deadline(Timer::Compare).expect("another comparison is scheduled"));
+            let asked = local.stats().probes;
+            let due = local.timers.deadline(Timer::Compare).expect("another comparison is scheduled");
             assert!(due <= now + local.reconcile_delay());
             local.on_compare_due(due);
             assert_eq!(local.stats().probes > asked, !has_news);
@@ -573,15 +589,16 @@ mod tests {
     #[test]
     fn a_member_that_a_peer_considers_dead_is_probed_after_a_comparison() {
         let now = Instant::ORIGIN;
-        let (mut local, mut other) = (node("a"), node("b"));
+        let mut local = node("a");
+        let mut other = node("b");
         local.join(now, &[]);
         other.join(now, &[]);
-        let (records, gone) = ([local.record().clone(), other.record().clone()], record(7, false));
+        let records = [local.record().clone(), other.record().clone()];
+        let gone = record(7, false);
         for node in [&mut local, &mut other] {
-            records
-                .iter()
-                .chain([&gone])
-                .for_each(|record| node.merge_record(now, record.id(), record.bytes()).unwrap());
+            for record in records.iter().chain([&gone]) {
+                node.merge_record(now, record.id(), record.bytes()).unwrap();
+            }
         }
         other.declare_gone(now, gone.id(), State::Down, gone.incarnation());
         let asked = local.stats().probes;
@@ -593,10 +610,15 @@ mod tests {
 
     #[test]
     fn a_suspect_that_a_peer_considers_dead_gets_the_minimum_timeout() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
         local.join(now, &[]);
-        let (peer, gone, other) = (record(2, false), record(3, false), record(4, false));
-        [&peer, &gone, &other].iter().for_each(|record| local.merge_record(now, record.id(), record.bytes()).unwrap());
+        let peer = record(2, false);
+        let gone = record(3, false);
+        let other = record(4, false);
+        for record in &[&peer, &gone, &other] {
+            local.merge_record(now, record.id(), record.bytes()).unwrap();
+        }
         let row = |incarnation| RowBody { id: gone.id(), state: State::Down, incarnation, record: None };
         local.suspect(now, gone.id(), gone.incarnation(), peer.id());
         local.on_absent_row(now, peer.peer(), &row(Incarnation::new(1, 1)));
@@ -609,13 +631,17 @@ mod tests {
 
     #[test]
     fn a_node_probes_a_listed_member_that_did_not_answer_a_new_member() {
-        let (mut local, mut newcomer) = (node("a"), node("b"));
+        let mut local = node("a");
+        let mut newcomer = node("b");
         let now = Instant::from_millis(1_000);
         local.join(now, &[]);
         newcomer.join(now, &[]);
-        let (records, silent) = ([local.record().clone(), newcomer.record().clone()], record(7, false));
+        let records = [local.record().clone(), newcomer.record().clone()];
+        let silent = record(7, false);
         for node in [&mut local, &mut newcomer] {
-            records.iter().for_each(|record| node.merge_record(now, record.id(), record.bytes()).unwrap());
+            for record in &records {
+                node.merge_record(now, record.id(), record.bytes()).unwrap();
+            }
         }
         local.merge_record(now, silent.id(), silent.bytes()).unwrap();
         let asked = local.stats().probes;

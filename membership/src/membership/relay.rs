@@ -48,7 +48,8 @@ impl Membership {
             return;
         };
         if now < relay.nack_at {
-            let (target, nack_at) = (relay.request.target, relay.nack_at);
+            let target = relay.request.target;
+            let nack_at = relay.nack_at;
             self.send(target, Outgoing::Ping { seq, accusation: None, delivery: Delivery::Datagram });
             self.timers.set(Timer::Relay(seq), nack_at);
         } else if let Some(Relay { request, .. }) = self.prober.relays.remove(&seq) {

@@ -236,7 +236,8 @@ impl Membership {
     pub(super) fn on_final_probe_inconclusive(&mut self, now: Instant, id: NodeId) {
         let timeout = self.config.suspicion_timeout(self.roster.present_count());
         if let Some(suspicion) = self.suspicions.get_mut(&id) {
-            (suspicion.final_probe, suspicion.removal_at) = (false, None);
+            suspicion.final_probe = false;
+            suspicion.removal_at = None;
             self.timers.set(Timer::Suspicion(id), now + timeout.min);
         }
     }
@@ -258,7 +259,8 @@ impl Membership {
     /// Lowers the number of confirmations needed to half of the live members when most members are silent. Otherwise,
     /// the few live ones could not confirm every suspicion.
     pub(super) fn limit_confirmations_to_living(&mut self, now: Instant) {
-        let (alive, present) = (self.roster.count(State::Alive).saturating_sub(1), self.roster.present_count() - 1);
+        let alive = self.roster.count(State::Alive).saturating_sub(1);
+        let present = self.roster.present_count() - 1;
         if alive * 2 < present && alive / 2 < self.config.confirmations as usize {
             for id in self.suspicions.keys().copied().collect::<Vec<_>>() {
                 self.suspicions.entry(id).and_modify(|suspicion| suspicion.limit_confirmations(alive as u32 / 2));

@@ -56,7 +56,9 @@ mod tests {
 
     fn turns(count: u128) -> Turns {
         let mut turns = Turns::new(Rng::new(7));
-        (0..count).for_each(|number| turns.add(NodeId::from_u128(number)));
+        for number in 0..count {
+            turns.add(NodeId::from_u128(number));
+        }
         turns
     }
 
@@ -72,7 +74,8 @@ mod tests {
 
     #[test]
     fn the_only_eligible_member_is_found_from_any_position() {
-        let (mut turns, only) = (turns(10), NodeId::from_u128(6));
+        let mut turns = turns(10);
+        let only = NodeId::from_u128(6);
         for _ in 0..100 {
             assert_eq!(turns.next(|_| true, |id| id == only), Some(only));
         }
@@ -80,7 +83,8 @@ mod tests {
 
     #[test]
     fn a_skipped_member_keeps_its_place_and_a_removed_one_does_not() {
-        let (mut turns, [silent, gone]) = (turns(10), [3, 4].map(NodeId::from_u128));
+        let mut turns = turns(10);
+        let [silent, gone] = [3, 4].map(NodeId::from_u128);
         for _ in 0..40 {
             let asked = turns.next(|id| id != gone, |id| id != silent && id != gone);
             assert!(asked.is_some_and(|id| id != silent && id != gone));

@@ -197,8 +197,10 @@ impl Membership {
         let Some(member) = self.roster.get(id) else {
             return;
         };
-        let (state, incarnation, phase, peer) =
-            (member.state, member.incarnation, member.record.phase(), member.record.peer());
+        let state = member.state;
+        let incarnation = member.incarnation;
+        let phase = member.record.phase();
+        let peer = member.record.peer();
         self.events.push_back(Event::Changed { id, before, state, incarnation, phase });
         let suspicion = (state != State::Suspect).then(|| self.suspicions.remove(&id)).flatten();
         if state != State::Suspect {
@@ -280,7 +282,8 @@ mod tests {
 
     #[test]
     fn a_down_report_at_a_later_boot_counts_as_one_claim() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
         let ids = ["b", "c"].map(|name| {
             let record = Record::mint(&cluster(), &profile(name, 2), Incarnation::new(1, 0), Phase::Ready, 1);
             local.admit_and_spread(now, record.clone());
@@ -294,7 +297,8 @@ mod tests {
 
     #[test]
     fn many_small_false_claims_cannot_raise_a_boot_out_of_reach() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
         let liar = Record::mint(&cluster(), &profile("b", 2), Incarnation::new(1, 0), Phase::Ready, 1);
         let member = Record::mint(&cluster(), &profile("c", 3), Incarnation::new(1, 0), Phase::Ready, 1);
         local.admit_and_spread(now, member.clone());
@@ -313,7 +317,8 @@ mod tests {
 
     #[test]
     fn new_members_with_high_boots_are_listed_without_a_probe() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
         let teller = NodeId::from_u128(7);
         for port in 2..100 {
             let newcomer = profile(&alloc::format!("n{port}"), port);
@@ -352,7 +357,9 @@ mod tests {
             Record::mint(&cluster(), &profile(name, port), Incarnation::new(1, 0), Phase::Ready, 1)
         });
         let [suspect, other] = records.each_ref().map(Record::peer);
-        records.iter().for_each(|record| _ = local.admit_and_spread(now, record.clone()));
+        for record in &records {
+            _ = local.admit_and_spread(now, record.clone());
+        }
         local.suspect(now, suspect.id, Incarnation::new(1, 0), other.id);
         let gets_updates = |local: &mut Membership, to| {
             let mut out = Vec::new();

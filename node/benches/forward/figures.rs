@@ -29,7 +29,8 @@ impl Begun {
 
     /// Ends the round, in which `calls` were answered.
     pub(crate) fn counted(&self, calls: usize) -> Figures {
-        let (took, cpu) = (self.at.elapsed(), cpu() - self.cpu);
+        let took = self.at.elapsed();
+        let cpu = cpu() - self.cpu;
         Figures {
             per_second: calls as f64 / took.as_secs_f64(),
             p50_us: None,
@@ -69,7 +70,9 @@ impl std::fmt::Display for Figures {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let or_dash =
             |figure: Option<f64>, digits: usize| figure.map_or("-".into(), |value| format!("{value:.digits$}"));
-        let (p50, p99, cpu) = (or_dash(self.p50_us, 0), or_dash(self.p99_us, 0), or_dash(self.cpu_us, 1));
+        let p50 = or_dash(self.p50_us, 0);
+        let p99 = or_dash(self.p99_us, 0);
+        let cpu = or_dash(self.cpu_us, 1);
         write!(f, "{:>8.0}/s  p50 {p50:>6} us  p99 {p99:>6} us  cpu {cpu:>5} us", self.per_second)
     }
 }

@@ -34,7 +34,8 @@ impl Ours {
             )
             .expect("the identity can be issued");
         }
-        let (client, server) = (runtime(), runtime());
+        let client = runtime();
+        let server = runtime();
         let listen: SocketAddr = "127.0.0.1:0".parse().expect("the address is valid");
         let echo = || handler(|request: Request| async move { Ok(request.body) });
         let builder = |name: &str| {
@@ -52,9 +53,11 @@ impl Ours {
     }
 
     pub(crate) fn measure(&self, in_flight: usize, span: Duration) -> Figures {
-        let (node, key) = (self.node.clone(), self.key.clone());
+        let node = self.node.clone();
+        let key = self.key.clone();
         drive(&self.client, in_flight, span, move || {
-            let (node, key) = (node.clone(), key.clone());
+            let node = node.clone();
+            let key = key.clone();
             async move {
                 let answered = node.call(CallRequest::new("echo", key, vec![7; BODY])).await;
                 assert!(matches!(answered.outcome, Outcome::Ok(_)), "{answered:?}");

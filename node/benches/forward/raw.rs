@@ -23,7 +23,8 @@ struct Ends {
 
 impl Ends {
     fn start() -> Self {
-        let (client, server) = (runtime(), runtime());
+        let client = runtime();
+        let server = runtime();
         let (connection, accepted) = connect(&client, &server);
         server.spawn(async move {
             for _ in 0..LANES {
@@ -133,7 +134,9 @@ async fn keep_in_flight(
 ) -> usize {
     let (send, recv) = &mut *stream.lock().await;
     let frames = vec![7; in_flight * FRAME];
-    let (mut answered, mut out, mut partial) = (0, 0, 0);
+    let mut answered = 0;
+    let mut out = 0;
+    let mut partial = 0;
     while Instant::now() < until {
         let free = in_flight - out;
         send.write_all(&frames[..free * FRAME]).await.expect("the data can be sent");
@@ -143,7 +146,8 @@ async fn keep_in_flight(
         partial += chunk.bytes.len();
         let whole = partial / FRAME;
         partial %= FRAME;
-        (out, answered) = (out - whole, answered + whole);
+        out -= whole;
+        answered += whole;
     }
     let mut rest = vec![0; out * FRAME - partial];
     recv.read_exact(&mut rest).await.expect("the remaining frames are echoed");

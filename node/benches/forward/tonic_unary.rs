@@ -30,7 +30,8 @@ pub(crate) struct Tonic {
 
 impl Tonic {
     pub(crate) fn start() -> Self {
-        let (client, server) = (runtime(), runtime());
+        let client = runtime();
+        let server = runtime();
         let listener = server.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port is free");
         let address = listener.local_addr().expect("the socket is bound");
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));

@@ -125,7 +125,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Creates certificates beside the program at its first start. In production, `swimring certs issue` does that.
 fn identity(number: u16) -> Result<PathBuf, Box<dyn Error>> {
     let directory = std::env::current_exe()?.with_file_name("chat-identities");
-    let (authority, name) = (directory.join("ca"), Name::new(&format!("chat-{number}"))?);
+    let authority = directory.join("ca");
+    let name = Name::new(&format!("chat-{number}"))?;
     let identity = directory.join(name.as_str());
     if !authority.exists() {
         certs::make_authority(&Name::new("chat")?, &authority)?;

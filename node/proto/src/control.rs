@@ -391,7 +391,9 @@ impl Control {
             self.next_unused_check = Some(now + UNUSED_CHECK_EVERY);
         }
         let neighbours: Vec<Peer> = self.membership.neighbours().collect();
-        neighbours.into_iter().for_each(|peer| self.plan_dial(now, peer));
+        for peer in neighbours {
+            self.plan_dial(now, peer);
+        }
     }
 
     fn plan_dial(&mut self, now: Instant, peer: Peer) {

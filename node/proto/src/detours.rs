@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn a_node_answers_the_way_it_was_asked_and_the_other_end_does_not_follow() {
-        let (mut asks, mut answers) = (Detours::default(), Detours::default());
+        let mut asks = Detours::default();
+        let mut answers = Detours::default();
         asks.set(at(1), [(at(3), at(2))].into());
         let there = asks.of(from_ms(0), at(3)).expect("it was found");
         answers.hear(from_ms(0), at(1), there);

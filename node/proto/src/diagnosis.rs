@@ -234,7 +234,8 @@ impl Situation {
             let who = |reached: bool| -> Vec<&String> {
                 member.reached_by.iter().filter(|(_, has)| **has == reached).map(|(who, _)| who).collect()
             };
-            let (can, cannot) = (who(true), who(false));
+            let can = who(true);
+let cannot = who(false);
             let get = if cannot.len() == 1 { "gets" } else { "get" };
             let (severity, kind, text, advice) = if member.state == State::Suspect {
                 let text =
@@ -335,7 +336,9 @@ impl Situation {
         let answers = |name: &str| self.members.iter().any(|member| member.name == name && member.answered);
         for (name, report) in self.reports() {
             let there = report.unreachable.iter().map(|there| &there.name).chain(&report.suspects);
-            there.filter(|there| answers(there)).for_each(|there| _ = found.entry(there).or_default().insert(name));
+            for there in there.filter(|there| answers(there)) {
+                _ = found.entry(there).or_default().insert(name);
+            }
         }
         // Most paths are broken in both directions. That is one problem.
         let sides = found.clone();
@@ -487,7 +490,8 @@ impl Situation {
         let usual = periods.iter().max_by_key(|(_, members)| members.len()).map(|(period, _)| *period);
         let others = periods.into_iter().filter(|(period, _)| Some(*period) != usual).map(|(period, members)| {
             let verb = if members.len() == 1 { "has" } else { "have" };
-            let (own, others) = (period as f64 / 1e3, usual.unwrap_or_default() as f64 / 1e3);
+            let own = period as f64 / 1e3;
+            let others = usual.unwrap_or_default() as f64 / 1e3;
             let text = format!(
                 "{} {verb} another --preset: it probes every {own} s, the others every {others} s",
                 names(&members)
@@ -638,7 +642,8 @@ mod tests {
         };
         assert_eq!(after(dead), "c is dead: a and b got no answer from it 40 s ago");
         let blocked = |all: &mut Situation| {
-            (all.members[2].answered, all.members[2].report) = (false, None);
+            all.members[2].answered = false;
+            all.members[2].report = None;
             all.members[2].reached_by = [("a".into(), false), ("b".into(), false)].into();
         };
         assert_eq!(
@@ -664,11 +669,17 @@ mod tests {
         assert_eq!(after(full_disk), "c: the node's state cannot be stored: No space left on device, 0 s ago");
         let clock = |all: &mut Situation| report(all, 1).clock_offset_ms = -3_600_000;
         assert_eq!(after(clock), "the clock of b is 60 min behind the others");
-        let own_clock = |all: &mut Situation| (1..3).for_each(|other| report(all, other).clock_offset_ms = 9_000);
+        let own_clock = |all: &mut Situation| {
+            for other in 1..3 {
+                report(all, other).clock_offset_ms = 9_000;
+            }
+        };
         assert_eq!(after(own_clock), "the clock of a is 9 s behind the others");
         let authority = |all: &mut Situation| {
             report(all, 2).authority = "new".into();
-            (1..3).for_each(|other| report(all, other).trusts.push("new".into()));
+            for other in 1..3 {
+                report(all, other).trusts.push("new".into());
+            }
         };
         let text = "the certificate of c is signed by an authority that a does not accept, so new connections between them fail";
         assert_eq!(after(authority), text);
@@ -765,7 +776,8 @@ mod tests {
     #[test]
     fn a_member_that_answers_late_is_not_called_unreachable() {
         let mut late = situation();
-        (late.members[2].answered, late.members[2].report) = (false, None);
+        late.members[2].answered = false;
+        late.members[2].report = None;
         late.members[2].reached_by = [("a".into(), true), ("b".into(), false)].into();
         let problems = late.problems();
         assert!(late.summary(&problems).starts_with("all well"), "{problems:?}");

@@ -181,7 +181,8 @@ mod tests {
         let (_, good) = hello();
         for (oldest, newest) in [(VERSION + 1, VERSION + 2), (0, OLDEST - 1)] {
             let mut bytes = good.clone();
-            (bytes[4], bytes[5]) = (oldest, newest);
+            bytes[4] = oldest;
+            bytes[5] = newest;
             assert_eq!(Hello::decode(&bytes), Err(Refusal::Version));
         }
         for length in 0..good.len() {

@@ -149,7 +149,9 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         let rank = |conn: &Connection<B>| (!conn.is_silent(), Some(conn.id) == self.kept, conn.id);
         let best = (0..self.conns.len()).max_by_key(|place| rank(&self.conns[*place]));
         let changes = best.filter(|place| *place > 0);
-        changes.into_iter().for_each(|place| self.conns.swap(0, place));
+        if let Some(place) = changes {
+            self.conns.swap(0, place);
+        }
         changes.is_some()
     }
 
@@ -343,7 +345,8 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
 
     /// Checks whether each connection answers. Returns one that has been silent for too long, and when to check again.
     fn check(&mut self, now: Instant) -> (Option<ConnId>, Option<Instant>) {
-        let (mut silent, mut due) = (None, None);
+        let mut silent = None;
+        let mut due = None;
         for (place, conn) in self.conns.iter_mut().enumerate() {
             // The queued calls are meant for the first connection.
             let queued = place == 0 && self.queued.len() > 0;
@@ -459,11 +462,14 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             Frame::Clock { sent } => {
                 let answer = Frame::ClockIs { sent, clock: now.as_nanos() };
                 // This answer may get lost; the other process then asks again.
-                self.reply_connection(on).into_iter().for_each(|back| back.backlog.push_urgent(&answer));
+                if let Some(back) = self.reply_connection(on) {
+                    back.backlog.push_urgent(&answer);
+                }
                 Arrival::Nothing
             }
             Frame::ClockIs { sent, clock } => {
-                let (sent, clock) = (Instant::from_nanos(sent), Instant::from_nanos(clock));
+                let sent = Instant::from_nanos(sent);
+                let clock = Instant::from_nanos(clock);
                 if sent <= now {
                     self.update_timebase(now, Timebase::measured(sent, clock, now));
                 }

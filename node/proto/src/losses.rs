@@ -48,7 +48,9 @@ impl<T> Losses<T> {
         if let Event::Changed { id, state, .. } = event
             && *state != State::Down
         {
-            self.0.iter_mut().filter(|lost| lost.loss.id == *id).for_each(|lost| lost.is_back = true);
+            for lost in self.0.iter_mut().filter(|lost| lost.loss.id == *id) {
+                lost.is_back = true;
+            }
         }
     }
 }

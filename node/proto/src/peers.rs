@@ -484,8 +484,10 @@ impl Peers {
             self.commands.push_back(Command::Abort { dial });
         }
         self.give_up_awaited(|_| true);
-        (self.by_peer, self.dialling) = (BTreeMap::new(), BTreeMap::new());
-        (self.timers, self.waits) = (Timers::default(), Timers::default());
+        self.by_peer = BTreeMap::new();
+        self.dialling = BTreeMap::new();
+        self.timers = Timers::default();
+        self.waits = Timers::default();
     }
 
     /// Closes a connection whose other end has violated the protocol.

@@ -89,7 +89,8 @@ mod tests {
     fn node(number: u16) -> Membership {
         let [name, cluster] = [&*format!("n{number}"), "test"].map(|name| Name::new(name).unwrap());
         let address = |port| ([127, 0, 0, 1], port).into();
-        let (gossip, calls) = (address(number), address(number + 1_000));
+        let gossip = address(number);
+        let calls = address(number + 1_000);
         let profile = Profile::new(name, gossip, calls);
         let start = Start { cluster, profile, boot: 1, process_id: 1, seed: 1 };
         let mut membership = Membership::new(Instant::ORIGIN, Config::preset(Preset::Lan), start).unwrap();
@@ -99,7 +100,8 @@ mod tests {
 
     #[test]
     fn a_stall_counts_as_a_loss_of_keys_only_if_there_are_other_members() {
-        let (mut membership, other) = (node(1), node(2));
+        let mut membership = node(1);
+        let other = node(2);
         let mut publishing = Publishing::new(membership.id(), Placement { arcs_log2: 10 }, Arc::default());
         let stalled = Event::Stalled { stall: Duration::from_secs(60) };
         publishing.note(&membership, &stalled);

@@ -131,12 +131,15 @@ impl Reach {
 
     /// The node has owned keys before, so it counts as reachable.
     pub fn trust(&mut self) {
-        (self.standing, self.due) = (Standing::Reached, None);
+        self.standing = Standing::Reached;
+        self.due = None;
     }
 
     /// The node has joined its cluster, and must be dialled before it may own keys.
     pub fn begin(&mut self, now: Instant) {
-        (self.standing, self.silent_rounds, self.earlier_rounds) = (Standing::Unproven(now), 0, self.round);
+        self.standing = Standing::Unproven(now);
+        self.silent_rounds = 0;
+        self.earlier_rounds = self.round;
         self.asked.clear();
         self.due = Some(now);
     }
@@ -263,7 +266,8 @@ impl Reach {
         if port.replace(reached).is_some() {
             return None;
         }
-        let (round, ports) = (tested.round, tested.ports);
+        let round = tested.round;
+        let ports = tested.ports;
         if ports.iter().all(Option::is_some) {
             self.tested.remove(&peer);
         }

@@ -91,7 +91,9 @@ pub fn unfold(view: &View, answers: Answers) -> Answers {
                 // The clock was compared with that of the member that has asked.
                 let offset = report.clock_offset_ms;
                 let other = other.map(|other| Report { clock_offset_ms: other.clock_offset_ms + offset, ..other });
-                ids.get(&*name).into_iter().for_each(|id| _ = all.insert(*id, other.clone()));
+                if let Some(id) = ids.get(&*name) {
+                    _ = all.insert(*id, other.clone());
+                }
             }
         }
         all.insert(id, report);
@@ -158,7 +160,9 @@ pub fn second_round(view: &View, answers: &Answers, period: Duration) -> Option<
     let silent: Vec<String> = silent.iter().take(SILENT_MAX).filter_map(|id| name(view, *id)).collect();
     if !silent.is_empty() {
         let helpers = reports(view, answers).take(HELPERS);
-        helpers.for_each(|(id, _)| round.questions.entry(id).or_default().reach.extend(silent.clone()));
+        for (id, _) in helpers {
+            round.questions.entry(id).or_default().reach.extend(silent.clone());
+        }
     }
     for (id, report) in reports(view, answers).take(ASKED_MAX) {
         let unreachable = report.unreachable.iter().filter(|there| there.port == CALLS).map(|there| &there.name);
@@ -173,7 +177,9 @@ pub fn second_round(view: &View, answers: &Answers, period: Duration) -> Option<
     let groups = groups(answers);
     if groups.len() > 1 {
         let elsewhere = groups.values().filter(|group| !group.contains(&view.me().node)).take(VIEWS_MAX);
-        elsewhere.for_each(|group| round.questions.entry(group[0]).or_default().beliefs = true);
+        for group in elsewhere {
+            round.questions.entry(group[0]).or_default().beliefs = true;
+        }
         round.after = part(period, VIEWS_SETTLE);
     }
     (!round.questions.is_empty()).then_some(round)
@@ -191,7 +197,8 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
         unfold(view, second).into_iter().partition(|(id, _)| first.contains_key(id));
     first.extend(again);
     let me = view.me().node;
-    let (ids, answered): (_, BTreeSet<NodeId>) = (ids(view), first.keys().copied().collect());
+    let ids = ids(view);
+    let answered: BTreeSet<NodeId> = first.keys().copied().collect();
     let was_asked_here =
         |name: &String| answered.len() <= SMALL && ids.get(&**name).is_some_and(|id| answered.contains(id));
     for (id, report) in first.iter_mut().filter_map(|(id, report)| Some((id, report.as_mut()?))) {
@@ -210,7 +217,8 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
     let reached_here = first.get(&me).and_then(Option::as_ref).map(|own| own.reached.clone()).unwrap_or_default();
     let present = view.members().filter(|member| member.state.is_present());
     let members = present.map(|member| {
-        let (id, profile) = (member.record.id(), member.record.profile());
+        let id = member.record.id();
+        let profile = member.record.profile();
         let mut seen = MemberSeen {
             name: profile.name.to_string(),
             state: member.state,
@@ -313,12 +321,15 @@ fn ids(view: &View) -> BTreeMap<&str, NodeId> {
 fn groups(answers: &Answers) -> BTreeMap<&str, Vec<NodeId>> {
     let mut groups: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     let reports = answers.iter().filter_map(|(id, report)| Some((id, report.as_ref()?)));
-    reports.for_each(|(id, report)| groups.entry(&report.view).or_default().push(*id));
+    for (id, report) in reports {
+        groups.entry(&report.view).or_default().push(*id);
+    }
     groups
 }
 
 fn compare_views(view: &View, first: &Answers, second: &Answers) -> Vec<ViewGroup> {
-    let (me, here) = (view.me().node, beliefs(view));
+    let me = view.me().node;
+    let here = beliefs(view);
     let mut merged: Vec<ViewGroup> = Vec::new();
     for (digest, group) in groups(first) {
         let second = |id| second.get(id).and_then(Option::as_ref).filter(|report| !report.beliefs.is_empty());
@@ -328,7 +339,8 @@ fn compare_views(view: &View, first: &Answers, second: &Answers) -> Vec<ViewGrou
         let differs = all.into_iter().filter(|name| theirs.get(*name) != here.get(*name));
         let differences: Vec<Difference> = differs
             .map(|name| {
-                let (state, here) = (theirs.get(name).cloned(), here.get(name).cloned());
+                let state = theirs.get(name).cloned();
+                let here = here.get(name).cloned();
                 Difference { name: name.clone(), state, here }
             })
             .collect();
@@ -339,7 +351,9 @@ fn compare_views(view: &View, first: &Answers, second: &Answers) -> Vec<ViewGrou
             None => merged.push(ViewGroup { view: digest.into(), members, differences }),
         }
     }
-    merged.iter_mut().for_each(|group| group.members.sort());
+    for group in &mut merged {
+        group.members.sort();
+    }
     merged.sort_by_key(|group| !group.differences.is_empty());
     merged
 }

@@ -73,12 +73,15 @@ impl TransientOwners {
         if owners.get(self.me).is_none() {
             self.own.push(None);
         }
-        owners.all().iter().for_each(|owner| self.note_owner(owner.clone()));
+        for owner in owners.all().iter() {
+            self.note_owner(owner.clone());
+        }
     }
 
     /// The next published view has these owners. Returns what happened between it and the last one.
     pub fn next(&mut self, owners: Arc<Owners>) -> TransientChanges {
-        let (seen, own) = (std::mem::take(&mut self.seen), std::mem::take(&mut self.own));
+        let seen = std::mem::take(&mut self.seen);
+        let own = std::mem::take(&mut self.own);
         let last = std::mem::replace(&mut self.last, owners);
         let before = last.get(self.me);
         if before.is_none() {
@@ -175,7 +178,9 @@ mod tests {
     #[test]
     fn of_several_weights_the_highest_counts() {
         let mut passing = since_a_view_of(&[owner(1, 1), owner(2, 1)]);
-        [5, 10, 1, 0].into_iter().for_each(|weight| passing.note_owner(owner(2, weight)));
+        for weight in [5, 10, 1, 0] {
+            passing.note_owner(owner(2, weight));
+        }
         assert_eq!(passing.next(Owners::listed(&[owner(1, 1), owner(2, 1)])).owners, [owner(2, 10)]);
     }
 

@@ -31,7 +31,8 @@ impl Rings {
     /// Returns the owners among the members of `roster`. The ring of the owners `before` them may become the base of
     /// theirs.
     fn owners(&self, placement: Placement, roster: &Roster, before: Option<&Owners>) -> Arc<Owners> {
-        let (mut held, digest) = (self.lock(), roster.owners_digest());
+        let mut held = self.lock();
+        let digest = roster.owners_digest();
         if let Some(owners) = held.owners.get(&(placement.arcs_log2, digest)).and_then(Weak::upgrade) {
             return owners;
         }
@@ -97,7 +98,8 @@ impl Cache {
 
 /// The number of members that are in only one of the two lists, which are both sorted by id.
 fn difference(one: &[RingMember], other: &[RingMember]) -> usize {
-    let (mut shared, mut rest) = (0, other.iter().peekable());
+    let mut shared = 0;
+    let mut rest = other.iter().peekable();
     for member in one {
         while rest.next_if(|other| other.id < member.id).is_some() {}
         shared += usize::from(rest.next_if(|other| *other == member).is_some());
@@ -244,7 +246,8 @@ impl View {
     /// The members that will own keys once every joining member is ready and every suspect is gone, sorted by id.
     pub fn expected_members(&self) -> Vec<RingMember> {
         let will_own = |member: &&Member| {
-            let (record, state) = (&member.record, member.state);
+            let record = &member.record;
+            let state = member.state;
             state == State::Alive && record.phase() != Phase::Draining && record.profile().weight > 0
         };
         self.members().filter(will_own).map(ring_member).collect()
@@ -409,15 +412,19 @@ mod tests {
 
     #[test]
     fn a_process_has_moved_if_its_address_changed_between_two_views() {
-        let (mut me, mut other) = (node("a", 10), node("b", 20));
+        let mut me = node("a", 10);
+        let mut other = node("b", 20);
         let see = |me: &mut Membership, other: &Membership| {
             me.merge_record(NOW, other.id(), other.record().bytes()).unwrap();
             View::of(me, Placement { arcs_log2: 8 }, &Arc::default())
         };
-        let (before, peer, process_id) = (see(&mut me, &other), other.record().peer(), other.record().process_id());
+        let before = see(&mut me, &other);
+        let peer = other.record().peer();
+        let process_id = other.record().process_id();
         assert!(!before.has_moved(&before, peer, process_id));
         other.move_to(NOW, ([127, 0, 0, 2], 20).into(), ([127, 0, 0, 2], 21).into());
-        let (after, now_at) = (see(&mut me, &other), other.record().peer());
+        let after = see(&mut me, &other);
+        let now_at = other.record().peer();
         let moved = [(peer, process_id), (now_at, process_id), (peer, process_id + 1)]
             .map(|(peer, process_id)| after.has_moved(&before, peer, process_id));
         assert_eq!(moved, [true, false, false], "its new connections stay, and so do those of another process");
@@ -425,7 +432,8 @@ mod tests {
 
     #[test]
     fn a_process_is_gone_once_another_one_has_its_name() {
-        let (mut me, old) = (node("a", 10), node("b", 20));
+        let mut me = node("a", 10);
+        let old = node("b", 20);
         let view = |me: &Membership| View::of(me, Placement { arcs_log2: 8 }, &Arc::default());
         let process = old.record().instance();
         let next = Instance { life: 99, ..process };
@@ -444,7 +452,8 @@ mod tests {
 
     #[test]
     fn a_process_that_is_down_may_return_but_not_one_that_left_or_is_unknown() {
-        let (mut me, other) = (node("a", 10), node("b", 20));
+        let mut me = node("a", 10);
+        let other = node("b", 20);
         let process = other.record().instance();
         let view = |me: &Membership| View::of(me, Placement { arcs_log2: 8 }, &Arc::default());
         assert!(!view(&me).may_return(process), "it was never a member");

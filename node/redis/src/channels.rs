@@ -128,7 +128,8 @@ impl Channels {
     }
 
     pub(crate) fn unsubscribe(&self, client: u64, kind: Kind, name: &[u8]) {
-        let (mut subscriptions, key) = (self.lock(), (kind, name.to_vec()));
+        let mut subscriptions = self.lock();
+        let key = (kind, name.to_vec());
         let is_empty = subscriptions.get_mut(&key).is_some_and(|Subscribers { clients, .. }| {
             clients.remove(&client);
             clients.is_empty()
@@ -181,7 +182,8 @@ impl Channels {
                 Heard { counts: names.iter().map(|name| count(*kind, name.0)).collect(), names: Vec::new() }
             }
             Notice::Names(kind, pattern) => {
-                let (subscriptions, pattern) = (self.lock(), Pattern::new(pattern.0));
+                let subscriptions = self.lock();
+                let pattern = Pattern::new(pattern.0);
                 let names = subscriptions.keys().filter(|(of, name)| of == kind && pattern.matches(name));
                 Heard { counts: Vec::new(), names: names.map(|(_, name)| Blob(name.clone())).collect() }
             }
@@ -234,7 +236,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_reads_too_slowly_is_given_up_and_others_are_not() {
-        let (channels, mut slow, mut quick) = (Channels::default(), Inbox::new(), Inbox::new());
+        let channels = Channels::default();
+        let mut slow = Inbox::new();
+        let mut quick = Inbox::new();
         channels.subscribe(1, &slow, Kind::Channel, b"c");
         channels.subscribe(2, &quick, Kind::Pattern, b"*");
         let text = vec![0; WAITING_BYTES_MAX / 4];

@@ -134,10 +134,13 @@ impl Drop for CloseOnDrop<'_> {
 
 /// Serves the clients of these listeners until `ending` is cancelled.
 pub async fn serve_all(listeners: Vec<RedisListener>, node: Redis, settings: RedisSettings, ending: CancellationToken) {
-    let (clients, commands) = (Clients::default(), telemetry::metrics::redis_commands());
+    let clients = Clients::default();
+    let commands = telemetry::metrics::redis_commands();
     let places = telemetry::client_places::open("Redis", CLIENTS_MAX);
     let has_listeners = AtomicBool::new(false);
-    let (failed_logins, log_dedup, closing) = (Mutex::default(), Once::default(), CancellationToken::new());
+    let failed_logins = Mutex::default();
+    let log_dedup = Once::default();
+    let closing = CancellationToken::new();
     let shared = Arc::new(Shared {
         node,
         settings,
@@ -150,7 +153,8 @@ pub async fn serve_all(listeners: Vec<RedisListener>, node: Redis, settings: Red
         has_listeners,
         closing,
     });
-    let (connections, close_all) = (TaskTracker::new(), CloseOnDrop(&shared));
+    let connections = TaskTracker::new();
+    let close_all = CloseOnDrop(&shared);
     let accepting = listeners.into_iter().map(|listener| accept(listener, &shared, &connections));
     ending.run_until_cancelled(join_all(accepting)).await;
     connections.close();

@@ -94,7 +94,8 @@ impl Engine {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::default())?;
         let meter = Rc::new(Meter::default());
         let host = lua.create_table()?;
-        let (check, hook) = (Rc::clone(&meter), Rc::clone(&meter));
+        let check = Rc::clone(&meter);
+        let hook = Rc::clone(&meter);
         host.set("check", lua.create_function(move |_, ()| check.check())?)?;
         host.set("reason", lua.create_function(|_, problem: Value| Ok(reason_of(&problem)))?)?;
         let wants_resp3 = Rc::new(Cell::new(false));

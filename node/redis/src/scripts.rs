@@ -129,7 +129,8 @@ impl Runner {
 
     /// Only this run can fail at a limit, so it gets an interpreter that no earlier script has used.
     async fn run_long(self: &Arc<Self>, script: &Arc<Script>, priority: Priority) -> Done {
-        let (runner, script) = (Arc::clone(self), Arc::clone(script));
+        let runner = Arc::clone(self);
+        let script = Arc::clone(script);
         let run = move || Running::new(&script, &runner.store, &runner.channels, LONG).run(Interpreter::Fresh);
         background::run(priority, run).await.unwrap_or_else(|| Done::only(&failed(), Transaction::default()))
     }
@@ -137,7 +138,8 @@ impl Runner {
     /// Also needed without changes: the script has read its keys one after another, and before this node may have served them.
     async fn commit(&self, request: &Request, mode: Mode, transaction: &Transaction) -> Step<(Commit, Copied)> {
         let names = transaction.names();
-        let (place, copies) = (request.hash, self.store.copies());
+        let place = request.hash;
+        let copies = self.store.copies();
         let commit = |replica: &mut Replica, now| {
             if names.iter().any(|name| replica.refuses(place, name, copies)) {
                 Commit::Refused(may_be_missing())
@@ -180,7 +182,9 @@ fn failed() -> Reply {
 
 /// Waits until the changes have their copies, and sends the messages then, even if the client does not wait any longer.
 async fn finish(store: &Store, channels: &Arc<Channels>, copied: Copied, messages: Vec<Message>) {
-    let (channels, calls, copied) = (Arc::clone(channels), store.calls(), copied.wait());
+    let channels = Arc::clone(channels);
+    let calls = store.calls();
+    let copied = copied.wait();
     let Some(calls) = calls.filter(|_| !messages.is_empty()) else { return copied.await };
     let runtime = calls.runtime().clone();
     let sent = runtime.spawn(async move {

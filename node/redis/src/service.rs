@@ -116,7 +116,8 @@ pub(crate) enum Seen {
 pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
     let runner = Arc::new(Runner::new(store.clone(), channels));
     let answer = move |request: Request| {
-        let (store, runner) = (store.clone(), Arc::clone(&runner));
+        let store = store.clone();
+        let runner = Arc::clone(&runner);
         async move {
             let (batch, unix_ms, further_clients) = Batch::decode(&request.body)?;
             if let Some(script) = Script::of(&batch, unix_ms, &request) {
@@ -145,7 +146,8 @@ async fn run_batch(
     if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
         return Err("there is no key".into());
     }
-    let (number, calls) = (batch.database, store.calls().ok_or("the node has ended")?);
+    let number = batch.database;
+    let calls = store.calls().ok_or("the node has ended")?;
     let places: Few<_> = batch.commands.iter().map(|command| calls.hash(tag(command[1].0))).collect();
     let is_shared = !further_clients.is_empty();
     let bytes_max = if is_shared { calls.body_bytes_max } else { usize::MAX };
@@ -158,7 +160,8 @@ async fn run_batch(
     // A client that watches keys has read them, and builds on what it has found.
     let basis = if batch.watched.is_empty() { Basis::Nothing } else { Basis::EarlierValue };
     let run = |replica: &mut Replica, now| {
-        let (place, copies) = (request.hash, store.copies());
+        let place = request.hash;
+        let copies = store.copies();
         let unix_ms = store.unix_ms_at(now, unix_ms);
         let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer: None };
         if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
@@ -179,7 +182,8 @@ async fn run_batch(
 
 /// Runs commands for keys that this node serves, without a call. The answers have to wait for what stands beside them.
 pub(crate) fn run_now(store: &Store, number: u8, commands: &[(KeyHash, &Command)]) -> (Vec<Option<Reply>>, Copied) {
-    let (copies, now) = (store.copies(), store.now().unwrap_or_default());
+    let copies = store.copies();
+    let now = store.now().unwrap_or_default();
     let unix_ms = store.unix_ms_at(now, unix_ms());
     store.change(|replica| {
         let mut database = Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies, writer: None };
@@ -197,18 +201,24 @@ fn run_all<'a>(
     further_clients: &[usize],
     basis: Basis,
 ) -> (Vec<Option<Reply>>, Copied) {
-    let (number, is_shared) = (database.number, !further_clients.is_empty());
+    let number = database.number;
+    let is_shared = !further_clients.is_empty();
     if commands.len() > 1 {
         let keys = commands.clone().map(|(place, arguments)| (place, inline_key(number, arguments[1])));
         database.store.entries().prefetch(keys);
     }
-    let (mut last, mut runs, mut count, mut bytes) = (None, false, 0, 0);
-    let (before, mut further_clients) = (database.store.worked(), further_clients.iter().peekable());
+    let mut last = None;
+    let mut runs = false;
+    let mut count = 0;
+    let mut bytes = 0;
+    let before = database.store.worked();
+    let mut further_clients = further_clients.iter().peekable();
     let mut basis_here = Some(basis);
     let run = |(at, (place, arguments)): (usize, (KeyHash, Few<&[u8]>))| {
         let worked = database.store.worked().wrapping_sub(before);
         if further_clients.next_if_eq(&&at).is_some() || last != Some(place) {
-            (last, database.place) = (Some(place), place);
+            last = Some(place);
+            database.place = place;
             let has_room = count < COMMANDS_MAX && bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
             let delays_others = is_shared && shared::is_large(database, arguments[1]);
             let has_to_wait = database.store.is_reserved(place) && !is_internal(arguments[0]);
@@ -270,8 +280,12 @@ pub(crate) fn keys_service(store: Store) -> Entry {
 
 /// The keys of a database from a group on, about `count` of them before those that do not match are left out.
 async fn keys(store: &Store, database: u8, (from, count): (u32, u64), pattern: &[u8], kind: &str) -> Seen {
-    let (mut names, mut seen, mut group) = (Vec::new(), 0, from);
-    let (now, prefix, pattern) = (store.now().unwrap_or_default(), stored_key(database, b""), Pattern::new(pattern));
+    let mut names = Vec::new();
+    let mut seen = 0;
+    let mut group = from;
+    let now = store.now().unwrap_or_default();
+    let prefix = stored_key(database, b"");
+    let pattern = Pattern::new(pattern);
     // Each group by itself, and patterns without the lock, so that no call waits long.
     while group < 1 << GROUPS_LOG2 && seen < count {
         let mut found: Vec<Vec<u8>> = Vec::new();
@@ -297,7 +311,8 @@ async fn keys(store: &Store, database: u8, (from, count): (u32, u64), pattern: &
 
 /// Counts the keys of a database that this node owns.
 async fn count(store: &Store, database: u8) -> u64 {
-    let (now, prefix) = (store.now().unwrap_or_default(), stored_key(database, b""));
+    let now = store.now().unwrap_or_default();
+    let prefix = stored_key(database, b"");
     let in_group = |group| {
         let is_owned = |replica: &Replica, entry: &entries::Entry| {
             entry.is_live(now)

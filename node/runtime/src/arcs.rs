@@ -72,7 +72,8 @@ struct Follower {
 
 impl Follower {
     fn new(published: &Published, has_threads: bool) -> Self {
-        let (rings, mut changed) = (listen(&published.rings), published.changed.clone());
+        let rings = listen(&published.rings);
+        let mut changed = published.changed.clone();
         let view = Arc::clone(&published.view);
         changed.mark_changed();
         let arcs = Arcs::new(view.load().me().node, view.load().ring());

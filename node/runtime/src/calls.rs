@@ -555,11 +555,14 @@ impl Calls {
             self.give_back(to, Unsent::Leaving);
         }
         // The ports must be free even if the application still holds the node.
-        self.transports().iter().for_each(|conn| conn.close(close_code(Goodbye::Leaving), b"leaving"));
+        for conn in &self.transports() {
+            conn.close(close_code(Goodbye::Leaving), b"leaving");
+        }
         self.conns.clear();
         drop(self.port.take());
         // Sent from elsewhere, because the inbox of the gossip driver may be full and a drop must not block.
-        let (control, close) = (self.control.clone(), Input::ControlRequest(ControlRequest::Close));
+        let control = self.control.clone();
+        let close = Input::ControlRequest(ControlRequest::Close);
         match self.clock.system().has_threads() {
             true => _ = std::thread::spawn(move || control.blocking_send(close)),
             false => _ = self.runtime.spawn(async move { control.send(close).await }),

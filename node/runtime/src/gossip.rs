@@ -118,7 +118,8 @@ pub(crate) struct GossipStart {
 
 /// Starts the gossip thread. Without threads, it must be called within the runtime that starts the node.
 pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
-    let (rings, has_threads) = (Arc::new(Rings::default()), start.system.has_threads());
+    let rings = Arc::new(Rings::default());
+    let has_threads = start.system.has_threads();
     let membership = start.control.membership();
     let first = View::of(membership, start.placement, &rings);
     let publishing = Publishing::new(membership.id(), start.placement, rings);
@@ -366,7 +367,8 @@ impl Driver {
         let judged = certified.ok_or(Refusal::Identity).and_then(judge);
         match judged {
             Ok(()) => {
-                let (hello, id) = (established.hello, established.id);
+                let hello = established.hello;
+                let id = established.id;
                 self.adopt(established, None);
                 self.control.handle_dialled(now, dial, id, &hello);
             }
@@ -379,7 +381,9 @@ impl Driver {
     }
 
     fn adopt(&mut self, established: Established, answer: Option<Answer>) {
-        let (id, connection, accepted_by) = (established.id, established.connection.clone(), established.accepted_by);
+        let id = established.id;
+        let connection = established.connection.clone();
+        let accepted_by = established.accepted_by;
         let task = tokio::spawn(receive(established, answer, self.inbox.clone()));
         let task = task.abort_handle();
         self.conns.insert(id, Conn { connection: connection.clone(), task, streams: 0, waiting: VecDeque::new() });
@@ -431,8 +435,8 @@ impl Driver {
     }
 
     fn publish(&mut self) {
-        let (waiting, events) =
-            (std::mem::take(&mut self.publish_waiters), std::mem::take(&mut self.unpublished_events));
+        let waiting = std::mem::take(&mut self.publish_waiters);
+        let events = std::mem::take(&mut self.unpublished_events);
         let edition = self.publishing.next(self.clock.now(), &mut self.control);
         // The stored value is ahead of the current fence, so the next process begins above every fence of this one.
         self.state.store_fence(self.control.membership().fence());
@@ -451,8 +455,9 @@ impl Driver {
     fn command(&mut self, command: Command) {
         match command {
             Command::Dial { dial, address, expect } => {
-                let (port, inbox, replaces_connection) =
-                    (self.port.clone(), self.inbox.clone(), self.control.peers().replaces_connection(dial));
+                let port = self.port.clone();
+                let inbox = self.inbox.clone();
+                let replaces_connection = self.control.peers().replaces_connection(dial);
                 let hello = Hello { replaces_connection, ..self.control.hello(self.clock.now()) };
                 let task = tokio::spawn(dial_task(port, inbox, dial, address, expect, hello));
                 self.dials.insert(dial, task.abort_handle());

@@ -165,7 +165,9 @@ impl Host {
             view.members().any(|member| member.state.is_present() && member.record.profile().name.as_str() == name)
         };
         let mut lost = self.0.gossip.losses.all();
-        lost.iter_mut().for_each(|lost| lost.is_back |= is_here(&lost.name));
+        for lost in &mut lost {
+            lost.is_back |= is_here(&lost.name);
+        }
         lost
     }
 
@@ -298,7 +300,8 @@ impl Host {
     }
 
     pub async fn leave(&self, grace: Duration) -> Unfinished {
-        let (calls, clock) = (&self.0.calls, self.0.calls.clock());
+        let calls = &self.0.calls;
+        let clock = self.0.calls.clock();
         let mut shutdown = Shutdown::new(clock.now(), grace);
         shutdown.note_cordoned(*self.cordoned_since());
         calls.long_streams.leaving.cancel();
@@ -359,7 +362,8 @@ const GOODBYE_MAX: Duration = Duration::from_millis(200);
 
 /// Follows the view, and forgets the processes of members that are down or have left.
 async fn follow(node: Host) {
-    let (mut leaving, mut before) = (BTreeSet::new(), node.view());
+    let mut leaving = BTreeSet::new();
+    let mut before = node.view();
     while let Some(view) = node.wait_for(|view| !std::ptr::eq(view, &*before)).await {
         node.0.calls.give_back_from_the_gone(&before, &view);
         let gone = node.0.calls.gone(&before, &view);

@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn mutexes_can_be_locked_in_the_order_of_their_ranks() {
-        let (outer, inner) = (OrderedMutex::<_, 1>::new(1), OrderedMutex::<_, 2>::new(2));
+        let outer = OrderedMutex::<_, 1>::new(1);
+        let inner = OrderedMutex::<_, 2>::new(2);
         let first = outer.lock();
         assert_eq!((*first, *inner.lock()), (1, 2));
         drop(first);
@@ -102,7 +103,8 @@ mod tests {
     #[cfg(debug_assertions)]
     #[should_panic(expected = "a mutex of rank 1 is taken within Some(2)")]
     fn the_wrong_order_panics_even_without_contention() {
-        let (outer, inner) = (OrderedMutex::<_, 1>::new(1), OrderedMutex::<_, 2>::new(2));
+        let outer = OrderedMutex::<_, 1>::new(1);
+        let inner = OrderedMutex::<_, 2>::new(2);
         let _held = inner.lock();
         let _broken = outer.lock();
     }

@@ -72,7 +72,8 @@ impl Published {
     /// Waits until `is_true` holds for the view. `None` if the publisher ends first.
     pub(crate) async fn wait_for(&self, mut is_true: impl FnMut(&View) -> bool) -> Option<Arc<View>> {
         loop {
-            let (changed, has_ended) = (self.changed_in_order.notified(), self.changed.has_changed().is_err());
+            let changed = self.changed_in_order.notified();
+            let has_ended = self.changed.has_changed().is_err();
             let found = Some(self.view.load_full()).filter(|view| is_true(view));
             if found.is_some() || has_ended {
                 return found;
@@ -104,7 +105,8 @@ pub(crate) type Behind = Arc<AtomicU64>;
 pub(crate) fn start(first: View, has_threads: bool) -> io::Result<(mpsc::UnboundedSender<Publication>, Published)> {
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let (publish, changed) = watch::channel(first.version());
-    let ((rings, _), (events, _)) = (broadcast::channel(RING_CHANGES_LAG_MAX), broadcast::channel(EVENTS_LAG_MAX));
+    let (rings, _) = broadcast::channel(RING_CHANGES_LAG_MAX);
+    let (events, _) = broadcast::channel(EVENTS_LAG_MAX);
     let view = Arc::new(ArcSwap::from_pointee(first));
     let published = Published {
         view: Arc::clone(&view),
@@ -116,7 +118,8 @@ pub(crate) fn start(first: View, has_threads: bool) -> io::Result<(mpsc::Unbound
         keeper: Arc::default(),
         has_ring: Arc::default(),
     };
-    let (behind, keeper) = (Arc::clone(&published.behind), Arc::clone(&published.keeper));
+    let behind = Arc::clone(&published.behind);
+    let keeper = Arc::clone(&published.keeper);
     let mut publisher = Publisher::new(view, keeper, publish, (rings, events), behind);
     publisher.changed_in_order = NotifyOnDrop(Arc::clone(&published.changed_in_order));
     publisher.has_ring = Arc::clone(&published.has_ring);
@@ -185,8 +188,11 @@ impl Publisher {
 
     /// Publishes the newest of the first publication and of those that wait in `receiver`.
     fn publish(&mut self, first: Publication, receiver: &mut mpsc::UnboundedReceiver<Publication>) {
-        let (mut newest, mut retaken, mut editions) = (None::<View>, false, 0);
-        let (mut waiting, mut events_waiting) = (Vec::new(), Vec::new());
+        let mut newest = None::<View>;
+        let mut retaken = false;
+        let mut editions = 0;
+        let mut waiting = Vec::new();
+        let mut events_waiting = Vec::new();
         let more = std::iter::from_fn(|| receiver.try_recv().ok());
         for publication in std::iter::once(first).chain(more) {
             waiting.extend(publication.waiting);
@@ -197,26 +203,32 @@ impl Publisher {
                 self.between.note_view(skipped.owners());
             }
             retaken |= edition.retaken;
-            edition.passing.into_iter().for_each(|owner| self.between.note_owner(owner));
+            for owner in edition.passing {
+                self.between.note_owner(owner);
+            }
         }
         if let Some(new) = newest {
             let ring = Arc::clone(new.ring());
             if self.last.is_some_and(|last| last != ring.digest()) {
                 self._previous = Some(Arc::clone(self.view.load().ring()));
             }
-            let (fence, passed) = (new.fence(), self.between.next(Arc::clone(new.owners())));
+            let fence = new.fence();
+            let passed = self.between.next(Arc::clone(new.owners()));
             retaken |= passed.retaken;
             // A fence that other members have raised does not change who owns which keys.
             if self.last.replace(ring.digest()) != Some(ring.digest()) || retaken || !passed.owners.is_empty() {
                 // Sent before the view is published: a handler that runs under the new view can then drop what this
                 // node lost in between, even if it owns the keys again.
                 if !passed.owners.is_empty() {
-                    let (ring, fence) = (new.ring_with(&passed.owners), fence.saturating_sub(1));
+                    let ring = new.ring_with(&passed.owners);
+                    let fence = fence.saturating_sub(1);
                     let _ = self.rings.send(RingChange { ring, fence, retaken, passed: true });
                 }
                 let _ = self.rings.send(RingChange { ring, fence, retaken, passed: false });
             }
-            self.keeper.get().into_iter().for_each(|keeper| keeper.observe(&new, retaken));
+            if let Some(keeper) = self.keeper.get() {
+                keeper.observe(&new, retaken);
+            }
             let version = new.version();
             if !sabotage::keeps_old_view(new.members().count()) {
                 self.view.store(Arc::new(new));
@@ -224,9 +236,13 @@ impl Publisher {
             self.changed.send_replace(version);
             self.changed_in_order.0.notify_waiters();
         }
-        events_waiting.into_iter().for_each(|event| _ = self.events.send(event));
+        for event in events_waiting {
+            _ = self.events.send(event);
+        }
         self.behind.fetch_sub(editions, Ordering::AcqRel);
-        waiting.into_iter().for_each(|waiting| _ = waiting.send(()));
+        for waiting in waiting {
+            _ = waiting.send(());
+        }
         // A joining member will own keys soon. All nodes should have its ring by then: calls for its keys wait until it has.
         let view = self.view.load();
         let is_joining =
@@ -252,7 +268,8 @@ mod tests {
 
     fn profile(number: u16) -> Profile {
         let name = Name::new(&format!("n{number}")).expect("the name follows the rule");
-        let (gossip, calls) = (([127, 0, 0, 1], number).into(), ([127, 0, 0, 1], number + 1_000).into());
+        let gossip = ([127, 0, 0, 1], number).into();
+        let calls = ([127, 0, 0, 1], number + 1_000).into();
         Profile::new(name, gossip, calls)
     }
 
@@ -268,7 +285,8 @@ mod tests {
     fn a_member_is_in_the_published_view_before_its_event_arrives() {
         let rings = Arc::new(Rings::default());
         let view = |membership: &Membership| View::of(membership, Placement { arcs_log2: 10 }, &rings);
-        let (mut membership, other) = (node(1), node(2));
+        let mut membership = node(1);
+        let other = node(2);
         let (sender, published) = start(view(&membership), true).expect("a thread can be started");
         let mut events = listen(&published.events);
         merge_record_of(&mut membership, &other);
@@ -290,7 +308,8 @@ mod tests {
         let rings = Arc::new(Rings::default());
         let placement = Placement { arcs_log2: 10 };
         let view = |membership: &Membership, fence| View::of(membership, placement, &rings).with_fence(fence);
-        let (mut membership, mut other) = (node(1), node(2));
+        let mut membership = node(1);
+        let mut other = node(2);
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let (changes, mut listener) = broadcast::channel(8);
         let published = Arc::new(ArcSwap::from_pointee(view(&membership, 1)));
@@ -312,7 +331,8 @@ mod tests {
         let first = receiver.try_recv().expect("two publications wait");
         publisher.publish(first, &mut receiver);
         assert_eq!(behind.load(Ordering::Relaxed), 0);
-        let (passed, last) = (listener.try_recv().unwrap(), listener.try_recv().unwrap());
+        let passed = listener.try_recv().unwrap();
+        let last = listener.try_recv().unwrap();
         let me = membership.id();
         let lost = |ring: &Ring| (0..1_000u64).filter(|key| ring.owner(KeyHash(key << 54)) != Ok(me)).count();
         assert!((300..700).contains(&lost(&passed.ring)), "the second node owned about half of the keys briefly");

@@ -61,7 +61,9 @@ impl Request {
     /// assert_eq!(request.view.ring().owner(request.hash), Ok(request.caller.node));
     /// ```
     pub fn new(key: impl Into<Bytes>, body: impl Into<Bytes>) -> Self {
-        let (key, view, now) = (key.into(), view_of_single_node(), Instant::ORIGIN);
+        let key = key.into();
+        let view = view_of_single_node();
+        let now = Instant::ORIGIN;
         let hash = KeyHasher::new(Hashing::default(), &[0; 32]).hash(&key);
         let parts = CallParts { key, hash, scope: Scope::Owner, context: Bytes::new() };
         parts.request(body.into(), view.me(), (now, now + Duration::from_secs(5)), Arc::new(view))

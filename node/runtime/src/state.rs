@@ -176,7 +176,8 @@ impl State {
     pub(crate) fn store_contacts(&mut self, contacts: impl Iterator<Item = Peer>, members: usize) {
         let contacts: Vec<_> = contacts.take(CONTACTS_MAX).map(|peer| (peer.id.to_string(), peer.address)).collect();
         let is_new = contacts != self.stored.contacts || self.stored.members != Some(members);
-        (self.stored.contacts, self.stored.members) = (contacts, Some(members));
+        self.stored.contacts = contacts;
+        self.stored.members = Some(members);
         self.submit(is_new);
     }
 
@@ -242,7 +243,9 @@ impl Writer {
     }
 
     fn submit(&mut self, stored: &Stored) {
-        self.inline.iter_mut().for_each(|inline| inline.store(stored));
+        if let Some(inline) = &mut self.inline {
+            inline.store(stored);
+        }
         if self.latest.as_ref().is_some_and(|latest| latest.try_send(stored.clone()).is_err()) {
             // The disk is slow. The next version contains everything.
             self.failed.store(true, Ordering::Relaxed);
@@ -270,7 +273,8 @@ struct Storing {
 
 impl Storing {
     fn store(&mut self, stored: &Stored) {
-        let (path, was_failing) = (self.path.display(), self.is_failing);
+        let path = self.path.display();
+        let was_failing = self.is_failing;
         self.is_failing = match write(self.directory.as_ref(), stored) {
             Ok(()) => {
                 self.written.store(stored.version, Ordering::Release);
@@ -338,7 +342,9 @@ mod tests {
         let directory = directory("fence");
         let (mut state, _) = open(&directory, ID).unwrap();
         fs::remove_file(directory.join("state.json")).unwrap();
-        (1..=FENCE_LEAD / 2).for_each(|fence| state.store_fence(fence));
+        for fence in 1..=FENCE_LEAD / 2 {
+            state.store_fence(fence);
+        }
         drop(state);
         assert!(!directory.join("state.json").exists(), "a fence far below the stored one must not be written");
         let (mut state, _) = open(&directory, ID).unwrap();

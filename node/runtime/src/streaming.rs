@@ -203,7 +203,8 @@ pub struct DuplexCall {
 impl DuplexCall {
     /// Makes a call, and the ends for its caller.
     pub(crate) fn new() -> (Arc<Self>, BodyWriter, BodyReader) {
-        let ((writer, for_handler), (of_handler, reader)) = (body(), body());
+        let (writer, for_handler) = body();
+        let (of_handler, reader) = body();
         let ends = Duplex::new(for_handler, of_handler);
         let call = Self { ends, made: AtomicBool::new(false), over: CancellationToken::new() };
         (Arc::new(call), writer, reader)

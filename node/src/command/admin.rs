@@ -113,7 +113,8 @@ async fn ask(admin: &AdminAddress, token: Option<&str>, request: &Request, body:
 
 /// Asks for the keys of a node until it has told all.
 async fn ask_for_keys(admin: &AdminAddress, token: Option<&str>) -> anyhow::Result<Answer> {
-    let (mut all, mut from) = (Keys::default(), Some(0));
+    let mut all = Keys::default();
+    let mut from = Some(0);
     while let Some(next) = from {
         let path = format!("/keys?from={next}");
         let answer = client::ask(admin, token, Method::GET, &path, Bytes::new(), client::PATIENCE).await?;
@@ -163,9 +164,11 @@ fn show(at: &At, request: &Request, answer: &Answer) -> ExitCode {
         Request::Lookup(_) => serde_json::from_slice(&answer.body).map(|lookup| show_lookup(&lookup)),
         Request::Health => serde_json::from_slice(&answer.body).map(|health| show_health(&health)),
         Request::Data => serde_json::from_slice(&answer.body).map(|data| show_data(&data)),
-        Request::Keys => {
-            serde_json::from_slice(&answer.body).map(|Keys { keys, .. }| keys.iter().for_each(|key| outln!("{key}")))
-        }
+        Request::Keys => serde_json::from_slice(&answer.body).map(|Keys { keys, .. }| {
+            for key in &keys {
+                outln!("{key}");
+            }
+        }),
         _ => Ok(()),
     };
     match shown {
@@ -260,7 +263,8 @@ fn width<'a>(texts: impl Iterator<Item = &'a str>, usual: usize) -> usize {
 
 fn show_members(members: &Members) {
     let all = || members.members.iter();
-    let (names, places) = (width(all().map(|m| &*m.name), 20), width(all().map(|m| &*m.gossip), 22));
+    let names = width(all().map(|m| &*m.name), 20);
+    let places = width(all().map(|m| &*m.gossip), 22);
     outln!("cluster {} as {} sees it, view {}", members.cluster, members.own, members.view);
     outln!("{:<names$} {:<8} {:<9} {:>8} {:>7} {:<places$} ZONE", "NAME", "STATE", "PHASE", "INC", "SHARE", "GOSSIP");
     for m in all() {
@@ -314,7 +318,9 @@ fn show_data(DataAnswer { stored: data, saving, .. }: &DataAnswer) {
         (data.offering, "groups of keys belong to other nodes, which still have to take over their values"),
         (data.checking, "groups of keys are still to be checked since the members have changed"),
     ];
-    rows.iter().filter(|(count, _)| *count > 0).for_each(|(count, what)| outln!("{count} {what}"));
+    for (count, what) in rows.iter().filter(|(count, _)| *count > 0) {
+        outln!("{count} {what}");
+    }
     if rows.iter().all(|(count, _)| *count == 0) {
         outln!("nothing moves, and all values have their copies");
     }
@@ -322,12 +328,14 @@ fn show_data(DataAnswer { stored: data, saving, .. }: &DataAnswer) {
 
 /// A number of bytes for a person.
 pub(super) fn readable(bytes: usize) -> String {
-    let (mut number, mut unit) = (bytes as f64, "B");
+    let mut number = bytes as f64;
+    let mut unit = "B";
     for next in ["KiB", "MiB", "GiB", "TiB"] {
         if number < 1_024.0 {
             break;
         }
-        (number, unit) = (number / 1_024.0, next);
+        number /= 1_024.0;
+        unit = next;
     }
     if unit == "B" { format!("{bytes} B") } else { format!("{number:.1} {unit}") }
 }

@@ -209,7 +209,9 @@ impl Endpoint<'_> {
                 outln!("{}", coloured("the next member may be restarted", GREEN));
             } else {
                 outln!("{}", coloured("do not restart a member now:", RED));
-                reasons.iter().take(REASONS_MAX).for_each(|reason| outln!("  {}", plain(reason)));
+                for reason in reasons.iter().take(REASONS_MAX) {
+                    outln!("  {}", plain(reason));
+                }
                 if reasons.len() > REASONS_MAX {
                     outln!("  and {} more reasons, which --json lists", reasons.len() - REASONS_MAX);
                 }
@@ -236,7 +238,8 @@ impl Endpoint<'_> {
                         outln!("{}", group.members.join(", "));
                         for difference in &group.differences {
                             let said = |state: &Option<String>| state.clone().unwrap_or_else(|| "no member".into());
-                            let (theirs, here) = (said(&difference.state), said(&difference.here));
+                            let theirs = said(&difference.state);
+                            let here = said(&difference.here);
                             outln!("  {} is {theirs}; {} believes: {here}", difference.name, overview.own);
                         }
                     }
@@ -244,7 +247,9 @@ impl Endpoint<'_> {
             }
             for member in &overview.members {
                 let suspects = member.report.as_ref().map(|report| &report.suspects).filter(|all| !all.is_empty());
-                suspects.into_iter().for_each(|all| outln!("{} suspects {}", member.line.name, all.join(", ")));
+                if let Some(all) = suspects {
+                    outln!("{} suspects {}", member.line.name, all.join(", "));
+                }
             }
         }
         Ok(if overview.views.len() == 1 { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
@@ -253,7 +258,9 @@ impl Endpoint<'_> {
     async fn explain(&self, key: &str) -> Result<ExitCode, Failure> {
         let (explained, body): (Explanation, _) = self.get(&format!("/explain?key={}", encoded(key))).await?;
         if !self.print_json(&body) {
-            explained.text.iter().for_each(|line| outln!("{}", plain(line)));
+            for line in &explained.text {
+                outln!("{}", plain(line));
+            }
         }
         Ok(if explained.owner.is_some() { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
     }
@@ -417,7 +424,9 @@ fn show_members(members: &[MemberOverview], releases: &Releases, rates: &BTreeMa
 }
 
 fn show_doors(members: &[MemberOverview], rates: &front::Rates) {
-    front::table(front::doors(members), rates).iter().for_each(|line| outln!("{line}"));
+    for line in &front::table(front::doors(members), rates) {
+        outln!("{line}");
+    }
 }
 
 /// Microseconds in at most seven characters.
@@ -438,12 +447,14 @@ const COLUMNS: usize = 100;
 
 /// Prints a text in lines of at most [`COLUMNS`] letters, the first after `start`, and all others below the text.
 fn show_wrapped(start: &str, text: &str) {
-    let (mut line, indent) = (start.to_owned(), start.chars().count());
+    let mut line = start.to_owned();
+    let indent = start.chars().count();
     let mut is_empty = true;
     for word in plain(text).split_whitespace() {
         if !is_empty && line.chars().count() + 1 + word.chars().count() > COLUMNS {
             outln!("{line}");
-            (line, is_empty) = (" ".repeat(indent), true);
+            line = " ".repeat(indent);
+            is_empty = true;
         }
         if !is_empty {
             line.push(' ');

@@ -115,12 +115,14 @@ fn all_variables(command: &Command) -> Vec<String> {
 /// The variables in `set` that no option of the running subcommand reads. Variables of other subcommands are skipped,
 /// unless a node starts and the value holds seeds.
 fn unused(command: &Command, matches: &ArgMatches, set: &BTreeMap<String, String>) -> Vec<UnusedVariable> {
-    let (mut running, mut chosen) = (command, matches.subcommand());
+    let mut running = command;
+    let mut chosen = matches.subcommand();
     while let Some((name, matches)) = chosen {
         running = running.find_subcommand(name).unwrap_or(running);
         chosen = matches.subcommand();
     }
-    let (own, all) = (variables(running), all_variables(command));
+    let own = variables(running);
+    let all = all_variables(command);
     let takes_seeds = own.iter().any(|name| name == SEED);
     let ours = set.iter().filter(|(name, _)| name.to_uppercase().starts_with(PREFIX) && !own.contains(name));
     let ours = ours.filter(|(name, _)| !is_service_link(name, set)).map(|(name, value)| UnusedVariable {
@@ -147,7 +149,8 @@ fn suggestion(name: &str, known: &[String]) -> Option<String> {
     // At most one wrong letter in three, and two in all: NODES must not match PRESET.
     let is_near = |known: &&String| distance(words, &key(known)) <= (words.len() / 3).min(2);
     let misspelt = known.iter().filter(is_near).min_by_key(|known| distance(words, &key(known)));
-    let (plural, singular) = (format!("_{words}_"), format!("_{words}_").replace("S_", "_"));
+    let plural = format!("_{words}_");
+    let singular = format!("_{words}_").replace("S_", "_");
     let within =
         |known: &&String| [&plural, &singular].iter().any(|words| words.contains(&format!("_{}_", key(known))));
     let extended = || known.iter().filter(within).max_by_key(|known| known.len());

@@ -430,7 +430,9 @@ pub(crate) fn main() -> ExitCode {
     };
     // A node writes these warnings to its log.
     if !matches!(cli.command, Command::Node(_)) {
-        unused.iter().for_each(|unused| errln!("swimring: {unused}"));
+        for unused in &unused {
+            errln!("swimring: {unused}");
+        }
     }
     let (at, request) = match cli.command {
         Command::Certs(certs) => {

@@ -81,7 +81,9 @@ pub(super) fn run(args: NodeArgs, unused: &[UnusedVariable]) -> Result<ExitCode,
         let filter = front::log_filter(args::log(level)?, has_access_log);
         handle.reload(filter).map_err(|problem| problem.to_string())
     });
-    unused.iter().for_each(|unused| tracing::warn!("{unused}"));
+    for unused in unused {
+        tracing::warn!("{unused}");
+    }
     #[cfg(feature = "otlp")]
     let _traces = traces::export().map_err(Failure::with(REFUSED))?;
     raise_file_limit();
@@ -174,7 +176,8 @@ async fn serve(
     if let Some(place) = args.advertise.clone() {
         tokio::spawn(follow_name(node.clone(), place, args.listen));
     }
-    let (departure, doors) = (Departure::default(), Doors::new(door));
+    let departure = Departure::default();
+    let doors = Doors::new(door);
     let ends = (&departure, &doors);
     if let Err(problem) = announce(&args, (&node, store.clone()), listeners, &state, ends, (&render, change_log)).await
     {
@@ -306,7 +309,8 @@ async fn hand_over(node: &Swimring, store: &Store) -> bool {
         return true;
     }
     node.cordon(true).await;
-    let (mut left, mut since) = (usize::MAX, Instant::now());
+    let mut left = usize::MAX;
+    let mut since = Instant::now();
     let mut reported = since;
     while since.elapsed() < GRACE {
         let now = store.leftovers();
@@ -314,7 +318,8 @@ async fn hand_over(node: &Swimring, store: &Store) -> bool {
             return true;
         }
         if now < left {
-            (left, since) = (now, Instant::now());
+            left = now;
+            since = Instant::now();
         }
         if reported.elapsed() > REPORT_EVERY {
             tracing::info!(left, "handing values over to other nodes");

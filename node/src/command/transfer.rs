@@ -67,7 +67,8 @@ struct Endpoint {
 
 impl Endpoint {
     async fn ask<T: DeserializeOwned>(&self, path: &str, question: &impl Serialize) -> Result<T, Failure> {
-        let (Self { address, token }, mut body) = (self, Vec::new());
+        let Self { address, token } = self;
+        let mut body = Vec::new();
         codec::encode(question, &mut body);
         // The node gives up first, and says why.
         let answer = client::ask(address, token.as_deref(), Method::POST, path, body.into(), 2 * PATIENCE).await;

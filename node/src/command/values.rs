@@ -69,7 +69,8 @@ pub(super) fn seconds(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64
 }
 
 fn sum_of_times(text: &str) -> Option<u64> {
-    let (mut sum, mut rest) = (0_u64, text.trim());
+    let mut sum = 0_u64;
+    let mut rest = text.trim();
     while !rest.is_empty() {
         let digits = rest.find(|letter: char| !letter.is_ascii_digit())?;
         let (number, after) = rest.split_at(digits);

@@ -147,7 +147,8 @@ impl Application {
     pub(super) fn admit(self: &Arc<Self>, has_session: bool, is_lasting: bool) -> Result<Admitted, Unavailable> {
         let running_max = if is_lasting { lasting_share(self.running_max) } else { self.running_max };
         // Counted first, so that a drain that begins now waits for it.
-        let (before, admitted) = (self.running.fetch_add(1, Relaxed), Admitted(Arc::clone(self)));
+        let before = self.running.fetch_add(1, Relaxed);
+        let admitted = Admitted(Arc::clone(self));
         let takes_it = match &*self.health.borrow() {
             (Health::Well, _) => true,
             (Health::Failing, _) => has_session || self.is_last_resort.load(Relaxed),
@@ -237,7 +238,8 @@ impl Application {
     }
 
     async fn publish(&self, node: &Swimring) {
-        let (mut changes, mut logged) = (self.health.subscribe(), None);
+        let mut changes = self.health.subscribe();
+        let mut logged = None;
         changes.mark_changed();
         while changes.changed().await.is_ok() {
             let (health, problem) = changes.borrow_and_update().clone();
@@ -261,11 +263,9 @@ impl Application {
                 }
             }
             let set = node.update_profile(move |profile| {
-                profile
-                    .tags
-                    .iter_mut()
-                    .filter(|(key, _)| key == TAG)
-                    .for_each(|(_, value)| *value = health.name().into());
+                for (_, value) in profile.tags.iter_mut().filter(|(key, _)| key == TAG) {
+                    *value = health.name().into();
+                }
             });
             if let Err(problem) = set.await {
                 tracing::warn!(%problem, "cannot tell the other members how the application is");

@@ -190,7 +190,9 @@ impl Uploading {
         if let Some(silence) = self.silence.take() {
             self.patience = silence.deadline().saturating_duration_since(Instant::now());
         }
-        self.uploaded.last.lock().iter_mut().for_each(|last| **last = Some(Instant::now()));
+        if let Ok(last) = &mut self.uploaded.last.lock() {
+            **last = Some(Instant::now());
+        }
         let Ok(mut piece) = piece.transpose() else { return self.fail(Problem::BrokenBody) };
         // hyper takes a reset with the code NO_ERROR for the end of the body.
         if piece.is_none() && self.is_http2 && !self.body.is_end_stream() {
@@ -199,13 +201,10 @@ impl Uploading {
         let bytes = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
         self.patience = (self.patience + TIME_PER_BYTE * bytes as u32).min(BODY_TIMEOUT);
         if let Some(trailers) = piece.as_mut().and_then(Frame::trailers_mut) {
-            trailers
-                .keys()
-                .filter(|name| is_forbidden_trailer(name.as_str()))
-                .cloned()
-                .collect::<Vec<_>>()
-                .iter()
-                .for_each(|name| _ = trailers.remove(name));
+            for name in &trailers.keys().filter(|name| is_forbidden_trailer(name.as_str())).cloned().collect::<Vec<_>>()
+            {
+                _ = trailers.remove(name);
+            }
         }
         Poll::Ready(piece.map(Ok))
     }
@@ -302,8 +301,9 @@ impl Answer {
         if let (Some(ending), Some(bytes)) = (ending, piece.as_mut().and_then(Frame::data_mut)) {
             ending.follow(bytes);
         }
-        if piece.as_ref().is_none_or(Frame::is_trailers) || body.is_end_stream() {
-            passed.take().into_iter().for_each(|(_, lease)| lease.give_back());
+        let is_last = piece.as_ref().is_none_or(Frame::is_trailers) || body.is_end_stream();
+        if is_last && let Some((_, lease)) = passed.take() {
+            lease.give_back();
         }
         Poll::Ready(piece.map(Ok))
     }

@@ -158,7 +158,8 @@ impl Instance {
     }
 
     fn take_shared(&self, wanted: Wanted) -> Option<Sender> {
-        let (mut idle, now) = (self.idle(), Instant::now());
+        let mut idle = self.idle();
+        let now = Instant::now();
         let at =
             idle.shared.iter().rposition(|(sender, since)| sender.is_ready_for(wanted) && now < *since + IDLE_MAX)?;
         Some(idle.shared.remove(at).0)
@@ -180,7 +181,8 @@ impl Instance {
     /// Closes the shared connections that were idle for too long, or `all` idle connections. A client's own connection has no such limit,
     /// because its login would end.
     pub(super) fn close_idle(&self, all: bool) {
-        let (mut idle, now) = (self.idle(), Instant::now());
+        let mut idle = self.idle();
+        let now = Instant::now();
         idle.shared.retain(|(sender, since)| !all && !sender.is_closed() && now < *since + IDLE_MAX);
         idle.logins.retain(|login| login.strong_count() > 0);
         if all {

@@ -207,7 +207,8 @@ pub(super) fn is_forbidden_trailer(name: &str) -> bool {
 /// The one host that a request is for.
 fn host_of(head: &Parts) -> Result<HeaderValue, Problem> {
     let mut fields = head.headers.get_all(HOST).into_iter();
-    let (field, second) = (fields.next(), fields.next());
+    let field = fields.next();
+    let second = fields.next();
     let is_valid =
         |host: &HeaderValue| !host.as_bytes().contains(&b'@') && Authority::try_from(host.as_bytes()).is_ok();
     let host = match (head.uri.authority(), field) {
@@ -228,7 +229,8 @@ pub(super) fn prepare_request(
     if head.method == Method::CONNECT {
         return Err(Problem::Method);
     }
-    let (host, headers) = (host_of(head)?, &mut head.headers);
+    let host = host_of(head)?;
+    let headers = &mut head.headers;
     let path = head
         .uri
         .path_and_query()
@@ -271,7 +273,8 @@ pub(super) fn prepare_request(
     if protocol == Protocol::WebSocket {
         add_upgrade(headers);
     }
-    (head.uri, head.version) = (path.into(), Version::HTTP_11);
+    head.uri = path.into();
+    head.version = Version::HTTP_11;
     Ok(())
 }
 
@@ -289,7 +292,9 @@ fn append(headers: &mut HeaderMap, name: HeaderName, separator: &str, new: Optio
         )
         .ok(),
     };
-    joined.into_iter().for_each(|joined| _ = headers.insert(&name, joined));
+    if let Some(joined) = joined {
+        _ = headers.insert(&name, joined);
+    }
 }
 
 pub(super) fn add_upgrade(headers: &mut HeaderMap) {

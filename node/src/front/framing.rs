@@ -86,7 +86,8 @@ impl Framing {
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let (text, taken) = end.map_or((bytes, bytes.len()), |end| (&bytes[..end], end + 1));
         self.line.extend_from_slice(&text[..text.len().min(KEPT_BYTES - self.line.len())]);
-        (self.line_bytes, self.last) = (self.line_bytes + text.len(), text.last().copied().unwrap_or(self.last));
+        self.line_bytes += text.len();
+        self.last = text.last().copied().unwrap_or(self.last);
         if matches!(self.part, Part::RequestLine | Part::Fields) {
             self.head_bytes += taken;
         }
@@ -95,7 +96,8 @@ impl Framing {
         } else if end.is_some() {
             self.flaw = self.end_line().err();
             self.line.clear();
-            (self.line_bytes, self.last) = (0, 0);
+            self.line_bytes = 0;
+            self.last = 0;
         }
         taken
     }
@@ -145,7 +147,8 @@ impl Framing {
     }
 
     fn end_request(&mut self) {
-        (self.part, self.head_bytes) = (Part::RequestLine, 0);
+        self.part = Part::RequestLine;
+        self.head_bytes = 0;
         self.requests += 1;
     }
 }
@@ -164,8 +167,8 @@ mod tests {
 
     #[test]
     fn a_flaw_is_found_in_its_request_however_the_bytes_arrive() {
-        let (long, padded) =
-            (format!("x: {}\r\n", "x".repeat(HEAD_BYTES_MAX)), format!("Content-Length: {}5\r\n", "0".repeat(60)));
+        let long = format!("x: {}\r\n", "x".repeat(HEAD_BYTES_MAX));
+        let padded = format!("Content-Length: {}5\r\n", "0".repeat(60));
         for (fields, flaw) in [
             ("Host: a\r\n", None),
             ("Host: a\n", Some(Flaw::BareLineFeed)),
@@ -180,7 +183,9 @@ mod tests {
             let all = format!("{GOOD}POST / HTTP/1.1\r\n{fields}\r\n");
             for size in [1, 2, 7, all.len()] {
                 let mut framing = Framing::default();
-                all.as_bytes().chunks(size).for_each(|bytes| framing.follow(bytes));
+                for bytes in all.as_bytes().chunks(size) {
+                    framing.follow(bytes);
+                }
                 assert_eq!(
                     (framing.flaw(), framing.is_within_head()),
                     (flaw.map(|flaw| (3, flaw)), false),

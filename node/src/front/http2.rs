@@ -115,7 +115,9 @@ mod tests {
             let request = Request::get(format!("http://shop.test/{pause}")).body(Empty::<Bytes>::new()).unwrap();
             client.send_request(request).await.unwrap().into_body()
         };
-        let (paused, mut slow, mut quiet) = (get(0).await, get(0).await, get(200).await);
+        let paused = get(0).await;
+        let mut slow = get(0).await;
+        let mut quiet = get(200).await;
         for _ in 0..20 {
             sleep(STALL_TIMEOUT / 4).await;
             slow.frame().await.unwrap().unwrap();

@@ -24,10 +24,13 @@ pub(super) struct Instances {
 impl Instances {
     /// Those of the node's present view. They keep the connections that they had `before`.
     pub(super) fn of(node: &Swimring, near: Option<&Arc<Application>>, before: Option<&Self>) -> Self {
-        let (view, mut members, mut all) = (node.view(), BTreeMap::new(), BTreeMap::new());
+        let view = node.view();
+        let mut members = BTreeMap::new();
+        let mut all = BTreeMap::new();
         for member in view.members().filter(|member| member.state.is_present()) {
             let Some((_, health)) = member.record.profile().tags.iter().find(|(key, _)| key == TAG) else { continue };
-            let (process, is_cordoned) = (member.record.instance(), member.record.phase() == Phase::Draining);
+            let process = member.record.instance();
+            let is_cordoned = member.record.phase() == Phase::Draining;
             members.insert(
                 process.node,
                 Standing { health: Health::of(health), is_cordoned, is_suspect: member.state == State::Suspect },
@@ -77,7 +80,8 @@ impl Instances {
 
 /// Follows the view, and closes idle connections, until the node ends.
 pub(super) async fn follow(shared: Arc<Shared>) {
-    let (mut changes, mut ticks) = (shared.node.changes(), tokio::time::interval(IDLE_MAX / 2));
+    let mut changes = shared.node.changes();
+    let mut ticks = tokio::time::interval(IDLE_MAX / 2);
     changes.mark_changed();
     loop {
         tokio::select! {
@@ -102,7 +106,8 @@ impl Shared {
 
     /// Waits until a stream has to end: its key has moved, its instance leaves, or this door closes.
     pub(super) fn ending(&self, affinity: Affinity, at: NodeId) -> impl Future<Output = ()> + Send + Sync + use<> {
-        let (mut instances, closing) = (self.instances.subscribe(), self.closing.clone());
+        let mut instances = self.instances.subscribe();
+        let closing = self.closing.clone();
         async move {
             let moved = async {
                 _ = instances.wait_for(|now| !now.routes.keeps(now.view.ring(), affinity, at)).await;

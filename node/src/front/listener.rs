@@ -78,7 +78,8 @@ impl FrontListener {
                 turn_away(stream, self.tls.is_some(), TOO_MANY);
                 continue;
             };
-            let (address, progress) = (address.ip().to_canonical(), Progress::new(place));
+            let address = address.ip().to_canonical();
+            let progress = Progress::new(place);
             if !admit_client(shared, address, &progress) {
                 turn_away(stream, self.tls.is_some(), TOO_MANY_OF_CLIENT);
                 continue;
@@ -192,13 +193,15 @@ async fn converse(shared: Arc<Shared>, stream: impl Socket + Send + 'static, cli
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(WRITE_TIMEOUT));
     let stream = TokioIo::new(Guarded::new(Box::pin(stream), Arc::clone(&progress)));
-    let (for_requests, connection) = (Arc::clone(&shared), Arc::new((client, Arc::clone(&progress))));
+    let for_requests = Arc::clone(&shared);
+    let connection = Arc::new((client, Arc::clone(&progress)));
     let service = service_fn(move |request| {
         proxy::answer(Arc::clone(&for_requests), Arc::clone(&connection), request).map(Ok::<_, Infallible>)
     });
     let mut serving = pin!(builder.serve_connection_with_upgrades(stream, service));
     // In a task of its own, so that no request has to poll these timers.
-    let (to_watch, watched) = (Arc::clone(&shared), Arc::clone(&progress));
+    let to_watch = Arc::clone(&shared);
+    let watched = Arc::clone(&progress);
     let mut ends = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
         tokio::select! {
             () = unused(&watched) => {}

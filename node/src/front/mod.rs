@@ -125,11 +125,15 @@ impl Front {
             settings,
             application,
         });
-        shared.application.iter().for_each(|application| _ = tokio::spawn(Arc::clone(application).watch(node.clone())));
+        if let Some(application) = &shared.application {
+            _ = tokio::spawn(Arc::clone(application).watch(node.clone()));
+        }
         tokio::spawn(instances::follow(Arc::clone(&shared)));
         let reporting = Arc::downgrade(&shared);
         node.on_report(move |question, report| {
-            reporting.upgrade().iter().for_each(|shared| shared.report(question, report))
+            if let Some(shared) = &reporting.upgrade() {
+                shared.report(question, report);
+            }
         });
         Door(shared)
     }

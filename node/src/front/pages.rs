@@ -92,7 +92,8 @@ impl Problem {
             }
             false => ("not_executed", "Your request was not carried out."),
         };
-        let (code, title) = (status.as_u16(), status.canonical_reason().unwrap_or_default());
+        let code = status.as_u16();
+        let title = status.canonical_reason().unwrap_or_default();
         let (content_type, body) = match form {
             Form::Page => {
                 let page = include_str!("page.html").replace("{title}", &format!("{code} {title}"));
@@ -106,9 +107,9 @@ impl Problem {
         };
         let mut response = Response::new(Answer::own(body.into()));
         let mut set = |name, value| _ = response.headers_mut().insert(name, HeaderValue::from_static(value));
-        [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "no-store"), (OUTCOME, outcome)]
-            .into_iter()
-            .for_each(|(name, value)| set(name, value));
+        for (name, value) in [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "no-store"), (OUTCOME, outcome)] {
+            set(name, value);
+        }
         if is_transient {
             set(RETRY_AFTER, "1");
         }

@@ -164,7 +164,8 @@ impl Pins {
         instance: NodeId,
     ) -> Option<KeyHash> {
         let set_cookies = headers.get_all(SET_COOKIE).into_iter();
-        let (mut pins, mut hash) = (Vec::new(), None);
+        let mut pins = Vec::new();
+        let mut hash = None;
         for cookie in set_cookies.filter_map(|cookie| value_of(cookie.as_bytes(), &names.session)) {
             let end = cookie.iter().position(|byte| *byte == b';').unwrap_or(cookie.len());
             let (session_id, attributes) = cookie.split_at(end);
@@ -231,7 +232,8 @@ mod tests {
     const FIRST_PIN: &str = "000000000000000000000000000000ab-6ceadfc6d983f5971c54055e3842b870";
 
     fn pins() -> Pins {
-        let (session_cookie, session_header) = ("sid".parse().ok(), "X-Session".parse().ok());
+        let session_cookie = "sid".parse().ok();
+        let session_header = "X-Session".parse().ok();
         Pins::new(&FrontSettings { session_cookie, session_header, ..FrontSettings::default() }, [7; 32])
     }
 

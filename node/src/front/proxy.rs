@@ -51,7 +51,8 @@ pub(super) async fn answer(
     connection: Arc<(Client, Arc<Progress>)>,
     request: Request<Incoming>,
 ) -> Response<Answer> {
-    let ((client, progress), (mut head, body)) = (&*connection, request.into_parts());
+    let (client, progress) = &*connection;
+    let (mut head, body) = request.into_parts();
     let (running, flaw) = progress.begin();
     let version = head.version;
     let is_http1 = version < Version::HTTP_2;
@@ -59,7 +60,8 @@ pub(super) async fn answer(
         progress.note_other_protocol();
     }
     let protocol = Protocol::of(&head, !body.is_end_stream());
-    let (form, is_get) = (Form::of(protocol, &head.headers), head.method == Method::GET);
+    let form = Form::of(protocol, &head.headers);
+    let is_get = head.method == Method::GET;
     let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| protocol == Protocol::WebSocket);
     let mut span = begin_span(&mut head.headers);
     let mut visit = Visit::begin(&shared, client, &head);
@@ -73,14 +75,18 @@ pub(super) async fn answer(
         let (mut response, lease) = forward(&shared, request, (body, !is_http1), (affinity, protocol), logins).await?;
         shared.pin(response.headers_mut(), session, lease.instance.process.node);
         visit.note_instance(&shared, lease.instance.process.node);
-        span.iter_mut().for_each(|span| span.describe("swimring.instance", || lease.instance.process.node.to_string()));
+        if let Some(span) = &mut span {
+            span.describe("swimring.instance", || lease.instance.process.node.to_string());
+        }
         pass_on(&shared, (response, lease), (affinity, is_get), upgrade)
     };
     let answered = answered.await;
     let problem = answered.as_ref().err().copied();
     shared.counts.note_outcome(problem);
     let mut response = answered.unwrap_or_else(|problem| problem.answer(form));
-    span.iter_mut().for_each(|span| span.describe("http.response.status_code", || response.status().as_str().into()));
+    if let Some(span) = &mut span {
+        span.describe("http.response.status_code", || response.status().as_str().into());
+    }
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         progress.note_other_protocol();
     } else if is_http1 && (problem.is_some_and(Problem::is_of_client) || shared.leaving.is_cancelled()) {
@@ -99,7 +105,9 @@ fn begin_span(headers: &mut hyper::HeaderMap) -> Option<trace::CallSpan> {
     let parent = headers.get_mut("traceparent")?;
     let mut context = Bytes::copy_from_slice(parent.as_bytes());
     let span = trace::of_caller("swimring.front", &mut context);
-    HeaderValue::from_maybe_shared(context).into_iter().for_each(|own| *parent = own);
+    if let Ok(own) = HeaderValue::from_maybe_shared(context) {
+        *parent = own;
+    }
     Some(span)
 }
 
@@ -153,7 +161,8 @@ async fn forward(
                         .and_then(|uploaded| uploaded.problem.get().copied())
                         .unwrap_or(Problem::NoAnswer));
                 };
-                (may_have_run, search.since) = (true, Instant::now());
+                may_have_run = true;
+                search.since = Instant::now();
                 again
             }
         };
@@ -193,7 +202,8 @@ async fn in_time<T>(
     uploaded: Option<&Uploaded>,
     answer: impl Future<Output = T>,
 ) -> Result<T, Problem> {
-    let (mut answer, mut since) = (std::pin::pin!(answer), Instant::now());
+    let mut answer = std::pin::pin!(answer);
+    let mut since = Instant::now();
     loop {
         match timeout_at(since + shared.settings.answer_timeout, &mut answer).await {
             Ok(answer) => return Ok(answer),
@@ -224,7 +234,8 @@ impl Search<'_> {
                     Err(why) => why,
                 };
                 if why == Unavailable::Busy {
-                    (problem, patience) = (Problem::Busy, BOUND_PATIENCE);
+                    problem = Problem::Busy;
+                    patience = BOUND_PATIENCE;
                 }
                 if (why == Unavailable::Refuses || !route.is_bound) && self.since.elapsed() < BOUND_PATIENCE {
                     self.passed.push(route.to);
@@ -249,7 +260,9 @@ fn pass_on(
     (affinity, is_get): (Affinity, bool),
     upgrade: Option<OnUpgrade>,
 ) -> Result<Response<Answer>, Problem> {
-    let ((mut head, body), at, drain) = (response.into_parts(), lease.instance.process.node, shared.settings.drain);
+    let (mut head, body) = response.into_parts();
+    let at = lease.instance.process.node;
+    let drain = shared.settings.drain;
     let is_websocket = fields::has_element(&head.headers, &hyper::header::UPGRADE, "websocket");
     fields::prepare_answer(&mut head.headers, &shared.via)?;
     shared.counts.note_route(lease.instance.is_near());

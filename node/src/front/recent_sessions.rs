@@ -103,9 +103,12 @@ mod tests {
 
     #[test]
     fn only_the_latest_sessions_are_remembered() {
-        let (recent, instance) = (RecentSessions::new(), NodeId::from_u128(1));
+        let recent = RecentSessions::new();
+        let instance = NodeId::from_u128(1);
         let count = 2 * GENERATION_MAX as u64 + 1;
-        (0..count).for_each(|session| recent.note(KeyHash(session), instance));
+        for session in 0..count {
+            recent.note(KeyHash(session), instance);
+        }
         assert_eq!(recent.recall(KeyHash(0)), None);
         assert!((count - GENERATION_MAX as u64..count).all(|session| recent.recall(KeyHash(session)).is_some()));
     }

@@ -126,11 +126,14 @@ mod tests {
 
     #[test]
     fn the_keys_of_an_ill_instance_go_where_they_would_without_its_node() {
-        let (all, without) = (ring(&[1, 2, 3, 4]), ring(&[1, 3]));
+        let all = ring(&[1, 2, 3, 4]);
+        let without = ring(&[1, 3]);
         // The member 4 has no application.
-        let (well, ill) = (routes(&[Health::Well; 3]), routes(&[Health::Well, Health::Ill, Health::Well]));
+        let well = routes(&[Health::Well; 3]);
+        let ill = routes(&[Health::Well, Health::Ill, Health::Well]);
         for hash in (0..256).map(|arc| KeyHash(arc << 56)) {
-            let (key, next) = (Affinity::Key(hash), without.owner(hash).unwrap());
+            let key = Affinity::Key(hash);
+            let next = without.owner(hash).unwrap();
             assert_eq!(ill.choose(&all, key, &[], |_| 0), Some(Route { to: next, is_bound: true }));
             assert_eq!(well.choose(&all, key, &[id(2)], |_| 0), Some(Route { to: next, is_bound: true }));
             assert!(ill.keeps(&all, key, next) && !ill.keeps(&all, key, id(2)));
@@ -154,7 +157,8 @@ mod tests {
 
     #[test]
     fn all_doors_move_a_session_to_the_same_instance() {
-        let (ring, mut routes) = (ring(&[1, 2, 3]), routes(&[Health::Well; 3]));
+        let ring = ring(&[1, 2, 3]);
+        let mut routes = routes(&[Health::Well; 3]);
         let orphan = Affinity::Pin { at: id(9), session: Some(KeyHash(7)) };
         for door in 1..=4 {
             routes.me = id(door);
@@ -164,8 +168,8 @@ mod tests {
 
     #[test]
     fn a_session_stays_until_its_instance_refuses_and_other_requests_go_to_the_nearest_or_least_busy() {
-        let (ring, mut routes) =
-            (ring(&[1]), routes(&[Health::Well, Health::Ill, Health::Well, Health::Well, Health::Leaving]));
+        let ring = ring(&[1]);
+        let mut routes = routes(&[Health::Well, Health::Ill, Health::Well, Health::Well, Health::Leaving]);
         let to = |routes: &Routes, affinity, passed: &[NodeId]| {
             routes.choose(&ring, affinity, passed, |of| of == id(3)).map(|route| (route.to.to_u128(), route.is_bound))
         };

@@ -84,7 +84,8 @@ async fn serve(application: Arc<Application>, stream: LongStream, is_lasting: bo
         }
     };
     let answers = async move {
-        let (mut buffer, mut room) = (BytesMut::new(), READ_BYTES.0);
+        let mut buffer = BytesMut::new();
+        let mut room = READ_BYTES.0;
         loop {
             buffer.reserve(room);
             // After an error, the writer is dropped. The other node then sees that the answer was cut off.

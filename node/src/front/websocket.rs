@@ -65,10 +65,12 @@ pub(super) async fn pass_on(
     ending: impl Future<Output = ()>,
     drain: Duration,
 ) {
-    let ((mut from_client, mut to_client), (mut from_app, mut to_app)) = (split(client), split(application));
+    let (mut from_client, mut to_client) = split(client);
+    let (mut from_app, mut to_app) = split(application);
     let has_to_end = tokio_util::sync::CancellationToken::new();
     let downwards = async {
-        let (mut frames, mut buffer) = (Frames::default(), vec![0; BUFFER_BYTES]);
+        let mut frames = Frames::default();
+        let mut buffer = vec![0; BUFFER_BYTES];
         while !(has_to_end.is_cancelled() && frames.is_between()) {
             let count = tokio::select! {
                 count = from_app.read(&mut buffer) => count.ok().filter(|count| *count > 0)?,

@@ -174,7 +174,8 @@ async fn receive(
     if is_far_too_long(body) {
         return Err(too_long());
     }
-    let (mut bytes, mut held) = (Vec::new(), None::<OwnedSemaphorePermit>);
+    let mut bytes = Vec::new();
+    let mut held = None::<OwnedSemaphorePermit>;
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|problem| {
             metrics::http_refused("body_cut_off");

@@ -60,10 +60,12 @@ impl Usage {
         router: Router,
     ) -> impl Service<Request<Incoming>, Response = Response<Body>, Error = Infallible, Future: Send> + Send + use<>
     {
-        let (usage, router) = (self.clone(), TowerToHyperService::new(router));
+        let usage = self.clone();
+        let router = TowerToHyperService::new(router);
         service_fn(move |request| {
             usage.lock().is_answering = true;
-            let (answering, answered) = (Answering(usage.clone()), router.call(request));
+            let answering = Answering(usage.clone());
+            let answered = router.call(request);
             async move { answered.await.map(|response| response.map(|body| Body::new(Answer { body, _until: answering }))) }
         })
     }

@@ -126,8 +126,10 @@ impl Overviews {
         let survey = node.host.survey(self.expected).await;
         let problems = survey.problems();
         let Survey { situation, supplements } = survey;
-        let (summary, restart_blockers) = (situation.summary(&problems), situation.restart_blockers());
-        let (view, views) = (format!("{:032x}", node.view().digest()), situation.views);
+        let summary = situation.summary(&problems);
+        let restart_blockers = situation.restart_blockers();
+        let view = format!("{:032x}", node.view().digest());
+        let views = situation.views;
         let mut said: BTreeMap<String, _> =
             situation.members.into_iter().map(|member| (member.name, (member.answered, member.report))).collect();
         let members = member_lines(node).into_iter().map(|line| {
@@ -290,7 +292,8 @@ struct RingAnswer {
 
 async fn ring(State(overviews): State<Overviews>, Query(Slices { slices }): Query<Slices>) -> Json<RingAnswer> {
     let view = overviews.node.view();
-    let (ring, count) = (view.ring(), slices.min(SLICES_MAX));
+    let ring = view.ring();
+    let count = slices.min(SLICES_MAX);
     let arc = |slice: u32| RingArc((u64::from(slice) * u64::from(ring.arcs()) / u64::from(count)) as u32);
     let owner = |slice| ring.owner_of_arc(arc(slice)).and_then(|owner| view.member(owner));
     let name = |slice| owner(slice).map_or(String::new(), |member| member.record.profile().name.to_string());
@@ -336,7 +339,9 @@ async fn plan(State(overviews): State<Overviews>, RawQuery(query): RawQuery) -> 
     }
     let mut members: BTreeMap<NodeId, RingMember> =
         view.ring().members().iter().map(|member| (member.id, member.clone())).collect();
-    without.iter().for_each(|name| _ = members.remove(&known[name]));
+    for name in &without {
+        _ = members.remove(&known[name]);
+    }
     let mut names: BTreeMap<NodeId, String> = known.iter().map(|(name, id)| (*id, name.clone())).collect();
     for added in values("add").take(ADDED_MAX) {
         let (name, weight) = added.split_once(':').unwrap_or((&added, "1"));

@@ -178,7 +178,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_largest_limits_mean_no_limit() {
-        let (head_timeout, write_timeout) = (Duration::MAX, Duration::MAX);
+        let head_timeout = Duration::MAX;
+        let write_timeout = Duration::MAX;
         let clients = serving(WebLimits { connections_max: usize::MAX, head_timeout, write_timeout });
         let mut io = clients.connect();
         io.write_all(b"GET /long HTTP/1.1\r\nhost: here\r\nconnection: close\r\n\r\n").await.unwrap();
@@ -218,7 +219,8 @@ mod tests {
     #[tokio::test]
     async fn a_response_in_progress_is_completed_at_shutdown() {
         let clients = serving(WebLimits { connections_max: 2, ..LIMITS });
-        let (mut idle, mut served) = (clients.connect(), clients.connect());
+        let mut idle = clients.connect();
+        let mut served = clients.connect();
         get_word(&mut idle).await;
         served.write_all(b"GET /long HTTP/1.1\r\nhost: here\r\n\r\n").await.unwrap();
         served.read_exact(&mut [0; 100]).await.unwrap();

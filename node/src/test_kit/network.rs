@@ -174,10 +174,9 @@ impl Network {
     pub(super) fn heal(&self) {
         let mut state = self.lock();
         state.loss_ppm = 0;
-        state
-            .routes
-            .values_mut()
-            .for_each(|route| *route = Route { latency: route.latency.take(), ..Route::default() });
+        for route in state.routes.values_mut() {
+            *route = Route { latency: route.latency.take(), ..Route::default() };
+        }
     }
 
     /// Whether datagrams get from one node to another.
@@ -238,7 +237,8 @@ impl Network {
     }
 
     fn send(&self, socket: &SimulatedSocket, to: SocketAddr, bytes: &[u8]) {
-        let (now, from) = (socket.clock.now(), socket.address);
+        let now = socket.clock.now();
+        let from = socket.address;
         let mut state = self.lock();
         let state = &mut *state;
         if let Some(outbox) = &mut state.outbox {
@@ -251,7 +251,8 @@ impl Network {
         let latency = route.and_then(|route| route.latency.clone()).unwrap_or_else(|| state.latency.clone());
         let loss = route.and_then(|route| route.loss_ppm).unwrap_or(state.loss_ppm);
         // Always drawn, so that a cut does not change what happens on other routes.
-        let (delay, is_lost) = (state.random.span(latency.start, latency.end), state.random.chance(loss));
+        let delay = state.random.span(latency.start, latency.end);
+        let is_lost = state.random.chance(loss);
         let is_bound = state.sockets.get(&socket.address).is_some_and(|inbox| Arc::ptr_eq(inbox, &socket.inbox));
         if is_lost || !is_bound || route.is_some_and(|route| route.is_cut || route.cut_port == Some(to.port())) {
             return;
@@ -309,7 +310,9 @@ impl AsyncUdpSocket for SimulatedSocket {
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let datagrams = transmit.contents.chunks(transmit.segment_size.unwrap_or(usize::MAX));
-        datagrams.for_each(|bytes| self.network.send(self, transmit.destination, bytes));
+        for bytes in datagrams {
+            self.network.send(self, transmit.destination, bytes);
+        }
         Ok(())
     }
 
@@ -326,7 +329,10 @@ impl AsyncUdpSocket for SimulatedSocket {
             let length = bytes.len().min(buffer.len());
             buffer[..length].copy_from_slice(&bytes[..length]);
             *meta = RecvMeta::default();
-            (meta.addr, meta.len, meta.stride, meta.dst_ip) = (from, length, length, Some(self.address.ip()));
+            meta.addr = from;
+            meta.len = length;
+            meta.stride = length;
+            meta.dst_ip = Some(self.address.ip());
             count += 1;
         }
         if count > 0 {

@@ -241,10 +241,10 @@ impl Sim {
     pub fn partition(&self, one: &[usize], other: &[usize]) {
         self.note(format!("partition {one:?} from {other:?}"));
         let network = &self.0.network;
-        one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))).for_each(|(a, b)| {
+        for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
             network.cut(a, b);
             network.cut(b, a);
-        });
+        }
     }
 
     /// Loses everything between two nodes. Others may relay it.
@@ -340,7 +340,8 @@ impl Sim {
     /// # Panics
     /// If that takes more than ten minutes of virtual time.
     pub async fn settled(&self) {
-        let (end, mut calm_since) = (self.elapsed() + PATIENCE, self.elapsed());
+        let end = self.elapsed() + PATIENCE;
+        let mut calm_since = self.elapsed();
         let is_copying =
             |number: &usize| self.node(*number).values.store().is_some_and(|store| store.progress().copying > 0);
         loop {

@@ -21,7 +21,8 @@ impl Display for Packet {
             Some(number) => format!("n{number}:{}", address.port()),
             None => address.to_string(),
         };
-        let (from, to) = (name(self.from), name(self.to));
+        let from = name(self.from);
+        let to = name(self.to);
         write!(f, "{} bytes from {from} to {to} at {:.6} s", self.length, self.at.as_secs_f64())
     }
 }
@@ -48,7 +49,9 @@ impl Trace {
             self.hash = (self.hash ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23);
         }
         self.count += 1;
-        self.packets.iter_mut().for_each(|packets| packets.push(packet));
+        if let Some(packets) = &mut self.packets {
+            packets.push(packet);
+        }
     }
 
     /// Where `other` is the first time different from this one.
@@ -57,7 +60,8 @@ impl Trace {
             return None;
         }
         let all = |trace: &Self| trace.packets.clone().unwrap_or_default();
-        let (one, two) = (all(self), all(other));
+        let one = all(self);
+        let two = all(other);
         let place = one.iter().zip(&two).take_while(|(one, two)| one == two).count();
         let describe = |packet: Option<&Packet>| packet.map_or("nothing more".into(), ToString::to_string);
         Some(format!(

@@ -92,7 +92,9 @@ impl World {
 
     /// Runs the test to its end. Returns false if that is not reached at the time `limit`.
     pub(super) fn run(&mut self, test: Pin<&mut dyn Future<Output = ()>>, limit: Duration) -> bool {
-        let (mut test, mut now, mut is_quiet) = (Test::new(test), Duration::ZERO, false);
+        let mut test = Test::new(test);
+        let mut now = Duration::ZERO;
+        let mut is_quiet = false;
         while now < limit {
             let until = now + if is_quiet { QUIET_STEP } else { STEP };
             let tested = self.test.step_with(until, &mut test);
@@ -100,10 +102,14 @@ impl World {
                 return true;
             }
             let requests = std::mem::take(&mut self.shared.lock().requests);
-            requests.into_iter().for_each(|request| self.carry_out(request, now));
+            for request in requests {
+                self.carry_out(request, now);
+            }
             for (number, node) in self.nodes.iter().enumerate() {
                 let is_paused = || self.shared.lock().slots[number].is_paused;
-                node.iter().filter(|_| !is_paused()).for_each(|node| node.step(until));
+                for node in node.iter().filter(|_| !is_paused()) {
+                    node.step(until);
+                }
             }
             now = until;
             self.shared.lock().now = now;
@@ -147,7 +153,9 @@ impl World {
         let builder = Builder::new("identity").listen((address_of(number), PORT).into()).system(Arc::new(system));
         let builder = builder.arcs_log2(ARCS_LOG2);
         let builder = (0..seeds).fold(builder, |builder, seed| builder.seed(format!("n{seed}:{PORT}")));
-        let (app, shared, handle) = (Arc::clone(&slot.app), Arc::clone(&self.shared), host.handle().clone());
+        let app = Arc::clone(&slot.app);
+        let shared = Arc::clone(&self.shared);
+        let handle = host.handle().clone();
         drop(state);
         host.handle().spawn(async move {
             let started = app(builder).await.map_err(|problem| problem.to_string());

@@ -138,7 +138,9 @@ fn the_first_line_after_a_crash_says_that_no_value_is_lost() {
     let b = testbed.start("b", &[&a]);
     let mut c = testbed.start("c", &[&a]);
     wait_for_agreement(&[&a, &b, &c], 3);
-    (0..50).for_each(|key| assert_eq!(a.put(&format!("k{key}"), "v"), 204));
+    for key in 0..50 {
+        assert_eq!(a.put(&format!("k{key}"), "v"), 204);
+    }
     c.kill();
     wait_for_first_line(&a, &["c is dead", "no value was lost, and every value has its copies"]);
 }

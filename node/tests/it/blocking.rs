@@ -65,7 +65,9 @@ fn a_node_whose_log_is_not_read_stays_alive_and_counts_the_dropped_lines() {
         Node::start_keeping_stderr(command, testbed.path_to("b.log").into()).expect("the node prints its addresses");
     wait_for_agreement(&[&a, &b], 2);
     eventually("the node drops log lines", TIMEOUT, || {
-        (0..20).for_each(|key| _ = a.put(&format!("k{key}"), "v"));
+        for key in 0..20 {
+            _ = a.put(&format!("k{key}"), "v");
+        }
         (b.metric("swimring_log_lines_dropped_total", &[]) > 0).then_some(())
     });
     assert_stays_alive("b", &[&a]);

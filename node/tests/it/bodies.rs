@@ -43,7 +43,8 @@ fn a_body_that_is_too_long_for_the_peer_fails_only_its_own_call() {
         });
         builder.limits(limits).service("sized", sized)
     });
-    let (of_one, of_two) = (pair.key_owned_by(&pair.one), pair.key_owned_by(&pair.two));
+    let of_one = pair.key_owned_by(&pair.one);
+    let of_two = pair.key_owned_by(&pair.two);
     // A short call on the same connection is not affected.
     let long = CallRequest::new("sized", of_one.clone(), vec![b' '; 2 * MIB]);
     let short = || CallRequest::new("sized", of_one.clone(), "70000");

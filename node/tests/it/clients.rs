@@ -20,7 +20,8 @@ impl Clients {
     fn new() -> Self {
         let testbed = Testbed::new();
         let a = start(&testbed, "a", &[]);
-        let (b, c) = (start(&testbed, "b", &[&a]), start(&testbed, "c", &[&a]));
+        let b = start(&testbed, "b", &[&a]);
+        let c = start(&testbed, "c", &[&a]);
         wait_for_agreement(&[&a, &b, &c], 3);
         let port =
             |node: &Node| node.redis.as_ref().and_then(|at| at.rsplit(':').next()).expect("it has a port").to_owned();

@@ -34,10 +34,8 @@ fn map_port(outside: UdpSocket, inside: SocketAddr) {
             let socket = sockets.entry(client).or_insert_with(|| {
                 let socket = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
                 socket.connect(inside).expect("the address is reachable");
-                let (back, outside) = (
-                    socket.try_clone().expect("the socket can be cloned"),
-                    outside.try_clone().expect("the socket can be cloned"),
-                );
+                let back = socket.try_clone().expect("the socket can be cloned");
+                let outside = outside.try_clone().expect("the socket can be cloned");
                 std::thread::spawn(move || {
                     let mut datagram = [0; 65_536];
                     while let Ok(length) = back.recv(&mut datagram) {
@@ -64,7 +62,8 @@ fn a_node_behind_forwarded_ports_is_reached_at_its_advertised_address() {
     map_port(gossip, inside[0]);
     map_port(calls, inside[1]);
     let [listen, listen_calls] = inside.map(|address| address.to_string());
-    let (advertised, calls_port) = (advertised.to_string(), advertised_calls.port().to_string());
+    let advertised = advertised.to_string();
+    let calls_port = advertised_calls.port().to_string();
     testbed.issue("ca", "a", "a", "2");
     let listens = ["--listen", &listen, "--listen-calls", &listen_calls];
     let arguments = [&listens[..], &["--advertise", &advertised, "--advertise-calls", &calls_port]].concat();
@@ -138,7 +137,9 @@ fn each_new_owner_of_a_key_has_a_higher_fence_than_all_earlier_owners() {
     let now: Vec<(String, Option<u64>)> = keys.iter().map(|key| fence(&a, key)).collect();
     let taken: Vec<_> = held.iter().zip(&now).filter(|(_, (owner, _))| owner == "b").collect();
     assert!(!taken.is_empty(), "b took over none of the keys");
-    taken.iter().for_each(|(before, after)| assert!(after.1 > before.1, "{before:?}, then {after:?}"));
+    for (before, after) in &taken {
+        assert!(after.1 > before.1, "{before:?}, then {after:?}");
+    }
     // A restarted node also uses higher fences than before, although no other node is left to tell it.
     drop(b);
     a.wait_for_state("b", "down");
@@ -156,12 +157,16 @@ fn a_first_node_without_a_seed_finds_its_cluster_again_before_it_says_that_a_val
     let b = testbed.start("b", &[&a]);
     wait_for_agreement(&[&a, &b], 2);
     let keys: Vec<String> = (0..20).map(|key| format!("k{key}")).collect();
-    keys.iter().for_each(|key| assert_eq!(a.put(key, "v"), 204));
+    for key in &keys {
+        assert_eq!(a.put(key, "v"), 204);
+    }
     a.kill();
     b.wait_for_state("a", "down");
     // At another port, so that only the new process can find the other one.
     let again = testbed.start("a", &[]);
-    keys.iter().for_each(|key| assert_eq!(again.get(key).as_deref(), Some("v"), "{key}"));
+    for key in &keys {
+        assert_eq!(again.get(key).as_deref(), Some("v"), "{key}");
+    }
 }
 
 #[test]

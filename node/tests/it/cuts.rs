@@ -92,7 +92,8 @@ async fn run(identity: String, admin: String, seed: String, blocked: BlockedAddr
     let serving = serving.metrics(Arc::new(move || counted.render()));
     let listener = address.bind().await.expect("the admin socket can be bound");
     let admin = serving.serve(listener, "".as_ref()).expect("a Unix socket needs no token");
-    let (gossip, calls) = (node.gossip_address(), node.calls_address());
+    let gossip = node.gossip_address();
+    let calls = node.calls_address();
     println!(
         "\n{}",
         serde_json::json!({ "gossip": gossip.to_string(), "calls": calls.to_string(), "admin": admin.to_string() })

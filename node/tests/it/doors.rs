@@ -49,7 +49,10 @@ impl Client {
 /// Increments a key at any of the nodes until `is_over`, and never repeats a command. Returns how often the answer was a number, how
 /// often the connection ended instead, and all other answers.
 fn count(key: &str, nodes: &[String], is_over: &AtomicBool) -> (usize, usize, Vec<String>) {
-    let (mut counted, mut cut_off, mut errors, mut client) = (0, 0, Vec::new(), None::<Client>);
+    let mut counted = 0;
+    let mut cut_off = 0;
+    let mut errors = Vec::new();
+    let mut client = None::<Client>;
     let mut turns = nodes.iter().cycle();
     while !is_over.load(SeqCst) {
         let Some(open) = client.as_mut().filter(|client| !client.is_closed()) else {
@@ -78,12 +81,14 @@ pub(crate) fn restart(testbed: &Testbed, node: &mut Node, name: &str, seed: &str
 fn no_client_gets_an_error_while_all_nodes_are_restarted() {
     let testbed = Testbed::new();
     let mut a = start(&testbed, "a", &[]);
-    let (mut b, mut c) = (start(&testbed, "b", &[&a]), start(&testbed, "c", &[&a]));
+    let mut b = start(&testbed, "b", &[&a]);
+    let mut c = start(&testbed, "c", &[&a]);
     wait_for_agreement(&[&a, &b, &c], 3);
     let nodes: Arc<[String]> = [&a, &b, &c].map(|node| node.redis.clone().expect("it serves Redis clients")).into();
     let is_over = Arc::new(AtomicBool::new(false));
     let clients = [0, 1, 2, 3, 4, 5].map(|client| {
-        let (nodes, is_over) = (Arc::clone(&nodes), Arc::clone(&is_over));
+        let nodes = Arc::clone(&nodes);
+        let is_over = Arc::clone(&is_over);
         std::thread::spawn(move || count(&format!("count:{client}"), &nodes, &is_over))
     });
     let seeds = [a.gossip.clone(), b.gossip.clone()];

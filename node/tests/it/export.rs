@@ -54,13 +54,16 @@ fn cluster<const N: usize>(testbed: &Testbed) -> [Node; N] {
 }
 
 fn text_record(key: &str, value: &[u8]) -> Record {
-    let (key, value) = (Blob(stored_key(0, key.as_bytes())), Blob([&[0], value].concat()));
+    let key = Blob(stored_key(0, key.as_bytes()));
+    let value = Blob([&[0], value].concat());
     Record { key, value, expires_ms: None, copies: None }
 }
 
 fn file_of(records: &[Record]) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), 0).expect("memory takes everything");
-    records.iter().for_each(|record| writer.write(record).expect("memory takes everything"));
+    for record in records {
+        writer.write(record).expect("memory takes everything");
+    }
     writer.finish().expect("memory takes everything")
 }
 
@@ -81,8 +84,10 @@ fn drafts(testbed: &Testbed) -> usize {
 
 #[test]
 fn a_cluster_with_another_ca_gets_everything_and_keeps_what_it_has_unless_told_otherwise() {
-    let (old, new) = (Testbed::new(), Testbed::new());
-    let ([a, _b], [c, d]) = (cluster(&old), cluster(&new));
+    let old = Testbed::new();
+    let new = Testbed::new();
+    let [a, _b] = cluster(&old);
+    let [c, d] = cluster(&new);
     let sets: String = (0..100).map(|key| format!("SET k{key} v{key}\n")).collect();
     talk(&a, &(sets + "SET {u}:s old EX 600\nHSET {u}:h f v\nINCRBY n 41\nDEL k0\nSELECT 15\nRPUSH l a b"));
     assert!((0..20).all(|key| a.put(&format!("plain{key}"), "value") == 204));
@@ -150,7 +155,9 @@ fn a_restored_entity_has_its_timers_and_is_not_merged_with_the_value_that_it_rep
         *count
     };
     let pair = Pair::new(|builder| builder.store(Store::default()).method(STEP, step).merge("steps", u32::max));
-    let (socket, file, key) = (serve_admin(&pair), pair.testbed.path_to("steps.rdb"), pair.key_owned_by(&pair.two));
+    let socket = serve_admin(&pair);
+    let file = pair.testbed.path_to("steps.rdb");
+    let key = pair.key_owned_by(&pair.two);
     let map = pair.one.map::<str, u32>("steps").copies(Copies::Before(1));
     let step = || pair.runtime.block_on(map.call(STEP, &key, &())).unwrap();
     step();
@@ -175,7 +182,8 @@ fn values_of_maps_are_restored_in_both_encodings() {
             pair.runtime.block_on(map.put(&key.to_string(), &(key + 100 * number))).unwrap();
         }
     }
-    let (file, new) = (pairs[0].testbed.path_to("maps.rdb"), &pairs[1]);
+    let file = pairs[0].testbed.path_to("maps.rdb");
+    let new = &pairs[1];
     assert_eq!(report(&sockets[0], &["export", &file], 0)["other_values"], 20);
     let value = |key: u32| new.runtime.block_on(new.two.map::<str, u32>("carts").get(&key.to_string())).unwrap();
     assert_eq!(report(&sockets[1], &["import", &file], 0)["kept"], 10);
@@ -231,7 +239,8 @@ struct Redis(Child, String);
 
 impl Redis {
     fn start(testbed: &Testbed) -> Self {
-        let (mut command, socket) = (Command::new("redis-server"), testbed.path_to("redis.sock"));
+        let mut command = Command::new("redis-server");
+        let socket = testbed.path_to("redis.sock");
         command.args(["--port", "0", "--save", "", "--enable-debug-command", "yes", "--unixsocket", &socket]);
         let redis =
             Self(command.current_dir(&testbed.path).stdout(Stdio::null()).spawn().expect("Redis starts"), socket);
@@ -268,8 +277,10 @@ const FILL: &str = "local values = {'', 'text', 0, -1, 200, -5000, 70000, -90000
 #[test]
 #[ignore = "needs redis-server and redis-cli, 7.0 or later"]
 fn redis_has_the_same_data_after_a_trip_through_a_cluster() {
-    let (here, there) = (Testbed::new(), Testbed::new());
-    let ([a, b], redis) = (cluster(&here), Redis::start(&here));
+    let here = Testbed::new();
+    let there = Testbed::new();
+    let [a, b] = cluster(&here);
+    let redis = Redis::start(&here);
     assert_eq!(redis.ask(&["EVAL", FILL, "0"]).trim(), "");
     let digest = redis.ask(&["DEBUG", "DIGEST"]);
     // Earlier releases of Redis refuse some of these.

@@ -72,7 +72,9 @@ impl AsyncUdpSocket for FirewalledSocket {
     ) -> Poll<io::Result<usize>> {
         let received = self.socket.poll_recv(context, buffers, metas);
         if let Poll::Ready(Ok(count)) = received {
-            metas[..count].iter_mut().filter(|meta| self.drops_from(meta.addr)).for_each(|meta| meta.len = 0);
+            for meta in metas[..count].iter_mut().filter(|meta| self.drops_from(meta.addr)) {
+                meta.len = 0;
+            }
         }
         received
     }

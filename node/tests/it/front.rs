@@ -36,7 +36,9 @@ impl Site {
     fn new(instances: usize, options: &[&str]) -> Self {
         let options = options.iter().map(|option| (*option).to_owned()).collect();
         let mut site = Self { nodes: Vec::new(), apps: Vec::new(), options, testbed: Testbed::new() };
-        (0..instances).for_each(|_| site.add_instance(&[]));
+        for _ in 0..instances {
+            site.add_instance(&[]);
+        }
         site
     }
 
@@ -63,7 +65,9 @@ impl Site {
         let options = [&["--front", "127.0.0.1:0"], &common[..], more].concat();
         self.nodes.push(self.testbed.start_with(name, name, &seeds, &options).expect("the node starts"));
         wait_for_agreement(&self.nodes.iter().collect::<Vec<_>>(), self.nodes.len());
-        NAMES[..self.apps.len()].iter().for_each(|name| self.wait_for_health(name, "well"));
+        for name in &NAMES[..self.apps.len()] {
+            self.wait_for_health(name, "well");
+        }
     }
 
     /// Waits until all nodes have heard how the application at `name` is.

@@ -22,9 +22,9 @@ pub(crate) fn swimring() -> Command {
 
 fn swimring_at(program: &Path) -> Command {
     let mut command = Command::new(program);
-    std::env::vars().filter(|(name, _)| name.starts_with("SWIMRING_")).for_each(|(name, _)| {
+    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SWIMRING_")) {
         command.env_remove(name);
-    });
+    }
     command.env_remove("XDG_RUNTIME_DIR");
     command
 }
@@ -80,7 +80,8 @@ impl Testbed {
 
     /// Issues an identity for the node `name` into `directory`.
     pub(crate) fn issue(&self, authority: &str, name: &str, directory: &str, days: &str) {
-        let (ca, out) = (self.path_to(authority), self.path_to(directory));
+        let ca = self.path_to(authority);
+        let out = self.path_to(directory);
         let output = run(&["certs", "issue", "--ca", &ca, "--name", name, "--out", &out, "--days", days]);
         assert!(output.status.success(), "{}", text(&output.stderr));
     }
@@ -152,9 +153,9 @@ impl Testbed {
             // The default is the port after the one for gossip, which another process may have taken.
             command.args(["--listen-calls", "127.0.0.1:0"]);
         }
-        seeds.iter().for_each(|seed| {
+        for seed in seeds {
             command.args(["--seed", seed]);
-        });
+        }
         command.args(more).stdin(Stdio::null());
         command
     }

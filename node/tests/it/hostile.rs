@@ -141,7 +141,8 @@ impl Connected {
 
     /// Proves that `end` of this connection knows the fingerprint: replaces it in `hello` by a value bound to the connection.
     fn prove(&self, end: &[u8], hello: Hello) -> Hello {
-        let (mut secret, mut fingerprint) = ([0; 32], [0; 16]);
+        let mut secret = [0; 32];
+        let mut fingerprint = [0; 16];
         let exported = self.connection.export_keying_material(&mut secret, b"EXPORTER-swimring-hello", end);
         exported.expect("the handshake is complete");
         let key = blake3::derive_key("swimring 1 hello", &hello.fingerprint);

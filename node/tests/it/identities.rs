@@ -83,7 +83,8 @@ fn the_error_for_an_invalid_file_names_the_file_the_cause_and_the_remedy() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");
     let read = |file: &str| std::fs::read(testbed.path_to(&format!("a/{file}"))).expect("the file exists");
-    let (certificate, key) = (read("node.pem"), read("node.key"));
+    let certificate = read("node.pem");
+    let key = read("node.key");
     let encrypted = text(&key).replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY").into_bytes();
     let hyphens = text(&certificate).replace("-----", "----").into_bytes();
     let garbled = text(&certificate).replace("\nMII", "\nAAA").into_bytes();
@@ -127,7 +128,9 @@ fn a_certificate_with_an_invalid_lifetime_or_host_is_not_issued() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");
     let original = std::fs::read(testbed.path_to("a/node.pem")).expect("the identity was issued");
-    let (ca, identity, new) = (testbed.path_to("ca"), testbed.path_to("a"), testbed.path_to("b"));
+    let ca = testbed.path_to("ca");
+    let identity = testbed.path_to("a");
+    let new = testbed.path_to("b");
     for arguments in [
         vec!["certs", "renew", "--ca", &ca, "--identity", &identity, "--days", "0"],
         vec!["certs", "issue", "--ca", &ca, "--name", "b", "--out", &new, "--days", "0"],

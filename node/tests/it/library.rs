@@ -166,7 +166,8 @@ fn a_quick_service_can_answer_at_once_wait_fail_or_panic() {
 
 #[test]
 fn a_service_that_panics_when_cloned_or_stays_broken_fails_only_its_own_calls() {
-    let (clone_panics, fails) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+    let clone_panics = Arc::new(AtomicBool::new(false));
+    let fails = Arc::new(AtomicBool::new(false));
     let service = FailingService { clone_panics: Arc::clone(&clone_panics), fails: Arc::clone(&fails), broken: false };
     let pair =
         Pair::new(move |builder| builder.quick_service("quick", service.clone()).service("slow", service.clone()));
@@ -305,11 +306,13 @@ fn the_owner_drops_a_handler_when_its_call_is_dropped_or_times_out() {
     let running = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&running);
     let pair = Pair::new(move |builder| {
-        let (started, running) = (started.clone(), Arc::clone(&counted));
+        let started = started.clone();
+        let running = Arc::clone(&counted);
         builder.service(
             "slow",
             handler(move |_: Request| {
-                let (started, running) = (started.clone(), Arc::clone(&running));
+                let started = started.clone();
+                let running = Arc::clone(&running);
                 async move {
                     running.fetch_add(1, Ordering::SeqCst);
                     let _guard = RunningGuard(running);
@@ -349,7 +352,8 @@ fn an_application_is_told_which_arcs_its_node_may_gain_and_which_it_has_gained()
     let pair = Pair::new(|builder| builder);
     let count = |arcs: &[ArcMove]| arcs.iter().map(|moved| moved.count).sum::<u32>();
     pair.runtime.block_on(async {
-        let (mut events, ring) = (pair.one.arc_events(), Arc::clone(pair.one.view().ring()));
+        let mut events = pair.one.arc_events();
+        let ring = Arc::clone(pair.one.view().ring());
         let mut next = async || {
             tokio::time::timeout(TIMEOUT, events.next()).await.expect("an event arrives").expect("the node runs")
         };
@@ -376,7 +380,8 @@ fn an_application_is_told_which_arcs_its_node_may_gain_and_which_it_has_gained()
 fn a_cluster_too_large_for_a_full_mesh_still_detects_a_dead_member() {
     // By default up to 256 members all probe each other. Here only up to four do.
     let settings = Settings { mesh_max: 4, ..Settings::preset(Preset::Local) };
-    let (testbed, runtime) = (Testbed::new(), tokio::runtime::Runtime::new().expect("the runtime starts"));
+    let testbed = Testbed::new();
+    let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     let mut nodes: Vec<Swimring> = Vec::new();
     for number in 0..16 {
         let name = format!("n{number}");

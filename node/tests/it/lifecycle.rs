@@ -86,7 +86,8 @@ fn calls_end_when_the_runtime_of_their_node_shuts_down() {
             (0..100).map(|number| format!("k{number}")).find(owner)
         })
     };
-    let (key, own_key) = (key_of(two), key_of(&three));
+    let key = key_of(two);
+    let own_key = key_of(&three);
     let caller = three.clone();
     let request = |key: &String| CallRequest::new("never", key.clone(), "").timeout(Duration::from_secs(300));
     let calls = [request(&own_key), request(&key), request(&key).idempotent()].map(|request| {
@@ -120,8 +121,10 @@ fn a_connection_survives_the_runtime_of_the_caller_that_opened_it() {
 #[test]
 fn a_node_releases_its_ports_when_it_leaves_even_if_handles_remain() {
     let pair = echo();
-    let (gossip, calls) = (pair.two.gossip_address(), pair.two.calls_address());
-    let (mut events, mut rings) = (pair.two.events(), pair.two.ring_changes());
+    let gossip = pair.two.gossip_address();
+    let calls = pair.two.calls_address();
+    let mut events = pair.two.events();
+    let mut rings = pair.two.ring_changes();
     let unfinished = pair.runtime.block_on(pair.two.leave(Duration::from_secs(2)));
     assert!(unfinished.is_over(), "{unfinished:?}");
     pair.runtime.block_on(async {
@@ -161,7 +164,8 @@ fn a_node_releases_its_ports_when_its_runtime_ends_even_if_handles_remain() {
         runtime.block_on(two.call(CallRequest::new("echo", key.expect("each node owns about half of the keys"), "x")));
     assert_eq!(response.outcome, Outcome::Ok("x".into()), "the call that opens the connection failed");
     drop(runtime);
-    let (testbed, runtime) = (Testbed::new(), tokio::runtime::Runtime::new().expect("the runtime starts"));
+    let testbed = Testbed::new();
+    let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     for (name, node) in [("one", &one), ("two", &two)] {
         testbed.issue("ca", name, name, "2");
         eventually("the ports can be used again", TIMEOUT, || {

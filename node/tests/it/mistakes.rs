@@ -257,7 +257,8 @@ fn health_shows_which_problems_also_fail_the_readiness_probe() {
 #[test]
 fn the_error_for_an_unusable_admin_address_says_why_it_is_unusable() {
     let testbed = Testbed::new();
-    let (stale, file) = (testbed.path_to("stale.sock"), testbed.path_to("notes.txt"));
+    let stale = testbed.path_to("stale.sock");
+    let file = testbed.path_to("notes.txt");
     drop(UnixListener::bind(&stale).expect("the path is free"));
     std::fs::write(&file, "notes").expect("the file is writable");
     for (path, why) in [

@@ -133,7 +133,8 @@ fn long_commands_of_several_clients_take_turns_and_keep_their_order() {
     let client = |name: char| {
         let each =
             |text: fn(String) -> String| -> String { (1_000..4_000).map(|key| text(format!("{name}{key}"))).collect() };
-        let (keys, pairs) = (each(|key| format!(" {key}")), each(|key| format!(" {key} {key}")));
+        let keys = each(|key| format!(" {key}"));
+        let pairs = each(|key| format!(" {key} {key}"));
         let values = each(|key| format!(" $5 {key}"));
         assert_eq!(talk(&a, &format!("MSET{pairs}\nMGET{keys}\nDEL{pairs}")), format!("+OK *3000{values} :3000"));
         let hash =
@@ -142,7 +143,11 @@ fn long_commands_of_several_clients_take_turns_and_keep_their_order() {
         let counted = talk(&a, &format!("MULTI\n{}EXEC", each(|key| format!("INCR {key}\nINCR {key}\n"))));
         assert!(counted.ends_with(&format!("*6000{}", " :1 :2".repeat(3_000))));
     };
-    std::thread::scope(|scope| "xyz".chars().for_each(|name| _ = scope.spawn(move || client(name))));
+    std::thread::scope(|scope| {
+        for name in "xyz".chars() {
+            _ = scope.spawn(move || client(name));
+        }
+    });
 }
 
 #[test]
@@ -163,14 +168,19 @@ fn clients_whose_commands_share_calls_get_their_own_answers() {
         // Two clients at a time use the same names in different databases.
         assert_eq!(ask(format!("SELECT {}\n", number % 2)), "+OK");
         for round in 0..100 {
-            let (key, by) = (format!("k{}-{round}", number / 2), 1_000 * number + round);
+            let key = format!("k{}-{round}", number / 2);
+            let by = 1_000 * number + round;
             assert_eq!(ask(format!("INCRBY {key} {by}\n")), format!(":{by}"));
             assert_eq!(ask(format!("STRLEN {key}\n")), format!(":{}", by.to_string().len()));
             assert!(ask(format!("LPUSH {key} x\n")).starts_with("-WRONGTYPE"));
             assert_eq!(ask(format!("INCR {key}\nDEL none\nINCR {key}\n")), format!(":{} :0 :{}", by + 1, by + 2));
         }
     };
-    std::thread::scope(|scope| (0..16).for_each(|number| _ = scope.spawn(move || client(number))));
+    std::thread::scope(|scope| {
+        for number in 0..16 {
+            _ = scope.spawn(move || client(number));
+        }
+    });
 }
 
 #[test]
@@ -303,7 +313,8 @@ fn a_frozen_member_delays_only_its_own_messages() {
 /// Commands as nodes send them to each other, with the time of day at the node that the client has asked.
 fn ask_at(pair: &Pair, unix_ms: Option<i64>, command: &[&str]) -> Reply {
     let words: Vec<Blob> = command.iter().map(|word| Blob(word.as_bytes().to_vec())).collect();
-    let (watched, mut body) = (Vec::<(Blob, u64)>::new(), Vec::new());
+    let watched = Vec::<(Blob, u64)>::new();
+    let mut body = Vec::new();
     codec::encode(&(0_u8, watched, vec![words], unix_ms), &mut body);
     let Outcome::Ok(answer) = pair.call(CallRequest::new("swimring.redis", "k", body)).outcome else {
         panic!("{command:?} has no answer");
@@ -317,7 +328,8 @@ fn the_clock_of_the_node_that_was_asked_decides_when_a_key_expires() {
     let pair = Pair::new(|builder| builder.store(Store::default()));
     let day = 86_400_000;
     for at in [1_000_000 * day, day, day / 2] {
-        let (soon, soon_s) = ((at + 300_000).to_string(), (at / 1_000 + 300).to_string());
+        let soon = (at + 300_000).to_string();
+        let soon_s = (at / 1_000 + 300).to_string();
         let script = "redis.call('SET', KEYS[1], 1, 'EXAT', ARGV[1]) return redis.call('PEXPIREAT', KEYS[1], ARGV[2])";
         for command in [
             &["SET", "k", "v", "PXAT", &soon][..],

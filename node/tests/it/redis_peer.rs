@@ -100,7 +100,8 @@ impl Comparison {
 
     /// A draw has as many members as the peer's, all from the set. They repeat only after a negative count.
     fn draw(&mut self, command: &[String], is_in_script: bool) -> Result<(), String> {
-        let (name, key) = (&*command[0], &*command[1]);
+        let name = &*command[0];
+        let key = &*command[1];
         let members = self.peer.ask(&["SMEMBERS", key]).texts();
         let ours = self.nodes[self.at].ask_in(is_in_script, command);
         // The peer draws from a copy, and then loses what the node has lost.
@@ -131,7 +132,8 @@ impl Comparison {
 
     /// Runs so many commands, and returns the differences.
     fn run_all(&mut self, mut grammar: Grammar, commands: usize) -> Vec<String> {
-        let (mut history, mut differences) = (Vec::<Vec<String>>::new(), Vec::new());
+        let mut history = Vec::<Vec<String>>::new();
+        let mut differences = Vec::new();
         while history.len() < commands {
             let command = grammar.command();
             if !self.can_compare(&command) {
@@ -165,7 +167,8 @@ impl Drop for SetOnDrop<'_> {
 #[ignore = "needs redis-server"]
 fn random_commands_have_the_same_answers_at_redis_while_nodes_restart() {
     let setting = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<usize>().ok());
-    let (commands, seed) = (setting("COMMANDS").unwrap_or(10_000), setting("SEED").unwrap_or(1));
+    let commands = setting("COMMANDS").unwrap_or(10_000);
+    let seed = setting("SEED").unwrap_or(1);
     let (_server, mut peer) = Peer::start();
     let is_peer_old = peer.ask(&["ZRANK", "key", "member", "WITHSCORE"]).is_error();
 

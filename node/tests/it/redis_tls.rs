@@ -46,14 +46,16 @@ fn write(testbed: &Testbed, file: &str, content: impl AsRef<[u8]>) {
 
 /// A testbed with the identity `a`, and a certificate in `tls.crt` and `tls.key`.
 fn prepare() -> (Testbed, Issued) {
-    let (testbed, issued) = (Testbed::new(), Issued::new());
+    let testbed = Testbed::new();
+    let issued = Issued::new();
     testbed.issue("ca", "a", "a", "2");
     issued.install(&testbed);
     (testbed, issued)
 }
 
 fn start(testbed: &Testbed, more: &[&str]) -> Node {
-    let (chain, key) = (testbed.path_to("tls.crt"), testbed.path_to("tls.key"));
+    let chain = testbed.path_to("tls.crt");
+    let key = testbed.path_to("tls.key");
     let options = [&["--redis-tls", "127.0.0.1:0", "--tls-cert", &chain, "--tls-key", &key], more].concat();
     let node = testbed.start_with("a", "a", &[], &options).expect("the node starts");
     wait_for_agreement(&[&node], 1);
@@ -128,7 +130,9 @@ fn the_node_ends_connections_with_close_notify() {
     let (testbed, issued) = prepare();
     let mut a = start(&testbed, &[]);
     let connect = || Client::connect(&a, &issued, &TLS13).expect("the handshake succeeds");
-    let (mut excessive, mut idle, _stalled_handshake) = (connect(), connect(), connect_plain(&a));
+    let mut excessive = connect();
+    let mut idle = connect();
+    let _stalled_handshake = connect_plain(&a);
     assert!(excessive.ask(&["SET", "long", &"x".repeat(20 << 20)]).starts_with("-ERR Protocol error"));
     excessive.expect_clean_end();
     assert_eq!(idle.ask(&["PING"]), "+PONG");
@@ -191,7 +195,8 @@ fn a_client_without_tls_is_told_so_and_logged_once() {
     let (testbed, issued) = prepare();
     let a = start(&testbed, &[]);
     for _ in 0..3 {
-        let (mut stream, mut answer) = (connect_plain(&a), String::new());
+        let mut stream = connect_plain(&a);
+        let mut answer = String::new();
         stream.write_all(b"AUTH hunter2\r\n").expect("the command is sent");
         stream.read_to_string(&mut answer).expect("the node closes the connection");
         assert!(answer.starts_with("-ERR") && answer.contains("rediss://"), "{answer}");

@@ -150,7 +150,8 @@ fn a_member_with_an_unreachable_call_port_owns_no_keys_and_is_logged() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
     let bind = || UdpSocket::bind("127.0.0.1:0").expect("a port is free");
-    let (free, closed) = (bind().local_addr().expect("the socket is bound").to_string(), bind());
+    let free = bind().local_addr().expect("the socket is bound").to_string();
+    let closed = bind();
     let port = closed.local_addr().expect("the socket is bound").port().to_string();
     testbed.issue("ca", "b", "b", "2");
     let arguments = ["--listen", &free, "--advertise", &free, "--advertise-calls", &port];
@@ -201,7 +202,8 @@ fn the_readiness_probe_fails_before_a_node_joins_and_while_it_leaves_but_still_s
 fn the_admin_socket_can_be_in_a_state_directory_that_does_not_exist_yet() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");
-    let (state, admin) = (testbed.path_to("new/state"), testbed.path_to("new/state/admin.sock"));
+    let state = testbed.path_to("new/state");
+    let admin = testbed.path_to("new/state/admin.sock");
     let a = testbed.start_with("a", "a", &[], &["--state", &state, "--admin", &admin]).expect("the node starts");
     wait_for_agreement(&[&a], 1);
 }
@@ -269,7 +271,8 @@ fn a_node_whose_only_seed_is_itself_logs_that_once_and_stays_unready() {
 fn wrong_usage_exits_with_2() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");
-    let (identity, long) = (testbed.path_to("a"), format!("k={}", "v".repeat(129)));
+    let identity = testbed.path_to("a");
+    let long = format!("k={}", "v".repeat(129));
     for arguments in [
         vec!["node", "--identity", &identity, "--nonsense"],
         vec!["node", "--identity", &identity, "--listen", "127.0.0.1:0", "--tag", &long],

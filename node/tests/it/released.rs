@@ -19,7 +19,8 @@ const ADDRESS_OF_A: &str = "127.81.7.1:7946";
 fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("the directory can be created");
     for entry in fs::read_dir(from).expect("the directory is part of the repository").flatten() {
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         if source.is_dir() {
             copy_directory(&source, &target);
         } else {
@@ -33,7 +34,9 @@ fn copy_directory(from: &Path, to: &Path) {
 fn first_release_testbed() -> Testbed {
     let testbed = Testbed::new();
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/it/golden/1");
-    ["authority", "a", "b"].iter().for_each(|name| copy_directory(&golden.join(name), &testbed.path.join(name)));
+    for name in &["authority", "a", "b"] {
+        copy_directory(&golden.join(name), &testbed.path.join(name));
+    }
     testbed
 }
 

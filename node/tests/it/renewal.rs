@@ -53,11 +53,15 @@ fn renew(testbed: &Testbed, authority: &str, name: &str) {
 fn a_ca_is_replaced_while_its_nodes_run() {
     let nodes = Nodes::new();
     let testbed = &nodes.testbed;
-    ["one", "two", "old"].iter().for_each(|name| testbed.issue("ca", name, name, "2"));
+    for name in &["one", "two", "old"] {
+        testbed.issue("ca", name, name, "2");
+    }
     let one = nodes.start("one", None);
     let two = nodes.start("two", Some(&one));
     let old = nodes.start("old", Some(&one));
-    [&one, &two, &old].into_iter().for_each(|node| wait_for_members(node, 3));
+    for node in [&one, &two, &old] {
+        wait_for_members(node, 3);
+    }
     assert!(!nodes.renew_identity(&one), "the node reported a renewal although no file changed");
 
     // A second CA for the same cluster. A node that trusts only the new CA cannot join yet.
@@ -83,7 +87,9 @@ fn a_ca_is_replaced_while_its_nodes_run() {
         nodes.write(&format!("{name}/ca.pem"), &["next/ca.pem"]);
         assert!(nodes.renew_identity(node));
     }
-    [&one, &two, &new].into_iter().for_each(|node| wait_for_members(node, 3));
+    for node in [&one, &two, &new] {
+        wait_for_members(node, 3);
+    }
     let down =
         one.members().into_iter().find(|member| !member.state.is_present()).expect("the excluded node is still listed");
     assert_eq!(down.record.profile().name, *old.name());

@@ -89,16 +89,24 @@ fn fill_and_kill(testbed: &Testbed) {
     assert_eq!(talk(&nodes[0], "SET deleted 1\nDEL deleted"), "+OK :1");
     // Every node keeps some of these keys, and saves changes in their order.
     talk(&nodes[0], &(0..50).map(|key| format!("SET last:{key} the-last-write\n")).collect::<String>());
-    ["alpha", "bravo", "charlie"].iter().for_each(|name| wait_until_saved(testbed, name, "the-last-write"));
-    nodes.iter().for_each(|node| node.signal(Signal::STOP));
+    for name in &["alpha", "bravo", "charlie"] {
+        wait_until_saved(testbed, name, "the-last-write");
+    }
+    for node in &nodes {
+        node.signal(Signal::STOP);
+    }
     nodes.iter_mut().for_each(Node::kill);
     // A node without seeds would first look for the members that it remembers, for 20 s.
     fs::remove_dir_all(testbed.path.join("alpha/state")).expect("the node has a state directory");
 }
 
 pub(crate) fn stop(nodes: &mut [Node]) {
-    nodes.iter().for_each(|node| node.signal(Signal::TERM));
-    nodes.iter_mut().for_each(|node| assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log()));
+    for node in nodes.iter() {
+        node.signal(Signal::TERM);
+    }
+    for node in nodes.iter_mut() {
+        assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log());
+    }
 }
 
 /// Expects that the node does not start, and that its message has all `parts`.
@@ -251,8 +259,12 @@ fn a_node_serves_the_values_that_the_first_format_saved() {
 fn the_first_list_of_keys_after_a_start_is_complete() {
     let testbed = Testbed::new();
     let mut nodes = filled(&testbed);
-    nodes.iter_mut().for_each(|node| node.signal(Signal::TERM));
-    nodes.iter_mut().for_each(|node| assert_eq!(node.wait_for_exit(), Some(0)));
+    for node in &mut nodes {
+        node.signal(Signal::TERM);
+    }
+    for node in &mut nodes {
+        assert_eq!(node.wait_for_exit(), Some(0));
+    }
     let nodes = start_all(&testbed);
     let keys = served(&nodes[2], "KEYS *");
     assert!(keys.starts_with("*50 "), "{keys}");

@@ -40,10 +40,13 @@ fn connect(address: &str) -> Option<BufReader<TcpStream>> {
 /// Writes through the server that `find` names, while `crash` kills one. Returns how many writes were acknowledged, how many of these
 /// are lost, and the longest time without an acknowledgement.
 fn write_through(find: impl Fn() -> Option<String> + Sync, crash: impl FnOnce()) -> (usize, usize, Duration) {
-    let (written, is_over) = (Mutex::new(Vec::new()), AtomicBool::new(false));
+    let written = Mutex::new(Vec::new());
+    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
-            let (find, written, is_over) = (&find, &written, &is_over);
+            let find = &find;
+            let written = &written;
+            let is_over = &is_over;
             scope.spawn(move || {
                 let mut connection = None;
                 for number in 0.. {
@@ -68,7 +71,8 @@ fn write_through(find: impl Fn() -> Option<String> + Sync, crash: impl FnOnce())
         }
         let is_busy = || (written.lock().expect("no writer panics").len() > 5_000).then_some(());
         eventually("many writes have succeeded", TIMEOUT, is_busy);
-        let (crashed, before) = (Instant::now(), written.lock().expect("no writer panics").len());
+        let crashed = Instant::now();
+        let before = written.lock().expect("no writer panics").len();
         crash();
         eventually("writes succeed again", TIMEOUT * 2, || {
             let is_later = |(at, ..): &&(Instant, String, i32)| at.duration_since(crashed) > Duration::from_millis(500);
@@ -92,7 +96,9 @@ struct Programs(Vec<Child>);
 
 impl Drop for Programs {
     fn drop(&mut self) {
-        self.0.iter_mut().for_each(|program| _ = program.kill().and_then(|()| program.wait()));
+        for program in &mut self.0 {
+            _ = program.kill().and_then(|()| program.wait());
+        }
     }
 }
 
@@ -108,7 +114,8 @@ fn crash_of_redis(testbed: &Testbed, round: usize) -> (usize, usize, Duration) {
             Command::new("redis-server").args(arguments).current_dir(&testbed.path).stdout(Stdio::null()).spawn();
         programs.0.push(program.expect("redis-server is installed"));
     };
-    let (primary, replica) = (free_port(), free_port());
+    let primary = free_port();
+    let replica = free_port();
     for port in [primary, replica] {
         let of = if port == primary { String::new() } else { format!(" --replicaof 127.0.0.1 {primary}") };
         let words = format!("--port {port} --save  --appendonly no --repl-diskless-sync-delay 0{of}");
@@ -143,7 +150,8 @@ fn crash_of_redis(testbed: &Testbed, round: usize) -> (usize, usize, Duration) {
 fn crash_of_swimring(testbed: &Testbed, round: usize) -> (usize, usize, Duration) {
     let name = |letter: &str| format!("{letter}{round}");
     let a = start(testbed, &name("a"), &[]);
-    let (b, c) = (start(testbed, &name("b"), &[&a]), start(testbed, &name("c"), &[&a]));
+    let b = start(testbed, &name("b"), &[&a]);
+    let c = start(testbed, &name("c"), &[&a]);
     wait_for_agreement(&[&a, &b, &c], 3);
     let address = |node: &Node| node.redis.clone();
     write_through(|| address(&b), || c.signal(Signal::KILL))

@@ -107,9 +107,13 @@ fn calls_beyond_the_quorum_keep_running_and_dropping_the_future_cancels_them() {
     let open = Arc::new(tokio::sync::Semaphore::new(0));
     let permits = Arc::clone(&open);
     let pair = Pair::new(move |builder| {
-        let (started, finished, permits) = (started.clone(), finished.clone(), Arc::clone(&permits));
+        let started = started.clone();
+        let finished = finished.clone();
+        let permits = Arc::clone(&permits);
         let slow_there = handler(move |request: Request| {
-            let (started, finished, permits) = (started.clone(), finished.clone(), Arc::clone(&permits));
+            let started = started.clone();
+            let finished = finished.clone();
+            let permits = Arc::clone(&permits);
             async move {
                 if request.view.me() != request.caller {
                     let _ = started.send(());

@@ -141,14 +141,18 @@ fn each_release_starts_from_the_saved_files_of_the_other() {
             assert!(admin(&nodes[0], &["check", "--wait", "20"]).status.success());
             assert_eq!(served(&nodes[0], WRITES), "+OK :1 :1 :1 :1 +OK :1");
             let keys = || (0..100).map(|key| key.to_string());
-            keys().for_each(|key| assert_eq!(nodes[1].put(&key, &key), 204));
+            for key in keys() {
+                assert_eq!(nodes[1].put(&key, &key), 204);
+            }
             stop(&mut nodes);
 
             let nodes = reader.start_saving(&testbed);
             wait_for_agreement(&nodes.each_ref(), 3);
             assert!(admin(&nodes[0], &["check", "--wait", "20"]).status.success());
             assert_eq!(served(&nodes[2], READS), "$1 s :1 $1 h $1 l :1 $1 2 $-1");
-            keys().for_each(|key| assert_eq!(nodes[0].get(&key), Some(key)));
+            for key in keys() {
+                assert_eq!(nodes[0].get(&key), Some(key));
+            }
         }
     }
 }

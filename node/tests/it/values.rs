@@ -97,12 +97,13 @@ impl Clients {
     }
 
     fn run(&self, client: usize) {
-        let (mut turn, mut state) = (client, client as u64 + 1);
+        let mut turn = client;
+        let mut state = client as u64 + 1;
         while !self.is_over.load(SeqCst) {
             turn += 1;
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let key = (state >> 33) as usize % self.keys.len();
-            if turn % 3 == 0 {
+            if turn.is_multiple_of(3) {
                 // Each key has one writer, so that it knows the order of its values.
                 self.write(key / CLIENTS * CLIENTS + client, turn);
             } else {
@@ -146,7 +147,9 @@ impl Cluster {
             cluster.start(name);
         }
         let listed = cluster.clients.nodes.write().expect("no thread panics").split_off(1);
-        (0..keys).for_each(|key| cluster.clients.write(key, 0));
+        for key in 0..keys {
+            cluster.clients.write(key, 0);
+        }
         cluster.clients.nodes.write().expect("no thread panics").extend(listed);
         let run = |client| {
             let clients = Arc::clone(&cluster.clients);
@@ -204,9 +207,14 @@ impl Cluster {
     pub(crate) fn check(&self, step: &str) {
         let mut took = std::mem::take(&mut *self.clients.took.lock().expect("no thread panics"));
         std::thread::scope(|scope| {
-            let read =
-                |part| (part..self.clients.keys.len()).step_by(READERS).for_each(|key| self.clients.read(key, key));
-            (0..READERS).for_each(|part| _ = scope.spawn(move || read(part)));
+            let read = |part| {
+                for key in (part..self.clients.keys.len()).step_by(READERS) {
+                    self.clients.read(key, key);
+                }
+            };
+            for part in 0..READERS {
+                _ = scope.spawn(move || read(part));
+            }
         });
         let faults = std::mem::take(&mut *self.clients.faults.lock().expect("no thread panics"));
         took.sort_unstable();
@@ -268,7 +276,9 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.clients.is_over.store(true, SeqCst);
-        self.threads.drain(..).for_each(|thread| _ = thread.join());
+        for thread in self.threads.drain(..) {
+            _ = thread.join();
+        }
     }
 }
 
@@ -290,12 +300,16 @@ fn a_new_node_is_ready_once_it_has_the_values_of_its_keys() {
 #[ignore = "takes minutes"]
 fn planned_changes_three_times_with_10_000_values() {
     let mut cluster = Cluster::new(5, 10_000, 1_024);
-    (0..3).for_each(|_| cluster.change_everything(5));
+    for _ in 0..3 {
+        cluster.change_everything(5);
+    }
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn ten_crashes_with_10_000_values() {
     let mut cluster = Cluster::new(5, 10_000, 1_024);
-    (0..10).for_each(|crash| cluster.crash(NAMES[crash % 5]));
+    for crash in 0..10 {
+        cluster.crash(NAMES[crash % 5]);
+    }
 }

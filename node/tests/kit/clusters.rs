@@ -86,7 +86,8 @@ fn no_call_fails_while_a_node_restarts_gracefully() {
 fn an_owner_that_was_removed_while_paused_does_not_serve_its_old_values() {
     test_kit::seeds(0..2).run(async |sim| {
         sim.start(2, app).await;
-        let (keys, values) = (keys_of(&sim, 1), values(&sim, 0));
+        let keys = keys_of(&sim, 1);
+        let values = values(&sim, 0);
         for key in &keys {
             values.put(key, &1).await.unwrap();
         }

@@ -13,7 +13,8 @@ use crate::saving::saving;
 
 /// Runs a command on the keys with the tag `t`, as the node of a Redis client sends it to their owner.
 async fn run(node: &Swimring, command: &[&str]) -> Reply {
-    let (mut body, arguments) = (Vec::new(), command.iter().map(|word| Slice(word.as_bytes())).collect::<Vec<_>>());
+    let mut body = Vec::new();
+    let arguments = command.iter().map(|word| Slice(word.as_bytes())).collect::<Vec<_>>();
     codec::encode(&(0_u8, Vec::<u8>::new(), vec![arguments]), &mut body);
     let answer = node.call(CallRequest::new("swimring.redis", "t", body).timeout(Duration::from_secs(60))).await;
     let answers: Option<Vec<Option<Reply>>> =
@@ -36,9 +37,12 @@ impl Model {
         let node = sim.node(node);
         for _ in 0..30 {
             self.steps += 1;
-            let (field, value) = (format!("f{}", sim.random().index(200)), format!("v{}", self.steps));
-            let (push, gone) = (["RPUSH", "{t}list", &value], format!("g{}", self.steps - 1));
-            let (set, delete) = (["HSET", "{t}hash", &format!("g{}", self.steps), ""], ["HDEL", "{t}hash", &gone]);
+            let field = format!("f{}", sim.random().index(200));
+            let value = format!("v{}", self.steps);
+            let push = ["RPUSH", "{t}list", &value];
+            let gone = format!("g{}", self.steps - 1);
+            let set = ["HSET", "{t}hash", &format!("g{}", self.steps), ""];
+            let delete = ["HDEL", "{t}hash", &gone];
             join_all([run(&node, &push), run(&node, &set), run(&node, &delete)]).await;
             run(&node, &["EVAL", SCRIPT, "3", "{t}hash", "{t}list", "{t}list", &field, &value]).await;
             self.list.extend([value.clone(), value.clone()]);

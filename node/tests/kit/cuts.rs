@@ -28,7 +28,9 @@ fn both_halves_of_a_partition_serve_and_merge_without_removing_a_healthy_member(
         sim.settled().await;
         for (half, value) in [(&nodes[..3], "left"), (&nodes[3..], "right")] {
             for number in 0..30 {
-                let (key, writer, reader) = (format!("k{number}"), &half[number % 3], &half[(number + 1) % 3]);
+                let key = format!("k{number}");
+                let writer = &half[number % 3];
+                let reader = &half[(number + 1) % 3];
                 values(writer).put(&key, &value.to_owned()).await.unwrap();
                 assert_eq!(values(reader).get(&key).await.unwrap().as_deref(), Some(value));
             }
@@ -97,10 +99,12 @@ fn a_silent_connection_is_closed_and_calls_succeed_on_a_new_one_after_the_cut() 
         // With a third node, calls would go through it.
         let pair = Pair::start(&sim, app).await;
         // Copies would travel in the direction that still works, and show that the other process is alive.
-        let (key, map) = (pair.key_owned_by(&pair.two), values(&pair.one).copies(Copies::None));
+        let key = pair.key_owned_by(&pair.two);
+        let map = values(&pair.one).copies(Copies::None);
         let put = async |value: &str| map.put(&key, &value.into()).await;
         put("before").await.unwrap();
-        let (before, cut) = (closed(), sim.elapsed());
+        let before = closed();
+        let cut = sim.elapsed();
         sim.cut_calls_one_way(0, 1);
         assert!(!put("lost").await.unwrap_err().is_not_executed(), "it was sent, so its outcome is unknown");
         sim.eventually("a silent connection is closed", async || closed() > before).await;

@@ -118,10 +118,12 @@ async fn write_until_blocked(writer: &mut BodyWriter) -> usize {
 fn a_reader_that_falls_behind_blocks_only_its_own_writer() {
     test_kit::seeds([0]).run(async |sim| {
         let gate = Arc::new(Semaphore::new(0));
-        let (permits, begun) = (Arc::clone(&gate), Arc::new(AtomicUsize::new(0)));
+        let permits = Arc::clone(&gate);
+        let begun = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&begun);
         let behind = handler(move |request: Request| {
-            let (permits, count) = (Arc::clone(&permits), Arc::clone(&count));
+            let permits = Arc::clone(&permits);
+            let count = Arc::clone(&count);
             async move {
                 count.fetch_add(1, Ordering::SeqCst);
                 let _turn = permits.acquire().await;

@@ -56,13 +56,19 @@ fn hundreds_of_idempotent_calls_are_retried_on_the_successor_of_a_dead_owner() {
 fn a_read_that_was_delayed_until_its_key_had_moved_is_answered_by_the_new_owner() {
     test_kit::seeds(0..3).run(async |sim| {
         let (started, mut starts) = mpsc::unbounded_channel();
-        let (gate, stores) = (Arc::new(Semaphore::new(0)), Arc::new(Mutex::new(Vec::new())));
-        let (behind, made) = (Arc::clone(&gate), Arc::clone(&stores));
+        let gate = Arc::new(Semaphore::new(0));
+        let stores = Arc::new(Mutex::new(Vec::new()));
+        let behind = Arc::clone(&gate);
+        let made = Arc::clone(&stores);
         let pair = Pair::start(&sim, move |builder| {
-            let (started, gate, store) = (started.clone(), Arc::clone(&behind), Store::default());
+            let started = started.clone();
+            let gate = Arc::clone(&behind);
+            let store = Store::default();
             made.lock().expect("no thread panics").push(store.clone());
             let store_behind_gate = handler(move |request: Request| {
-                let (started, gate, store) = (started.clone(), Arc::clone(&gate), store.clone());
+                let started = started.clone();
+                let gate = Arc::clone(&gate);
+                let store = store.clone();
                 async move {
                     if request.body == Command::Get.encode(b"") {
                         let _ = started.send(());
@@ -80,7 +86,8 @@ fn a_read_that_was_delayed_until_its_key_had_moved_is_answered_by_the_new_owner(
         let key = pair.key_owned_by(&pair.two);
         let put = CallRequest::new("kv", key.clone(), Command::Put { ttl_s: None }.encode(b"x"));
         assert_eq!(pair.one.call(put).await.outcome, Outcome::Ok(Bytes::from_static(&[FOUND])));
-        let (one, get) = (pair.one.clone(), CallRequest::new("kv", key, Command::Get.encode(b"")));
+        let one = pair.one.clone();
+        let get = CallRequest::new("kv", key, Command::Get.encode(b""));
         let read = sim.spawn_on(0, async move { one.call(get).await.outcome });
         starts.recv().await;
         pair.two.cordon(true).await;
@@ -148,9 +155,11 @@ fn handlers_can_still_make_calls_while_their_node_leaves() {
         let leaver = Arc::new(OnceLock::<(Swimring, String)>::new());
         let held = Arc::clone(&leaver);
         let pair = Pair::start(&sim, move |builder| {
-            let (started, held) = (started.clone(), Arc::clone(&held));
+            let started = started.clone();
+            let held = Arc::clone(&held);
             let outer = handler(move |_: Request| {
-                let (started, held) = (started.clone(), Arc::clone(&held));
+                let started = started.clone();
+                let held = Arc::clone(&held);
                 async move {
                     let (node, key) = held.get().expect("the node is set before the first call");
                     let _ = started.send(());
@@ -182,7 +191,8 @@ fn handlers_can_still_make_calls_while_their_node_leaves() {
 fn calls_fail_at_once_when_their_node_closes_while_dialling() {
     test_kit::seeds(0..3).run(async |sim| {
         let pair = Pair::start(&sim, echoing).await;
-        let (key, one) = (pair.key_owned_by(&pair.two), pair.one.clone());
+        let key = pair.key_owned_by(&pair.two);
+        let one = pair.one.clone();
         // The owner disappears without a goodbye. The call has to dial it, and gets no answer.
         pair.two.close().await;
         let request = CallRequest::new("echo", key, "x").timeout(Duration::from_secs(300));

@@ -111,7 +111,8 @@ fn a_stream_is_cut_off_if_it_does_not_end_in_time_or_its_node_dies() {
     test_kit::seeds([0]).run(async |sim| {
         let nodes = sim.start(3, app).await;
         let mut moved = nodes[0].open_stream(to(&sim, 1).1.drain(SECOND)).await.unwrap();
-        let (request, begun) = (to(&sim, 2).1, sim.elapsed());
+        let request = to(&sim, 2).1;
+        let begun = sim.elapsed();
         let mut lost = nodes[0].open_stream(request.clone()).await.unwrap();
         nodes[1].cordon(true).await;
         assert_eq!(moved.reader.read().await, Some(Err(Cut)));
@@ -138,7 +139,8 @@ fn thousands_of_streams_open_at_once_and_those_that_are_not_read_leave_the_other
 fn streams_have_a_limit_that_leaves_calls_alone() {
     test_kit::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;
-        let ((key, request), mut streams) = (to(&sim, 1), Vec::new());
+        let (key, request) = to(&sim, 1);
+        let mut streams = Vec::new();
         while streams.len() < LONG_STREAMS_MAX {
             streams.extend(try_join_all((0..256).map(|_| nodes[0].open_stream(request.clone()))).await.unwrap());
         }

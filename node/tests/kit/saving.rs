@@ -39,7 +39,8 @@ impl Cluster {
     /// Writes most keys and deletes some, other ones in each round.
     async fn change(&self, node: usize, round: u64) {
         let change = async |number: u64| {
-            let (key, value) = (format!("k{number}"), Some(round * 1_000 + number).filter(|_| number % 4 != round % 4));
+            let key = format!("k{number}");
+            let value = Some(round * 1_000 + number).filter(|_| number % 4 != round % 4);
             match value {
                 Some(value) => _ = self.map(node).put(&key, &value).await.expect("it is stored"),
                 None => _ = self.map(node).delete(&key).await.expect("it is deleted"),
@@ -271,11 +272,15 @@ fn nodes_serve_on_while_their_disks_fail_and_save_everything_afterwards() {
     test_kit::seeds([7]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
         for (round, fault) in [(3, DiskFault::Full), (4, DiskFault::ReadOnly)] {
-            ALL.iter().for_each(|node| sim.fail_disk(*node, Some(fault)));
+            for node in &ALL {
+                sim.fail_disk(*node, Some(fault));
+            }
             cluster.change(0, round).await;
             sleep(150 * SECOND).await;
             assert_eq!(cluster.wrong(1).await, []);
-            ALL.iter().for_each(|node| sim.fail_disk(*node, None));
+            for node in &ALL {
+                sim.fail_disk(*node, None);
+            }
             sleep(31 * SECOND).await;
             cluster.power_cut().await;
             cluster.restart(&ALL).await;

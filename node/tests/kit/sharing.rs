@@ -32,7 +32,8 @@ fn clients_that_read_much_from_one_key_ask_again_instead_of_failing() {
     test_kit::seeds([0]).run(async |sim| {
         let node = &sim.start(1, crate::app).await[0];
         sim.settled().await;
-        let (large, field) = ("x".repeat(100_000), "y".repeat(2 << 20));
+        let large = "x".repeat(100_000);
+        let field = "y".repeat(2 << 20);
         // After its second change, the hash is kept as a tree, which does not count as a large value.
         for command in [&["SET", "large", &large][..], &["HSET", "hash", "field", &field], &["HSET", "hash", "b", "c"]]
         {

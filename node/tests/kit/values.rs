@@ -39,7 +39,8 @@ impl Clients {
     /// Starts three nodes, and writes all values.
     async fn start(sim: &Sim) -> Self {
         sim.start(3, app).await;
-        let (listed, keys) = (RefCell::new(vec![0, 1, 2]), vec![Default::default(); KEYS]);
+        let listed = RefCell::new(vec![0, 1, 2]);
+        let keys = vec![Default::default(); KEYS];
         let clients = Self { sim: sim.clone(), listed, keys, failed_writes: Cell::new(0) };
         join_all((0..KEYS).map(|key| clients.write(key))).await;
         clients
@@ -66,7 +67,8 @@ impl Clients {
 
     async fn read(&self, key: usize) {
         let (sent, acknowledged) = &self.keys[key];
-        let (earliest, (number, map)) = (acknowledged.get(), self.any_node());
+        let earliest = acknowledged.get();
+        let (number, map) = self.any_node();
         match map.get(&format!("k{key}")).await {
             Ok(Some(found)) if (earliest..=sent.get()).contains(&found) => {}
             Err(_) if !self.sim.numbers().contains(&number) => {}

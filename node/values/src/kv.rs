@@ -85,7 +85,8 @@ impl Store {
         let Some((command, value)) = Command::decode(&request.body) else {
             return Err(ServiceError(Bytes::from_static(b"the body is not a command")));
         };
-        let (place, key) = (request.hash, stored_key(SERVICE, &request.key));
+        let place = request.hash;
+        let key = stored_key(SERVICE, &request.key);
         // Copied before the lock is taken: a value may be long.
         let mut new = matches!(command, Command::Put { .. }).then(|| content(&key, &value));
         let misrouted = request.view.ring().owner(place) != Ok(request.view.me().node);
@@ -131,7 +132,9 @@ impl Store {
 fn answer(first: u8, rest: &[&[u8]]) -> Bytes {
     let mut answer = Vec::with_capacity(1 + rest.iter().map(|part| part.len()).sum::<usize>());
     answer.push(first);
-    rest.iter().for_each(|part| answer.extend_from_slice(part));
+    for part in rest {
+        answer.extend_from_slice(part);
+    }
     answer.into()
 }
 

@@ -231,7 +231,8 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
 
 /// Runs an operation for each item, a limited number at a time.
 async fn each<T, F: Future>(items: Vec<T>, operation: impl Fn(T) -> F) -> Vec<F::Output> {
-    let (mut in_flight, mut results) = (FuturesOrdered::new(), Vec::with_capacity(items.len()));
+    let mut in_flight = FuturesOrdered::new();
+    let mut results = Vec::with_capacity(items.len());
     for item in items {
         if in_flight.len() >= AT_ONCE_MAX {
             results.extend(in_flight.next().await);

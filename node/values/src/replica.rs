@@ -315,7 +315,9 @@ impl<W> Replica<W> {
             self.given.clear();
             self.ring_changed_at = now;
             self.needs_majority = self.majority_at.is_some();
-            self.peers.values_mut().for_each(|peer| peer.counts_since = counts_since);
+            for peer in self.peers.values_mut() {
+                peer.counts_since = counts_since;
+            }
             self.writer_id = self.writer_id.wrapping_add(1);
             self.expects_claims_until = now + CLAIMED_WITHIN;
             // Those that had another ring may have the same one now.
@@ -342,20 +344,25 @@ impl<W> Replica<W> {
 
     /// Notes which of the other members take the edits of collections. To be called after [`observe`](Self::observe).
     pub(crate) fn observe_formats(&mut self, takes_edits: impl Fn(NodeId) -> bool) {
-        self.peers.iter_mut().for_each(|(node, peer)| peer.takes_edits = takes_edits(*node));
+        for (node, peer) in &mut self.peers {
+            peer.takes_edits = takes_edits(*node);
+        }
     }
 
     /// Drops the entries of other owners: of a store that cannot give them to anybody. With `all`, drops the others as well.
     pub fn drop_lost(&mut self, all: bool) {
         let Some(seen) = &self.surroundings else { return };
         let owned = &seen.owned;
-        (0..self.config.layout.groups() as u16)
-            .for_each(|group| self.entries.retain(group.into(), |entry| !all && owned.has(entry.place())));
+        for group in 0..self.config.layout.groups() as u16 {
+            self.entries.retain(group.into(), |entry| !all && owned.has(entry.place()));
+        }
     }
 
     /// Begins to check all groups, a few at a time.
     fn check_all(&mut self, now: Instant) {
-        (self.next_check, self.check_all_at, self.checks_routinely) = (0, now + CHECK_ALL_EVERY, false);
+        self.next_check = 0;
+        self.check_all_at = now + CHECK_ALL_EVERY;
+        self.checks_routinely = false;
     }
 
     /// Whether an operation for a key at `place` may run here now.

@@ -138,8 +138,12 @@ impl Store {
 
     /// A store with limits of its own, whose key-value service keeps `copies` of each value at other nodes: at most 2.
     pub fn new(limits: StoreLimits, copies: u8) -> Self {
-        let (held, node, was_complete) = (Mutex::default(), OnceLock::new(), AtomicBool::new(false));
-        let (next, timers, requests) = (OnceLock::new(), Notify::new(), Notify::new());
+        let held = Mutex::default();
+        let node = OnceLock::new();
+        let was_complete = AtomicBool::new(false);
+        let next = OnceLock::new();
+        let timers = Notify::new();
+        let requests = Notify::new();
         let (settings, has_collections, awaits_nodes, awaits_files) = Default::default();
         Self(Arc::new(Shared {
             limits,
@@ -290,7 +294,8 @@ impl Store {
             let Some(calls) = self.calls() else { return Ok(None) };
             let timeout = request.deadline.since(calls.clock.now());
             let mut options = CallOptions::new(service, request.key.clone(), request.body.clone(), timeout);
-            (options.payload.context, options.idempotent) = (request.context.clone(), idempotent);
+            options.payload.context = request.context.clone();
+            options.idempotent = idempotent;
             match calls.call(options).await.outcome {
                 Outcome::Ok(body) => return Ok(Some(body)),
                 Outcome::Executed(error) => return Err(ServiceError(error)),
@@ -310,7 +315,8 @@ pub fn content(key: &[u8], value: &[u8]) -> KeyValue {
 
 /// Like [`content`], for a value in two parts.
 pub(super) fn content_with_head(key: &[u8], head: &[u8], rest: &[u8]) -> KeyValue {
-    let (rest_at, is_large) = (key.len() + head.len(), rest.len() >= OWN_PAGES_FROM);
+    let rest_at = key.len() + head.len();
+    let is_large = rest.len() >= OWN_PAGES_FROM;
     // Linux allows a process 65,530 mappings. Without a free one, the value gets ordinary memory.
     let Some(Ok(mut pages)) = is_large.then(|| MmapOptions::new().len(rest_at + rest.len()).populate().map_anon())
     else {

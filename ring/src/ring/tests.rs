@@ -26,9 +26,9 @@ fn rings_are_pinned_across_releases() {
     let ring =
         Ring::build(Placement { arcs_log2: 14 }, (0..5).map(|n| RingMember { weight: 1 + n as u16, ..member(n) }));
     let mut hasher = blake3::Hasher::new();
-    ring.table.iter().for_each(|owner| {
+    for owner in &ring.table {
         hasher.update(&owner.to_le_bytes());
-    });
+    }
     assert_eq!(&hasher.finalize().to_hex()[..32], "a21f25b750a37e689276fb91fe215b20");
     assert_eq!(format!("{:032x}", ring.digest()), "624752ef429aa74802466f76d6e0a5d4");
 }

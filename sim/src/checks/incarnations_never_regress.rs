@@ -41,7 +41,8 @@ impl Process {
 
     fn raise(&mut self, now: Instant, own: Incarnation) {
         if own.boot > self.highest.boot {
-            (self.earlier, self.raised) = (self.highest, now);
+            self.earlier = self.highest;
+            self.raised = now;
         }
         self.highest = self.highest.max(own);
     }

@@ -13,7 +13,8 @@ impl Oracle for Watch {
         else {
             return;
         };
-        let (before, after) = (*before, (*state, *incarnation));
+        let before = *before;
+        let after = (*state, *incarnation);
         out.check(facts, Property::M2, &[host], before == after || is_above(after, before), || {
             format!("believed {before:?} of {id:?}, then {after:?}")
         });

@@ -150,7 +150,9 @@ impl Counts {
 
     /// Adds the counters of `other`.
     pub fn add(&mut self, other: &Self) {
-        self.0.iter_mut().zip(other.0).for_each(|(count, more)| *count += more);
+        for (count, more) in self.0.iter_mut().zip(other.0) {
+            *count += more;
+        }
     }
 
     /// The counters that are not zero.

@@ -90,7 +90,9 @@ impl World {
         let is_rival = |host: usize| self.namesakes(host).any(|other| core.binary_search(&other).is_ok());
         let stays = |host: &usize| how != Rest::Gone && self.hosts[*host].is_up() && !is_rival(*host);
         let (stay, gone): (Vec<usize>, Vec<usize>) = rest.iter().partition(|host| stays(host));
-        gone.into_iter().for_each(|host| self.kill(host));
+        for host in gone {
+            self.kill(host);
+        }
         if stay.is_empty() {
             return;
         }
@@ -105,7 +107,11 @@ impl World {
         let apart = stay.iter().copied().collect();
         match how {
             Rest::Gone => {}
-            Rest::Paused => stay.into_iter().for_each(|host| self.stall(host)),
+            Rest::Paused => {
+                for host in stay {
+                    self.stall(host);
+                }
+            }
             Rest::Cut => {
                 let groups = (0..self.hosts.len()).map(|host| u32::from(stay.contains(&host)));
                 _ = self.network.lay(Layer::Groups(groups.collect()));
@@ -132,7 +138,8 @@ impl World {
     /// Compares the views of the core. It agrees when each of its nodes sees exactly the nodes of the core.
     pub(crate) fn look(&mut self) {
         let Some(core) = &self.core else { return };
-        let (first, agreed) = (core.first().copied().unwrap_or(0), self.disagreement(core).is_none());
+        let first = core.first().copied().unwrap_or(0);
+        let agreed = self.disagreement(core).is_none();
         self.check_open_calls();
         self.agreed = if agreed { self.agreed + 1 } else { 0 };
         if self.agreed == SETTLED {
@@ -197,7 +204,9 @@ impl World {
         self.check_remembered(&core);
         self.check_reaped(&core);
         self.check_probe_coverage(&core);
-        core.iter().for_each(|host| self.check_shared_address(*host));
+        for host in &core {
+            self.check_shared_address(*host);
+        }
         // One, and for a moment the one that it replaces; behind a shared address each end may be replacing one.
         // Connections for calls are not counted: duplicates of them may stay open for longer than the run lasts.
         let most = if self.plan.world.balanced { 3 } else { 2 };
@@ -233,7 +242,8 @@ impl World {
         for index in core {
             let host = &self.hosts[*index];
             let Some(control) = &host.control else { continue };
-            let (now, roster) = (host.local(self.now), control.membership().roster());
+            let now = host.local(self.now);
+            let roster = control.membership().roster();
             let has_gone_rows = roster.present_count() < roster.len();
             let rows = roster.iter().filter(|_| has_gone_rows);
             let old = rows.filter(|(_, row)| !row.state.is_present() && now.since(row.since) > listed);

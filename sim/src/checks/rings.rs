@@ -45,7 +45,8 @@ fn unfair_share(ring: &Ring) -> Option<String> {
         *shares.entry(ring.owner_of_arc(swimring::ring::Arc(arc))?).or_default() += 1;
     }
     ring.members().iter().find_map(|member| {
-        let (held, due) = (shares.get(&member.id).copied().unwrap_or(0), f64::from(member.weight) / f64::from(all));
+        let held = shares.get(&member.id).copied().unwrap_or(0);
+        let due = f64::from(member.weight) / f64::from(all);
         let mean = f64::from(ring.arcs()) * due;
         // Arcs are drawn independently, so a member's number of arcs has a binomial distribution.
         let far = (f64::from(held) - mean).abs() > DEVIATIONS * (mean * (1.0 - due)).sqrt() + 1.0;
@@ -85,7 +86,8 @@ impl World {
             let [was, is] = [&before, view].map(|view| (view.version(), view.fence()));
             format!("goes by version and fence {is:?} after {was:?}")
         });
-        let (old, new) = (before.ring(), view.ring());
+        let old = before.ring();
+        let new = view.ring();
         if old.digest() == new.digest() {
             return;
         }
@@ -142,7 +144,8 @@ impl World {
     pub(crate) fn check_rings(&mut self, core: &[usize]) {
         let keys: Vec<_> = (0..KEYS).map(|key: u32| self.hasher.hash(&key.to_le_bytes())).collect();
         let owners = |ring: &Ring| keys.iter().map(|key| ring.owner(*key).ok()).collect::<Vec<_>>();
-        let (mut first, mut views) = (None, BTreeSet::new());
+        let mut first = None;
+        let mut views = BTreeSet::new();
         for host in core {
             let view = self.view(*host);
             let named = owners(view.ring());

@@ -102,7 +102,8 @@ pub(crate) enum Answer {
 
 async fn operate(node: Swimring, key: Key, kind: Kind, copies: u8, value: u64) -> Answer {
     let copies = if copies == 0 { Copies::None } else { Copies::Before(copies) };
-    let (map, name) = (node.map::<str, u64>(MAP).copies(copies).timeout(DEADLINE), key.name());
+    let map = node.map::<str, u64>(MAP).copies(copies).timeout(DEADLINE);
+    let name = key.name();
     let found = |found: Option<(u64, u64)>| found.map_or(Answer::Absent, |(_, version)| Answer::Found(version));
     let counted = |count: i64| Answer::Counted(count as u64);
     let answer = match kind {
@@ -124,7 +125,8 @@ impl World {
     pub(crate) fn start_operations(&mut self) {
         let Some(load) = self.plan.data else { return };
         self.values.keys.extend((0..load.keys as usize).map(|number| {
-            let (name, is_counter) = (format!("k{number}"), number.is_multiple_of(COUNTERS));
+            let name = format!("k{number}");
+            let is_counter = number.is_multiple_of(COUNTERS);
             let key = if is_counter { Key::of_counter(name) } else { Key::of_map(MAP, name) };
             Known { key, is_counter, acknowledged: Acknowledged::default(), additions: 0, deleted_until: None }
         }));
@@ -142,7 +144,8 @@ impl World {
         let gap = draw(&mut rng, Latency::Exp(Duration::from_secs(1) / load.rate));
         self.schedule(self.now + gap.max(Duration::from_micros(1)), WorldEvent::Operate);
         let caller = rng.index(self.hosts.len());
-        let (host, must_be_answered) = (&self.hosts[caller], self.must_be_answered(caller));
+        let host = &self.hosts[caller];
+        let must_be_answered = self.must_be_answered(caller);
         let Some(whole) = host.whole.as_ref().filter(|_| !host.is_stalled() && self.keeps_values(host)) else { return };
         let key = rng.index(self.values.keys.len());
         let known = &mut self.values.keys[key];

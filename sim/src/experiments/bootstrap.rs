@@ -120,7 +120,8 @@ fn start(nodes: usize, seed: u64) -> Run {
     );
     let mut world = World::new(Plan::parse(&text).expect("the plan is valid"), seed);
     let mut seen: BTreeSet<usize> = BTreeSet::new();
-    let (mut at, mut converged) = (Duration::ZERO, None);
+    let mut at = Duration::ZERO;
+    let mut converged = None;
     while converged.is_none() && at < LONGEST {
         at += SAMPLED_EVERY;
         world.run(Some(at));

@@ -115,7 +115,8 @@ impl Schedule {
     fn of(cell: usize, rng: &mut Rng) -> Self {
         let interval = cell < INTERVAL_CELLS;
         let index = if interval { cell } else { cell - INTERVAL_CELLS };
-        let (slow, rest) = (SLOW[index % SLOW.len()], index / SLOW.len());
+        let slow = SLOW[index % SLOW.len()];
+        let rest = index / SLOW.len();
         let anomaly = Duration::from_millis(ANOMALY_MS[rest % ANOMALY_MS.len()]);
         let mut members: Vec<usize> = (0..MEMBERS).collect();
         rng.shuffle(&mut members);
@@ -171,7 +172,8 @@ impl Tally {
             self.false_positives += 1;
             self.false_positives_at_healthy += at_healthy;
             let [all, healthy] = self.by_slow.entry(slow.len()).or_default();
-            (*all, *healthy) = (*all + 1, *healthy + at_healthy);
+            *all += 1;
+            *healthy += at_healthy;
         }
     }
 
@@ -248,7 +250,8 @@ pub(super) fn run(extent: &Extent<'_>, json: bool) -> Result<ExitCode, Experimen
         .flat_map(|repetition| rows().flat_map(move |row| (0..CELLS).map(move |cell| number(repetition, row, cell))));
     let mut progress = Progress::<BTreeMap<String, Tally>>::read(extent.kept_in, "experiment lifeguard".into())?;
     let one = |number: u64| {
-        let (row, cell) = (number / CELLS as u64 % contenders.len() as u64, number % CELLS as u64);
+        let row = number / CELLS as u64 % contenders.len() as u64;
+        let cell = number % CELLS as u64;
         // The seed does not depend on the contender, so that the same members are slow for all of them.
         let repetition = number / (CELLS * contenders.len()) as u64;
         let mut rng = Rng::new(repetition).fork(cell);
@@ -331,7 +334,8 @@ fn run_swimring(schedule: Schedule, seed: u64) -> Outcome {
     let mut world = World::new(plan(&schedule), seed);
     world.run(Some(QUIESCE));
     world.keep_downs();
-    let (messages, before) = (world.trace.messages, world.network.total().sent.bytes);
+    let messages = world.trace.messages;
+    let before = world.network.total().sent.bytes;
     let all_members: Vec<usize> = (0..MEMBERS).collect();
     let mut at = if schedule.until_healthy { schedule.blocks[0].1 } else { schedule.end };
     world.run(Some(QUIESCE + at));
@@ -383,7 +387,8 @@ fn print(contenders: &[Contender], tallies: &BTreeMap<String, Tally>, json: bool
     for Line { name, published, measured } in &lines {
         let told = published.false_positives.zip(published.false_positives_at_healthy);
         let told = told.map_or("-".into(), |(all, healthy)| format!("{all} / {healthy}"));
-        let (all, healthy) = (measured.false_positives, measured.false_positives_at_healthy);
+        let all = measured.false_positives;
+        let healthy = measured.false_positives_at_healthy;
         let seen = match of_ten_repetitions(measured) {
             Some(scaled) => format!("{} / {}", scaled(all), scaled(healthy)),
             None => format!("{all} / {healthy} so far"),
@@ -412,7 +417,9 @@ fn print(contenders: &[Contender], tallies: &BTreeMap<String, Tally>, json: bool
             }
         }
     }
-    models.iter().for_each(|(name, settings)| crate::say!("settings of {name}: {settings}"));
+    for (name, settings) in &models {
+        crate::say!("settings of {name}: {settings}");
+    }
 }
 
 #[cfg(test)]
@@ -421,7 +428,8 @@ mod tests {
 
     #[test]
     fn members_that_are_blocked_repeatedly_declare_no_healthy_member_failed() {
-        let (blocked, between) = (Duration::from_millis(2_048), Duration::from_millis(1));
+        let blocked = Duration::from_millis(2_048);
+        let between = Duration::from_millis(1);
         let blocks: Vec<_> =
             (0..45).map(|turn| (blocked + between) * turn).map(|from| (from, from + blocked)).collect();
         let schedule = Schedule { slow: (0..12).collect(), end: blocks[44].1, blocks, until_healthy: false };

@@ -312,7 +312,9 @@ impl Cluster {
             self.members[*id].blocked = blocked;
         }
         if !blocked {
-            ids.iter().for_each(|id| self.go_on(*id));
+            for id in ids {
+                self.go_on(*id);
+            }
         }
     }
 
@@ -429,7 +431,9 @@ impl Cluster {
             Kind::TcpAck { seq } => self.on_tcp_ack(id, seq),
             Kind::State { rows, asked_at, is_reply } => self.on_state(id, from, rows, asked_at, is_reply),
         }
-        packet.updates.into_iter().for_each(|update| self.on_update(id, update));
+        for update in packet.updates {
+            self.on_update(id, update);
+        }
     }
 
     /// Picks up to `count` random members for which `fits` holds.

@@ -133,10 +133,14 @@ impl Conns {
     /// Closes one end of a connection. The connection is removed once both ends are closed.
     pub(crate) fn close_end(&mut self, id: u64, process: Process) {
         let Some(held) = self.get_mut(id) else { return };
-        held.ends.iter_mut().filter(|end| end.process == process).for_each(|end| end.open = false);
+        for end in held.ends.iter_mut().filter(|end| end.process == process) {
+            end.open = false;
+        }
         if held.ends.iter().all(|end| !end.open) {
             let hosts = held.ends.each_ref().map(|end| end.process.host);
-            hosts.into_iter().for_each(|host| _ = self.of_host[host].remove(&id));
+            for host in hosts {
+                _ = self.of_host[host].remove(&id);
+            }
             self.slots[id as usize] = None;
         }
     }
@@ -144,7 +148,9 @@ impl Conns {
     /// Closes the ends of a process that has ended.
     pub(crate) fn close_process(&mut self, process: Process) {
         let ids: Vec<u64> = self.of_host(process.host).map(|(id, _)| id).collect();
-        ids.into_iter().for_each(|id| self.close_end(id, process));
+        for id in ids {
+            self.close_end(id, process);
+        }
     }
 
     /// The number of connections of a class between each pair of processes. Only those count that both ends consider

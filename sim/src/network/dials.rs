@@ -45,7 +45,9 @@ impl Dials {
     /// Forgets the dials of a process that has ended.
     pub(crate) fn end_process(&mut self, process: Process) {
         self.last_alone.remove(&process);
-        [Class::Gossip, Class::Calls].into_iter().for_each(|class| _ = self.of.remove(&(process, class)));
+        for class in [Class::Gossip, Class::Calls] {
+            _ = self.of.remove(&(process, class));
+        }
     }
 
     /// Records a dial. Returns the number of dials to this address within the last minute.

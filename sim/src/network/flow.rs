@@ -322,7 +322,8 @@ impl Flow {
         }
         self.ack_may_be_late &= !self.unacked.is_empty();
         let Some((number, sent_at)) = highest else { return };
-        let (waits, sample) = (self.backoff, at.since(sent_at));
+        let waits = self.backoff;
+        let sample = at.since(sent_at);
         self.backoff = 0;
         self.measure(sample);
         self.update_pto();
@@ -334,7 +335,9 @@ impl Flow {
             self.variance = (self.variance * 3 + self.rtt.abs_diff(sample)) / 4;
             self.rtt = (self.rtt * 7 + sample) / 8;
         } else {
-            (self.rtt, self.variance, self.measured) = (sample, sample / 2, true);
+            self.rtt = sample;
+            self.variance = sample / 2;
+            self.measured = true;
         }
     }
 
@@ -349,7 +352,8 @@ impl Flow {
             |sent: &Sent| sent.number + REORDERED <= arrived || (sent.number < arrived && at.since(sent.at) > long);
         let mut last = None;
         let mut again = Vec::new();
-        let (in_flight, unacked) = (&mut self.in_flight, &mut self.unacked);
+        let in_flight = &mut self.in_flight;
+        let unacked = &mut self.unacked;
         unacked.retain_mut(|sent| {
             let keep = !lost(sent);
             if !keep {
@@ -359,7 +363,9 @@ impl Flow {
             }
             keep
         });
-        again.into_iter().rev().for_each(|piece| self.pieces.push_front(piece));
+        for piece in again.into_iter().rev() {
+            self.pieces.push_front(piece);
+        }
         if last.is_some_and(|sent_at| sent_at >= self.recovery) {
             self.recovery = at;
             self.window = (self.window * AFTER_LOSS_TENTHS / 10).max(WINDOW_BYTES_MIN);
@@ -445,7 +451,8 @@ impl Flow {
         if self.pending_acks.is_empty() {
             return false;
         }
-        (self.since_ack, self.ack_due) = (0, None);
+        self.since_ack = 0;
+        self.ack_due = None;
         if let Some(at) = arrives {
             let numbers = std::mem::take(&mut self.pending_acks);
             let place = self.acks.iter().rposition(|(other, _)| *other <= at).map_or(0, |index| index + 1);
@@ -499,7 +506,9 @@ mod tests {
         let mut flow = Flow::new(Class::Gossip, at(0));
         flow.push_datagram(b"ping");
         let _lost = flow.poll(at(0));
-        let (mut now, mut waits, mut last) = (at(0), Vec::new(), None);
+        let mut now = at(0);
+        let mut waits = Vec::new();
+        let mut last = None;
         for _ in 0..4 {
             let Look::Wait(due) = flow.look(now) else { panic!("it waits for an acknowledgement") };
             waits.push(due.since(now));
@@ -532,7 +541,9 @@ mod tests {
         let mut flow = Flow::new(Class::Calls, at(0));
         let body = vec![7; 100_000];
         flow.push_frame(None, &body);
-        let (mut now, mut packets, mut whole) = (at(0), 0, Vec::new());
+        let mut now = at(0);
+        let mut packets = 0;
+        let mut whole = Vec::new();
         while whole.is_empty() {
             let sent: Vec<Packet> = std::iter::from_fn(|| flow.poll(now)).collect();
             assert!(!sent.is_empty() && flow.in_flight <= flow.window, "{packets} packets");
@@ -561,7 +572,9 @@ mod tests {
         assert!(flow.window < WINDOW_BYTES, "{}", flow.window);
         let smaller = flow.window;
         let again: Vec<Packet> = std::iter::from_fn(|| flow.poll(at(11))).collect();
-        again.into_iter().for_each(|packet| flow.receive(at(15), packet, &mut Vec::new()));
+        for packet in again {
+            flow.receive(at(15), packet, &mut Vec::new());
+        }
         flow.acknowledge(Some(at(20)));
         flow.resolve(at(20));
         assert!(flow.window > smaller);

@@ -35,7 +35,8 @@ fn missing(plan: &Plan, steps: &[usize], links: &[usize]) -> Option<(usize, Stri
         Side::Zone(letter) => zone(*letter),
     };
     let of_step = |action: &Action| {
-        let (mut action, mut problem) = (action.clone(), None);
+        let mut action = action.clone();
+        let mut problem = None;
         action.for_each_node(&mut |number| problem = problem.take().or_else(|| node(*number)));
         let of_sides = action.sides().into_iter().find_map(|named| side(named));
         let of_cut = if let Action::Cut(Cut::Zone(letter)) = action { zone(letter) } else { None };

@@ -55,7 +55,9 @@ pub(super) fn plan(text: &str) -> Result<Plan, PlanError> {
     };
     let mut versioned = false;
     // The lines of the steps and links, and of the last `expect`, for errors that are only found at the end.
-    let (mut steps, mut links, mut bounds) = (Vec::new(), Vec::new(), 1);
+    let mut steps = Vec::new();
+    let mut links = Vec::new();
+    let mut bounds = 1;
     let mut seen = BTreeSet::new();
     for (index, line) in text.lines().enumerate() {
         let line = line.split('#').next().unwrap_or_default();
@@ -309,11 +311,14 @@ fn link<'a>(words: impl Iterator<Item = &'a str>) -> Parsed<LinkRule> {
         match word {
             "between" => {
                 let missing = "a link with `between` needs two sides";
-                let (a, b) = (words.next().ok_or(missing)?, words.next().ok_or(missing)?);
+                let a = words.next().ok_or(missing)?;
+                let b = words.next().ok_or(missing)?;
                 rule.pairs = Pairs::Between(side(a)?, side(b)?);
             }
             "from" => {
-                let (a, to, b) = (words.next(), words.next(), words.next());
+                let a = words.next();
+                let to = words.next();
+                let b = words.next();
                 match (a, to, b) {
                     (Some(a), Some("to"), Some(b)) => rule.pairs = Pairs::From(side(a)?, side(b)?),
                     _ => return Err("a one-way link is written `from A to B`".into()),
@@ -391,7 +396,8 @@ fn keys(text: &str) -> Parsed<Keys> {
             if fraction.len() > 3 {
                 return Err("an exponent has at most three decimals".into());
             }
-            let (whole, fraction) = (number::<u32>(whole)?, number::<u32>(&format!("{fraction:0<3}"))?);
+            let whole = number::<u32>(whole)?;
+            let fraction = number::<u32>(&format!("{fraction:0<3}"))?;
             if whole >= EXPONENT_MAX {
                 return Err(format!("an exponent is less than {EXPONENT_MAX}"));
             }
@@ -424,7 +430,8 @@ fn step<'a>(mut words: impl Iterator<Item = &'a str>) -> Parsed<Step> {
 
 /// Adds `restart after=T memory=M` to the crash before it.
 fn restart<'a>(plan: &mut Plan, words: impl Iterator<Item = &'a str>) -> Parsed<()> {
-    let (mut after, mut held) = (Duration::from_secs(10), Memory::Kept);
+    let mut after = Duration::from_secs(10);
+    let mut held = Memory::Kept;
     for word in words {
         match pair(word)? {
             ("after", value) => after = duration(value)?,

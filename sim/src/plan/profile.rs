@@ -380,7 +380,8 @@ fn draw_classes(rng: &mut Rng) -> Vec<Class> {
 
 fn log_uniform(rng: &mut Rng, low: u32, high: u32) -> u32 {
     // Draw a power of two between the bounds, then a value between it and the next one.
-    let (least, most) = (low.max(1).ilog2(), high.ilog2());
+    let least = low.max(1).ilog2();
+    let most = high.ilog2();
     loop {
         let power = least + rng.below(u64::from(most - least) + 1) as u32;
         let value = (1 << power) + rng.below(1 << power) as u32;

@@ -62,7 +62,8 @@ fn one(nodes: usize) -> Row {
     let began = std::time::Instant::now();
     world.run(Some(STARTED));
     let started = began.elapsed();
-    let (before, events) = (world.node_seconds(), world.trace.events);
+    let before = world.node_seconds();
+    let events = world.trace.events;
     let verdict = world.run(None);
     let wall = began.elapsed();
     let node_seconds = world.node_seconds() - before;
@@ -113,7 +114,9 @@ pub fn run(sizes: &[usize], json: bool) -> ExitCode {
                 row.start_wall_s,
                 row.verdict
             );
-            row.violations.iter().for_each(|violation| crate::say!("{violation}"));
+            for violation in &row.violations {
+                crate::say!("{violation}");
+            }
         }
         rows.push(row);
     }

@@ -118,7 +118,8 @@ fn run(source: &Source, seed: u64, flip: Option<Flip>) -> (String, u64) {
 /// whose hash did not change.
 fn flipped(extent: &Extent, hashes: &Hashes) -> (usize, Vec<u64>) {
     let seeds: Vec<u64> = hashes.keys().copied().step_by(FLIPPED_EVERY).collect();
-    let (mut flips, mut unseen) = (0, Vec::new());
+    let mut flips = 0;
+    let mut unseen = Vec::new();
     let both = |seed| {
         let half = run(&extent.source, seed, None).1 / 2;
         let flips = [Flip::Bit { message: half }, Flip::Draw { message: half }];

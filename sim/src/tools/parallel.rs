@@ -11,12 +11,16 @@ pub(crate) fn each<T: Send>(
     run: impl Fn(u64) -> T + Sync,
     mut take: impl FnMut(u64, T) -> bool,
 ) {
-    let (next, enough) = (AtomicU64::new(0), AtomicBool::new(false));
+    let next = AtomicU64::new(0);
+    let enough = AtomicBool::new(false);
     let jobs = jobs.max(1);
     let (send, receive) = mpsc::sync_channel(jobs);
     std::thread::scope(|scope| {
         for _ in 0..jobs {
-            let (next, enough, run, send) = (&next, &enough, &run, send.clone());
+            let next = &next;
+            let enough = &enough;
+            let run = &run;
+            let send = send.clone();
             scope.spawn(move || {
                 while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
                     if enough.load(Ordering::Relaxed) || send.send((seed, run(seed))).is_err() {

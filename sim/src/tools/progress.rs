@@ -95,7 +95,9 @@ impl<T: Default + Serialize + DeserializeOwned> Progress<T> {
     ) -> Result<(), ProgressError> {
         let started = std::time::Instant::now();
         let numbers: Vec<u64> = numbers.filter(|number| !self.is_done(*number)).collect();
-        let (mut line, mut done, mut kept) = (Line::new(), 0, Ok(()));
+        let mut line = Line::new();
+        let mut done = 0;
+        let mut kept = Ok(());
         crate::tools::parallel::each(&numbers, jobs, run, |number, outcome| {
             let now = started.elapsed().as_secs_f64();
             let step = add(&mut self.sum, number, outcome, now);
@@ -190,7 +192,9 @@ mod tests {
     #[test]
     fn finished_seeds_are_merged_into_ranges() {
         let mut progress = Progress::<()>::new("pr".into());
-        [3, 1, 2, 9, 0].into_iter().for_each(|seed| progress.finish(seed));
+        for seed in [3, 1, 2, 9, 0] {
+            progress.finish(seed);
+        }
         assert_eq!(progress.done, [(0, 4), (9, 10)]);
         assert!(progress.is_done(2) && progress.is_done(9) && !progress.is_done(4));
     }

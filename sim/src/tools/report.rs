@@ -20,8 +20,13 @@ pub fn page(recording: &Recording) -> String {
 
 fn data(recording: &Recording) -> Value {
     let tail = &recording.tail;
-    let (mut lanes, mut faults, mut views, mut calls, mut violations) = (vec![], vec![], vec![], vec![], vec![]);
-    let (mut owner_times, mut owners) = (Vec::new(), Vec::new());
+    let mut lanes = vec![];
+    let mut faults = vec![];
+    let mut views = vec![];
+    let mut calls = vec![];
+    let mut violations = vec![];
+    let mut owner_times = Vec::new();
+    let mut owners = Vec::new();
     let mut beliefs = Vec::new();
     let mut quiet = Value::Null;
     for (at, event) in &recording.events {
@@ -36,7 +41,9 @@ fn data(recording: &Recording) -> Value {
             Event::Views { count } => push_step(&mut views, *at, *count),
             Event::Owners { claims } => {
                 owner_times.push(*at);
-                claims.iter().for_each(|claims| push_claims(&mut owners, claims));
+                for claims in claims {
+                    push_claims(&mut owners, claims);
+                }
             }
             Event::Call { call, key, node } => calls.push(json!([call, "call", at, node, key])),
             Event::Run { call, node } => calls.push(json!([call, "run", at, node, ""])),

@@ -115,7 +115,8 @@ impl Search<'_> {
         self.runs += 1;
         match failure(&plan, self.seed) {
             Some((failure, at)) if failure == self.failure => {
-                (self.plan, self.at) = (plan, at);
+                self.plan = plan;
+                self.at = at;
                 true
             }
             _ => false,
@@ -146,8 +147,16 @@ impl Search<'_> {
                 }
             }
         }
-        self.change(|plan| plan.quiet.iter_mut().for_each(|quiet| quiet.core = Core::ALL));
-        self.change(|plan| plan.quiet.iter_mut().for_each(|quiet| quiet.rest = Rest::Gone));
+        self.change(|plan| {
+            if let Some(quiet) = &mut plan.quiet {
+                quiet.core = Core::ALL;
+            }
+        });
+        self.change(|plan| {
+            if let Some(quiet) = &mut plan.quiet {
+                quiet.rest = Rest::Gone;
+            }
+        });
     }
 
     /// Leaves out steps: half of them at once, then a quarter, down to single ones.
@@ -246,14 +255,22 @@ fn set_quiet(plan: &mut Plan, at: Duration) {
 
 /// Delays all steps and the quiet phase.
 fn delay(plan: &mut Plan, by: Duration) {
-    plan.steps.iter_mut().for_each(|step| step.at += by);
-    plan.quiet.iter_mut().for_each(|quiet| quiet.at += by);
+    for step in &mut plan.steps {
+        step.at += by;
+    }
+    if let Some(quiet) = &mut plan.quiet {
+        quiet.at += by;
+    }
 }
 
 /// Moves the step `index`, all later steps and the quiet phase forward.
 fn pull_forward(plan: &mut Plan, index: usize, by: Duration) {
-    plan.steps[index..].iter_mut().for_each(|step| step.at -= by);
-    plan.quiet.iter_mut().for_each(|quiet| quiet.at = quiet.at.saturating_sub(by));
+    for step in &mut plan.steps[index..] {
+        step.at -= by;
+    }
+    if let Some(quiet) = &mut plan.quiet {
+        quiet.at = quiet.at.saturating_sub(by);
+    }
 }
 
 /// Half of the time, rounded up to whole seconds. A second or less stays as it is.

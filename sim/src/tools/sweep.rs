@@ -96,7 +96,9 @@ pub fn run(
     progress.sum.profile = extent.source.to_string();
     let before = progress.sum.wall_s;
     if !json {
-        progress.sum.failures.iter().for_each(|failure| say!("{failure}"));
+        for failure in &progress.sum.failures {
+            say!("{failure}");
+        }
     }
     let seeds = if until_failure && !progress.sum.is_clean() { 0..0 } else { extent.seeds.clone() };
     let one = |seed| one(&extent.source, seed, until_failure);

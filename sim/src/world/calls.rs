@@ -248,7 +248,8 @@ impl App {
             preferred == Some(to) || self.conns.values().any(|other| other == to)
         };
         self.links.find_changed(|link| {
-            let (queued, to) = (link.queued_count(), &link.to());
+            let queued = link.queued_count();
+            let to = &link.to();
             (queued > 0 && !link.is_connected() && !dialled(to))
                 || (link.in_flight_count() > queued && !connected(to, link))
         })
@@ -292,7 +293,9 @@ impl App {
     /// Tells all connected processes that this one leaves.
     pub(crate) fn say_goodbye(&mut self) {
         for to in self.links.ends().collect::<Vec<_>>() {
-            self.links.get_mut(to).into_iter().for_each(|link| link.send(&Frame::Goodbye));
+            if let Some(link) = self.links.get_mut(to) {
+                link.send(&Frame::Goodbye);
+            }
         }
     }
 

@@ -44,7 +44,8 @@ impl World {
         let limits = peers_config(class, self.plan.world.limits);
         let mut theirs: Vec<(Peer, u64)> =
             peers.connections().filter(|(_, peer, _)| peer.id == of).map(|(_, peer, life)| (peer, life)).collect();
-        let (total, count) = (peers.len(), theirs.len());
+        let total = peers.len();
+        let count = theirs.len();
         self.check(
             host,
             Property::B2,
@@ -90,7 +91,8 @@ impl World {
     pub(crate) fn check_close(&mut self, process: Process, conn: ConnId, why: Goodbye) {
         let Some(held) = self.network.conns.get(conn.0).filter(|_| why == Goodbye::Duplicate) else { return };
         let Some(other) = held.ends.iter().map(|end| end.process).find(|other| *other != process) else { return };
-        let (class, address) = (held.class, self.hosts[other.host].address);
+        let class = held.class;
+        let address = self.hosts[other.host].address;
         let Some(peers) = self.hosts[process.host].peers(class) else { return };
         // A connection that the peer closes in the same step counts as open.
         let open = |held: &Conn| {

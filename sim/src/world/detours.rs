@@ -57,9 +57,12 @@ impl World {
             return Fate { arrivals: [None; 2], dropped: Some("relay") };
         };
         let mut fate = self.network.fate(relay, to, bytes, carried);
-        fate.arrivals.iter_mut().flatten().for_each(|after| *after += first);
+        for after in fate.arrivals.iter_mut().flatten() {
+            *after += first;
+        }
         if let Some(after) = fate.arrivals[0] {
-            let (sender, relay) = (self.hosts[from].calls_address(), self.hosts[relay].calls_address());
+            let sender = self.hosts[from].calls_address();
+            let relay = self.hosts[relay].calls_address();
             let host = &mut self.hosts[to];
             let at = host.local(self.now + after);
             host.ways.detours.hear(at, sender, Detour { relay, ..detour });

@@ -130,7 +130,9 @@ impl World {
     /// Applies `act` to each selected host. Returns their number.
     fn each(&mut self, who: &Select, mut act: impl FnMut(&mut Self, usize)) -> usize {
         let hosts = self.select(who);
-        hosts.iter().for_each(|host| act(self, *host));
+        for host in &hosts {
+            act(self, *host);
+        }
         hosts.len()
     }
 
@@ -212,13 +214,25 @@ impl World {
             Cut::Half => {
                 let mut order: Vec<usize> = (0..count).collect();
                 self.rng.shuffle(&mut order);
-                order.into_iter().take(count / 2).for_each(|host| groups[host] = 1);
+                for host in order.into_iter().take(count / 2) {
+                    groups[host] = 1;
+                }
             }
-            Cut::Isolate(who) => self.machines(who).into_iter().for_each(|host| groups[host] = host as u32 + 1),
-            Cut::Zone(zone) => self.network.hosts(&Side::Zone(*zone)).into_iter().for_each(|host| groups[host] = 1),
+            Cut::Isolate(who) => {
+                for host in self.machines(who) {
+                    groups[host] = host as u32 + 1;
+                }
+            }
+            Cut::Zone(zone) => {
+                for host in self.network.hosts(&Side::Zone(*zone)) {
+                    groups[host] = 1;
+                }
+            }
             Cut::Groups(listed) => {
                 for (number, hosts) in listed.iter().enumerate() {
-                    hosts.iter().filter(|host| **host <= count).for_each(|host| groups[host - 1] = number as u32 + 1);
+                    for host in hosts.iter().filter(|host| **host <= count) {
+                        groups[host - 1] = number as u32 + 1;
+                    }
                 }
             }
         }
@@ -232,7 +246,8 @@ impl World {
     fn end_slowness(&mut self, index: usize) {
         let host = &mut self.hosts[index];
         if host.slow > 1 {
-            (host.slow, host.troubled) = (1, Some(self.now));
+            host.slow = 1;
+            host.troubled = Some(self.now);
         }
     }
 
@@ -326,7 +341,9 @@ impl World {
     /// Ends all impairments of a host's process, however long they were to last.
     pub(crate) fn end_impairments(&mut self, host: usize) {
         let process = self.hosts[host].process();
-        Impairment::ALL.into_iter().for_each(|impairment| self.lift(process, impairment));
+        for impairment in Impairment::ALL {
+            self.lift(process, impairment);
+        }
     }
 
     fn lift(&mut self, process: Process, impairment: Impairment) {
@@ -365,7 +382,9 @@ impl World {
             // Network I/O is still blocked, so only timers go on.
             let timers: VecDeque<Input>;
             (timers, host.inbox) = std::mem::take(&mut host.inbox).into_iter().partition(Input::is_internal);
-            timers.into_iter().for_each(|timer| self.deliver(process, timer));
+            for timer in timers {
+                self.deliver(process, timer);
+            }
         }
         self.schedule(now, WorldEvent::Next(process));
         self.wake_flows(process);
@@ -380,7 +399,8 @@ impl World {
         let now = self.now;
         let host = &mut self.hosts[process.host];
         if host.process() == process && host.blocked {
-            (host.blocked, host.troubled) = (false, Some(now));
+            host.blocked = false;
+            host.troubled = Some(now);
             self.wake_flows(process);
             self.schedule(now, WorldEvent::Next(process));
         }
@@ -388,7 +408,8 @@ impl World {
 
     fn slow(&mut self, host: usize, factor: u32) {
         let machine = &mut self.hosts[host];
-        (machine.slow, machine.troubled) = (factor.max(1), Some(self.now));
+        machine.slow = factor.max(1);
+        machine.troubled = Some(self.now);
     }
 }
 

@@ -55,7 +55,8 @@ impl World {
         (address, expect): (SocketAddr, Option<NodeId>),
     ) {
         let machine = &self.hosts[dialler.host];
-        let (closed, own) = (machine.closed, machine.address);
+        let closed = machine.closed;
+        let own = machine.address;
         self.check(dialler.host, Property::P2, !closed && address != own, || {
             format!("dialled {address}, which is itself, or although it goes away")
         });
@@ -99,7 +100,8 @@ impl World {
 
     /// Tells the dialler how its dial has ended.
     fn dialled(&mut self, handshake: &Handshake, outcome: Result<(ConnId, Hello), Refusal>) {
-        let (dial, process) = (handshake.dial, handshake.dialler);
+        let dial = handshake.dial;
+        let process = handshake.dialler;
         self.say(|| {
             let there = match &outcome {
                 Ok((_, hello)) => format!("reached, life {:x}", hello.process_id),
@@ -161,7 +163,8 @@ impl World {
     }
 
     fn send_handshake(&mut self, handshake: Handshake) {
-        let (here, there) = (handshake.dialler.host, handshake.there);
+        let here = handshake.dialler.host;
+        let there = handshake.there;
         let (from, to) = if handshake.stage.is_multiple_of(2) { (here, there) } else { (there, here) };
         let flight = self.flight(handshake.class, from, to, FLIGHTS[usize::from(handshake.stage)]);
         match flight.filter(|_| self.network.lets_in(there, handshake.class)) {
@@ -180,12 +183,17 @@ impl World {
                 );
             }
             // The answer never arrives. The dialler gives up and closes the connection that the other end has accepted.
-            None => handshake.conn.into_iter().for_each(|conn| self.close(conn, handshake.dialler)),
+            None => {
+                if let Some(conn) = handshake.conn {
+                    self.close(conn, handshake.dialler);
+                }
+            }
         }
     }
 
     pub(super) fn on_handshake(&mut self, mut handshake: Handshake) {
-        let (here, there) = (handshake.dialler, handshake.there);
+        let here = handshake.dialler;
+        let there = handshake.there;
         if handshake.tries > 0 {
             return self.send_handshake(handshake);
         }
@@ -217,7 +225,8 @@ impl World {
                     return self.dialled(&handshake, Err(Refusal::Leaving));
                 }
                 let hello = self.read_hello(there, &hello);
-                let (at, certified) = ((here.host, handshake.class), self.hosts[there].id);
+                let at = (here.host, handshake.class);
+                let certified = self.hosts[there].id;
                 let judged =
                     hello.and_then(|hello| self.judge(at, &hello, certified, Some(handshake.dial)).map(|()| hello));
                 if judged.is_err() {
@@ -232,7 +241,8 @@ impl World {
     }
 
     fn on_hello(&mut self, there: usize, mut handshake: Handshake) {
-        let (here, class) = (handshake.dialler, handshake.class);
+        let here = handshake.dialler;
+        let class = handshake.class;
         let Some(hello) = self.hello(here.host, class) else {
             return;
         };

@@ -315,7 +315,8 @@ impl Host {
     /// Makes the machine run the node `name` of the cluster `home`.
     pub(crate) fn set_identity(&mut self, name: Name, home: Home) {
         self.id = NodeId::of(&home.cluster(), &name);
-        (self.name, self.home) = (name, home);
+        self.name = name;
+        self.home = home;
     }
 
     /// Gives the machine an unused address. Returns the old one.
@@ -437,19 +438,27 @@ impl Host {
         let record = control.membership().record();
         let publishing = Publishing::new(self.id, Placement { arcs_log2: spec.arcs }, Arc::clone(rings));
         let rng = self.rng.fork(u64::from(self.life));
-        let (me, peer) = (record.instance(), record.peer());
+        let me = record.instance();
+        let peer = record.peer();
         self.app = Some(crate::world::calls::App::new(me, peer, self.home, publishing, spec.limits, rng));
-        (self.control, self.ways) = (Some(control), Ways::default());
+        self.control = Some(control);
+        self.ways = Ways::default();
     }
 
     /// Resets what the host knows of its last process.
     pub(super) fn begin_process(&mut self, now: Instant) {
         self.life += 1;
         self.started = now;
-        (self.paused, self.blocked, self.slow, self.armed) = (false, false, 1, None);
+        self.paused = false;
+        self.blocked = false;
+        self.slow = 1;
+        self.armed = None;
         self.impaired_until = [Instant::ORIGIN; Impairment::ALL.len()];
-        (self.leaving, self.restarts, self.closed) = (false, false, false);
-        (self.paused_since, self.may_be_removed) = (None, false);
+        self.leaving = false;
+        self.restarts = false;
+        self.closed = false;
+        self.paused_since = None;
+        self.may_be_removed = false;
         self.inbox.clear();
         self.busy_until = now;
     }
@@ -462,8 +471,11 @@ impl Host {
             // The stale copy is what the directory held one process earlier.
             self.stale_disk = Disk { boot: self.disk.boot.saturating_sub(1), fence: 0, contacts: older };
         }
-        (self.app, self.whole) = (None, None);
-        (self.paused, self.blocked, self.armed) = (false, false, None);
+        self.app = None;
+        self.whole = None;
+        self.paused = false;
+        self.blocked = false;
+        self.armed = None;
         self.inbox.clear();
     }
 

@@ -39,7 +39,8 @@ impl World {
         hosts.retain(|host| *host > 0);
         for host in &hosts {
             let next = self.take_address(*host);
-            let (name, disk) = (self.hosts[*host].name.clone(), self.hosts[*host].disk.clone());
+            let name = self.hosts[*host].name.clone();
+            let disk = self.hosts[*host].disk.clone();
             self.call(next, name, Home::Foreign);
             self.hosts[next].disk = disk;
             self.start(next, Memory::Kept);
@@ -80,7 +81,8 @@ impl World {
         let hosts = self.select(who);
         for host in &hosts {
             let next = self.add_host();
-            let (name, home) = (self.hosts[*host].name.clone(), self.hosts[*host].home);
+            let name = self.hosts[*host].name.clone();
+            let home = self.hosts[*host].home;
             self.call(next, name, home);
             self.hosts[next].disk = self.hosts[*host].copied_disk(memory);
             *self.hosts[next].files = self.hosts[*host].files.copy(memory);

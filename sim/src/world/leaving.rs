@@ -50,7 +50,8 @@ impl World {
     /// Says goodbye and ends at once, without waiting for work in flight.
     pub(crate) fn quit(&mut self, host: usize) {
         let machine = &mut self.hosts[host];
-        let (now, still) = (machine.local(self.now), machine.is_stalled());
+        let now = machine.local(self.now);
+        let still = machine.is_stalled();
         if let Some(control) = machine.control.as_mut().filter(|_| !still && !machine.leaving) {
             control.command(now, |membership| membership.leave(now));
             self.pump(host);
@@ -64,7 +65,8 @@ impl World {
     /// Gives up the keys. The process keeps running.
     pub(crate) fn drain(&mut self, host: usize) {
         let machine = &mut self.hosts[host];
-        let (now, still) = (machine.local(self.now), machine.is_stalled());
+        let now = machine.local(self.now);
+        let still = machine.is_stalled();
         if let Some(control) = machine.control.as_mut().filter(|_| !still) {
             control.take_keys(now, false);
             self.pump(host);

@@ -76,7 +76,9 @@ impl World {
     }
 
     pub(crate) fn end_measure(&mut self, number: usize) {
-        let (total, node_seconds, now) = (self.network.total(), self.node_seconds(), self.now);
+        let total = self.network.total();
+        let node_seconds = self.node_seconds();
+        let now = self.now;
         let measured = &mut self.measured[number];
         let Some((before, node_seconds_before)) = measured.before.take() else { return };
         measured.to_s = now.as_nanos() as f64 / 1e9;
@@ -92,8 +94,10 @@ impl World {
 
     /// Checks a measurement against the limits in the plan.
     fn check_measured(&mut self, number: usize) {
-        let (measured, expect) = (self.measured[number].clone(), self.plan.expect);
-        let (sent, handshakes) = (measured.sent_bytes_per_node_s, measured.handshakes_per_node_h);
+        let measured = self.measured[number].clone();
+        let expect = self.plan.expect;
+        let sent = measured.sent_bytes_per_node_s;
+        let handshakes = measured.handshakes_per_node_h;
         let bounds = [
             (Property::L2, expect.false_downs, measured.false_downs as f64, "false downs"),
             (Property::L9, expect.sent, sent, "bytes a second"),
@@ -129,7 +133,9 @@ impl World {
         let Some(subject) = self.named.get(&id).and_then(|hosts| hosts.first()).copied() else { return };
         let up = self.hosts[subject].is_up();
         let at = self.now;
-        self.downs.iter_mut().for_each(|downs| downs.push(Failure { at, observer, subject }));
+        if let Some(downs) = &mut self.downs {
+            downs.push(Failure { at, observer, subject });
+        }
         for measured in self.measured.iter_mut().filter(|measured| measured.before.is_some()) {
             measured.downs += 1;
             measured.false_downs += u64::from(up);

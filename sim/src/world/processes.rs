@@ -92,7 +92,8 @@ impl World {
     /// Changes the weight of a node, for its current process and the next ones.
     pub(crate) fn weigh(&mut self, index: usize, weight: u16) {
         let host = &mut self.hosts[index];
-        let (now, still) = (host.local(self.now), host.is_stalled());
+        let now = host.local(self.now);
+        let still = host.is_stalled();
         if let Some(control) = host.control.as_mut().filter(|_| !still) {
             host.weight = weight;
             let change = |profile: &mut Profile| profile.weight = weight;

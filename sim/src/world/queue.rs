@@ -100,7 +100,9 @@ impl<T> Default for Queue<T> {
     fn default() -> Self {
         let level = Level { words: 0, occupied: [0; WORDS], slots: [EMPTY; SLOTS] };
         let levels = vec![level; LEVELS].into_boxed_slice().try_into().expect("the vector has LEVELS elements");
-        let (near, places, values) = (BinaryHeap::new(), Vec::new(), Vec::new());
+        let near = BinaryHeap::new();
+        let places = Vec::new();
+        let values = Vec::new();
         Self { now: 0, near, near_count: 0, places, values, free: NONE, occupied_levels: 0, levels }
     }
 }
@@ -156,7 +158,8 @@ impl<T> Queue<T> {
         self.occupied_levels &= !(u32::from(wheel.words == 0) << level);
         while index != NONE {
             let place = &mut self.places[index as usize];
-            let (at, next) = (place.at, std::mem::replace(&mut place.next, NONE));
+            let at = place.at;
+            let next = std::mem::replace(&mut place.next, NONE);
             self.insert(index, at);
             index = next;
         }

@@ -270,7 +270,9 @@ impl World {
     pub(crate) fn note(&mut self, event: impl FnOnce() -> Event) {
         if let Some(recorder) = &mut self.recorder {
             let event = event();
-            event.steps().into_iter().for_each(|(node, what)| recorder.step(self.now, node, what));
+            for (node, what) in event.steps() {
+                recorder.step(self.now, node, what);
+            }
             recorder.keep(self.now, event);
         }
     }

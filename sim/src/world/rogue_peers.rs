@@ -138,7 +138,8 @@ impl World {
         if refused {
             return;
         }
-        let (conn, of) = (ConnId(self.network.conns.number()), hello.peer.id);
+        let conn = ConnId(self.network.conns.number());
+        let of = hello.peer.id;
         self.deliver(at, input(class, Input::Accepted(conn, Box::new(hello)), CallInput::Accepted(conn, hello)));
         self.check_connections(at.host, class, of);
         let message = match trick {
@@ -167,7 +168,10 @@ impl World {
         let key = if rng.chance(250_000) { String::new() } else { format!("k{}", rng.below(1_000)) };
         let life = if rng.chance(250_000) { life + 1 } else { life };
         let hop = rng.below(5) as u8;
-        let (key, service, record, scope) = (Slice(key.as_bytes()), "sim", None, Scope::Owner);
+        let key = Slice(key.as_bytes());
+        let service = "sim";
+        let record = None;
+        let scope = Scope::Owner;
         let context = Slice(&[]);
         let header = CallHeader {
             seq: 1,

@@ -24,7 +24,9 @@ thread_local! {
 
 /// Clears all results when a new world begins.
 pub(crate) fn reset() {
-    [&HERE, &ELSEWHERE].into_iter().for_each(|read| _ = read.take());
+    for read in [&HERE, &ELSEWHERE] {
+        _ = read.take();
+    }
     OBSERVERS.take();
 }
 

@@ -116,7 +116,9 @@ impl World {
     /// Lets a node ask all members.
     pub(crate) fn ask_status(&mut self, index: usize) {
         if let Some(whole) = &self.hosts[index].whole {
-            let (began, before, expected) = (self.now, self.network.traffic[index], self.plan.world.nodes);
+            let began = self.now;
+            let before = self.network.traffic[index];
+            let expected = self.plan.world.nodes;
             return whole.ask(|node| async move {
                 super::whole::Report::Surveyed(began, before, Box::new(driven::survey(&node, expected).await))
             });
@@ -128,7 +130,8 @@ impl World {
     fn start_round(&mut self, index: usize, round: Round, purpose: Purpose) {
         let Round { after, timeout, questions } = round;
         let process = self.hosts[index].process();
-        let (open, answers) = (0, Answers::new());
+        let open = 0;
+        let answers = Answers::new();
         self.statuses.rounds.push(Asking { process, questions, timeout, open, answers, purpose });
         self.schedule(self.now + after, WorldEvent::Ask(self.statuses.rounds.len() - 1));
     }
@@ -136,7 +139,8 @@ impl World {
     /// Asks the members of a round, or ends it if all have answered or let their time pass.
     pub(crate) fn go_on_asking(&mut self, number: usize) {
         let asking = &mut self.statuses.rounds[number];
-        let (process, timeout) = (asking.process, asking.timeout);
+        let process = asking.process;
+        let timeout = asking.timeout;
         let index = process.host;
         if self.hosts[index].process() != process || !self.hosts[index].is_up() {
             return;
@@ -157,7 +161,8 @@ impl World {
 
     fn end_round(&mut self, number: usize) {
         let asking = &mut self.statuses.rounds[number];
-        let (index, purpose) = (asking.process.host, asking.purpose.clone());
+        let index = asking.process.host;
+        let purpose = asking.purpose.clone();
         let answers = std::mem::take(&mut asking.answers);
         match purpose {
             Purpose::Answer(run, call, began) => {

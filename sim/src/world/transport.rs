@@ -95,7 +95,9 @@ impl World {
     /// Called before a process is paused or ends. Acknowledgements that are due by now were sent, and no others will
     /// be.
     pub(crate) fn settle_flows(&mut self, process: Process) {
-        self.network.conns.ends_of(process).into_iter().for_each(|(conn, end)| self.settle_last_ack(conn, 1 - end));
+        for (conn, end) in self.network.conns.ends_of(process) {
+            self.settle_last_ack(conn, 1 - end);
+        }
     }
 
     fn settle_last_ack(&mut self, conn: u64, mine: usize) {
@@ -150,16 +152,21 @@ impl World {
     /// Runs the timers of a process that resumes.
     pub(crate) fn wake_flows(&mut self, process: Process) {
         let ends = self.network.conns.ends_of(process);
-        ends.into_iter().for_each(|(conn, end)| self.schedule(self.now, WorldEvent::Timer { conn, end }));
+        for (conn, end) in ends {
+            self.schedule(self.now, WorldEvent::Timer { conn, end });
+        }
     }
 
     /// Sends a packet, which also carries the pending acknowledgement for the other direction.
     fn put_on_wire(&mut self, conn: u64, mine: usize, packet: Packet) {
-        let (now, end) = (self.now, 1 - mine);
+        let now = self.now;
+        let end = 1 - mine;
         self.settle_ack(conn, end);
         let Some(held) = self.network.conns.get(conn) else { return };
-        let (class, bytes) = (held.class, packet.bytes() + held.flows[end].ack_bytes());
-        let (from, to) = (held.ends[mine].process.host, held.ends[end].process.host);
+        let class = held.class;
+        let bytes = packet.bytes() + held.flows[end].ack_bytes();
+        let from = held.ends[mine].process.host;
+        let to = held.ends[end].process.host;
         let carried =
             if matches!(packet.content, Content::Datagram(_)) { Carried::Datagrams } else { Carried::Streams };
         let fate = if mine == 1 && self.is_forgotten(conn) {
@@ -196,7 +203,8 @@ impl World {
     /// process sends keep-alive packets, which limits the silence.
     fn is_forgotten(&mut self, conn: u64) -> bool {
         let Some(held) = self.network.conns.get(conn) else { return false };
-        let (dialler, silence) = (held.ends[0].process, self.now.since(held.heard(1)));
+        let dialler = held.ends[0].process;
+        let silence = self.now.since(held.heard(1));
         let machine = &self.hosts[dialler.host];
         let runs = machine.process() == dialler && !machine.is_stalled();
         self.network.forgets(dialler.host, if runs { silence.min(SILENCE_MAX) } else { silence })
@@ -251,7 +259,8 @@ impl World {
         let now = self.now;
         let Some(held) = self.network.conns.get_mut(conn) else { return };
         let [to, from] = [mine, 1 - mine].map(|end| held.ends[end].process.host);
-        let (class, flow) = (held.class, &mut held.flows[mine]);
+        let class = held.class;
+        let flow = &mut held.flows[mine];
         if flow.must_ack_now() {
             let fate = self.fate(class, from, to, OVERHEAD_BYTES, Carried::Streams);
             self.acknowledge(conn, mine, fate.arrivals[0].map(|after| now + after));
@@ -267,7 +276,8 @@ impl World {
     /// with a reset.
     pub(super) fn on_packet_arrives(&mut self, conn: u64, end: usize, packet: Packet) {
         let Some(held) = self.network.conns.get(conn) else { return };
-        let (to, from) = (held.ends[end].process, held.ends[1 - end].process);
+        let to = held.ends[end].process;
+        let from = held.ends[1 - end].process;
         let machine = &self.hosts[to.host];
         if !machine.is_up()
             || machine.process() != to
@@ -289,7 +299,9 @@ impl World {
     pub(super) fn on_packet(&mut self, conn: u64, end: usize, packet: Packet) {
         let now = self.now;
         let Some(held) = self.network.conns.get_mut(conn) else { return };
-        let (class, to, from) = (held.class, held.ends[end].process, held.ends[1 - end].process);
+        let class = held.class;
+        let to = held.ends[end].process;
+        let from = held.ends[1 - end].process;
         if !held.ends[end].open {
             self.ensure_timer(conn, 1 - end, None);
             self.redirect_call(conn, end, &packet);
@@ -320,7 +332,8 @@ impl World {
     /// Handles the frames that arrived before the dialler knew the connection.
     pub(super) fn read_early(&mut self, conn: u64) {
         let Some(held) = self.network.conns.get_mut(conn) else { return };
-        let (class, host) = (held.class, held.ends[0].process.host);
+        let class = held.class;
+        let host = held.ends[0].process.host;
         for bytes in held.ends[0].early.take().unwrap_or_default() {
             match class {
                 Class::Gossip => self.handle_message(host, ConnId(conn), &bytes),
@@ -340,7 +353,9 @@ impl World {
 
     /// Gives a frame to a process without the simulated QUIC flow.
     fn deliver_stray(&mut self, to: Process, conn: u64, bytes: Arc<[u8]>) {
-        self.hosts[to.host].app.iter_mut().for_each(|app| app.note_heard(ConnId(conn)));
+        if let Some(app) = &mut self.hosts[to.host].app {
+            app.note_heard(ConnId(conn));
+        }
         self.deliver(to, Input::Call(Box::new(CallInput::Frame(ConnId(conn), bytes))));
     }
 
@@ -349,7 +364,8 @@ impl World {
     fn redirect_call(&mut self, conn: u64, end: usize, packet: &Packet) {
         let Some(held) = self.network.conns.get(conn) else { return };
         let now_there = self.hosts[held.ends[end].process.host].process();
-        let (class, from) = (held.class, held.ends[1 - end].process);
+        let class = held.class;
+        let from = held.ends[1 - end].process;
         let Content::Piece(piece) = &packet.content else { return };
         if let Some(bytes) = piece.whole().filter(|bytes| class == Class::Calls && is_call(bytes))
             && let Some(conn) = self.network.conns.newest(class, from, now_there)
@@ -395,14 +411,16 @@ impl World {
     }
 
     pub(super) fn on_idle(&mut self, conn: u64, process: Process) {
-        let (now, idle_timeout) = (self.now, self.idle_timeout());
+        let now = self.now;
+        let idle_timeout = self.idle_timeout();
         let Some(end) = self.open_end(conn, process).map(|(end, _)| end) else { return };
         if self.hosts[process.host].is_stalled() {
             return self.schedule(now + PAUSED_CHECK_EVERY, WorldEvent::Idle { conn, process });
         }
         self.transmit(conn, end);
         let Some((_, held)) = self.open_end(conn, process) else { return };
-        let (class, heard) = (held.class, held.heard(end));
+        let class = held.class;
+        let heard = held.heard(end);
         let due = heard + idle_timeout;
         if due <= now {
             self.network.conns.close_end(conn, process);

@@ -50,7 +50,8 @@ impl World {
         let Some(after) = self.converged_after else {
             return self.disagreement(core).map(|why| format!("the core does not agree: {why}"));
         };
-        let (after, most) = (after.as_millis(), self.agrees_within().as_millis());
+        let after = after.as_millis();
+        let most = self.agrees_within().as_millis();
         Some(format!("the core agreed {after} ms after chaos ended, of {most} ms at most"))
     }
 

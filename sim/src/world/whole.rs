@@ -94,7 +94,8 @@ impl WholeNode {
 
     /// Adds a task whose result the world handles.
     pub(crate) fn ask<F: Future<Output = Report> + Send + 'static>(&self, task: impl FnOnce(Swimring) -> F) {
-        let (reporter, task) = (self.reporter.clone(), task(self.node().clone()));
+        let reporter = self.reporter.clone();
+        let task = task(self.node().clone());
         self.process.spawn(async move { _ = reporter.send(task.await) });
     }
 
@@ -118,13 +119,16 @@ impl World {
         let host = &mut self.hosts[index];
         *host.files = host.files.copy(memory);
         host.begin_process(self.now);
-        let (cluster, name, started) = (host.home.cluster(), host.name.clone(), host.local(self.now));
+        let cluster = host.home.cluster();
+        let name = host.name.clone();
+        let started = host.local(self.now);
         let machine = Machine { cluster, name, address: host.address, disk: host.files.current.clone(), random };
         let (reporter, reports) = channel();
         let app = |builder| with_service(self.configure(builder, index, seeds), reporter.clone());
         let process = driven::Process::start(self.now.since(Instant::ORIGIN), machine, app);
         let process = process.expect("the plan parser allows only valid settings");
-        let (view, peers) = (process.node().view(), datagrams::Peers::default());
+        let view = process.node().view();
+        let peers = datagrams::Peers::default();
         let reports = Mutex::new(reports);
         let whole = WholeNode { process, started, reporter, reports, view, ring_since: self.now, peers };
         whole.ask(|node| async move {
@@ -152,7 +156,8 @@ impl World {
             self.read_datagram(index, *datagram);
         }
         let host = &mut self.hosts[index];
-        let (now, process) = (host.local(self.now), host.process());
+        let now = host.local(self.now);
+        let process = host.process();
         let Some(whole) = &mut host.whole else { return };
         whole.process.run(now.since(whole.started));
         let sent = if host.blocked { Vec::new() } else { whole.process.take_sent() };
@@ -161,9 +166,13 @@ impl World {
             let at = *host.armed.insert(self.now + TICK);
             self.schedule(at, WorldEvent::Wake(process, at));
         }
-        sent.into_iter().for_each(|datagram| self.send_datagram(index, datagram));
+        for datagram in sent {
+            self.send_datagram(index, datagram);
+        }
         self.follow_view(index);
-        reports.into_iter().for_each(|report| self.on_report(index, report));
+        for report in reports {
+            self.on_report(index, report);
+        }
     }
 
     fn on_report(&mut self, index: usize, report: Report) {
@@ -193,7 +202,8 @@ impl World {
             self.say(|| format!("n{:<4} has a ring of {}", index + 1, view.ring().members().len()));
         }
         for member in view.members() {
-            let (id, state) = (member.record.id(), member.state);
+            let id = member.record.id();
+            let state = member.state;
             let was = before.member(id).map(|member| member.state);
             if was == Some(state) {
                 continue;

@@ -11,7 +11,8 @@ mod framing;
 
 /// Follows `bytes` in pieces whose sizes repeat those in `sizes`.
 fn follow(mut bytes: &[u8], sizes: &[usize]) -> (Option<(u64, Flaw)>, bool) {
-    let (mut framing, mut sizes) = (Framing::default(), sizes.iter().cycle());
+    let mut framing = Framing::default();
+    let mut sizes = sizes.iter().cycle();
     while let Some(size) = sizes.next().filter(|_| !bytes.is_empty()) {
         let (piece, rest) = bytes.split_at(bytes.len().min(*size));
         framing.follow(piece);

@@ -9,7 +9,9 @@ const LIMITS: CommandLimits = CommandLimits { arguments_max: 100, bytes_max: 10_
 
 /// Reads commands from pieces of the input. Returns them, and why reading ended.
 fn read(input: &[u8], piece: usize) -> (Vec<Vec<Bytes>>, Option<Malformed>) {
-    let (mut parser, mut buffer, mut commands) = (Parser::default(), BytesMut::new(), Vec::new());
+    let mut parser = Parser::default();
+    let mut buffer = BytesMut::new();
+    let mut commands = Vec::new();
     for piece in input.chunks(piece) {
         buffer.extend_from_slice(piece);
         loop {

@@ -14,9 +14,11 @@ use super::{bytes, hex, text};
 /// Incarnation, phase, process id and profile of each record in `records.txt`.
 fn records() -> Vec<(Incarnation, Phase, u64, Profile)> {
     let name = |name| Name::new(name).expect("the name is valid");
-    let (gossip, calls) = (([127, 0, 0, 1], 7_946).into(), ([127, 0, 0, 1], 7_947).into());
+    let gossip = ([127, 0, 0, 1], 7_946).into();
+    let calls = ([127, 0, 0, 1], 7_947).into();
     let small = Profile::new(name("a"), gossip, calls);
-    let (gossip, calls) = ((Ipv6Addr::LOCALHOST, 65_535).into(), ([10, 0, 0, 7], 1).into());
+    let gossip = (Ipv6Addr::LOCALHOST, 65_535).into();
+    let calls = ([10, 0, 0, 7], 1).into();
     let large = Profile {
         zone: Some("eu-west-1a".into()),
         weight: 1_024,
@@ -32,7 +34,8 @@ fn records() -> Vec<(Incarnation, Phase, u64, Profile)> {
 
 #[test]
 fn records_of_the_first_release_are_decoded_completely() {
-    let (cluster, pinned) = (Name::new("test").expect("the name is valid"), text("records.txt"));
+    let cluster = Name::new("test").expect("the name is valid");
+    let pinned = text("records.txt");
     assert_eq!(pinned.lines().count(), records().len());
     for (line, (incarnation, phase, process_id, profile)) in pinned.lines().zip(records()) {
         let [pinned, id, hash] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("bytes, id and hash: {line}") };
@@ -93,7 +96,8 @@ fn passed_on(member: &mut Membership, now: Instant, asker: Peer, id: NodeId) -> 
 
 #[test]
 fn a_record_with_unknown_fields_is_accepted_and_passed_on_unchanged() {
-    let (now, cluster) = (Instant::from_millis(1_000), Name::new("test").expect("the name is valid"));
+    let now = Instant::from_millis(1_000);
+    let cluster = Name::new("test").expect("the name is valid");
     // This release wrote it with all its fields, so what follows them is unknown.
     let known = member("sender", now).record().clone();
     let mut later = known.bytes().to_vec();

@@ -51,7 +51,9 @@ impl Membership {
         self.reset_health();
         let in_flight = self.prober.probes.values().filter(|probe| probe.purpose == Purpose::Check).count();
         for _ in in_flight..CHECKED_MAX.min(self.roster.present_count()) {
-            let (roster, overlay, suspicions) = (&self.roster, &self.overlay, &self.suspicions);
+            let roster = &self.roster;
+            let overlay = &self.overlay;
+            let suspicions = &self.suspicions;
             let is_observed = |id| overlay.observes(id) && roster.present(id).is_some();
             let is_eligible = |id| is_observed(id) && !suspicions.contains_key(&id);
             let next = self.prober.turns.next(is_observed, is_eligible).and_then(|id| self.roster.get(id));
@@ -69,7 +71,8 @@ mod tests {
 
     #[test]
     fn a_node_that_hears_no_member_probes_more_each_period_until_one_answers() {
-        let (mut local, now) = (node("a"), Instant::from_millis(1_000));
+        let mut local = node("a");
+        let now = Instant::from_millis(1_000);
         local.join(now, &[]);
         for port in 2..102 {
             let other = profile(&alloc::format!("n{port}"), port);

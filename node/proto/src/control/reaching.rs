@@ -75,7 +75,9 @@ impl Control {
         members.truncate(count);
         let round = self.reach.ask(now, members.iter().map(|peer| peer.id));
         let calls = self.membership.record().profile().calls;
-        members.into_iter().for_each(|peer| self.send_reach_message(peer, ReachMessage::Ask { round, calls }));
+        for peer in members {
+            self.send_reach_message(peer, ReachMessage::Ask { round, calls });
+        }
     }
 
     /// Passes on what became known about this node. Returns whether there was anything.

@@ -34,7 +34,8 @@ impl Situation {
     pub(super) fn full_applications(&self) -> Vec<Problem> {
         let found = self.reports().filter_map(|(name, report)| {
             let front = report.front.as_ref()?;
-            let (running, max) = (front.running, front.running_max?);
+            let running = front.running;
+let max = front.running_max?;
             let is_nearly_full = running as f64 >= max as f64 * APPLICATION_NEARLY_FULL;
             is_nearly_full.then(|| {
                 let text = format!(

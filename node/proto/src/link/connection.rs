@@ -35,13 +35,17 @@ pub(super) struct Connection<B> {
 impl<B: AsRef<[u8]>> Connection<B> {
     /// Creates a connection that is open since `now`.
     pub(super) fn new(now: Instant, id: ConnId) -> Self {
-        let (backlog, breaker) = (Backlog::default(), Breaker::default());
+        let backlog = Backlog::default();
+        let breaker = Breaker::default();
         Self { id, backlog, heard: now, answer_due_since: None, holds_calls: false, replied: false, breaker }
     }
 
     /// Notes that something has arrived, even if only a part of a frame. Returns whether the breaker was open until now.
     pub(super) fn hear(&mut self, now: Instant) -> bool {
-        (self.heard, self.holds_calls, self.answer_due_since, self.replied) = (now, false, None, false);
+        self.heard = now;
+        self.holds_calls = false;
+        self.answer_due_since = None;
+        self.replied = false;
         let was_silent = self.is_silent();
         self.breaker.heard();
         was_silent

@@ -59,7 +59,8 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         let idempotent = self.queued.front(kind).map(|queued| queued.call.idempotent)?;
         let timebase = self.clock_for(now, idempotent)?;
         let queued = self.queued.pop(kind)?;
-        let (seq, mut head) = (queued.seq, Vec::new());
+        let seq = queued.seq;
+        let mut head = Vec::new();
         let payload = self.hand_over(now, conn, timebase, queued, &mut head);
         Some(Opening { seq, frame: Large { head, body: payload.body.clone() } })
     }

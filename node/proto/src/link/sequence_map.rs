@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn it_holds_the_same_as_a_sorted_map() {
-        let (mut map, mut numbered) = (BTreeMap::new(), SequenceMap::default());
+        let mut map = BTreeMap::new();
+        let mut numbered = SequenceMap::default();
         let mut rng = Rng::new(1);
         for next in 0..20_000_u64 {
             // Most numbers come in order, some late, some twice. They are removed in any order, some much later.

@@ -15,7 +15,9 @@ fn outbound(deadline: Instant) -> Outbound<Vec<u8>> {
 }
 
 fn with_body(deadline: Instant, body: Vec<u8>) -> Outbound<Vec<u8>> {
-    let (service, key, context) = ("kv".into(), b"k".to_vec(), Vec::new());
+    let service = "kv".into();
+    let key = b"k".to_vec();
+    let context = Vec::new();
     let payload = Arc::new(Payload { service, key, body, scope: Scope::Owner, context, duplex: false });
     Outbound { payload, deadline, idempotent: false, hop: 1, record: None }
 }
@@ -105,7 +107,9 @@ fn an_abandoned_attempt_is_unqueued_or_cancelled() {
 fn encoded_replies_are_sent_in_order_and_count_as_work() {
     let mut link = link();
     let mut before = Vec::new();
-    (0..3).for_each(|seq| Frame::Ok { seq, fence: 1 }.encode(&vec![0; LANE_BODY_BYTES_MAX], &mut before));
+    for seq in 0..3 {
+        Frame::Ok { seq, fence: 1 }.encode(&vec![0; LANE_BODY_BYTES_MAX], &mut before);
+    }
     link.reply_encoded(ConnId(1), &mut before);
     link.answer(ConnId(1), &Frame::Ok { seq: 3, fence: 1 }, b"last".to_vec());
     assert!(before.is_empty() && link.has_work());
@@ -192,7 +196,8 @@ fn a_reply_goes_back_on_the_connection_of_its_request() {
         link.take(NOW, ConnId(conn), 1 << 20, &mut bytes);
         bytes.len()
     };
-    let (answer, long) = (Frame::Ok { seq: 1, fence: 1 }, vec![0; LANE_BODY_BYTES_MAX + 1]);
+    let answer = Frame::Ok { seq: 1, fence: 1 };
+    let long = vec![0; LANE_BODY_BYTES_MAX + 1];
     link.answer(ConnId(2), &answer, b"late".to_vec());
     link.answer(ConnId(2), &answer, long.clone());
     assert!(
@@ -302,15 +307,21 @@ fn a_large_body_gets_its_own_stream_and_queued_bytes_are_limited() {
 fn calls_do_not_wait_for_all_queued_answers() {
     const BATCH: usize = 1 << 16;
     let mut link = link();
-    (0..40).for_each(|seq| link.answer(ConnId(1), &Frame::Ok { seq, fence: 1 }, vec![0; LANE_BODY_BYTES_MAX]));
+    for seq in 0..40 {
+        link.answer(ConnId(1), &Frame::Ok { seq, fence: 1 }, vec![0; LANE_BODY_BYTES_MAX]);
+    }
     link.enqueue(outbound(NOW), "a").unwrap();
     let mut batch = Vec::new();
     link.take(NOW, ConnId(1), BATCH, &mut batch);
     assert!(link.has_frames() && link.pending_count() == 1, "the call goes before most answers");
 
-    (0..3).for_each(|seq| link.answer(ConnId(1), &Frame::Ok { seq, fence: 1 }, vec![0; LANE_BODY_BYTES_MAX + 1]));
+    for seq in 0..3 {
+        link.answer(ConnId(1), &Frame::Ok { seq, fence: 1 }, vec![0; LANE_BODY_BYTES_MAX + 1]);
+    }
     link.enqueue(with_body(NOW, vec![0; LANE_BODY_BYTES_MAX + 1]), "b").unwrap();
-    (0..2).for_each(|_| _ = link.take_large(NOW, ConnId(1)).expect("a large frame"));
+    for _ in 0..2 {
+        _ = link.take_large(NOW, ConnId(1)).expect("a large frame");
+    }
     assert_eq!(link.pending_count(), 2, "calls and answers alternate");
 }
 
@@ -320,7 +331,8 @@ fn after_a_goodbye_no_call_is_sent_but_answers_still_arrive() {
     let seq = link.enqueue(outbound(NOW), "handed over").unwrap();
     take(&mut link);
     link.enqueue(outbound(NOW), "queued").unwrap();
-    let (mut goodbye, mut answer) = (Vec::new(), Vec::new());
+    let mut goodbye = Vec::new();
+    let mut answer = Vec::new();
     Frame::Goodbye.encode(&[], &mut goodbye);
     Frame::Ok { seq, fence: 3 }.encode(b"yes", &mut answer);
     let Ok(Arrival::Goodbye(back)) = link.handle_frame(NOW, ConnId(1), &goodbye) else { panic!("a goodbye") };
@@ -369,7 +381,8 @@ fn an_unanswered_clock_request_is_repeated() {
 
 /// Calls `expire` whenever that is due, until a time. Also returns the connection that was given up.
 fn wait(link: &mut TestLink, until: Instant) -> (CutOff<&'static str>, Option<ConnId>) {
-    let (mut all, mut given_up) = (CutOff { lost: Vec::new(), unsent: Vec::new() }, None);
+    let mut all = CutOff { lost: Vec::new(), unsent: Vec::new() };
+    let mut given_up = None;
     while let Some(due) = link.earliest().filter(|due| *due <= until) {
         let (mut over, silent) = link.expire(due);
         all.lost.append(&mut over.lost);
@@ -383,7 +396,8 @@ fn wait(link: &mut TestLink, until: Instant) -> (CutOff<&'static str>, Option<Co
 fn a_process_that_does_not_answer_gets_no_calls_until_it_does() {
     let mut link = Link::new(NOW, TO, LinkLimits::default());
     link.connected(NOW, ConnId(1), Some(NOW), NOW);
-    let (soon, later) = (NOW + Duration::from_millis(300), NOW + Duration::from_secs(60));
+    let soon = NOW + Duration::from_millis(300);
+    let later = NOW + Duration::from_secs(60);
     link.enqueue(outbound(soon), "first").unwrap();
     take(&mut link);
     assert_eq!(wait(&mut link, soon).0.lost, ["first"], "no attempt is left");

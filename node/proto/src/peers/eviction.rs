@@ -32,7 +32,9 @@ impl Peers {
     /// No call is lost if the other end uses such a connection at the same moment: after this much silence it first asks
     /// whether this end is still there.
     pub fn close_unneeded(&mut self, now: Instant, in_use: impl IntoIterator<Item = ConnId>) {
-        in_use.into_iter().for_each(|conn| self.note_use(now, conn));
+        for conn in in_use {
+            self.note_use(now, conn);
+        }
         if self.conns.len() > self.config.connections_max / 2 {
             self.close_unused(now, UNUSED_CLOSED_AFTER, |_| false);
         }

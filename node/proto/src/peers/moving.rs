@@ -21,7 +21,9 @@ impl Peers {
         for dial in self.dials.keys().copied().collect::<Vec<_>>() {
             let target = self.end_dial(dial).map(|dial| dial.target);
             self.commands.push_back(Command::Abort { dial });
-            target.into_iter().for_each(|target| self.dial(now, target));
+            if let Some(target) = target {
+                self.dial(now, target);
+            }
         }
     }
 }

@@ -35,10 +35,12 @@ fn two_ends_that_dial_at_once_keep_the_same_connection() {
     let now = Instant::ORIGIN;
     // The lower id has dialled connection 1, the higher id connection 2. Both ends see both connections.
     for order in [[1, 2], [2, 1]] {
-        let (mut low, mut high) = (peers(1), peers(2));
+        let mut low = peers(1);
+        let mut high = peers(2);
         assert_eq!(low.route(now, target(2)), Route::Dialling);
         assert_eq!(high.route(now, target(1)), Route::Dialling);
-        let (low_dial, high_dial) = (dialled(&mut low), dialled(&mut high));
+        let low_dial = dialled(&mut low);
+        let high_dial = dialled(&mut high);
         for conn in order {
             if conn == 1 {
                 low.handle_dialled(now, low_dial, ConnId(1), &hello(2, 2));
@@ -94,7 +96,8 @@ fn a_full_node_accepts_a_dial_that_replaces_a_connection() {
     let mut low = Peers::new(Class::Gossip, peer(1), 1, config.clone(), Rng::new(1));
     low.handle_accepted(Instant::ORIGIN, ConnId(1), &hello(2, 2));
     let later = Instant::ORIGIN + config.dial_timeout * 3;
-    let (other, new) = (hello(3, 3), Hello { replaces_connection: true, ..hello(2, 2) });
+    let other = hello(3, 3);
+    let new = Hello { replaces_connection: true, ..hello(2, 2) };
     assert_eq!(low.judge(later, &other, other.peer.id, &[0; 16]), Err(Refusal::Full));
     assert_eq!(
         low.judge(Instant::ORIGIN, &new, new.peer.id, &[0; 16]),
@@ -255,9 +258,11 @@ fn a_hello_is_refused_for_each_reason() {
 
 #[test]
 fn an_old_connection_is_replaced_by_a_new_one_before_it_is_closed() {
-    let (mut low, mut high) = (peers(1), peers(2));
+    let mut low = peers(1);
+    let mut high = peers(2);
     let begun = Instant::ORIGIN;
-    let (config, target) = (PeersConfig::default(), target(2));
+    let config = PeersConfig::default();
+    let target = target(2);
     low.route(begun, target);
     let dial = dialled(&mut low);
     low.handle_dialled(begun, dial, ConnId(1), &hello(2, 2));

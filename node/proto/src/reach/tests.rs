@@ -20,7 +20,9 @@ fn round(reach: &mut Reach, now: Instant, around: Surroundings, answer: Option<P
         let members: Vec<NodeId> = (0..count as u128).map(node).collect();
         let round = reach.ask(now, members.clone());
         for member in members {
-            answer.into_iter().for_each(|ports| reach.handle_answer(now, member, round, ports, &mut events));
+            if let Some(ports) = answer {
+                reach.handle_answer(now, member, round, ports, &mut events);
+            }
         }
         let due = reach.poll_timeout().expect("the round is judged");
         reach.handle_timeout(due, around, &mut events);

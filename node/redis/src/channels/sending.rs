@@ -47,7 +47,9 @@ impl Channels {
     /// what the members that are not late will answer.
     pub(crate) fn send(self: &Arc<Self>, calls: &Arc<Calls>, message: Message) -> (u64, Vec<oneshot::Receiver<u64>>) {
         let here = self.deliver(message.kind, &message.name, &message.text);
-        let (view, now, message) = (calls.view(), calls.clock.now(), Arc::new(message));
+        let view = calls.view();
+        let now = calls.clock.now();
+        let message = Arc::new(message);
         let me = view.me().node;
         let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
         let mut answers = Vec::new();
@@ -55,7 +57,8 @@ impl Channels {
         for member in members.filter(|member| *member != me) {
             let (heard, answer) = oneshot::channel();
             let outbox = outboxes.entry(member).or_insert_with(|| {
-                let (ending, work) = (calls.ending(), Arc::clone(self).empty(Arc::clone(calls), member));
+                let ending = calls.ending();
+                let work = Arc::clone(self).empty(Arc::clone(calls), member);
                 calls.runtime().spawn(async move { ending.run_until_cancelled(work).await });
                 Outbox::new(now)
             });
@@ -82,7 +85,9 @@ impl Channels {
             };
             let counts = tell(&calls, member, &letters).await;
             // Whoever has sent the message may not wait any longer.
-            letters.into_iter().zip(counts).for_each(|((_, heard), count)| _ = heard.send(count));
+            for ((_, heard), count) in letters.into_iter().zip(counts) {
+                _ = heard.send(count);
+            }
         }
     }
 }

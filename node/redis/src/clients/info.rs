@@ -57,7 +57,8 @@ impl Data {
 
     fn persistence(&self) -> String {
         let status = if self.saving.as_ref().is_some_and(|saving| saving.problem.is_some()) { "err" } else { "ok" };
-        let (saves, loading) = (u8::from(self.saving.is_some()), u8::from(self.is_awaiting_nodes));
+        let saves = u8::from(self.saving.is_some());
+        let loading = u8::from(self.is_awaiting_nodes);
         format!(
             "loading:{loading}\nrdb_bgsave_in_progress:0\nrdb_last_bgsave_status:ok\naof_enabled:{saves}\naof_last_write_status:{status}\n"
         )
@@ -66,11 +67,16 @@ impl Data {
 
 /// The answer to `INFO`, with the sections that were named, or all.
 pub(super) fn info(sections: &[String], about: &About<'_>) -> Reply {
-    let (seconds, (clients, clients_so_far)) = (about.uptime.as_secs(), about.clients);
+    let seconds = about.uptime.as_secs();
+    let (clients, clients_so_far) = about.clients;
     let StoredData { entries: keys, bytes, bytes_max, .. } = about.data.stored;
-    let (policy, evicted) = (about.data.eviction.name(), about.data.evicted);
-    let (version, process, days) = (env!("CARGO_PKG_VERSION"), std::process::id(), seconds / 86_400);
-    let (used, most) = (human(bytes), human(bytes_max));
+    let policy = about.data.eviction.name();
+    let evicted = about.data.evicted;
+    let version = env!("CARGO_PKG_VERSION");
+    let process = std::process::id();
+    let days = seconds / 86_400;
+    let used = human(bytes);
+    let most = human(bytes_max);
     let all: [(&str, String); 9] = [
         (
             "Server",
@@ -131,8 +137,10 @@ fn human(bytes: usize) -> String {
 
 /// The answer to `CONFIG GET`: the settings that clients ask for, as they are here.
 pub(super) fn config(patterns: &[Bytes], data: &Data) -> Reply {
-    let (bytes_max, clients_max) = (data.stored.bytes_max.to_string(), CLIENTS_MAX.to_string());
-    let (databases, command_max) = (DATABASES.to_string(), LIMITS.bytes_max.to_string());
+    let bytes_max = data.stored.bytes_max.to_string();
+    let clients_max = CLIENTS_MAX.to_string();
+    let databases = DATABASES.to_string();
+    let command_max = LIMITS.bytes_max.to_string();
     let settings = [
         ("appendonly", if data.saving.is_some() { "yes" } else { "no" }),
         ("cluster-enabled", "no"),

@@ -116,7 +116,8 @@ pub(super) async fn run_single(node: &Redis, database: u8, command: &Command, is
     if !sharing::takes(node, [command].into_iter()) {
         return None;
     }
-    let (view, place) = (node.host().view(), node.host().hash(tag(&command[1])));
+    let view = node.host().view();
+    let place = node.host().hash(tag(&command[1]));
     let owner = view.ring().owner(place).ok()?;
     // Writes for this node share a call as well: their copies then leave in the packets of the other calls.
     if owner != view.me().node || !is_read {
@@ -158,13 +159,17 @@ impl<'a> Progress<'a> {
 
     /// Runs the messages for this node without a call, and sends the others at the same time.
     async fn send(&mut self, messages: impl Iterator<Item = Message<'a>>) {
-        let (node, database) = (self.node, self.database);
-        let (view, calls) = (node.host().view(), node.calls());
+        let node = self.node;
+        let database = self.database;
+        let view = node.host().view();
+        let calls = node.calls();
         let store = node.store().filter(|_| !self.is_retry && calls.is_confirmed_now(&view));
         let mut elsewhere = Vec::new();
         for (owner, parts) in messages {
             if self.answer_bytes > ANSWER_BYTES_MAX {
-                parts.iter().for_each(|part| self.answers[part.answer] = too_long());
+                for part in &parts {
+                    self.answers[part.answer] = too_long();
+                }
             } else if let Some(store) = store.filter(|_| owner == Some(view.me().node)) {
                 let commands: Vec<_> = parts.iter().map(|part| (part.place, part.command)).collect();
                 let (replies, copied) = run_now(store, database, &commands);
@@ -241,7 +246,8 @@ pub(super) fn too_long() -> Reply {
 
 /// Joins the commands for each owner. Those at one place stay together.
 fn messages<'a>(node: &Redis, parts: Vec<Part<'a>>) -> Vec<Message<'a>> {
-    let (view, mut messages) = (node.host().view(), Vec::<(_, Vec<Part<'a>>)>::new());
+    let view = node.host().view();
+    let mut messages = Vec::<(_, Vec<Part<'a>>)>::new();
     // For each owner, its last message and the size of that.
     let mut last = BTreeMap::new();
     let mut before = None;
@@ -250,7 +256,8 @@ fn messages<'a>(node: &Redis, parts: Vec<Part<'a>>) -> Vec<Message<'a>> {
         let (message, bytes) = last.entry(owner).or_insert((usize::MAX, 0));
         let is_full = |(_, message): &(_, Vec<_>)| message.len() >= COMMANDS_MAX || *bytes >= MESSAGE_BYTES_MAX;
         if before != Some(part.place) && messages.get(*message).is_none_or(is_full) {
-            (*message, *bytes) = (messages.len(), 0);
+            *message = messages.len();
+            *bytes = 0;
             messages.push((owner, Vec::new()));
         }
         *bytes += part.command.iter().map(Bytes::len).sum::<usize>();

@@ -84,7 +84,9 @@ impl Clients {
 
     pub(super) fn set_stage(&self, stage: Stage) {
         self.stage.store(stage as u8, Ordering::Release);
-        self.lock().values().for_each(|client| client.task.wake());
+        for client in self.lock().values() {
+            client.task.wake();
+        }
     }
 
     /// Waits until the client is killed, or the node is no longer at this stage.
@@ -142,7 +144,8 @@ impl Clients {
             let no_such_client = || Reply::error("No such client");
             return found.map(|client| client.kill()).map(|()| Reply::ok()).ok_or_else(no_such_client);
         }
-        let (mut meant, mut skips_me) = (Filter::default(), true);
+        let mut meant = Filter::default();
+        let mut skips_me = true;
         for option in options.chunks(2) {
             let [name, value] = option else { return Err(Reply::error("syntax error")) };
             match &*name.to_ascii_uppercase() {
@@ -211,7 +214,8 @@ impl Client {
     /// Like [`note`](Self::note), for a command that changes nothing of the client.
     pub(super) fn note_command(&self, command: &'static str) {
         let mut seen = self.seen.lock().expect("nothing panics while it holds the lock");
-        (seen.command, seen.at) = (command, Some(Instant::now()));
+        seen.command = command;
+        seen.at = Some(Instant::now());
     }
 
     fn kill(&self) {
@@ -246,12 +250,17 @@ impl Client {
         let Self { id, address, local, since, .. } = self;
         let seen = self.seen();
         let text = |text: &Bytes| String::from_utf8_lossy(text).into_owned();
-        let (name, library, version) = (text(&seen.name), text(&seen.library[0]), text(&seen.library[1]));
-        let (age, idle) = (since.elapsed().as_secs(), seen.at.unwrap_or(*since).elapsed().as_secs());
+        let name = text(&seen.name);
+        let library = text(&seen.library[0]);
+        let version = text(&seen.library[1]);
+        let age = since.elapsed().as_secs();
+        let idle = seen.at.unwrap_or(*since).elapsed().as_secs();
         let [channels, patterns, shards] = seen.subscriptions;
         let flags = if self.kind() == "pubsub" { 'P' } else { 'N' };
         let queued = seen.queued.map_or(-1, |queued| queued as i64);
-        let (database, watched, command) = (seen.database, seen.watched, seen.command.to_ascii_lowercase());
+        let database = seen.database;
+        let watched = seen.watched;
+        let command = seen.command.to_ascii_lowercase();
         let protocol = if seen.is_third { 3 } else { 2 };
         format!(
             "id={id} addr={address} laddr={local} fd=0 name={name} age={age} idle={idle} flags={flags} db={database} sub={channels} \

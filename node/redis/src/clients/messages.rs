@@ -27,7 +27,9 @@ pub(super) struct Subscriptions {
 
 impl Drop for Subscriptions {
     fn drop(&mut self) {
-        self.names.iter().for_each(|(kind, name)| self.node.common.channels.unsubscribe(self.client, *kind, name));
+        for (kind, name) in &self.names {
+            self.node.common.channels.unsubscribe(self.client, *kind, name);
+        }
     }
 }
 
@@ -70,7 +72,8 @@ impl Subscriptions {
             b'S' if command.starts_with("SS") || command.starts_with("SUN") => Kind::Shard,
             _ => Kind::Channel,
         };
-        let (word, is_new) = (command.to_ascii_lowercase(), !command.contains("UNSUB"));
+        let word = command.to_ascii_lowercase();
+        let is_new = !command.contains("UNSUB");
         let all = || self.names.iter().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect();
         let names: Vec<Bytes> = if names.is_empty() { all() } else { names.to_vec() };
         let mut answers = Vec::new();

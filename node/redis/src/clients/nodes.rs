@@ -52,7 +52,9 @@ pub(super) fn is_flush_option(options: &[Bytes]) -> bool {
 async fn scan(node: &Redis, database: u8, command: &Command) -> Result<Reply, Reply> {
     let invalid = || Reply::error("invalid cursor");
     let from = number(&command[1]).and_then(|cursor| u32::try_from(cursor).ok()).ok_or_else(invalid)?;
-    let (mut pattern, mut count, mut kind) = (&b"*"[..], 10, String::new());
+    let mut pattern = &b"*"[..];
+    let mut count = 10;
+    let mut kind = String::new();
     let options = command[2..].chunks(2);
     for option in options {
         let [name, value] = option else { return Err(Reply::error("syntax error")) };
@@ -75,7 +77,9 @@ async fn scan(node: &Redis, database: u8, command: &Command) -> Result<Reply, Re
 }
 
 async fn all_keys(node: &Redis, database: u8, pattern: &[u8]) -> Result<Reply, Reply> {
-    let (mut all, mut bytes, mut from) = (Vec::new(), 0, 0);
+    let mut all = Vec::new();
+    let mut bytes = 0;
+    let mut from = 0;
     loop {
         let (names, next) = keys(node, database, (from, KEYS_AT_ONCE), (pattern, "")).await?;
         bytes += names.iter().map(Vec::len).sum::<usize>();

@@ -66,7 +66,8 @@ async fn poll_with_permit<T>(permits: &Semaphore, work: impl Future<Output = T>)
 /// Runs one step of a long command at the owners of its keys, after the steps that already wait.
 pub(super) async fn run_step<T>(weight: usize, step: impl Future<Output = T>) -> T {
     let turn = STEPS.acquire().await;
-    let (mut step, started) = (Box::pin(step), Instant::now());
+    let mut step = Box::pin(step);
+    let started = Instant::now();
     let limit = TURN_PER_WEIGHT.saturating_mul(weight.try_into().unwrap_or(u32::MAX)).min(TURN_MAX);
     let Ok(result) = timeout(limit, &mut step).await else {
         drop(turn);
@@ -108,7 +109,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_command_that_waits_leaves_its_processor_to_another() {
-        let (permits, (sender, receiver)) = (Semaphore::new(1), oneshot::channel());
+        let permits = Semaphore::new(1);
+        let (sender, receiver) = oneshot::channel();
         let send = async { sender.send(permits.available_permits()) };
         let (free, _) = tokio::join!(poll_with_permit(&permits, receiver), poll_with_permit(&permits, send));
         assert_eq!(free, Ok(0));

@@ -34,7 +34,9 @@ pub(super) async fn manage(node: &Redis, arguments: &[Bytes]) -> Reply {
                 }
                 let question = Question::Which(names.iter().map(|name| Slice(name)).collect());
                 for answer in ask_others(node, &question).await {
-                    known.iter_mut().zip(answer.which).for_each(|(known, has)| *known |= has);
+                    for (known, has) in known.iter_mut().zip(answer.which) {
+                        *known |= has;
+                    }
                 }
             }
             Reply::Array(known.into_iter().map(|known| Reply::Integer(known.into())).collect())

@@ -164,7 +164,8 @@ impl Session {
     /// this one, and to close this one after its last answer.
     pub(super) fn take_notice(&mut self) -> Option<Reply> {
         let is_due = std::mem::replace(&mut self.notice, Notice::Sent) == Notice::Wanted;
-        let (number, seconds) = (Reply::Integer(1), Reply::Integer(MOVE_SECONDS as i64));
+        let number = Reply::Integer(1);
+        let seconds = Reply::Integer(MOVE_SECONDS as i64);
         is_due.then(|| Reply::Push(vec![Reply::text("MOVING"), number, seconds, Reply::Null]))
     }
 
@@ -265,11 +266,14 @@ impl Session {
     }
 
     async fn run_one(&mut self, spec: Result<&'static Spec, Reply>, command: Command) -> Reply {
-        let (node, database) = (&self.shared.node, self.database);
+        let node = &self.shared.node;
+        let database = self.database;
         let spec = match spec {
             Ok(spec) => spec,
             Err(error) => {
-                self.transaction.iter_mut().for_each(|transaction| transaction.is_invalid = true);
+                if let Some(transaction) = &mut self.transaction {
+                    transaction.is_invalid = true;
+                }
                 return error;
             }
         };

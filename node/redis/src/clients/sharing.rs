@@ -88,7 +88,8 @@ pub(super) fn ask<'a>(
     commands: impl ExactSizeIterator<Item = &'a Command>,
 ) -> impl Future<Output = Replies> {
     let (client, replies) = oneshot::channel();
-    let (count, mut commands) = (commands.len(), commands.peekable());
+    let count = commands.len();
+    let mut commands = commands.peekable();
     let mut open = node.common.sharing.lock();
     let calls = open.calls.entry(route).or_default();
     if calls.last().is_none_or(|call| call.batch.len() + count > COMMANDS_MAX || call.batch.bytes() >= BYTES_MAX) {
@@ -109,7 +110,8 @@ pub(super) fn ask<'a>(
 
 /// Waits for the commands that have arrived already, and makes the calls.
 async fn send_all(node: Redis) {
-    let (sharing, mut added) = (&node.common.sharing, 1);
+    let sharing = &node.common.sharing;
+    let mut added = 1;
     yield_once().await;
     let turn = sharing.turns.next().await;
     for _ in 0..POLLS_MAX {

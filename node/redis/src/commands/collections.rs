@@ -42,7 +42,8 @@ impl<W> Database<'_, W> {
         if edits.is_empty() {
             return Ok(held.len());
         }
-        let (stored, expires) = (inline_key(self.number, key), self.expires(key));
+        let stored = inline_key(self.number, key);
+        let expires = self.expires(key);
         if self.store.is_too_long(stored.len() + held.whole_bytes() + growth(edits).1) {
             return Err(Reply::error(
                 "the collection would be too long to move to another node: spread it over several keys",
@@ -69,7 +70,8 @@ impl<W> Database<'_, W> {
     pub(super) fn remove_names(&mut self, key: &[u8], kind: Kind, names: &[&[u8]]) -> Answer {
         let held = self.collection(key, kind)?;
         let names = names.iter().filter(|name| held.get(name).is_some());
-        let (edits, before) = (encode_edits(names.map(|name| Edit::Remove(Slice(name)))), held.len());
+        let edits = encode_edits(names.map(|name| Edit::Remove(Slice(name))));
+        let before = held.len();
         Ok(count(before - self.edit(key, held, &edits)?))
     }
 
@@ -92,8 +94,10 @@ impl<W> Database<'_, W> {
     ) -> Answer {
         let (cursor, options) = arguments.split_first().ok_or_else(syntax_error)?;
         let cursor = std::str::from_utf8(cursor).ok().and_then(|cursor| cursor.parse::<u64>().ok());
-        let (cursor, held) = (cursor.ok_or_else(|| Reply::error("invalid cursor"))?, self.collection(key, kind)?);
-        let (mut pattern, mut wanted) = (Pattern::new(b"*"), 10);
+        let cursor = cursor.ok_or_else(|| Reply::error("invalid cursor"))?;
+        let held = self.collection(key, kind)?;
+        let mut pattern = Pattern::new(b"*");
+        let mut wanted = 10;
         for option in options.chunks(2).filter(|_| held.len() > 0) {
             match option {
                 [name, text] if name.eq_ignore_ascii_case(b"MATCH") => pattern = Pattern::new(text),
@@ -127,7 +131,8 @@ pub(super) fn value_of(element: &Element) -> Reply {
 /// The positions from one to another, both included. Negative ones count from the end.
 pub(super) fn positions(length: usize, first: i64, last: i64) -> Range<usize> {
     let position = |at: i64| if at < 0 { at + length as i64 } else { at };
-    let (first, last) = (position(first).max(0), position(last).min(length as i64 - 1));
+    let first = position(first).max(0);
+    let last = position(last).min(length as i64 - 1);
     if first > last { 0..0 } else { first as usize..last as usize + 1 }
 }
 

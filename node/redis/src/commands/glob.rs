@@ -35,7 +35,8 @@ type Set = [u64; 4];
 impl Pattern {
     /// Reads a pattern. Every text is one.
     pub fn new(mut rest: &[u8]) -> Self {
-        let (mut elements, mut sets) = (Vec::new(), Vec::new());
+        let mut elements = Vec::new();
+        let mut sets = Vec::new();
         // With more elements, it matches no text that is short enough.
         while let [first, after @ ..] = rest
             && elements.len() <= 2 * TEXT_BYTES_MAX + 1
@@ -65,7 +66,8 @@ impl Pattern {
         if text.len() < self.least || text.len() > TEXT_BYTES_MAX {
             return self.elements == [Element::Many];
         }
-        let (mut at, mut from) = (0, 0);
+        let mut at = 0;
+        let mut from = 0;
         // Where the pattern continues after the last `*`, and which text that has begun with.
         let mut star = None;
         loop {
@@ -76,9 +78,12 @@ impl Pattern {
             } else if element.is_none() && from == text.len() {
                 return true;
             } else if element.zip(text.get(from)).is_some_and(|(element, byte)| self.fits(*element, *byte)) {
-                (at, from) = (at + 1, from + 1);
+                at += 1;
+                from += 1;
             } else if let Some((after, begun)) = star.filter(|(_, begun)| *begun < text.len()) {
-                (at, from, star) = (after, begun + 1, Some((after, begun + 1)));
+                at = after;
+                from = begun + 1;
+                star = Some((after, begun + 1));
             } else {
                 return false;
             }
@@ -153,7 +158,8 @@ mod tests {
             assert_eq!(Pattern::new(pattern.as_bytes()).matches(text.as_bytes()), expected, "{pattern} {text}");
         }
         assert!(!Pattern::new(&b"*a".repeat(1_000)).matches(&b"a".repeat(500)), "it takes no exponential time");
-        let (name, longer) = (vec![b'a'; 1_024], vec![b'a'; 1 << 20]);
+        let name = vec![b'a'; 1_024];
+        let longer = vec![b'a'; 1 << 20];
         assert!(Pattern::new(&b"?".repeat(1_024)).matches(&name) && Pattern::new(b"**").matches(&longer));
         let slow = Pattern::new(&[b"*", &longer[..1 << 19], b"b"].concat());
         assert!(!slow.matches(&longer) && !Pattern::new(b"a*").matches(&longer), "long names cost no time");

@@ -67,8 +67,8 @@ pub(crate) fn shortest(number: f64) -> String {
     }
     let scientific = format!("{number:e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let (digits, exponent) =
-        (mantissa.bytes().filter(u8::is_ascii_digit).count() as i32, exponent.parse().unwrap_or(0_i32));
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    let exponent = exponent.parse().unwrap_or(0_i32);
     let is_plain = match exponent + 1 - digits {
         0.. => exponent < digits + 7,
         last_digit => last_digit > -7 || exponent.abs() < 4,

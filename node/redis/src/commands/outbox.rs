@@ -43,7 +43,8 @@ impl<M> Outbox<M> {
     /// Takes the messages to send next, once the member has answered the last ones. None: the outbox is empty.
     pub fn take(&mut self, now: Instant) -> Vec<M> {
         self.sent = now;
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while bytes < TOGETHER_BYTES_MAX
             && let Some((message, cost)) = self.waiting.pop_front()
         {

@@ -117,7 +117,8 @@ impl Parser {
     }
 
     fn begin(&mut self, arguments: usize) {
-        (self.left, self.bytes) = (arguments, 0);
+        self.left = arguments;
+        self.bytes = 0;
     }
 }
 
@@ -166,7 +167,8 @@ pub fn number(text: &[u8]) -> Option<i64> {
 
 /// Splits a line into words, which may be quoted. Returns `None` if a quote does not end.
 fn words(line: &[u8]) -> Option<Vec<Bytes>> {
-    let (mut words, mut rest) = (Vec::new(), line);
+    let mut words = Vec::new();
+    let mut rest = line;
     loop {
         rest = rest.trim_ascii_start();
         match rest.first() {
@@ -190,7 +192,8 @@ fn words(line: &[u8]) -> Option<Vec<Bytes>> {
 
 /// Reads to the end of a quote. Returns its content, and what follows.
 fn quoted(mut rest: &[u8], quote: u8) -> Option<(Vec<u8>, &[u8])> {
-    let (mut content, has_escapes) = (Vec::new(), quote == b'"');
+    let mut content = Vec::new();
+    let has_escapes = quote == b'"';
     let digit = |digit: u8| (digit as char).to_digit(16).unwrap_or_default() as u8;
     loop {
         let (byte, after) = match rest {

@@ -86,7 +86,8 @@ pub fn find_bytes<S>(
     go_on: &mut dyn FnMut() -> Result<(), S>,
 ) -> Result<Option<usize>, S> {
     let Some(first) = bytes.first() else { return Ok((from <= text.len()).then_some(from)) };
-    let (mut at, mut steps) = (from, 0);
+    let mut at = from;
+    let mut steps = 0;
     while let Some(skipped) = text.get(at..).and_then(|rest| rest.iter().position(|byte| byte == first)) {
         at += skipped;
         if text[at..].starts_with(bytes) {
@@ -145,7 +146,8 @@ impl<S> Matcher<'_, S> {
                 [b'%', b'b', ref ends @ ..] => {
                     let [open, close, ..] = *ends else { return Err(Problem::Pattern("unbalanced pattern")) };
                     let Some(end) = self.balanced(at, open, close)? else { return Ok(None) };
-                    (at, next) = (end, next + 4);
+                    at = end;
+                    next += 4;
                 }
                 [b'%', b'f', ref rest @ ..] => {
                     if rest.first() != Some(&b'[') {
@@ -162,7 +164,8 @@ impl<S> Matcher<'_, S> {
                 }
                 [b'%', digit @ b'0'..=b'9', ..] => {
                     let Some(end) = self.repeated(at, usize::from(digit - b'0'))? else { return Ok(None) };
-                    (at, next) = (end, next + 2);
+                    at = end;
+                    next += 2;
                 }
                 _ => {
                     let end = self.item_end(next)?;

@@ -104,7 +104,9 @@ impl Reply {
             Self::Double(score) => write_text(shortest(*score).as_bytes(), out),
             Self::Set(parts) => {
                 write_number(if is_third { b'~' } else { b'*' }, parts.len(), out);
-                parts.iter().for_each(|part| part.write(is_third, out));
+                for part in parts {
+                    part.write(is_third, out);
+                }
             }
             Self::Scored(scored) => {
                 write_number(b'*', if is_third { scored.len() } else { scored.len() * 2 }, out);
@@ -118,20 +120,30 @@ impl Reply {
             }
             Self::Array(parts) => {
                 write_number(b'*', parts.len(), out);
-                parts.iter().for_each(|part| part.write(is_third, out));
+                for part in parts {
+                    part.write(is_third, out);
+                }
             }
             Self::Push(parts) => {
                 write_number(if is_third { b'>' } else { b'*' }, parts.len(), out);
-                parts.iter().for_each(|part| part.write(is_third, out));
+                for part in parts {
+                    part.write(is_third, out);
+                }
             }
-            Self::Several(replies) => replies.iter().for_each(|reply| reply.write(is_third, out)),
+            Self::Several(replies) => {
+                for reply in replies {
+                    reply.write(is_third, out);
+                }
+            }
             Self::Map(pairs) => {
                 if is_third {
                     write_number(b'%', pairs.len(), out);
                 } else {
                     write_number(b'*', pairs.len() * 2, out);
                 }
-                pairs.iter().flat_map(|(key, value)| [key, value]).for_each(|part| part.write(is_third, out));
+                for part in pairs.iter().flat_map(|(key, value)| [key, value]) {
+                    part.write(is_third, out);
+                }
             }
         }
     }

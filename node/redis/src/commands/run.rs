@@ -91,7 +91,8 @@ impl<W> Database<'_, W> {
                 self.set_for(key, value, left, basis).map(|()| Reply::ok())
             }
             ("APPEND", [more]) => {
-                let (value, expires) = (self.text(key)?.unwrap_or_default(), self.expires(key));
+                let value = self.text(key)?.unwrap_or_default();
+                let expires = self.expires(key);
                 let value = [&*value, more].concat();
                 self.put(key, TEXT, &value, expires)?;
                 Ok(Reply::Integer(value.len() as i64))
@@ -258,7 +259,10 @@ impl<W> Database<'_, W> {
     }
 
     fn set(&mut self, key: &[u8], value: &[u8], options: &[&[u8]], basis: Basis) -> Answer {
-        let (mut time, mut condition, mut keeps, mut gets) = (None, None, false, false);
+        let mut time = None;
+        let mut condition = None;
+        let mut keeps = false;
+        let mut gets = false;
         let mut options = options.iter();
         while let Some(option) = options.next() {
             let option = option.to_ascii_uppercase();
@@ -304,7 +308,8 @@ impl<W> Database<'_, W> {
     fn time_left(&self, unit: &[u8], time: &[u8], command: &str) -> Result<Option<Duration>, Reply> {
         let invalid = || Reply::error(format_args!("invalid expire time in '{command}' command"));
         let time = integer(time)?;
-        let (factor, is_absolute) = (if unit.starts_with(b"E") { 1_000 } else { 1 }, unit.ends_with(b"AT"));
+        let factor = if unit.starts_with(b"E") { 1_000 } else { 1 };
+        let is_absolute = unit.ends_with(b"AT");
         // Only the commands that change nothing but the time take one that is over.
         let is_valid = |time: &i64| command.contains("expire") || *time > 0;
         let time = time.checked_mul(factor).filter(is_valid).ok_or_else(invalid)?;
@@ -345,7 +350,8 @@ impl<W> Database<'_, W> {
         }
         let options: Vec<Vec<u8>> = options.iter().map(|option| option.to_ascii_uppercase()).collect();
         let has = |wanted: &[u8]| options.iter().any(|option| option == wanted);
-        let (has_other, has_both) = (has(b"XX") || has(b"GT") || has(b"LT"), has(b"GT") && has(b"LT"));
+        let has_other = has(b"XX") || has(b"GT") || has(b"LT");
+        let has_both = has(b"GT") && has(b"LT");
         if has(b"NX") && has_other {
             return Err(Reply::error("NX and XX, GT or LT options at the same time are not compatible"));
         }
@@ -394,7 +400,8 @@ impl<W> Database<'_, W> {
     fn add_float(&mut self, key: &[u8], by: &[u8]) -> Answer {
         let invalid = || Reply::error("value is not a valid float");
         let float = |text: &str| text.parse::<f64>().ok().filter(|number| !number.is_nan()).ok_or_else(invalid);
-        let (held, by) = (self.text(key)?, std::str::from_utf8(by).map_err(|_| invalid())?);
+        let held = self.text(key)?;
+        let by = std::str::from_utf8(by).map_err(|_| invalid())?;
         let held = held.as_deref().map_or(Ok("0"), std::str::from_utf8).map_err(|_| invalid())?;
         let sum = float(held)? + float(by)?;
         if !sum.is_finite() {
@@ -415,7 +422,8 @@ fn range(value: &[u8], first: i64, last: i64) -> &[u8] {
         return &[];
     }
     // A last position before the first byte means the first byte.
-    let (first, last) = (position(first).max(0), position(last).max(0).min(length - 1));
+    let first = position(first).max(0);
+    let last = position(last).max(0).min(length - 1);
     if first > last { &[] } else { &value[first as usize..=last as usize] }
 }
 

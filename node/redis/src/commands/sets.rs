@@ -24,7 +24,8 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
         _ => {}
     }
     let set = database.collection(key, Kind::Set)?;
-    let (length, has) = (set.len(), |member: &&[u8]| count(set.get(member).is_some().into()));
+    let length = set.len();
+    let has = |member: &&[u8]| count(set.get(member).is_some().into());
     // The commands of one script have the same time, but not the same work before them.
     let mut random = Rng::new(database.now.as_nanos()).fork(database.store.worked() as u64 ^ database.version(key));
     let members = |positions: &[usize]| positions.iter().filter_map(|at| set.at(*at)).map(name_of).collect::<Vec<_>>();

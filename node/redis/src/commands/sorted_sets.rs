@@ -105,7 +105,9 @@ fn add<W>(database: &mut Database<'_, W>, key: &[u8], arguments: &[&[u8]], mut c
     let scores = pairs.clone().map(pair).collect::<Result<Vec<f64>, Reply>>()?;
     let set = database.collection(key, Kind::SortedSet)?;
     // A member may be named twice.
-    let (mut changed, mut counted, mut last) = (BTreeMap::<&[u8], [u8; 8]>::new(), 0, None);
+    let mut changed = BTreeMap::<&[u8], [u8; 8]>::new();
+    let mut counted = 0;
+    let mut last = None;
     for (member, given) in pairs.map(|pair| pair[1]).zip(scores) {
         let held =
             changed.get(member).map(|score| f64::from_be_bytes(*score)).or_else(|| set.get(member).map(Element::score));
@@ -173,7 +175,9 @@ fn range<W>(
         "ZREVRANGEBYLEX" => (Some(By::Name), Some(true)),
         _ => return Err(syntax_error()),
     };
-    let (mut with_scores, mut offset, mut limit) = (false, 0, -1);
+    let mut with_scores = false;
+    let mut offset = 0;
+    let mut limit = -1;
     while let [option, rest @ ..] = options {
         options = rest;
         match (&*option.to_ascii_uppercase(), rest) {
@@ -185,7 +189,8 @@ fn range<W>(
             _ => return Err(syntax_error()),
         }
     }
-    let (by, is_reversed) = (by.unwrap_or(By::Rank), is_reversed == Some(true));
+    let by = by.unwrap_or(By::Rank);
+    let is_reversed = is_reversed == Some(true);
     if limit != -1 && by == By::Rank {
         return Err(Reply::error("syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"));
     }

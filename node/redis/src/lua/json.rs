@@ -93,7 +93,8 @@ fn encode_table(how: &Encoding<'_>, table: &Table, depth: usize, out: &mut Outpu
 
 /// The highest position in a table that has nothing but positions, and at least one.
 fn list_length(meter: &Meter, table: &Table) -> Result<Option<usize>, Problem> {
-    let (mut last, mut count) = (0, 0);
+    let mut last = 0;
+    let mut count = 0;
     for pair in table.pairs::<Value, Value>() {
         meter.check()?;
         match pair?.0 {

@@ -13,7 +13,8 @@ use crate::known_scripts::name_of;
 
 /// Adds the functions to those for the prelude.
 pub(super) fn add(lua: &Lua, host: &Table, meter: &Rc<Meter>) -> mlua::Result<()> {
-    let (encoding, decoding) = (Rc::clone(meter), Rc::clone(meter));
+    let encoding = Rc::clone(meter);
+    let decoding = Rc::clone(meter);
     let encode = move |lua: &Lua, (value, depth_max, invalid_numbers): (Value, usize, Value)| {
         let encoding = json::Encoding { meter: &encoding, depth_max, invalid_numbers };
         let mut text = encoding.meter.output();
@@ -49,7 +50,8 @@ fn returned<T>(
 /// The random numbers of POSIX `lrand48`, so that a script which names a seed finds the numbers that it finds in Redis.
 fn add_random(lua: &Lua, host: &Table) -> mlua::Result<()> {
     let state = Rc::new(Cell::new(0_u64));
-    let (seed, fresh) = (Rc::clone(&state), Rc::clone(&state));
+    let seed = Rc::clone(&state);
+    let fresh = Rc::clone(&state);
     let random = move |_: &Lua, ()| {
         state.set((state.get().wrapping_mul(0x5_deec_e66d) + 0xb) & ((1 << 48) - 1));
         let most = f64::from(i32::MAX);

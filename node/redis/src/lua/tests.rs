@@ -200,7 +200,8 @@ fn scripts_find_what_lua_finds() {
             for at = 1, found[1] and 9 or 1 do all[at] = tostring(found[at]) end
         end
         return table.concat(all, ',')";
-    let (lua, mut seed) = (Lua::new(), 1_u64);
+    let lua = Lua::new();
+    let mut seed = 1_u64;
     let expected: Function = lua.load(body).into_function().expect("it compiles");
     let script = format!("return (function(...) {body} end)(unpack(ARGV))");
     let mut below = |end: usize| {

@@ -39,7 +39,8 @@ type Searched = (LuaString, LuaString, Option<f64>, Value);
 
 /// `string.find`: the first and the last position, and the captures.
 fn find(lua: &Lua, (text, pattern, from, is_plain): Searched, meter: &Meter) -> Values {
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
     let from = start(from, text.len());
     let position = |at: usize| Value::Number(at as f64);
     let is_plain = !matches!(is_plain, Value::Nil | Value::Boolean(false));
@@ -60,7 +61,8 @@ fn find(lua: &Lua, (text, pattern, from, is_plain): Searched, meter: &Meter) -> 
 
 /// `string.match`: the captures.
 fn matching(lua: &Lua, (text, pattern, from, _): Searched, meter: &Meter) -> Values {
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
     let from = start(from, text.len());
     let (starts, pattern) = pattern::starts(&text, &pattern, from);
     let found = pattern::find(&text, pattern, starts, &mut || meter.check())?;
@@ -80,14 +82,16 @@ fn next(lua: &Lua, (text, pattern, from): (LuaString, LuaString, Option<usize>),
 
 /// A step of `string.gsub`: where to copy and to search next, the text before the match, the match, and the captures.
 fn part(lua: &Lua, (text, pattern, copied, from): (LuaString, LuaString, usize, usize), meter: &Meter) -> Values {
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
     let is_over = from > 1 && pattern.starts_with(b"^");
     let (starts, pattern) = pattern::starts(&text, &pattern, from - 1);
     let found = if is_over { None } else { pattern::find(&text, pattern, starts, &mut || meter.check())? };
     let Some(found) = found else { return Ok(Vec::new()) };
     let position = |at: usize| Value::Number(at as f64 + 1.0);
     let between = |first: usize, end: usize| lua.create_string(&text[first..end]).map(Value::String);
-    let (before, whole) = (between(copied - 1, found.first)?, between(found.first, found.end)?);
+    let before = between(copied - 1, found.first)?;
+    let whole = between(found.first, found.end)?;
     let mut values = vec![position(found.end), position(after(&found)), before, whole];
     values.extend(captures(lua, &text, &found)?);
     Ok(values)
@@ -97,16 +101,23 @@ type Replaced = (LuaString, LuaString, LuaString, Option<f64>);
 
 /// `string.gsub` with a text: the new text, and how often the pattern was found.
 fn replace(lua: &Lua, (text, pattern, new, most): Replaced, meter: &Meter) -> Values {
-    let (text, pattern, new) = (text.as_bytes(), pattern.as_bytes(), new.as_bytes());
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
+    let new = new.as_bytes();
     let most = if pattern.starts_with(b"^") { most.unwrap_or(1.0).min(1.0) } else { most.unwrap_or(f64::INFINITY) };
-    let (mut out, mut count, mut copied, mut from) = (meter.output(), 0.0, 0, 0);
+    let mut out = meter.output();
+    let mut count = 0.0;
+    let mut copied = 0;
+    let mut from = 0;
     while count < most {
         meter.check()?;
         let (starts, pattern) = pattern::starts(&text, &pattern, from);
         let Some(found) = pattern::find(&text, pattern, starts, &mut || meter.check())? else { break };
         out.push(&text[copied..found.first])?;
         expand(&mut out, &text, &found, &new)?;
-        (copied, from, count) = (found.end, after(&found), count + 1.0);
+        copied = found.end;
+        from = after(&found);
+        count += 1.0;
     }
     out.push(&text[copied..])?;
     Ok(vec![Value::String(lua.create_string(out.into_bytes())?), Value::Number(count)])
@@ -144,7 +155,8 @@ fn expand(out: &mut Output, text: &[u8], found: &Found, new: &[u8]) -> Result<()
 
 /// `string.rep`.
 fn repeat(lua: &Lua, (text, count): (LuaString, f64), meter: &Meter) -> Values {
-    let (text, count) = (text.as_bytes(), count as usize);
+    let text = text.as_bytes();
+    let count = count as usize;
     meter.allowance().take(text.len().saturating_mul(count)).map_err(Error::from)?;
     let repeated = if text.is_empty() { Vec::new() } else { text.repeat(count) };
     Ok(vec![Value::String(lua.create_string(repeated)?)])

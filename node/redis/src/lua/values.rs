@@ -82,7 +82,8 @@ pub(super) fn to_lua(lua: &Lua, meter: &Meter, is_resp3: bool, reply: Reply) -> 
             Ok(Value::Table(list))
         }
         Reply::Map(pairs) if is_resp3 => {
-            let (table, map) = (lua.create_table()?, lua.create_table()?);
+            let table = lua.create_table()?;
+            let map = lua.create_table()?;
             for (key, value) in pairs {
                 meter.check()?;
                 map.raw_set(to_lua(lua, meter, true, key)?, to_lua(lua, meter, true, value)?)?;

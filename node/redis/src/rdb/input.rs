@@ -51,7 +51,8 @@ impl<R: BufRead> Input<R> {
             self.digest.update(&buffer[..length]);
             take(&buffer[..length]);
             self.source.consume(length);
-            (self.offset, count) = (self.offset + length as u64, count - length as u64);
+            self.offset += length as u64;
+            count -= length as u64;
         }
         Ok(())
     }
@@ -76,7 +77,8 @@ impl<R: BufRead> Input<R> {
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
-        let (mut array, mut at) = ([0; N], 0);
+        let mut array = [0; N];
+        let mut at = 0;
         self.consume(N as u64, |piece| {
             array[at..at + piece.len()].copy_from_slice(piece);
             at += piece.len();
@@ -130,7 +132,8 @@ impl<R: BufRead> Input<R> {
     }
 
     fn compressed(&mut self, bytes_max: usize) -> Read<Option<Vec<u8>>> {
-        let (compressed, length) = (self.length()?, self.length()?);
+        let compressed = self.length()?;
+        let length = self.length()?;
         if compressed.max(length) > bytes_max as u64 {
             return self.skip(compressed).map(|()| None);
         }

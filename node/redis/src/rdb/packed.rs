@@ -50,7 +50,9 @@ pub(super) fn lzf(mut bytes: &[u8], length: usize) -> Option<Vec<u8>> {
             let distance = ((control & 0x1f) << 8 | usize::from(byte(&mut bytes)?)) + 1;
             let from = out.len().checked_sub(distance)?;
             // Byte by byte, because the source may overlap what is being written.
-            (from..from + (control >> 5) + usize::from(more) + 2).for_each(|at| out.push(out[at]));
+            for at in from..from + (control >> 5) + usize::from(more) + 2 {
+                out.push(out[at]);
+            }
         }
         if out.len() > length {
             return None;
@@ -72,7 +74,8 @@ pub(super) fn ziplist(mut bytes: &[u8], each: &mut dyn FnMut(Element<'_>)) -> Op
     let bytes = &mut bytes;
     // The length in bytes, and the offset of the last element.
     take(bytes, 8)?;
-    let (announced, mut count) = (u16::from_le_bytes(array(bytes)?), 0);
+    let announced = u16::from_le_bytes(array(bytes)?);
+    let mut count = 0;
     while *bytes.first()? != END {
         // The length of the previous element.
         if byte(bytes)? == 0xfe {
@@ -99,7 +102,8 @@ pub(super) fn listpack(mut bytes: &[u8], each: &mut dyn FnMut(Element<'_>)) -> O
     let bytes = &mut bytes;
     // The length in bytes.
     take(bytes, 4)?;
-    let (announced, mut count) = (u16::from_le_bytes(array(bytes)?), 0);
+    let announced = u16::from_le_bytes(array(bytes)?);
+    let mut count = 0;
     while *bytes.first()? != END {
         let before = bytes.len();
         each(match byte(bytes)? {

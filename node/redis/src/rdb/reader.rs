@@ -129,11 +129,13 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn key(&mut self, code: u8) -> Read<Option<Item>> {
-        let (kind, reason) = (kind_of(code), skipping::reason(code, self.is_valkey));
+        let kind = kind_of(code);
+        let reason = skipping::reason(code, self.is_valkey);
         if kind.is_none() && reason.is_none() {
             return Err(ReadError::UnknownType(self.input.offset() - 1, code));
         }
-        let (key, expires_ms) = (self.input.string(NAME_BYTES_MAX)?.unwrap_or_default(), self.expires_ms.take());
+        let key = self.input.string(NAME_BYTES_MAX)?.unwrap_or_default();
+        let expires_ms = self.expires_ms.take();
         let value = match kind {
             None => skipping::value(&mut self.input, code).map(|()| None)?,
             Some(TEXT) => self.input.string(self.value_bytes_max)?.map(|text| [&[TEXT], &*text].concat()),
@@ -158,7 +160,8 @@ impl<R: BufRead> Reader<R> {
 
     fn collection(&mut self, code: u8, kind: u8) -> Read<Built> {
         let collection = Collection::new(kind, self.value_bytes_max);
-        let (input, mut parts) = (&mut self.input, Parts { collection, bytes_max: self.value_bytes_max });
+        let input = &mut self.input;
+        let mut parts = Parts { collection, bytes_max: self.value_bytes_max };
         match code {
             code::LIST | code::SET => input.repeat(|input| parts.string(input)),
             code::HASH => input.repeat(|input| parts.string(input).and_then(|()| parts.string(input))),
@@ -209,7 +212,8 @@ impl Parts {
         let Some(bytes) = input.string(2 * self.bytes_max)? else {
             return self.collection.push(None).map_err(|what| input.damaged(what));
         };
-        let (mut pushed, mut digits) = (Ok(()), itoa::Buffer::new());
+        let mut pushed = Ok(());
+        let mut digits = itoa::Buffer::new();
         let unpacked = unpack(&bytes, &mut |element| {
             pushed = pushed.and(self.collection.push(Some(match element {
                 Element::Text(text) => text,

@@ -105,7 +105,11 @@ impl Collection {
                 let score = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
                 self.push_score(score.unwrap_or(f64::NAN))?;
             }
-            Some(member) if self.kind == SET => [member, b""].into_iter().for_each(|string| self.append(string)),
+            Some(member) if self.kind == SET => {
+                for string in [member, b""] {
+                    self.append(string);
+                }
+            }
             Some(string) => self.append(string),
         }
         Ok(())

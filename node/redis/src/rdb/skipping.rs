@@ -71,7 +71,8 @@ pub(super) fn key_metadata(input: &mut Input<impl BufRead>) -> Read<()> {
 }
 
 fn array(input: &mut Input<impl BufRead>) -> Read<()> {
-    let (count, has_cursor) = (input.length()?, input.length()? != 0);
+    let count = input.length()?;
+    let has_cursor = input.length()? != 0;
     input.skip_lengths(has_cursor.into())?;
     // Each element has an index, a type and a value.
     (0..count).try_for_each(|_| match input.length().and_then(|_| input.length())? {

@@ -34,7 +34,9 @@ fn read(bytes: &[u8]) -> Result<Vec<Item>, ReadError> {
 
 fn write(records: &[Record]) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), 7).unwrap();
-    records.iter().for_each(|record| writer.write(record).unwrap());
+    for record in records {
+        writer.write(record).unwrap();
+    }
     writer.finish().unwrap()
 }
 
@@ -169,7 +171,8 @@ fn an_expiry_belongs_to_the_next_key_alone_and_hints_are_ignored() {
 
 #[test]
 fn what_swimring_cannot_keep_is_named_and_the_next_key_is_read() {
-    let (id, time) = (&[9; 16][..], &[9; 8][..]);
+    let id = &[9; 16][..];
+    let time = &[9; 8][..];
     let group = [b"\x01g\x01\x02\x01", id, time, b"\x01\x01\x01c", time, b"\x01", id].concat();
     let half = string(&vec![0; VALUE_BYTES_MAX / 2 + 1]);
     for (body, reason) in [

@@ -122,7 +122,9 @@ impl<'a> Workspace<'a> {
         if let Some(Original { content, collection, expires, version, writes }) = &original {
             let is_deleted = content.is_none();
             let content = content.clone().unwrap_or_else(|| KeyValue::new(name, b""));
-            let (expires, version, writes) = (*expires, *version, *writes);
+            let expires = *expires;
+            let version = *version;
+            let writes = *writes;
             let entry = Change { place, content, version, expires, writes, copies: 0, is_deleted };
             if let Some(collection) = collection {
                 self.copies.restore_open(entry, collection.clone(), STORE);

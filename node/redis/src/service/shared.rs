@@ -34,7 +34,9 @@ impl SharedBatch {
         }
         for command in commands {
             codec::encode(&command.len(), &mut self.commands);
-            command.iter().for_each(|argument| codec::encode(&Slice(argument), &mut self.commands));
+            for argument in command {
+                codec::encode(&Slice(argument), &mut self.commands);
+            }
             self.count += 1;
         }
     }
@@ -53,7 +55,8 @@ impl SharedBatch {
     }
 
     fn encode_at(&self, unix_ms: i64) -> Bytes {
-        let (mut body, watched) = (Vec::with_capacity(32 + self.commands.len() + self.count), 0_usize);
+        let mut body = Vec::with_capacity(32 + self.commands.len() + self.count);
+        let watched = 0_usize;
         codec::encode(&(self.database, watched, self.count), &mut body);
         body.extend_from_slice(&self.commands);
         codec::encode(&(Some(unix_ms), &self.further_clients), &mut body);
@@ -93,7 +96,8 @@ mod tests {
     /// Nodes of all later releases have to read these.
     #[test]
     fn a_shared_batch_is_a_batch_with_one_more_field() {
-        let (mut shared, get) = (SharedBatch::new(1), Command::from(["GET", "k"].map(Bytes::from)));
+        let mut shared = SharedBatch::new(1);
+        let get = Command::from(["GET", "k"].map(Bytes::from));
         shared.push([&get, &get].into_iter());
         shared.push([&get].into_iter());
         let commands = vec![smallvec::smallvec![Slice(b"GET"), Slice(b"k")]; 3];
@@ -107,8 +111,8 @@ mod tests {
 
     #[test]
     fn an_answer_that_does_not_fit_fails_without_the_others() {
-        let (text, too_long) =
-            (|bytes| Some(Reply::text(vec![0; bytes])), Some(Reply::error("the answer is too long")));
+        let text = |bytes| Some(Reply::text(vec![0; bytes]));
+        let too_long = Some(Reply::error("the answer is too long"));
         let replies = vec![text(500), Some(Reply::ok()), text(600), Some(Reply::Integer(7)), None];
         let within = |bytes_max| {
             let body = encode_within(replies.clone(), bytes_max);

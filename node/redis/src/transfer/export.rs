@@ -118,7 +118,8 @@ struct Listing<'a> {
 impl Listing<'_> {
     fn add_group(&mut self, replica: &Replica, now: Instant, group: u16) {
         let Question { from: Position(place, key), bytes_max, unix_ms, .. } = self.question;
-        let (entries, from) = (replica.entries().group(group.into()), (*place, &**key));
+        let entries = replica.entries().group(group.into());
+        let from = (*place, &**key);
         let positions = entries.iter().enumerate().map(|(at, entry)| ((entry.place().0, entry.content().key()), at));
         // Not sorted as a whole: keys with one tag can fill a group with many pages.
         let mut left: BinaryHeap<_> = positions.filter(|(position, _)| *position >= from).map(Reverse).collect();
@@ -155,7 +156,8 @@ impl Listing<'_> {
 
 /// The whole value of an entry, if readers of its key see it.
 fn value_to_export(replica: &Replica, now: Instant, entry: &Entry) -> Option<Vec<u8>> {
-    let (key, value) = (entry.content().key(), entry.whole().into_owned());
+    let key = entry.content().key();
+    let value = entry.whole().into_owned();
     let Some(other) = other_encoding(key) else { return Some(value) };
     let rank = |entry: &Entry| (entry.version(), is_entity(entry.content().key()));
     let is_hidden = replica.get(now, entry.place(), &other).is_some_and(|other| rank(other) > rank(entry));
@@ -202,7 +204,8 @@ pub async fn page(values: &Values, from: &Position, allow_dead: bool) -> Result<
 
 /// The members that are considered dead, and may still come back.
 fn dead_members(node: &Host) -> BTreeSet<String> {
-    let (view, since) = (node.view(), unix_ms() / 1_000 - EXPECTED_FOR_S);
+    let view = node.view();
+    let since = unix_ms() / 1_000 - EXPECTED_FOR_S;
     let is_recent = |at: &str| OffsetDateTime::parse(at, &Rfc3339).ok().is_none_or(|at| at.unix_timestamp() >= since);
     let lost = node.lost_members().into_iter().filter(|lost| !lost.is_back && is_recent(&lost.at));
     let down = view.members().filter(|member| member.state == State::Down);
@@ -214,7 +217,8 @@ async fn ask_owners(node: &Host, from: &Position) -> Result<Page, Failed> {
     let owners = view.ring().members().iter().filter(|member| member.weight > 0);
     let owners: Vec<_> = owners.map(|member| member.id).collect();
     let share = PAGE_BYTES.checked_div(owners.len() as u64).ok_or_else(Failed::no_owner)?;
-    let (ring, bytes_max) = (view.ring().digest(), share.clamp(PART_BYTES.0, PART_BYTES.1));
+    let ring = view.ring().digest();
+    let bytes_max = share.clamp(PART_BYTES.0, PART_BYTES.1);
     let question = encode(&Question { ring, from: from.clone(), bytes_max, unix_ms: unix_ms() });
     let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);
     let calls = owners.iter().map(|owner| node.calls().call(options.clone().at(*owner, Scope::Members)));

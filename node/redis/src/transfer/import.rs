@@ -72,9 +72,11 @@ pub(crate) fn service(store: Store) -> Entry {
 }
 
 async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<Vec<Option<Verdict>>> {
-    let (calls, arrived) = (store.calls()?, store.now()?);
+    let calls = store.calls()?;
+    let arrived = store.now()?;
     let owner = Owner { batch, arrived, copies: store.copies() };
-    let (mut verdicts, mut copies) = (Vec::new(), Vec::new());
+    let mut verdicts = Vec::new();
+    let mut copies = Vec::new();
     for records in batch.records.chunks(RECORDS_AT_ONCE) {
         let place = |record: &Record| Some(calls.hash(KeyParts::of(&record.key.0)?.routing_key()));
         let places: Vec<KeyHash> = records.iter().map(place).collect::<Option<_>>()?;
@@ -111,7 +113,8 @@ impl Owner<'_> {
         if replica.access(place) != Access::Served {
             return None;
         }
-        let (key, other) = (&*record.key.0, other_encoding(&record.key.0));
+        let key = &*record.key.0;
+        let other = other_encoding(&record.key.0);
         let has_value = |key: &[u8]| {
             replica.get(now, place, key).is_some_and(|held| !is_entity(key) || !is_removed(key, held.content().value()))
         };
@@ -141,11 +144,14 @@ impl Owner<'_> {
 /// The bytes of an entity with the value and the timers of a record, and the past of the key in this cluster. With the history of
 /// the file, the nodes that have copies would merge it with the value that it replaces.
 fn as_new_write(replica: &Replica, now: Instant, place: KeyHash, record: &Record) -> Vec<u8> {
-    let (entity, writer) = (Entity::of(&record.value.0), replica.writer(now));
+    let entity = Entity::of(&record.value.0);
+    let writer = replica.writer(now);
     let held = replica.entries().find(place, &record.key.0);
     let past = held.filter(|held| held.is_live(now)).map(|held| Entity::of(held.content().value()).notes());
     let Notes { history, mut timers, .. } = entity.notes();
-    timers.iter_mut().for_each(|timer| timer.set_by = (writer.id, writer.time));
+    for timer in &mut timers {
+        timer.set_by = (writer.id, writer.time);
+    }
     let mut notes = Notes { timers, ..past.unwrap_or_default() };
     if !history.is_empty() || !notes.history.is_empty() {
         notes.history.add(writer, held.map_or(0, |held| held.version()));
@@ -165,7 +171,8 @@ fn is_understood(view: &View, record: &Record) -> bool {
 
 /// Stores records, and returns a verdict for each. Sends them again while the members change.
 pub async fn batch(node: &Host, records: &[Record], replace: bool) -> Result<Vec<Verdict>, String> {
-    let (give_up, mut verdicts) = (tokio::time::Instant::now() + PATIENCE, vec![None; records.len()]);
+    let give_up = tokio::time::Instant::now() + PATIENCE;
+    let mut verdicts = vec![None; records.len()];
     while let Err(failed) = send_missing(node, records, replace, &mut verdicts).await {
         failed.pause(give_up).await?;
     }
@@ -179,7 +186,8 @@ async fn send_missing(
     replace: bool,
     verdicts: &mut [Option<Verdict>],
 ) -> Result<(), Failed> {
-    let (view, unix_ms) = (node.view(), unix_ms());
+    let view = node.view();
+    let unix_ms = unix_ms();
     // For each owner: one of its keys, and the numbers of its records.
     let mut by_owner: BTreeMap<NodeId, (&[u8], Vec<usize>)> = BTreeMap::new();
     for (at, verdict) in verdicts.iter_mut().enumerate().filter(|(_, verdict)| verdict.is_none()) {
@@ -203,7 +211,11 @@ async fn send_missing(
     let mut failed = Failed::ring_changes();
     for ((owner, (_, numbers)), response) in by_owner.iter().zip(join_all(calls).await) {
         match answer_of::<Vec<Option<Verdict>>>(node, *owner, response.outcome) {
-            Ok(answers) => numbers.iter().zip(answers).for_each(|(at, verdict)| verdicts[*at] = verdict),
+            Ok(answers) => {
+                for (at, verdict) in numbers.iter().zip(answers) {
+                    verdicts[*at] = verdict;
+                }
+            }
             Err(problem @ Failed::ForGood(_)) => return Err(problem),
             Err(problem) => failed = problem,
         }

@@ -301,13 +301,16 @@ impl Calls {
 
     /// Runs the upkeep of every link, and removes links that are no longer needed.
     fn upkeep_links(self: &Arc<Self>) {
-        let (now, view) = (self.clock.now(), self.view());
+        let now = self.clock.now();
+        let view = self.view();
         let mut in_use = Vec::new();
         for (instance, link) in self.links_in_order() {
             let runs = link.running.lock().has_tasks() || link.long_streams.in_use() != [0, 0];
             let (used, next) = link.queue(|link| (link.upkeep(now, runs), link.next_check(now)));
             in_use.extend(used);
-            next.into_iter().for_each(|next| self.check_links_by(next.as_nanos()));
+            if let Some(next) = next {
+                self.check_links_by(next.as_nanos());
+            }
             let may_return = view.may_return(instance);
             // Only the table and this loop hold it, so no task uses it and no connection is being added to it.
             let is_obsolete = |_: &Instance, link: &Arc<PeerLink>| {

@@ -141,8 +141,10 @@ impl<'a> Driver<'a> {
     /// Runs the handler in place, because this node owns the key.
     async fn run_here(&mut self) {
         let calls = self.calls;
-        let (deadline, payload) = (self.call.deadline(), Arc::clone(self.call.payload()));
-        let (hash, scope) = (self.call.hash(), payload.scope);
+        let deadline = self.call.deadline();
+        let payload = Arc::clone(self.call.payload());
+        let hash = self.call.hash();
+        let scope = payload.scope;
         let Some(entry) = calls.services.find(&payload.service, scope) else {
             return self.call.not_run(&mut LocalState::new(calls), Refusal::NoService);
         };
@@ -152,7 +154,8 @@ impl<'a> Driver<'a> {
             () = calls.clock.wait_until(deadline) => None,
         };
         // Checked right before the handler begins, because a layer of the service may have made the call wait.
-        let (now, view) = (calls.clock.now(), calls.view());
+        let now = calls.clock.now();
+        let view = calls.view();
         let owned = if sabotage::calls_are_misrouted() { Ownership::Mine } else { view.ownership(hash, scope) };
         let refusal = self.call.refusal_here(now, calls.is_confirmed(&view, now), &owned);
         let service = match (refusal, service) {
@@ -175,7 +178,8 @@ impl<'a> Driver<'a> {
     /// Waits for the report of the attempt. Its link sends one by the deadline.
     async fn await_report(&mut self) {
         let pending = self.pending.as_mut().expect("a report is awaited only while an attempt is pending");
-        let (attempt, report) = (pending.attempt, (&mut pending.report).await.unwrap_or(Report::Lost));
+        let attempt = pending.attempt;
+        let report = (&mut pending.report).await.unwrap_or(Report::Lost);
         self.take_pending();
         let calls = self.calls;
         if self.duplex.as_ref().is_some_and(|duplex| duplex.has_begun()) {
@@ -194,8 +198,10 @@ impl<'a> Driver<'a> {
 
     fn take_pending(&mut self) -> Option<PendingAttempt> {
         let pending = self.pending.take()?;
-        if self.duplex.is_some() {
-            self.calls.known_link(pending.to).into_iter().for_each(|link| _ = link.duplex.lock().remove(&pending.seq));
+        if self.duplex.is_some()
+            && let Some(link) = self.calls.known_link(pending.to)
+        {
+            _ = link.duplex.lock().remove(&pending.seq);
         }
         Some(pending)
     }

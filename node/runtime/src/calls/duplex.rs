@@ -62,7 +62,8 @@ pub(super) async fn send_duplex(lane: Lane) {
             }
         };
         let Some(call) = lane.link.duplex.lock().remove(&opening.seq) else { continue };
-        let (calls, lane) = (Arc::clone(&lane.calls), lane.clone());
+        let calls = Arc::clone(&lane.calls);
+        let lane = lane.clone();
         calls.spawn(async move {
             let _slot = slot;
             tokio::select! {
@@ -214,7 +215,8 @@ async fn pump_out_until(mut reader: BodyReader, send: &mut Sending, ended: &Canc
 /// Accepts the duplex calls and long streams of the peer.
 pub(super) async fn receive_duplex(lane: Lane) {
     while let Ok((send, recv)) = lane.connection.accept_bi().await {
-        let (calls, lane) = (Arc::clone(&lane.calls), lane.clone());
+        let calls = Arc::clone(&lane.calls);
+        let lane = lane.clone();
         calls.spawn(async move {
             if let Err(problem) = on_stream(&lane, send, recv).await {
                 close_malformed(&lane, problem);
@@ -262,7 +264,8 @@ impl Exchange {
         seq: u64,
         handler: impl AsyncFnOnce(Duplex) -> Result<Bytes, T>,
     ) -> Option<Result<Bytes, T>> {
-        let ((to_handler, reader), (writer, of_handler)) = (body(), body());
+        let (to_handler, reader) = body();
+        let (writer, of_handler) = body();
         let ended = CancellationToken::new();
         let Self { lane, send, recv } = self;
         let running = async {

@@ -62,7 +62,9 @@ mod tests {
     #[test]
     fn a_call_is_in_flight_until_it_succeeds_or_is_dropped() {
         let counts = Counts::default();
-        let (answered, failed, _unfinished) = (counts.begin(), counts.begin(), counts.begin());
+        let answered = counts.begin();
+        let failed = counts.begin();
+        let _unfinished = counts.begin();
         assert_eq!(counts.in_flight(), 3);
         answered.succeeds();
         drop(failed);

@@ -55,7 +55,8 @@ impl ThreadView {
     fn load(&mut self) -> &Arc<View> {
         let published = self.published.load();
         if !Arc::ptr_eq(published, &self.copied) {
-            (self.copied, self.copy) = (Arc::clone(published), Arc::new(View::clone(published)));
+            self.copied = Arc::clone(published);
+            self.copy = Arc::new(View::clone(published));
         }
         &self.copy
     }
@@ -157,7 +158,8 @@ impl Calls {
         let Some(entry) = self.services.find(&options.payload.service, options.payload.scope) else {
             return LocalStart::NotStarted(Some(found), self.counts.begin());
         };
-        let (fence, deadline) = (view.fence(), now + options.timeout);
+        let fence = view.fence();
+        let deadline = now + options.timeout;
         let Payload { key, body, context, scope, .. } = &mut options.payload;
         let parts = CallParts { key: take(key), hash, scope: *scope, context: take(context) };
         let mut request = Some(parts.request(take(body), self.me, (now, deadline), Arc::clone(view)));
@@ -168,7 +170,9 @@ impl Calls {
             Begun::Waiting(remaining) => LocalStart::Waiting(fence, remaining, deadline, self.counts.begin()),
             Begun::NotReady => {
                 if let Some(request) = request {
-                    (*key, *body, *context) = (request.key, request.body, request.context);
+                    *key = request.key;
+                    *body = request.body;
+                    *context = request.context;
                 }
                 LocalStart::NotStarted(Some(found), self.counts.begin())
             }

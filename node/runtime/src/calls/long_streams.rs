@@ -142,7 +142,9 @@ impl Calls {
         at: Option<NodeId>,
         timeout: Duration,
     ) -> Result<LongStream, Why> {
-        let (deadline, mut pause, mut last) = (self.clock.now() + timeout, RETRY_AFTER.0, Why::Deadline);
+        let deadline = self.clock.now() + timeout;
+        let mut pause = RETRY_AFTER.0;
+        let mut last = Why::Deadline;
         let attempts = async {
             loop {
                 match self.try_open(header, at).await {
@@ -162,7 +164,8 @@ impl Calls {
     }
 
     async fn try_open(self: &Arc<Self>, header: StreamHeader<'_>, at: Option<NodeId>) -> Result<LongStream, Why> {
-        let (view, hash) = (self.view(), self.hash(header.key.0));
+        let view = self.view();
+        let hash = self.hash(header.key.0);
         let to = match at.map_or_else(|| view.resolve(hash), |node| view.resolve_at(node, hash, header.scope)) {
             Resolution::Here => self.me,
             Resolution::There(to) => to,
@@ -224,7 +227,8 @@ impl Calls {
         header: StreamHeader<'_>,
         from: Instance,
     ) -> Result<(StreamService, Vec<OwnedSemaphorePermit>), u8> {
-        let (streams, view) = (&self.long_streams, self.view());
+        let streams = &self.long_streams;
+        let view = self.view();
         let is_owner = view.ownership(self.hash(header.key.0), header.scope) == Ownership::Mine;
         if !is_owner || !self.is_confirmed_now(&view) || streams.leaving.is_cancelled() {
             return Err(NOT_OWNER);
@@ -243,14 +247,18 @@ impl Calls {
         transport: Transport,
         places: Vec<OwnedSemaphorePermit>,
     ) -> LongStream {
-        let ((to_app, reader), (writer, from_app)) = (body(), body());
+        let (to_app, reader) = body();
+        let (writer, from_app) = body();
         let ending = self.long_streams.leaving.child_token();
         let stream =
             LongStream { key: Bytes::copy_from_slice(header.key.0), peer, reader, writer, ending: ending.clone() };
         let [idle, drain] = [header.idle_ms, header.drain_ms].map(|ms| Duration::from_millis(ms.into()));
-        let (calls, hash, scope) = (Arc::clone(self), self.hash(header.key.0), header.scope);
+        let calls = Arc::clone(self);
+        let hash = self.hash(header.key.0);
+        let scope = header.scope;
         self.spawn(async move {
-            let (_places, _ends) = (places, ending.clone().drop_guard());
+            let _places = places;
+            let _ends = ending.clone().drop_guard();
             let pump = Pump::new(calls.clock(), ending.clone());
             let moved =
                 calls.long_streams.views.wait_for(|view| view.resolve_at(server, hash, scope) == Resolution::Gone);

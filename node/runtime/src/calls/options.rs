@@ -35,14 +35,18 @@ impl CallOptions {
         body: impl Into<Bytes>,
         timeout: Duration,
     ) -> Self {
-        let (service, key, body, context) = (service.into(), key.into(), body.into(), Bytes::new());
+        let service = service.into();
+        let key = key.into();
+        let body = body.into();
+        let context = Bytes::new();
         let payload = Payload { service, key, body, scope: Scope::Owner, context, duplex: false };
         Self { payload, at: None, hash: None, timeout, idempotent: false, duplex: None }
     }
 
     /// Sends the call to one node, whichever owns the key.
     pub fn at(mut self, node: NodeId, scope: Scope) -> Self {
-        (self.at, self.payload.scope) = (Some(node), scope);
+        self.at = Some(node);
+        self.payload.scope = scope;
         self
     }
 

@@ -43,7 +43,8 @@ impl Reader {
 
     /// Begins a turn of the reading task.
     pub(super) fn start_turn(&mut self) {
-        (self.time_left, self.now) = (IN_PLACE_MAX, None);
+        self.time_left = IN_PLACE_MAX;
+        self.now = None;
     }
 
     /// Notes that new bytes were read.

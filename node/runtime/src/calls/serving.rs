@@ -107,14 +107,19 @@ fn admit_later(
     slot: OwnedSemaphorePermit,
 ) {
     let lane = lane.clone();
-    let (service, key, context) = (header.service.to_owned(), header.key.0.to_vec(), header.context.0.to_vec());
+    let service = header.service.to_owned();
+    let key = header.key.0.to_vec();
+    let context = header.context.0.to_vec();
     let record = header.record.map(|record| record.0.to_vec());
     let CallHeader { seq, floor, process_id, deadline, error_us, hop, scope, .. } = header;
     let calls = Arc::clone(&lane.calls);
     calls.spawn(async move {
         lane.calls.catch_up(lane.from.node, record, MERGE_TIMEOUT).await;
         drop(slot);
-        let (service, key, record, context) = (service.as_str(), Slice(&key), None, Slice(&context));
+        let service = service.as_str();
+        let key = Slice(&key);
+        let record = None;
+        let context = Slice(&context);
         let header =
             CallHeader { seq, floor, process_id, deadline, error_us, hop, service, key, record, scope, context };
         let lookup = Lookup::now(&lane.calls, hash, scope);
@@ -149,7 +154,8 @@ impl Lookup {
 }
 
 fn admit(lane: &Lane, read: Instant, header: CallHeader<'_>, lookup: Lookup, body: Body, reader: Option<&mut Reader>) {
-    let (calls, scope) = (&lane.calls, header.scope);
+    let calls = &lane.calls;
+    let scope = header.scope;
     let Lookup { hash, view, ownership } = lookup;
     let now = reader.as_ref().and_then(|reader| reader.now).unwrap_or_else(|| calls.clock.now());
     let incoming = Incoming { caller: lane.from, header: &header, body_bytes: body.len() };
@@ -169,8 +175,11 @@ fn admit(lane: &Lane, read: Instant, header: CallHeader<'_>, lookup: Lookup, bod
         return body.refuse();
     };
     let span = trace::of_owner(header.service, header.context.0);
-    let (key, context) = (Bytes::copy_from_slice(header.key.0), Bytes::copy_from_slice(header.context.0));
-    let (seq, parts, latest) = (header.seq, CallParts { key, hash, scope, context }, header.latest());
+    let key = Bytes::copy_from_slice(header.key.0);
+    let context = Bytes::copy_from_slice(header.context.0);
+    let seq = header.seq;
+    let parts = CallParts { key, hash, scope, context };
+    let latest = header.latest();
     // A caller may send a deadline that is too far away.
     let deadline = latest.min(now + CALL_TIMEOUT_MAX + CLOCK_TOLERANCE);
     let reader = reader.filter(|reader| reader.has_time_left() && !calls.leaving.load(Ordering::Relaxed));
@@ -196,7 +205,8 @@ pub(super) fn end_in_task(
     rest: impl Future<Output = Result<Bytes, Bytes>> + Send + 'static,
 ) {
     let Ticket { permit, span, fence, deadline, .. } = ticket;
-    let (seq, slot) = (permit.seq(), CallSlot::new(lane, permit, span));
+    let seq = permit.seq();
+    let slot = CallSlot::new(lane, permit, span);
     spawn_call(lane, seq, deadline, Box::pin(async move { finish(slot, fence, rest.await).await }));
 }
 
@@ -207,7 +217,8 @@ fn spawn_call(lane: &Lane, seq: u64, deadline: Instant, call: Pin<Box<dyn Future
         // dropped, which must not end the reading task.
         return service::drop_catching(call);
     };
-    let (clock, cancelled) = (lane.calls.clock.clone(), entry.cancelled.clone());
+    let clock = lane.calls.clock.clone();
+    let cancelled = entry.cancelled.clone();
     lane.calls.spawn(async move {
         let _entry = entry;
         tokio::select! {
@@ -222,7 +233,9 @@ fn spawn_call(lane: &Lane, seq: u64, deadline: Instant, call: Pin<Box<dyn Future
 
 async fn run(call: Admitted, body: Body) {
     let Admitted { slot, entry, parts, read, latest } = call;
-    let (calls, link, on) = (Arc::clone(&slot.calls), Arc::clone(&slot.link), slot.on);
+    let calls = Arc::clone(&slot.calls);
+    let link = Arc::clone(&slot.link);
+    let on = slot.on;
     let seq = slot.permit().seq();
     let Some((body, exchange)) = body.whole().await else {
         drop(slot);
@@ -257,7 +270,9 @@ async fn run(call: Admitted, body: Body) {
 
 /// Runs a duplex call. `service` is ready, or the error that it returned instead.
 async fn run_duplex(slot: CallSlot, mut exchange: Exchange, service: Result<Handle, Bytes>, request: Request) {
-    let (seq, fence, bytes_max) = (slot.permit().seq(), request.fence, slot.calls.body_bytes_max);
+    let seq = slot.permit().seq();
+    let fence = request.fence;
+    let bytes_max = slot.calls.body_bytes_max;
     let run = async |duplex| match service {
         Ok(service) => service::run(service, Request { duplex, ..request }).await,
         Err(error) => Err(error),
@@ -269,7 +284,9 @@ async fn run_duplex(slot: CallSlot, mut exchange: Exchange, service: Result<Hand
 
 /// Sends the response of a call that has run.
 async fn finish(slot: CallSlot, fence: u64, result: Result<Bytes, Bytes>) {
-    let (calls, link, on) = (Arc::clone(&slot.calls), Arc::clone(&slot.link), slot.on);
+    let calls = Arc::clone(&slot.calls);
+    let link = Arc::clone(&slot.link);
+    let on = slot.on;
     let seq = slot.permit().seq();
     // The call keeps its slot until the peer reads, because unread responses take memory as well.
     let bytes = result.as_ref().map_or_else(Bytes::len, Bytes::len).min(calls.body_bytes_max);
@@ -342,7 +359,8 @@ pub(super) struct CallSlot {
 
 impl CallSlot {
     fn new(lane: &Lane, permit: Permit, span: CallSpan) -> Self {
-        let (calls, link) = (Arc::clone(&lane.calls), Arc::clone(&lane.link));
+        let calls = Arc::clone(&lane.calls);
+        let link = Arc::clone(&lane.link);
         Self { calls, link, on: lane.conn, permit: Some(permit), _span: span }
     }
 

@@ -69,7 +69,8 @@ pub(super) async fn open_lanes(lane: Lane, dialled: bool) {
                 return;
             }
         }
-        let (calls, lane) = (Arc::clone(&lane.calls), lane.clone());
+        let calls = Arc::clone(&lane.calls);
+        let lane = lane.clone();
         calls.spawn(async move { keep_lane(&lane, send, recv).await });
     }
     // Started last, because the peer expects the first streams to be lanes.
@@ -125,7 +126,9 @@ async fn write(lane: &Lane, mut send: SendStream) {
         }
         if !refused.is_empty() {
             let now = lane.calls.clock.now();
-            refused.into_iter().for_each(|(read, count)| metrics::refused(now.since(read), count));
+            for (read, count) in refused {
+                metrics::refused(now.since(read), count);
+            }
         }
     }
 }
@@ -151,7 +154,8 @@ async fn read(lane: &Lane, mut recv: RecvStream) {
     let mut reader = Reader::new(lane.clone());
     let mut buffer = vec![0; BUFFER];
     // `buffer[from..to]` was read and not handled yet.
-    let (mut from, mut to) = (0, 0);
+    let mut from = 0;
+    let mut to = 0;
     loop {
         let read = std::future::poll_fn(|context| {
             reader.poll_waiting(context);
@@ -193,7 +197,8 @@ type Arrivals<'a> = SmallVec<[Arrival<'a, Token, &'a [u8]>; GROUP.0]>;
 fn take_frames(lane: &Lane, buffer: &[u8], reader: &mut Reader) -> Result<usize, Malformed> {
     let now = lane.calls.clock.now();
     reader.note_handling(now);
-    let (mut taken, mut arrivals) = (0, Arrivals::new());
+    let mut taken = 0;
+    let mut arrivals = Arrivals::new();
     let (problem, over, mut over_soft_limit) = lane.link.queue(|link| {
         let problem = handle_group(link, (now, lane.conn), buffer, &mut taken, &mut arrivals).err();
         (problem, link.over().next().is_some(), link.is_over_soft_limit())
@@ -316,7 +321,8 @@ pub(super) async fn send_large(lane: Lane) {
         lane.link.room.notify_waiters();
         let counted = Unacknowledged::count(&lane.calls);
         lane.calls.spawn(async move {
-            let (_slot, _counted) = (slot, counted);
+            let _slot = slot;
+            let _counted = counted;
             let sending = async {
                 stream.write_all_chunks(&mut [large.head.into(), large.body]).await.ok()?;
                 stream.finish().ok()?;
@@ -330,7 +336,8 @@ pub(super) async fn send_large(lane: Lane) {
 /// Receives the frames with large bodies.
 pub(super) async fn receive_large(lane: Lane) {
     while let Ok(stream) = lane.connection.accept_uni().await {
-        let (calls, lane) = (Arc::clone(&lane.calls), lane.clone());
+        let calls = Arc::clone(&lane.calls);
+        let lane = lane.clone();
         calls.spawn(async move {
             // If the body ends early or takes too long, its caller gets a timeout.
             if let Ok(Err(problem)) = tokio::time::timeout(LARGE_TIMEOUT, on_stream(&lane, stream)).await {

@@ -56,7 +56,8 @@ fn step_of(latency: Duration) -> usize {
 
 /// The upper end of a step, in microseconds.
 fn micros_of(step: usize) -> u64 {
-    let (doublings, within) = (step as u32 >> STEPS_LOG2, step as u64 & ((1 << STEPS_LOG2) - 1));
+    let doublings = step as u32 >> STEPS_LOG2;
+    let within = step as u64 & ((1 << STEPS_LOG2) - 1);
     ((1 << STEPS_LOG2) + within + 1) << doublings.saturating_sub(STEPS_LOG2)
 }
 
@@ -87,7 +88,9 @@ impl Tally {
         let number = now.as_nanos() / MINUTE;
         let minute = &self.minutes[number as usize % 2];
         if minute.number.swap(number, Ordering::Relaxed) != number {
-            minute.steps.iter().for_each(|step| step.store(0, Ordering::Relaxed));
+            for step in &minute.steps {
+                step.store(0, Ordering::Relaxed);
+            }
         }
         minute.steps[step_of(latency)].fetch_add(1, Ordering::Relaxed);
     }
@@ -97,9 +100,11 @@ impl Tally {
         let number = now.as_nanos() / MINUTE;
         let mut steps = [0; STEPS];
         let recent = self.minutes.iter().filter(|minute| minute.number.load(Ordering::Relaxed) + 1 >= number);
-        recent.for_each(|minute| {
-            steps.iter_mut().zip(&minute.steps).for_each(|(sum, step)| *sum += u64::from(step.load(Ordering::Relaxed)));
-        });
+        for minute in recent {
+            for (sum, step) in steps.iter_mut().zip(&minute.steps) {
+                *sum += u64::from(step.load(Ordering::Relaxed));
+            }
+        }
         let all: u64 = steps.iter().sum();
         let percentile = |percent: u64| {
             let mut left = (all * percent).div_ceil(100);
@@ -160,7 +165,9 @@ impl Calls {
     /// time.
     pub(crate) fn acknowledged(&self) -> BTreeMap<NodeId, u64> {
         let mut all = BTreeMap::new();
-        self.conns.iter().for_each(|held| *all.entry(held.1.node).or_default() += held.0.stats().frame_rx.acks);
+        for held in &self.conns {
+            *all.entry(held.1.node).or_default() += held.0.stats().frame_rx.acks;
+        }
         all
     }
 
@@ -185,9 +192,12 @@ mod tests {
         let tally = Tally::default();
         let at = |minute: u64| Instant::from_nanos(minute * MINUTE + 5);
         assert_eq!(tally.counts(at(100), 0, 0).p50_us, None);
-        (1..=1_000).for_each(|micros| tally.time(at(100), Duration::from_micros(micros)));
+        for micros in 1..=1_000 {
+            tally.time(at(100), Duration::from_micros(micros));
+        }
         let counts = tally.counts(at(101), 0, 0);
-        let (p50, p99) = (counts.p50_us.unwrap(), counts.p99_us.unwrap());
+        let p50 = counts.p50_us.unwrap();
+        let p99 = counts.p99_us.unwrap();
         assert!((500..=640).contains(&p50) && (990..=1_280).contains(&p99), "{p50} {p99}");
         tally.time(at(102), Duration::from_secs(1));
         assert!(tally.counts(at(102), 0, 0).p50_us.unwrap() >= 1_000_000);

@@ -42,7 +42,8 @@ impl Driver {
                 self.state.store_boot(*boot);
             }
             Event::JoinRetrying { attempts, wait } => {
-                let (why, seeds) = (self.last_seed_failure(), address_list(&self.seeds));
+                let why = self.last_seed_failure();
+                let seeds = address_list(&self.seeds);
                 tracing::warn!(
                     event = "join_failed",
                     attempts,
@@ -85,8 +86,8 @@ impl Driver {
     /// Logs whether other members can dial this node, and passes on their requests to be dialled.
     pub(super) fn on_reach_event(&mut self, event: ReachEvent) {
         let membership = self.control.membership();
-        let (name, own) =
-            (|id| membership.member(id).map(|member| &member.record.profile().name), membership.record().profile());
+        let name = |id| membership.member(id).map(|member| &member.record.profile().name);
+        let own = membership.record().profile();
         match event {
             ReachEvent::Failed { by, class } => {
                 let (port, address) = match class {
@@ -125,7 +126,8 @@ impl Driver {
         let membership = self.control.membership();
         // A node that joins learns about all members at once, which is not worth logging.
         let Some(member) = membership.member(id).filter(|_| membership.is_joined()) else { return };
-        let (name, address) = (&member.record.profile().name, member.record.profile().gossip);
+        let name = &member.record.profile().name;
+        let address = member.record.profile().gossip;
         let was_present = before.is_some_and(|(state, _)| state.is_present());
         let has_ended = before.is_some_and(|(_, before)| before.boot < incarnation.boot) && id != membership.id();
         match state {

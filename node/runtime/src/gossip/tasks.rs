@@ -28,7 +28,8 @@ async fn tell(inbox: &mpsc::WeakSender<Input>, input: Input) {
 pub(super) async fn accept(port: Port, inbox: mpsc::WeakSender<Input>) {
     let limiter = Arc::new(HandshakeLimiter::default());
     while let Some((incoming, place)) = port.accept(&limiter).await {
-        let (port, inbox) = (port.clone(), inbox.clone());
+        let port = port.clone();
+        let inbox = inbox.clone();
         tokio::spawn(async move {
             let address = incoming.remote_address();
             match port.greet(incoming).await {
@@ -73,7 +74,8 @@ pub(super) async fn receive(mut established: Established, answer: Option<Answer>
     if let Some(answer) = answer {
         established.answer(&answer).await;
     }
-    let (id, connection) = (established.id, established.connection.clone());
+    let id = established.id;
+    let connection = established.connection.clone();
     loop {
         let bytes = tokio::select! {
             biased;

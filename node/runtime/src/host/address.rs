@@ -16,7 +16,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 impl Host {
     pub async fn advertise(&self, address: IpAddr) -> Result<(), StartError> {
         let at = |port: u16| SocketAddr::new(address, port);
-        let (gossip, calls) = (at(self.gossip_address().port()), at(self.calls_address().port()));
+        let gossip = at(self.gossip_address().port());
+        let calls = at(self.calls_address().port());
         if address.is_unspecified() {
             return Err(StartError::Unspecified(gossip));
         }
@@ -56,7 +57,8 @@ pub(crate) async fn follow_address(node: Host) {
 
 /// The local address that this machine uses to reach other members. Sends nothing.
 fn outgoing_address(node: &Host) -> Option<IpAddr> {
-    let (view, own) = (node.view(), node.gossip_address());
+    let view = node.view();
+    let own = node.gossip_address();
     let others = view.members().map(|member| member.record.profile().gossip);
     let mut others = others.filter(|other| *other != own && other.is_ipv4() == own.is_ipv4());
     others.find_map(|other| local_address_for(node.0.calls.clock.system().as_ref(), other))
@@ -73,7 +75,8 @@ mod tests {
 
     #[test]
     fn the_loopback_address_is_local_and_reaches_itself() {
-        let (here, elsewhere) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([192, 0, 2, 1]));
+        let here = IpAddr::from([127, 0, 0, 1]);
+        let elsewhere = IpAddr::from([192, 0, 2, 1]);
         assert_eq!([here, elsewhere].map(|address| OperatingSystem.has_address(address)), [true, false]);
         assert_eq!(local_address_for(&OperatingSystem, SocketAddr::new(here, 9)), Some(here));
     }

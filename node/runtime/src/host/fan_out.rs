@@ -80,10 +80,12 @@ impl Host {
         }
         let mut in_flight = JoinSet::new();
         for (place, (node, _)) in gathered.owners.iter().enumerate() {
-            let (calls, options) = (std::sync::Arc::clone(&self.0.calls), request.at(*node, Scope::Owners(count)));
+            let calls = std::sync::Arc::clone(&self.0.calls);
+            let options = request.at(*node, Scope::Owners(count));
             in_flight.spawn_on(async move { (place, calls.call(options).await) }, self.0.calls.runtime());
         }
-        let (mut ok, mut failed) = (0, 0);
+        let mut ok = 0;
+        let mut failed = 0;
         while ok < quorum
             && gathered.owners.len() - failed >= quorum
             && let Some(finished) = in_flight.join_next().await

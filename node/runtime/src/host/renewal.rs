@@ -111,7 +111,8 @@ impl Host {
 
     async fn replace_identity(&self, held: &mut Identity) -> Result<bool, IdentityError> {
         let renewal = &self.0.renewal;
-        let (directory, system) = (renewal.directory.clone(), Arc::clone(self.0.calls.clock.system()));
+        let directory = renewal.directory.clone();
+        let system = Arc::clone(self.0.calls.clock.system());
         let has_threads = system.has_threads();
         let reading = spawn_blocking(has_threads, self.0.calls.runtime(), move || system.identity(&directory));
         // The task is cancelled only when the runtime shuts down.
@@ -141,7 +142,9 @@ impl Host {
         self.ask(ControlRequest::Connections(reply)).await;
         let of_gossip: Vec<Connection> = connections.await.unwrap_or_default();
         let all = of_gossip.into_iter().chain(self.0.calls.transports());
-        all.for_each(|connection| self.0.renewal.tls.close_distrusted(&connection));
+        for connection in all {
+            self.0.renewal.tls.close_distrusted(&connection);
+        }
     }
 }
 

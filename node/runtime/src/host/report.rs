@@ -72,7 +72,9 @@ pub(crate) struct Reporters(RwLock<Vec<Reporter>>);
 
 impl Reporters {
     fn add_to(&self, question: &Question, report: &mut Report) {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).iter().for_each(|reporter| reporter(question, report));
+        for reporter in self.0.read().unwrap_or_else(PoisonError::into_inner).iter() {
+            reporter(question, report);
+        }
     }
 }
 
@@ -88,7 +90,9 @@ impl Host {
 
     /// What this node says of itself.
     async fn report(&self, question: &Question) -> FullReport {
-        let (view, renewal, began) = (self.view(), &self.0.renewal, self.unix_ms());
+        let view = self.view();
+        let renewal = &self.0.renewal;
+        let began = self.unix_ms();
         let (reply, unreached) = oneshot::channel();
         self.ask(ControlRequest::Unreached(reply)).await;
         let ports = [("gossip", unreached.await.unwrap_or_default()), ("calls", self.0.calls.unreached())];
@@ -120,7 +124,9 @@ impl Host {
             let behind = clock_difference(self.unix_ms(), question.clock_ms);
             let count = (ENTRIES_OF_ALL_MAX / view.members().count().max(1)).clamp(ENTRIES_MIN, ENTRIES_MAX);
             report.entries = journal.after(after.saturating_add_signed(behind), count);
-            report.entries.iter_mut().for_each(|entry| entry.at_ms = entry.at_ms.saturating_add_signed(-behind));
+            for entry in &mut report.entries {
+                entry.at_ms = entry.at_ms.saturating_add_signed(-behind);
+            }
         }
         if let Some(key) = &question.key {
             report.key = Some(self.look_at(key));
@@ -149,7 +155,8 @@ impl Host {
     }
 
     fn look_at(&self, key: &str) -> KeyReport {
-        let (view, hash) = (self.view(), self.hash(key.as_bytes()));
+        let view = self.view();
+        let hash = self.hash(key.as_bytes());
         let owner = view.ring().owner(hash).ok().and_then(|owner| view.member(owner));
         let found = self.keeper().map(|keeper| keeper.at(hash)).unwrap_or_default();
         KeyReport {
@@ -296,7 +303,8 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_an_hour_wrong_hides_no_entries() {
-        let (asker, hour) = (1_800_000_000_000, 3_600_000);
+        let asker = 1_800_000_000_000;
+        let hour = 3_600_000;
         assert_eq!(clock_difference(asker + hour + 20, asker), hour as i64, "the question took 20 ms");
         assert_eq!(clock_difference(asker - hour + 900, asker), -(hour as i64));
         assert_eq!([clock_difference(asker + 300, asker), clock_difference(asker, 0)], [0, 0]);

@@ -266,7 +266,9 @@ impl Prepared {
         let keys = |class| TransportKeys::of(class, &secret, &fingerprint);
         let clock = Clock::new(Arc::clone(&system));
         let relay = Relay::new(&fingerprint, clock.clone(), calls_socket.local_addr());
-        let (cluster, process_id, seed) = (identity.cluster.clone(), system.seed(), system.seed());
+        let cluster = identity.cluster.clone();
+        let process_id = system.seed();
+        let seed = system.seed();
         let start = Start { cluster, profile, boot: state.boot(), process_id, seed };
         let mut control = Control::new(clock.now(), config, PeersConfig::default(), start, fingerprint)?;
         state.remind(clock.now(), &mut control);
@@ -275,7 +277,8 @@ impl Prepared {
             Arc::default()
         });
         control.withhold_keys(clock.now(), withholds_keys);
-        let (me, peer) = (control.membership().record().instance(), control.membership().record().peer());
+        let me = control.membership().record().instance();
+        let peer = control.membership().record().peer();
         let (gossip, to_dial) = gossip::start(GossipStart {
             control,
             state,

@@ -28,7 +28,8 @@ pub struct StreamRequest {
 impl StreamRequest {
     /// A stream to `service` at the owner of `key`, which has 1 to 1,024 bytes.
     pub fn new(service: impl Into<Cow<'static, str>>, key: impl Into<Bytes>) -> Self {
-        let (idle, drain) = (Duration::from_secs(300), Duration::from_secs(5));
+        let idle = Duration::from_secs(300);
+        let drain = Duration::from_secs(5);
         Self { service: service.into(), key: key.into(), at: None, timeout: CALL_TIMEOUT, idle, drain }
     }
 

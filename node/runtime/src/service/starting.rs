@@ -135,7 +135,9 @@ impl Handles {
 /// The handles are dropped with their connection or node.
 impl Drop for Handles {
     fn drop(&mut self) {
-        self.0.drain(..).for_each(|(_, handle)| drop_catching(handle));
+        for (_, handle) in self.0.drain(..) {
+            drop_catching(handle);
+        }
     }
 }
 

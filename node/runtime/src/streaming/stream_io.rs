@@ -67,7 +67,9 @@ impl AsyncWrite for StreamIo {
         }
         self.poll_send(context, || {
             let mut chunk = Vec::with_capacity(count);
-            parts.iter().for_each(|part| chunk.extend_from_slice(&part[..part.len().min(count - chunk.len())]));
+            for part in parts {
+                chunk.extend_from_slice(&part[..part.len().min(count - chunk.len())]);
+            }
             chunk.into()
         })
     }

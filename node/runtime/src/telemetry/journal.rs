@@ -55,7 +55,8 @@ impl Journal {
 
     /// The problems that still last, as far as the log says.
     pub fn problems(&self) -> Vec<Finding> {
-        let (now, entries) = (unix_ms(), self.lock());
+        let now = unix_ms();
+        let entries = self.lock();
         let mut found: Vec<Finding> = Vec::new();
         for (number, entry) in entries.iter().enumerate().rev().filter(|(_, entry)| entry.is_problem) {
             let since = now.saturating_sub(entry.at_ms);
@@ -102,10 +103,14 @@ mod tests {
         let about = |event: &str, seed: &str, is_problem| {
             journal.note(Entry { about: Some(seed.into()), ..entry(event, is_problem) });
         };
-        ["x", "y"].iter().for_each(|seed| about("seed_unknown", seed, true));
+        for seed in &["x", "y"] {
+            about("seed_unknown", seed, true);
+        }
         about("seed_known", "y", false);
         assert_eq!(journal.problems()[0].about.as_deref(), Some("x"), "the other one was found");
-        (0..20).for_each(|peer| about("handshake_refused", &peer.to_string(), true));
+        for peer in 0..20 {
+            about("handshake_refused", &peer.to_string(), true);
+        }
         assert!(kinds().contains(&"state_not_stored".into()), "many others do not hide it");
     }
 

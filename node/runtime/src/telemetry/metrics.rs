@@ -550,7 +550,8 @@ mod tests {
     #[test]
     fn combined_gauges_are_also_reported_as_single_ones() {
         let recorder = PrometheusBuilder::new().build_recorder();
-        let (running, remembered) = (Running { calls: 2, bytes: 30 }, Remembered { callers: 4, runs: 5 });
+        let running = Running { calls: 2, bytes: 30 };
+        let remembered = Remembered { callers: 4, runs: 5 };
         metrics::with_local_recorder(&recorder, || {
             observe_admission(&mut ReportedTotals::default(), &AdmissionStats::default(), running, remembered);
         });

@@ -81,7 +81,8 @@ mod spans {
         let text = std::str::from_utf8(context.get(..55)?).ok()?;
         let mut parts = text.split('-');
         let version = parts.next()?;
-        let (trace, span) = (TraceId::from_hex(parts.next()?).ok()?, SpanId::from_hex(parts.next()?).ok()?);
+        let trace = TraceId::from_hex(parts.next()?).ok()?;
+        let span = SpanId::from_hex(parts.next()?).ok()?;
         let flags = TraceFlags::new(u8::from_str_radix(parts.next()?, 16).ok()?);
         let parent = SpanContext::new(trace, span, flags, true, Default::default());
         (version.len() == 2 && version != "ff" && parent.is_valid()).then_some(parent)

@@ -123,7 +123,8 @@ pub fn renew(authority: &Path, days: i64, directory: &Path) -> Result<(), CertsE
         let path = directory.join(name);
         fs::canonicalize(&path).map_err(|problem| CertsError::File(path, problem))
     };
-    let (path, key_path) = (place("node.pem")?, place("node.key")?);
+    let path = place("node.pem")?;
+    let key_path = place("node.key")?;
     let held = read_chain(&path)?.swap_remove(0);
     let (cluster, name) = names(&held).map_err(|problem| invalid(&path, problem))?;
     if cluster != authority.cluster {
@@ -137,7 +138,8 @@ pub fn renew(authority: &Path, days: i64, directory: &Path) -> Result<(), CertsE
             "cannot be renewed by an authority that is not in the ca.pem beside it: add its certificate there first";
         return Err(invalid(&path, problem));
     }
-    let (key, old) = (KeyPair::generate()?, read_pem(&key_path, PemKind::Keys)?);
+    let key = KeyPair::generate()?;
+    let old = read_pem(&key_path, PemKind::Keys)?;
     // Check the key before it is replaced: the directory's owner may have put a link there, to another file that only
     // the user who renews can write.
     if !read_keys(&key_path)?.iter().any(|key| is_key_of(std::slice::from_ref(&held), key)) {
@@ -165,8 +167,10 @@ struct Authority {
 
 impl Authority {
     fn open(directory: &Path) -> Result<Self, CertsError> {
-        let (path, key_path) = (directory.join("ca.pem"), directory.join("ca.key"));
-        let (pem, all) = (read_pem(&path, PemKind::Certificates)?, read_certificates(&path)?);
+        let path = directory.join("ca.pem");
+        let key_path = directory.join("ca.key");
+        let pem = read_pem(&path, PemKind::Certificates)?;
+        let all = read_certificates(&path)?;
         let key = read_keys(&key_path)?.swap_remove(0);
         // While a cluster changes its authority, the file contains the certificates of both.
         let own = all.into_iter().find(|certificate| is_key_of(std::slice::from_ref(certificate), &key));
@@ -217,7 +221,9 @@ fn write_all_new(directory: &Path, files: &[(&str, &str, bool)]) -> Result<(), C
         if let Err(problem) = write_new(&directory.join(name), content.as_bytes(), *secret) {
             // An incomplete identity would make the next attempt fail.
             let own = if matches!(problem, CertsError::Exists(_)) { written } else { written + 1 };
-            files[..own].iter().for_each(|(name, ..)| _ = fs::remove_file(directory.join(name)));
+            for (name, ..) in &files[..own] {
+                _ = fs::remove_file(directory.join(name));
+            }
             return Err(problem);
         }
     }
@@ -275,7 +281,8 @@ fn write_new(path: &Path, bytes: &[u8], secret: bool) -> Result<(), CertsError> 
 pub fn validity_of(path: &Path) -> Result<String, CertsError> {
     let certificate = read_chain(path)?.swap_remove(0);
     let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).map_err(|problem| invalid(path, problem))?;
-    let (validity, now) = (parsed.validity(), ASN1Time::now());
+    let validity = parsed.validity();
+    let now = ASN1Time::now();
     let words = if validity.not_after <= now { "expired on" } else { "valid until" };
     Ok(format!("{words} {}", validity.not_after))
 }

@@ -79,7 +79,9 @@ impl MinRoundTrip {
 
     fn add(&mut self, now: Instant, round_trip: Duration) {
         if now.saturating_duration_since(self.since) > ROUND_TRIP_PERIOD {
-            (self.since, self.previous, self.current) = (now, self.current, Duration::MAX);
+            self.since = now;
+            self.previous = self.current;
+            self.current = Duration::MAX;
         }
         self.current = self.current.min(round_trip);
     }

@@ -225,7 +225,8 @@ impl Port {
         let address = socket.local_addr();
         let (socket, failure) = UdpFilter::new(socket.open(runtime.as_ref())?, class, keys.ids, relay.clone());
         let mut config = EndpointConfig::new(Arc::new(ResetKey(keys.reset)));
-        let (ids, of_ids) = (keys.ids, Arc::clone(system));
+        let ids = keys.ids;
+        let of_ids = Arc::clone(system);
         config.cid_generator(move || Box::new(IdGenerator { ids, system: Arc::clone(&of_ids) }));
         // QUIC would randomise the fixed bit (greasing). Without that, the bit distinguishes packets from garbage.
         config.grease_quic_bit(false).supported_versions(vec![QUIC_VERSION]).min_reset_interval(RESET_EVERY);
@@ -348,7 +349,9 @@ impl Port {
         let hello = match Hello::decode(&block) {
             Ok(hello) => DIALLER.check(&connection, hello, &self.fingerprint),
             Err(refusal) => {
-                let (id, hello, keep_alive) = (ConnId(0), PLACEHOLDER_HELLO, self.keep_alive.clone());
+                let id = ConnId(0);
+                let hello = PLACEHOLDER_HELLO;
+                let keep_alive = self.keep_alive.clone();
                 let mut refused =
                     Established { id, connection, send, recv, hello, asked: None, accepted_by, keep_alive };
                 refused.answer(&Answer::Refused(refusal)).await;
@@ -358,7 +361,8 @@ impl Port {
         let Some(node) = certified(&connection) else {
             return Err(close_malformed(&connection, DialError::Malformed));
         };
-        let (id, keep_alive) = (next_conn(), self.keep_alive.clone());
+        let id = next_conn();
+        let keep_alive = self.keep_alive.clone();
         Ok((Established { id, connection, send, recv, hello, asked: None, accepted_by, keep_alive }, node))
     }
 
@@ -414,7 +418,8 @@ impl End {
     /// it elsewhere. The proof is valid for one end of one connection. `None` if the peer has violated TLS since the
     /// handshake.
     fn proof(&self, connection: &Connection, fingerprint: &[u8; 16]) -> Option<[u8; 16]> {
-        let (mut secret, mut proof) = ([0; 32], [0; 16]);
+        let mut secret = [0; 32];
+        let mut proof = [0; 16];
         connection.export_keying_material(&mut secret, b"EXPORTER-swimring-hello", self.0).ok()?;
         let key = blake3::derive_key("swimring 1 hello", fingerprint);
         blake3::Hasher::new_keyed(&key).update(&secret).finalize_xof().fill(&mut proof);

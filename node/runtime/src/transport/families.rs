@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn a_dual_stack_socket_reaches_both_families_and_any_other_only_its_own() {
-        let (four, six) = (at("10.0.0.2:1"), at("[fd00::2]:1"));
+        let four = at("10.0.0.2:1");
+        let six = at("[fd00::2]:1");
         for (local, near) in [
             ("0.0.0.0:1", vec![four]),
             ("10.0.0.1:1", vec![four]),
@@ -77,7 +78,9 @@ mod tests {
 
     #[test]
     fn a_seed_of_the_other_family_is_asked_only_if_no_other_seed_is_reachable() {
-        let (own, other, far) = (at("10.0.0.1:1"), at("10.0.0.2:1"), at("[fd00::2]:1"));
+        let own = at("10.0.0.1:1");
+        let other = at("10.0.0.2:1");
+        let far = at("[fd00::2]:1");
         assert_eq!(seeds_to_ask(own, own, vec![own, other, far]), [own, other]);
         assert_eq!(seeds_to_ask(own, own, vec![own, far]), [own, far]);
     }

@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn peers_with_unproven_addresses_leave_room_for_others() {
-        let (limiter, mut permits) = (Arc::new(HandshakeLimiter::default()), Vec::new());
+        let limiter = Arc::new(HandshakeLimiter::default());
+        let mut permits = Vec::new();
         while let Decision::Start(permit) = limiter.decide("10.0.0.1".parse().unwrap(), false) {
             permits.push(permit);
         }
@@ -99,7 +100,8 @@ mod tests {
 
     #[test]
     fn one_address_leaves_room_for_others_and_releases_its_permits() {
-        let (limiter, mut permits) = (Arc::new(HandshakeLimiter::default()), Vec::new());
+        let limiter = Arc::new(HandshakeLimiter::default());
+        let mut permits = Vec::new();
         let crowd = (0..2 * HANDSHAKES_MAX).filter(|_| is_started(&limiter, "10.0.0.1", &mut permits)).count();
         assert_eq!(crowd, PROOF_FROM, "below the threshold, one address may have all of them");
         assert!(matches!(limiter.decide("10.0.0.2".parse().unwrap(), false), Decision::ProveAddress));

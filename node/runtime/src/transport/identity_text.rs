@@ -95,7 +95,9 @@ fn is_padding(character: char) -> bool {
 
 fn clean_pem(bytes: &[u8], wanted: PemKind) -> Result<String, String> {
     let text = to_ascii(bytes);
-    let (mut clean, mut others, mut rest) = (String::new(), Vec::new(), &*text);
+    let mut clean = String::new();
+    let mut others = Vec::new();
+    let mut rest = &*text;
     while let Some(section) = next_section(rest)? {
         let is_encrypted = section.body.contains("Proc-Type:");
         if is_encrypted {

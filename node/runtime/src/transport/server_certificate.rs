@@ -109,16 +109,20 @@ impl Watcher {
         match self.seen.as_ref().map_err(Clone::clone).and_then(|contents| self.files.parse(contents)) {
             Ok((certified, validity)) => {
                 current.0.store(Arc::new(certified));
-                let (file, valid_until) = (self.files.chain.display(), validity.not_after);
+                let file = self.files.chain.display();
+                let valid_until = validity.not_after;
                 tracing::info!(%file, %valid_until, "the TLS certificate was read again: new connections use it");
-                (self.unreported, self.validity, self.has_warned) = (None, validity, false);
+                self.unreported = None;
+                self.validity = validity;
+                self.has_warned = false;
             }
             Err(problem) => self.unreported = Some(problem),
         }
     }
 
     fn warn_unless_valid(&mut self) {
-        let (file, now) = (self.files.chain.display(), ASN1Time::now());
+        let file = self.files.chain.display();
+        let now = ASN1Time::now();
         let Validity { not_before: valid_from, not_after: valid_until } = self.validity;
         let has_warned = std::mem::replace(&mut self.has_warned, now < valid_from || now > valid_until);
         if !has_warned && now > valid_until {
@@ -146,7 +150,8 @@ impl Files {
     }
 
     fn parse(&self, contents: &Contents) -> Result<(CertifiedKey, Validity), CertificateError> {
-        let (chain_file, key_file) = (self.chain.display(), self.key.display());
+        let chain_file = self.chain.display();
+        let key_file = self.key.display();
         let certificates = |bytes: &[u8]| parse_pem::<CertificateDer<'static>>(bytes, PemKind::Certificates);
         let keys = |bytes: &[u8]| parse_pem::<PrivateKeyDer<'static>>(bytes, PemKind::Keys);
         let of_chain = |problem: String| CertificateError(format!("the TLS certificate file {chain_file} {problem}"));
@@ -186,7 +191,8 @@ fn read(path: &Path, what: &str) -> Result<Vec<u8>, CertificateError> {
         let problem = format!("the TLS {what} was given as text: write it to a file, and give the path of that file");
         return Err(CertificateError(problem));
     }
-    let (file, mut bytes) = (path.display(), Vec::new());
+    let file = path.display();
+    let mut bytes = Vec::new();
     let problem = match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
         Ok(count) if count as u64 <= FILE_BYTES_MAX => return Ok(bytes),
         Ok(_) => format!("it has more than {FILE_BYTES_MAX} bytes, so it is no {what}"),

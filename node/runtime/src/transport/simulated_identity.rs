@@ -12,12 +12,12 @@ use swimring_membership::Name;
 const KEY_HEADER: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
 /// The name of the cluster of a test.
-pub(super) fn cluster() -> Name {
+pub fn cluster() -> Name {
     Name::new("test").expect("the name follows the rule")
 }
 
 /// The name of the node with this number.
-pub(super) fn name_of(number: usize) -> Name {
+pub fn name_of(number: usize) -> Name {
     Name::new(&format!("n{number}")).expect("the name follows the rule")
 }
 
@@ -28,7 +28,8 @@ pub fn identity_of(cluster: &Name, name: &Name) -> Identity {
 
 fn sign(cluster: &Name, name: &Name) -> Result<Identity, rcgen::Error> {
     let number = name.as_str().bytes().fold(0, |number: u64, byte| number.rotate_left(8) ^ u64::from(byte));
-    let (authority_key, key) = (key(u64::MAX), key(number));
+    let authority_key = key(u64::MAX);
+    let key = key(number);
     let mut authority = params("authority", u64::MAX, format!("swimring://{cluster}/"))?;
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -55,7 +56,8 @@ fn params(name: &str, serial: u64, uri: String) -> Result<CertificateParams, rcg
     params.subject_alt_names = vec![SanType::URI(uri.try_into()?)];
     // All with the same length.
     params.serial_number = Some(SerialNumber::from_slice(&[&[1], &serial.to_be_bytes()[..]].concat()));
-    (params.not_before, params.not_after) = (date_time_ymd(2000, 1, 1), date_time_ymd(2200, 1, 1));
+    params.not_before = date_time_ymd(2000, 1, 1);
+    params.not_after = date_time_ymd(2200, 1, 1);
     Ok(params)
 }
 

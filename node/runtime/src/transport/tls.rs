@@ -155,7 +155,8 @@ impl Current {
         for authority in &identity.authorities {
             roots.add(authority.clone())?;
         }
-        let (roots, cluster) = (Arc::new(roots), identity.cluster.clone());
+        let roots = Arc::new(roots);
+        let cluster = identity.cluster.clone();
         let chain = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
             .build()
             .map_err(|problem| Error::General(problem.to_string()))?;
@@ -220,7 +221,8 @@ pub(crate) fn check_own(
     let algorithms = provider.signature_verification_algorithms.all;
     let mut roots = RootCertStore::empty();
     authorities.iter().try_for_each(|authority| roots.add(authority.clone())).map_err(|problem| problem.to_string())?;
-    let (roots, now) = (Arc::new(roots), UnixTime::now());
+    let roots = Arc::new(roots);
+    let now = UnixTime::now();
     let as_client = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider)
         .build()
         .map_err(|problem| problem.to_string())?;
@@ -489,7 +491,8 @@ mod tests {
         let mut authority = CertificateParams::default();
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         authority.custom_extensions = vec![CustomExtension::from_oid_content(&[2, 5, 29, 30], constraints)];
-        let (key, own_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let key = KeyPair::generate().unwrap();
+        let own_key = KeyPair::generate().unwrap();
         let certificate = authority.self_signed(&key).unwrap();
         let mut own = CertificateParams::default();
         own.subject_alt_names = vec![SanType::URI("swimring://test/a".try_into().unwrap())];

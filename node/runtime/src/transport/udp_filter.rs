@@ -166,7 +166,8 @@ impl UdpFilter {
 
     /// Counts the datagrams in one buffer. Returns whether the transport must see any of them.
     fn count(&self, from: SocketAddr, buffer: &[u8], stride: usize) -> bool {
-        let (mut wanted, mut relayed) = (false, false);
+        let mut wanted = false;
+        let mut relayed = false;
         for datagram in buffer.chunks(stride.max(1)) {
             self.received.0.increment(1);
             match classify(datagram, self.ids) {
@@ -266,7 +267,8 @@ mod tests {
     #[test]
     fn a_datagram_is_classified_by_its_first_bytes() {
         let generator = |key| IdGenerator { ids: Ids::new(&[key; 32]), system: Arc::new(OperatingSystem) };
-        let (ids, own) = (Ids::new(&[7; 32]), generator(7).generate_cid());
+        let ids = Ids::new(&[7; 32]);
+        let own = generator(7).generate_cid();
         assert!(generator(7).validate(&own).is_ok() && generator(8).validate(&own).is_err());
         let short = |id: &[u8]| [&[0x41], id, &[0; 20]].concat();
         assert_eq!(classify(&short(&own), ids), Kind::Expected);

@@ -159,7 +159,8 @@ mod tests {
         let same = TcpStream::from(OwnedFd::from(socket.try_clone().unwrap()));
         let socket = UdpSocket::new(socket).unwrap();
         assert!(same.shutdown(Shutdown::Both).is_err());
-        let (mut buffer, mut metas) = ([0; 2_000], [RecvMeta::default()]);
+        let mut buffer = [0; 2_000];
+        let mut metas = [RecvMeta::default()];
         let received =
             std::future::poll_fn(|context| socket.poll_recv(context, &mut [IoSliceMut::new(&mut buffer)], &mut metas));
         assert_eq!(received.await.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
@@ -168,11 +169,14 @@ mod tests {
     #[tokio::test]
     async fn all_packets_arrive_even_if_the_socket_was_emptied_in_between() {
         let socket = UdpSocket::new(std::net::UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
-        let (address, sender) = (socket.local_addr().unwrap(), std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
+        let address = socket.local_addr().unwrap();
+        let sender = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let mut bytes = [[0; 8]; BATCH_SIZE];
         let mut metas = [RecvMeta::default(); BATCH_SIZE];
         for count in [1, BATCH_SIZE - 1, BATCH_SIZE, BATCH_SIZE + 1, 2 * BATCH_SIZE, 1] {
-            (0..count).for_each(|_| _ = sender.send_to(b"packet", address).unwrap());
+            for _ in 0..count {
+                _ = sender.send_to(b"packet", address).unwrap();
+            }
             let mut missing = count;
             while missing > 0 {
                 let mut buffers = bytes.each_mut().map(|bytes| IoSliceMut::new(bytes));

@@ -32,7 +32,8 @@ fn outcomes(front: &FrontReport) -> [u64; 4] {
 pub(super) fn rates(before: &[Door<'_>], now: &[Door<'_>], passed: Duration) -> Rates {
     let before: BTreeMap<&str, &FrontReport> = before.iter().copied().collect();
     let grown = |&(name, front): &Door<'_>| {
-        let (earlier, later) = (outcomes(before.get(name)?), outcomes(front));
+        let earlier = outcomes(before.get(name)?);
+        let later = outcomes(front);
         // The counts of a member that has restarted are lower than before.
         let rate = |outcome: usize| later[outcome].saturating_sub(earlier[outcome]) as f64 / passed.as_secs_f64();
         Some((name.to_owned(), std::array::from_fn(rate)))
@@ -84,7 +85,9 @@ mod tests {
 
     fn report(app: &str, answered: u64) -> FrontReport {
         let mut front = FrontReport::default();
-        (front.app, front.answered, front.unknown) = (Some(app.into()), answered, 3);
+        front.app = Some(app.into());
+        front.answered = answered;
+        front.unknown = 3;
         front
     }
 
@@ -99,7 +102,8 @@ mod tests {
 
     #[test]
     fn counts_become_rates_with_the_second_answer() {
-        let (before, now) = (report("well", 10), report("ill", 15));
+        let before = report("well", 10);
+        let now = report("ill", 15);
         assert_eq!(words(&table(vec![("a", &now)], &Rates::new())[3]), ["a", "ill", "0", "15", "0", "0", "3"]);
         let doors = vec![("a", &now), ("new", &now), ("restarted", &before)];
         let rates = rates(&[("a", &before), ("restarted", &now)], &doors, Duration::from_secs(2));
@@ -111,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_large_cluster_shows_its_ill_applications_first() {
-        let (well, ill) = (report("well", 9), report("ill", 0));
+        let well = report("well", 9);
+        let ill = report("ill", 0);
         let mut doors = vec![("a", &well); MEMBERS_MAX];
         doors.push(("z", &ill));
         assert_eq!(words(&table(doors, &Rates::new())[3])[..2], ["z", "ill"]);

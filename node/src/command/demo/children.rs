@@ -168,9 +168,9 @@ impl Child {
             command.args(["--seed", &seed]);
         }
         let ours = |variable: &OsString| variable.as_encoded_bytes().starts_with(b"SWIMRING_");
-        std::env::vars_os().map(|(variable, _)| variable).filter(ours).for_each(|variable| {
+        for variable in std::env::vars_os().map(|(variable, _)| variable).filter(ours) {
             command.env_remove(variable);
-        });
+        }
         // Use a process group of its own: Ctrl-C must reach only the demo, which then ends its children.
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0).kill_on_drop(true).spawn()?;

@@ -204,7 +204,8 @@ async fn worker(load: Arc<Load>, number: u64, workers: u64, rate: u64, span: Dur
             value
         });
         let entry = load.entry(&mut draws);
-        let (asked, epoch) = (Instant::now(), load.epoch.load(Ordering::SeqCst));
+        let asked = Instant::now();
+        let epoch = load.epoch.load(Ordering::SeqCst);
         let answer = ask(&client, &entry, &format!("w{number}-{key}"), put).await;
         let latency = asked.elapsed();
         let known = known.entry(key).or_default();
@@ -244,7 +245,8 @@ pub(super) async fn write_values(entries: &[Entry], count: usize) -> anyhow::Res
 
 /// Reads these values through all nodes, and returns how many are there and right.
 pub(super) async fn count_values(entries: &[Entry], count: usize) -> usize {
-    let (client, mut kept) = (client(), 0);
+    let client = client();
+    let mut kept = 0;
     for value in 0..count {
         let answer = ask(&client, &entries[value % entries.len()], &format!("before-{value}"), None).await;
         kept += usize::from(answer.is_some_and(|answer| answer.body == value.to_string()));
@@ -255,7 +257,9 @@ pub(super) async fn count_values(entries: &[Entry], count: usize) -> usize {
 /// Reads keys through one node until it closes the connection or turns callers away. Returns how many calls were
 /// answered before, and how many failed.
 pub(super) async fn read_until_closed(entry: Entry) -> (u64, u64) {
-    let (client, mut answered, mut failed) = (client(), 0, 0);
+    let client = client();
+    let mut answered = 0;
+    let mut failed = 0;
     loop {
         let key = format!("k{answered}");
         let Some(answer) = ask(&client, &entry, &key, None).await else {

@@ -165,8 +165,12 @@ impl Report {
         if problems.is_empty() {
             outln!("Everything held.");
         }
-        problems.iter().for_each(|problem| outln!("WRONG: {problem}"));
-        self.said.iter().for_each(|(said, count)| outln!("  {count} times: {said}"));
+        for problem in &problems {
+            outln!("WRONG: {problem}");
+        }
+        for (said, count) in &self.said {
+            outln!("  {count} times: {said}");
+        }
         suggest_release_build();
     }
 
@@ -205,7 +209,8 @@ impl Screen {
 
     /// Prints the progress of the load: every 250 ms on a terminal, every 5 s elsewhere.
     pub(super) fn watch(&self, load: &Arc<Load>, span: Duration) -> JoinHandle<()> {
-        let (screen, load) = (self.clone(), Arc::clone(load));
+        let screen = self.clone();
+        let load = Arc::clone(load);
         tokio::spawn(async move {
             let begun = Instant::now();
             let every = if screen.live { Duration::from_millis(250) } else { Duration::from_secs(5) };

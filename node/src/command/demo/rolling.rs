@@ -128,8 +128,12 @@ impl Report {
         if problems.is_empty() {
             outln!("Everything held.");
         }
-        problems.iter().for_each(|problem| outln!("WRONG: {problem}"));
-        self.said.iter().for_each(|(said, count)| outln!("  {count} times: {said}"));
+        for problem in &problems {
+            outln!("WRONG: {problem}");
+        }
+        for (said, count) in &self.said {
+            outln!("  {count} times: {said}");
+        }
         suggest_release_build();
     }
 }

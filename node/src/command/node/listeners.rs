@@ -235,7 +235,9 @@ pub(super) async fn announce(
     (render, change_log): (&Arc<Render>, Arc<ChangeLog>),
 ) -> anyhow::Result<()> {
     let readiness = || readiness::router(node.clone(), departure.clone());
-    let (addresses, for_redis, for_front) = (listeners.addresses()?, listeners.take_redis(), listeners.take_front());
+    let addresses = listeners.addresses()?;
+    let for_redis = listeners.take_redis();
+    let for_front = listeners.take_front();
     if let Some(door) = doors.front.clone() {
         doors.front_server.spawn(door.serve(for_front, doors.closing.clone()));
     }
@@ -266,7 +268,8 @@ pub(super) async fn announce(
 }
 
 fn print_addresses(format: LogFormat, node: &Swimring, addresses: &Addresses, (admin, token): (&AdminAddress, &Path)) {
-    let (gossip, calls) = (node.gossip_address(), node.calls_address());
+    let gossip = node.gossip_address();
+    let calls = node.calls_address();
     let Addresses { http, metrics, redis, redis_tls, front, front_tls } = addresses;
     match format {
         LogFormat::Json => {
@@ -299,8 +302,12 @@ fn print_addresses(format: LogFormat, node: &Swimring, addresses: &Addresses, (a
             for redis in redis_tls {
                 outln!("redis  rediss://{redis}");
             }
-            front.iter().for_each(|front| outln!("front  http://{front}/"));
-            front_tls.iter().for_each(|front| outln!("front  https://{front}/"));
+            for front in front {
+                outln!("front  http://{front}/");
+            }
+            for front in front_tls {
+                outln!("front  https://{front}/");
+            }
             match admin {
                 AdminAddress::Tcp(_) => outln!("admin  {admin}, with the token in {}", token.display()),
                 AdminAddress::Socket(_) => outln!("admin  {admin}"),

@@ -23,7 +23,8 @@ impl PassedListeners {
     /// Takes them over. Call this while there is only one thread, because it changes the environment.
     pub(super) fn take() -> anyhow::Result<Self> {
         let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();
-        let (mut names, mut sockets) = (names.split(':'), ListenFd::from_env());
+        let mut names = names.split(':');
+        let mut sockets = ListenFd::from_env();
         let mut passed = Vec::new();
         while let Some(listener) = sockets.take_tcp_listener(passed.len()).context("LISTEN_FDS")? {
             listener.set_nonblocking(true)?;

@@ -61,7 +61,8 @@ pub(super) async fn run(node: &Endpoint, file: &Path, allow_dead: bool, json: bo
 async fn write(node: &Endpoint, allow_dead: bool, sink: impl Write) -> Result<Exported, Failure> {
     let unix_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut writer = Writer::new(BufWriter::with_capacity(1 << 16, sink), unix_s).map_err(cannot_write)?;
-    let (path, mut exported) = (format!("/data/export?allow_dead={allow_dead}"), Exported::default());
+    let path = format!("/data/export?allow_dead={allow_dead}");
+    let mut exported = Exported::default();
     let mut from = Some(Position::default());
     while let Some(position) = from {
         let Page { records, next } = node.ask(&path, &position).await?;

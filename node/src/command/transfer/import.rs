@@ -74,7 +74,9 @@ struct Import<'a> {
 
 impl Import<'_> {
     async fn all(&mut self, file: &File, unreadable: impl Fn(ReadError) -> Failure) -> Result<(), Failure> {
-        let (mut reader, mut batch, mut bytes) = (reader(file).map_err(&unreadable)?, Vec::new(), 0);
+        let mut reader = reader(file).map_err(&unreadable)?;
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(item) = reader.read().map_err(&unreadable)? {
             match item {
                 Item::Skipped(Skipped { database, name, reason }) => {
@@ -83,7 +85,8 @@ impl Import<'_> {
                 Item::Record(record) => {
                     if bytes + record.bytes() > BATCH_BYTES_MAX {
                         self.send(&batch).await?;
-                        (batch, bytes) = (Vec::new(), 0);
+                        batch = Vec::new();
+                        bytes = 0;
                     }
                     bytes += record.bytes();
                     batch.push(record);
@@ -98,7 +101,9 @@ impl Import<'_> {
         if verdicts.len() != batch.len() {
             return Err(Failure(INTERNAL_ERROR, "the node has not answered for each value".into()));
         }
-        batch.iter().zip(verdicts).for_each(|(record, verdict)| self.tally.count(record, verdict));
+        for (record, verdict) in batch.iter().zip(verdicts) {
+            self.tally.count(record, verdict);
+        }
         Ok(())
     }
 }
@@ -131,8 +136,8 @@ impl Tally {
         *count += 1;
         if names.len() < NAMES_MAX {
             let (shown, rest) = name.split_at(name.len().min(NAME_BYTES_MAX));
-            let (more, within) =
-                (if rest.is_empty() { "" } else { "..." }, within.map(|within| format!(" in {within}")));
+            let more = if rest.is_empty() { "" } else { "..." };
+            let within = within.map(|within| format!(" in {within}"));
             names.push(format!("\"{}\"{more}{}", shown.escape_ascii(), within.unwrap_or_default()));
         }
     }
@@ -162,7 +167,9 @@ impl Tally {
         }
         for (reason, (count, names)) in &self.skipped {
             outln!("skipped {count}: {}", reason.describe().1);
-            names.iter().take(NAMES_SHOWN).for_each(|name| outln!("  {name}"));
+            for name in names.iter().take(NAMES_SHOWN) {
+                outln!("  {name}");
+            }
             if *count > NAMES_SHOWN as u64 {
                 outln!("  and {} more; --json names up to {NAMES_MAX}", count - NAMES_SHOWN as u64);
             }

@@ -52,7 +52,8 @@ impl App {
         let reserved = TcpSocket::new_v4().expect("a socket can be made");
         reserved.set_reuseaddr(true).expect("the option exists");
         reserved.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a port is free");
-        let (address, (sender, held)) = (reserved.local_addr().expect("it is bound"), channel());
+        let address = reserved.local_addr().expect("it is bound");
+        let (sender, held) = channel();
         let state = Arc::new(State { name, is_well: AtomicBool::new(true), seen: Mutex::default(), held: sender });
         let mut app = Self { address, _reserved: reserved, listener: None, state, held };
         app.listen();
@@ -112,7 +113,8 @@ impl State {
             }
             let request = wire.complete(request)?;
             let added: String = request.all("x-add").iter().map(|field| format!("{field}\r\n")).collect();
-            let (name, length) = (self.name, request.body.len());
+            let name = self.name;
+            let length = request.body.len();
             let head = format!(
                 "HTTP/1.1 200 OK\r\nx-instance: {name}\r\nx-connection: {number}\r\n{added}content-length: {length}\r\n\r\n"
             );

@@ -15,7 +15,9 @@ fn a_small_form_occupies_no_instance_until_it_has_arrived() {
             [("content-length: 4", "mi", "lk"), ("transfer-encoding: chunked", "2\r\nmi\r\n", "2\r\nlk\r\n0\r\n\r\n")]
         {
             let mut slow = send(door, head("POST /", &[form, length]) + first);
-            (0..3).for_each(|_| assert_eq!(ask(door, "GET /", &[]).instance(), "a"));
+            for _ in 0..3 {
+                assert_eq!(ask(door, "GET /", &[]).instance(), "a");
+            }
             slow.send(rest);
             assert_eq!(slow.message().body, b"milk");
             assert_eq!(site.apps[0].last_seen().field("content-length"), Some("4"));
@@ -42,7 +44,8 @@ fn an_empty_post_arrives_with_a_length() {
 
 #[test]
 fn a_refusal_reaches_a_client_that_is_still_sending() {
-    let (site, body) = (Site::near_and_far(&[]), vec![0; 5 << 20]);
+    let site = Site::near_and_far(&[]);
+    let body = vec![0; 5 << 20];
     for door in site.nodes.iter().cycle().take(20) {
         let (mut client, mut held) = hold(door, &site.apps[0], "POST /", &[&format!("content-length: {}", body.len())]);
         let mut sending = client.stream().try_clone().unwrap();

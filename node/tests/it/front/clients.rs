@@ -76,7 +76,9 @@ fn connections_count_before_their_first_byte() {
 #[test]
 fn requests_and_websockets_count_against_the_client_that_a_trusted_proxy_names() {
     let site = Site::new(1, &["--trust-proxy", "127.0.0.1,10.0.0.0/8", "--client-max-requests", "2"]);
-    let (door, app, client) = (&site.nodes[0], &site.apps[0], "x-forwarded-for: 192.0.2.7");
+    let door = &site.nodes[0];
+    let app = &site.apps[0];
+    let client = "x-forwarded-for: 192.0.2.7";
     let (mut socket, mut accepted) = hold(door, app, "GET /", &[WEBSOCKET[0], WEBSOCKET[1], client]);
     accepted.wire.send(format!("HTTP/1.1 101 Switching Protocols\r\n{}\r\n\r\n", WEBSOCKET.join("\r\n")));
     assert_eq!(socket.head().unwrap().status(), 101);
@@ -110,7 +112,9 @@ fn the_access_log_has_a_line_for_each_request_without_secrets_or_control_charact
             lines.find(|line| line["fields"]["path"] == path).map(|line| line["fields"].clone())
         })
     };
-    let (cart, refused, gone) = (logged("/cart"), logged("/refused"), logged("/gone"));
+    let cart = logged("/cart");
+    let refused = logged("/refused");
+    let gone = logged("/gone");
     let texts = ["client", "method", "host", "instance", "user_agent"].map(|name| cart[name].as_str());
     assert_eq!(texts, ["127.0.0.1", "POST", "shop.test", "a", "a%09\"b%C2%9B"].map(Some));
     assert_eq!([cart["status"].as_u64(), cart["bytes"].as_u64()], [Some(200), Some(4)]);

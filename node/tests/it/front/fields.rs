@@ -22,10 +22,9 @@ fn fields_of_one_connection_stop_at_the_door_in_both_directions() {
     let more = "connection: x-secret\r\nx-swimring-outcome: not_executed\r\nset-cookie: a=1\r\nset-cookie: b=2\r\ncontent-length: 0";
     held.wire.send(format!("HTTP/1.1 200 OK\r\n{}\r\n{more}\r\n\r\n", own.join("\r\n")));
     let answer = client.message();
-    names(&own)
-        .into_iter()
-        .chain(["connection", "x-swimring-outcome"])
-        .for_each(|name| assert_eq!(answer.field(name), None, "{name}"));
+    for name in names(&own).into_iter().chain(["connection", "x-swimring-outcome"]) {
+        assert_eq!(answer.field(name), None, "{name}");
+    }
     assert_eq!(answer.all("set-cookie"), ["a=1", "b=2"]);
 }
 
@@ -60,8 +59,12 @@ fn a_stranger_cannot_send_what_servers_believe_of_their_proxy_in_any_spelling() 
     let fields: Vec<String> = removed.split(' ').chain(kept.split(' ')).map(|name| format!("{name}: 1")).collect();
     ask(&site.nodes[0], "GET /", &fields.iter().map(String::as_str).collect::<Vec<_>>());
     let seen = site.apps[0].last_seen();
-    removed.split(' ').for_each(|name| assert_eq!(seen.field(name), None, "{name}"));
-    kept.split(' ').for_each(|name| assert_eq!(seen.field(name), Some("1"), "{name}"));
+    for name in removed.split(' ') {
+        assert_eq!(seen.field(name), None, "{name}");
+    }
+    for name in kept.split(' ') {
+        assert_eq!(seen.field(name), Some("1"), "{name}");
+    }
 }
 
 #[test]
@@ -125,7 +128,8 @@ fn answers_to_head_and_with_204_or_304_have_no_body_whatever_they_claim() {
 
 #[test]
 fn the_application_decides_whether_a_client_continues() {
-    let (site, fields) = (Site::near_and_far(&[]), ["expect: 100-continue", "content-length: 4"]);
+    let site = Site::near_and_far(&[]);
+    let fields = ["expect: 100-continue", "content-length: 4"];
     for door in &site.nodes {
         let (mut client, Held { request, mut wire }) = hold(door, &site.apps[0], "PUT /", &fields);
         assert_eq!(request.field("expect"), Some("100-continue"));

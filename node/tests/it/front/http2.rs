@@ -116,7 +116,8 @@ fn a_client_may_cancel_all_its_requests_at_once() {
 async fn uploads_that_their_instance_does_not_read_leave_other_requests_alone() {
     let site = Site::near_and_far(&[]);
     let (name, value) = HOLD.split_once(": ").unwrap();
-    let (endless, large) = (Bytes::from(vec![0; 64 << 20]), Bytes::from(vec![1; 16 << 20]));
+    let endless = Bytes::from(vec![0; 64 << 20]);
+    let large = Bytes::from(vec![1; 16 << 20]);
     for door in &site.nodes {
         let mut client = speak_http2(connect(door.front.as_ref()).await).await;
         let post = || Request::post("http://shop.test/");
@@ -227,7 +228,8 @@ async fn a_grpc_stream_ends_as_unavailable_when_its_instance_leaves_or_its_node_
 /// Writes a certificate for `shop.test` and its key into one file. Returns its path, and roots that trust it.
 fn issue_certificate(testbed: &Testbed) -> (String, RootCertStore) {
     let issued = rcgen::generate_simple_self_signed(["shop.test".to_owned()]).expect("a key can be made");
-    let (file, mut roots) = (testbed.path_to("tls.pem"), RootCertStore::empty());
+    let file = testbed.path_to("tls.pem");
+    let mut roots = RootCertStore::empty();
     std::fs::write(&file, issued.cert.pem() + &issued.signing_key.serialize_pem()).expect("the file is writable");
     roots.add(issued.cert.der().clone()).expect("the certificate is valid");
     (file, roots)
@@ -254,7 +256,8 @@ async fn a_client_with_tls_chooses_its_version_of_http_and_one_without_is_told_s
     assert_eq!(soon(speak_http2(stream).await.send_request(request)).await.unwrap().headers()["x-instance"], "a");
 
     for offered in [&["http/1.1"][..], &[]] {
-        let (mut stream, mut answer) = (open(offered).await, String::new());
+        let mut stream = open(offered).await;
+        let mut answer = String::new();
         assert_eq!(stream.get_ref().1.alpn_protocol(), offered.first().map(|name| name.as_bytes()));
         stream.write_all(head("GET /", &["connection: close"]).as_bytes()).await.unwrap();
         soon(stream.read_to_string(&mut answer)).await.unwrap();

@@ -13,7 +13,8 @@ use crate::harness::Testbed;
 
 #[test]
 fn the_largest_settings_mean_no_limit() {
-    let (testbed, app) = (Testbed::new(), App::start("a"));
+    let testbed = Testbed::new();
+    let app = App::start("a");
     testbed.issue("ca", "a", "a", "2");
     let mut settings = FrontSettings::default();
     settings.app = app.address.to_string().parse().ok();
@@ -27,7 +28,8 @@ fn the_largest_settings_mean_no_limit() {
 
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let node = builder.start().await.unwrap();
-        let (door, closing) = (front.start(&node), CancellationToken::new());
+        let door = front.start(&node);
+        let closing = CancellationToken::new();
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = Wire::connect(&socket.local_addr().unwrap().to_string());
         let serving = tokio::spawn(door.clone().serve(vec![FrontListener::plain(socket)], closing.clone()));

@@ -18,7 +18,8 @@ fn a_connection_that_has_logged_in_serves_all_requests_of_its_client_and_no_othe
     site.add_node(&[]);
     for door in [&site.nodes[0], &site.nodes[2]] {
         for login in ["authorization: NTLM dXNlcg==", "authorization: negotiate dXNlcg=="] {
-            let (mut user, mut visitor) = (send(door, ""), send(door, ""));
+            let mut user = send(door, "");
+            let mut visitor = send(door, "");
             let own = connection_of(&mut user, "GET /", &[login]);
             for fields in [&[login][..], &[], &["accept: text/event-stream"], &[]] {
                 assert_ne!(connection_of(&mut visitor, "GET /", &[]), own);

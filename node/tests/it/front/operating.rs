@@ -36,7 +36,8 @@ fn a_node_with_wrong_options_exits_and_says_why() {
 
 #[test]
 fn a_configuration_file_may_hold_flags_and_options_that_need_each_other() {
-    let (testbed, app) = (Testbed::new(), App::start("a"));
+    let testbed = Testbed::new();
+    let app = App::start("a");
     testbed.issue("ca", "a", "a", "2");
     let file = testbed.path_to("node.toml");
     let options = "app-health = '/healthz'\nfront = '127.0.0.1:0'\naccess-log = true\nproxy-protocol = false";
@@ -49,7 +50,8 @@ fn a_configuration_file_may_hold_flags_and_options_that_need_each_other() {
 #[test]
 fn status_explain_and_the_metrics_show_requests_and_an_ill_application() {
     let mut site = Site::new(2, &["--key", "path:1"]);
-    let (key, door) = (site.key_of("b"), &site.nodes[0]);
+    let key = site.key_of("b");
+    let door = &site.nodes[0];
     for line in ["GET /", &format!("GET /{key}"), &format!("GET /{key}")] {
         ask(door, line, &[]).instance();
     }

@@ -14,7 +14,8 @@ fn a_request_that_may_have_run_is_repeated_only_if_that_does_no_harm() {
         for (line, body) in [("POST /", "milk"), ("POST /", ""), ("PATCH /", ""), ("PUT /", "milk")] {
             // The request then gets a connection that was used before.
             ask(door, "GET /", &[]);
-            let (before, length) = (app.seen().len(), format!("content-length: {}", body.len()));
+            let before = app.seen().len();
+            let length = format!("content-length: {}", body.len());
             let mut client = send(door, head(line, &[&length, HOLD]) + body);
             let Held { request, mut wire } = app.held();
             wire.complete(request).unwrap();
@@ -42,7 +43,8 @@ fn without_an_instance_a_browser_gets_a_page_and_a_program_gets_json() {
     let mut site = Site::new(1, &[]);
     site.apps[0].stop_listening();
     let mut browser = send(&site.nodes[0], head("GET /", &["accept: text/html,*/*"]));
-    let (json, page) = (ask(&site.nodes[0], "POST /", &[]), browser.message());
+    let json = ask(&site.nodes[0], "POST /", &[]);
+    let page = browser.message();
     for answer in [&json, &page] {
         assert_eq!((answer.outcome(), answer.field("retry-after")), ((503, "not_executed"), Some("1")));
     }
@@ -67,7 +69,9 @@ fn an_application_that_does_not_answer_in_time_costs_a_504_and_its_request_is_ca
 #[test]
 fn when_the_far_node_is_killed_each_request_gets_the_truth() {
     let mut site = Site::new(3, &["--key", "path:1"]);
-    let (key, door, app) = (site.key_of("c"), &site.nodes[0], &site.apps[2]);
+    let key = site.key_of("c");
+    let door = &site.nodes[0];
+    let app = &site.apps[2];
     let (mut post, _posted) = hold(door, app, &format!("POST /{key}"), &[]);
     let (mut get, _got) = hold(door, app, &format!("GET /{key}"), &[]);
     let (mut download, mut held) = hold(door, app, &format!("GET /{key}"), &[]);

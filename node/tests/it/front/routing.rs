@@ -44,11 +44,14 @@ fn a_session_stays_at_its_instance_through_every_door_until_that_instance_dies()
 #[test]
 fn only_the_session_cookie_brings_a_pin_and_a_forged_one_counts_for_nothing() {
     let site = Site::new(2, &SESSIONS);
-    let (a, b) = (&site.nodes[0], &site.nodes[1]);
+    let a = &site.nodes[0];
+    let b = &site.nodes[1];
     assert_eq!(ask(a, "GET /", &["x-add: set-cookie: sidebar=1"]).all("set-cookie"), ["sidebar=1"]);
 
-    let (at_a, at_b) = (log_in(a), log_in(b));
-    let ((instance, _), (_, signature)) = (at_b.split_once('-').unwrap(), at_a.split_once('-').unwrap());
+    let at_a = log_in(a);
+    let at_b = log_in(b);
+    let (instance, _) = at_b.split_once('-').unwrap();
+    let (_, signature) = at_a.split_once('-').unwrap();
     let instance = instance.replace("sid=1", "sid=unknown");
     for forged in [format!("{instance}-{signature}"), format!("{instance}-"), instance.clone()] {
         assert_eq!(ask(a, "GET /", &[&forged]).instance(), "a", "{forged}");
@@ -80,7 +83,9 @@ fn a_session_in_a_header_stays_at_its_instance_unless_the_request_has_a_key() {
         let answer = ask(door, "POST /", &[&session, "x-add: mcp-session-id: 7"]);
         assert_eq!((answer.instance(), answer.field("mcp-session-id")), ("b", begun.field("mcp-session-id")));
         assert_eq!(ask(door, &format!("GET /?room={}", site.key_of("a")), &[&session]).instance(), "a");
-        site.apps.iter().for_each(|app| assert_eq!(app.last_seen().all("mcp-session-id"), ["7"]));
+        for app in &site.apps {
+            assert_eq!(app.last_seen().all("mcp-session-id"), ["7"]);
+        }
     }
 }
 
@@ -88,7 +93,8 @@ fn a_session_in_a_header_stays_at_its_instance_unless_the_request_has_a_key() {
 fn a_key_leads_to_its_owner_through_every_door_wherever_the_request_has_it() {
     let site = Site::new(3, &["--key", "header:x-room,query:room,path:2"]);
     for (owner, other) in [("a", "b"), ("b", "c"), ("c", "a")] {
-        let (key, other) = (site.key_of(owner), site.key_of(other));
+        let key = site.key_of(owner);
+        let other = site.key_of(other);
         for (door, near) in site.nodes.iter().zip(NAMES) {
             assert_eq!(ask(door, &format!("GET /rooms/{key}/messages"), &[]).instance(), owner);
             assert_eq!(ask(door, &format!("GET /rooms/{}", key.replace('k', "%6B")), &[]).instance(), owner);
@@ -102,18 +108,23 @@ fn a_key_leads_to_its_owner_through_every_door_wherever_the_request_has_it() {
 #[test]
 fn a_failing_instance_keeps_its_keys_and_sessions_and_gets_other_requests_only_if_all_fail() {
     let site = Site::new(2, &[&SESSIONS[..], &["--key", "query:room", "--app-health", "/healthz"]].concat());
-    let (session, keyed) = (log_in(&site.nodes[1]), format!("GET /?room={}", site.key_of("b")));
+    let session = log_in(&site.nodes[1]);
+    let keyed = format!("GET /?room={}", site.key_of("b"));
     let instances = |door| {
         [ask(door, "GET /", &[&session]), ask(door, &keyed, &[]), ask(door, "GET /", &[])]
             .map(|answer| answer.instance().to_owned())
     };
     site.apps[1].set_well(false);
     site.wait_for_health("b", "failing");
-    site.nodes.iter().for_each(|door| assert_eq!(instances(door), ["b", "b", "a"]));
+    for door in &site.nodes {
+        assert_eq!(instances(door), ["b", "b", "a"]);
+    }
 
     site.apps[0].set_well(false);
     site.wait_for_health("a", "failing");
-    site.nodes.iter().zip(NAMES).for_each(|(door, near)| assert_eq!(instances(door), ["b", "b", near]));
+    for (door, near) in site.nodes.iter().zip(NAMES) {
+        assert_eq!(instances(door), ["b", "b", near]);
+    }
 }
 
 #[test]

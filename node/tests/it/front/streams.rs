@@ -70,7 +70,8 @@ fn pattern(count: usize) -> Vec<u8> {
 
 #[test]
 fn the_bytes_of_a_websocket_pass_unchanged_until_either_end_closes() {
-    let (site, frame) = (Site::near_and_far(&[]), [&[0x82, 126, 0x80, 0][..], &pattern(0x8000)].concat());
+    let site = Site::near_and_far(&[]);
+    let frame = [&[0x82, 126, 0x80, 0][..], &pattern(0x8000)].concat();
     for door in &site.nodes {
         let (mut client, mut app) = open_websocket(door, &site.apps[0], "GET /");
         for _ in 0..4 {
@@ -119,7 +120,9 @@ fn events_arrive_one_by_one() {
     let site = Site::near_and_far(&[]);
     for door in &site.nodes {
         let mut ends = open_events(door, &site.apps[0], "GET /");
-        (0..100).for_each(|number| pass_event(&mut ends, &format!("data: {number}\n\n")));
+        for number in 0..100 {
+            pass_event(&mut ends, &format!("data: {number}\n\n"));
+        }
         ends.1.send_chunk("");
         assert_eq!(ends.0.chunk(), Some(Vec::new()));
     }
@@ -127,7 +130,8 @@ fn events_arrive_one_by_one() {
 
 #[test]
 fn a_large_body_goes_up_and_down() {
-    let (site, body) = (Site::near_and_far(&[]), pattern(16 << 20));
+    let site = Site::near_and_far(&[]);
+    let body = pattern(16 << 20);
     for door in &site.nodes {
         let mut client = send(door, head("POST /", &[&format!("content-length: {}", body.len())]));
         client.send(&body);
@@ -138,10 +142,12 @@ fn a_large_body_goes_up_and_down() {
 #[test]
 fn when_a_key_moves_its_streams_end_after_the_present_frame_or_event_and_others_go_on() {
     let site = Site::new(2, &["--key", "path:1"]);
-    let (line, app) = (format!("GET /{}", site.key_of("b")), &site.apps[1]);
+    let line = format!("GET /{}", site.key_of("b"));
+    let app = &site.apps[1];
     let mut unmoved = open_events(&site.nodes[1], &site.apps[0], &format!("GET /{}", site.key_of("a")));
     let open = |door| {
-        let (mut socket, mut events) = (open_websocket(door, app, &line), open_events(door, app, &line));
+        let mut socket = open_websocket(door, app, &line);
+        let mut events = open_events(door, app, &line);
         socket.1.send(b"\x81\x04ha");
         assert_eq!(socket.0.bytes(4).unwrap(), b"\x81\x04ha");
         pass_event(&mut events, "data: ha");
@@ -159,7 +165,9 @@ fn when_a_key_moves_its_streams_end_after_the_present_frame_or_event_and_others_
         pass_event(&mut events, "lf\n\n");
         expect_clean_end(events);
     }
-    site.nodes.iter().for_each(|door| assert_eq!(ask(door, &line, &[]).instance(), "a"));
+    for door in &site.nodes {
+        assert_eq!(ask(door, &line, &[]).instance(), "a");
+    }
     pass_event(&mut unmoved, "data: still here\n\n");
 }
 
@@ -167,8 +175,10 @@ fn when_a_key_moves_its_streams_end_after_the_present_frame_or_event_and_others_
 fn streams_end_in_good_order_when_their_door_or_their_instance_leaves() {
     for leaving in [0, 1] {
         let mut site = Site::near_and_far(&[]);
-        let (door, app) = (&site.nodes[1], &site.apps[0]);
-        let (socket, events) = (open_websocket(door, app, "GET /"), open_events(door, app, "GET /"));
+        let door = &site.nodes[1];
+        let app = &site.apps[0];
+        let socket = open_websocket(door, app, "GET /");
+        let events = open_events(door, app, "GET /");
         site.nodes[leaving].signal(Signal::TERM);
         expect_restart(socket);
         expect_clean_end(events);
@@ -179,8 +189,10 @@ fn streams_end_in_good_order_when_their_door_or_their_instance_leaves() {
 #[test]
 fn events_that_answer_a_post_may_finish_when_their_instance_leaves() {
     let site = Site::new(1, &[]);
-    let (door, app) = (&site.nodes[0], &site.apps[0]);
-    let (mut result, subscription) = (open_events(door, app, "POST /"), open_events(door, app, "GET /"));
+    let door = &site.nodes[0];
+    let app = &site.apps[0];
+    let mut result = open_events(door, app, "POST /");
+    let subscription = open_events(door, app, "GET /");
     door.signal(Signal::TERM);
     expect_clean_end(subscription);
     pass_event(&mut result, "data: the rest\n\n");
@@ -190,11 +202,14 @@ fn events_that_answer_a_post_may_finish_when_their_instance_leaves() {
 #[test]
 fn a_node_that_leaves_under_load_costs_no_error_and_says_when_its_application_may_end() {
     let mut site = Site::new(2, &["--key", "path:1"]);
-    let (line, door) = (format!("POST /{}", site.key_of("b")), site.nodes[0].front.clone().unwrap());
+    let line = format!("POST /{}", site.key_of("b"));
+    let door = site.nodes[0].front.clone().unwrap();
     let running: Vec<_> = site.nodes.iter().map(|door| hold(door, &site.apps[1], &line, &[])).collect();
-    let (is_over, answered) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let is_over = AtomicBool::new(false);
+    let answered = AtomicUsize::new(0);
     let load = || {
-        let (mut client, begun) = (Wire::connect(&door), std::time::Instant::now());
+        let mut client = Wire::connect(&door);
+        let begun = std::time::Instant::now();
         while !is_over.load(Relaxed) && begun.elapsed() < TIMEOUT {
             client.send(head(&line, &["content-length: 4"]) + "milk");
             assert_eq!(client.message().outcome(), (200, ""));
@@ -206,7 +221,9 @@ fn a_node_that_leaves_under_load_costs_no_error_and_says_when_its_application_ma
         eventually("more answers", TIMEOUT, || (answered.load(Relaxed) > before + 50).then_some(()));
     };
     std::thread::scope(|scope| {
-        (0..4).for_each(|_| _ = scope.spawn(load));
+        for _ in 0..4 {
+            _ = scope.spawn(load);
+        }
         wait_for_load();
         site.nodes[1].signal(Signal::TERM);
         site.wait_for_health("b", "leaving");
@@ -243,7 +260,8 @@ fn a_request_that_never_ends_keeps_a_node_only_for_the_time_to_drain() {
 fn websockets_and_event_streams_leave_room_for_requests_and_status_names_the_limit() {
     for door in [0, 1] {
         let site = Site::near_and_far(&["--app-max-requests", "8"]);
-        let (door, app) = (&site.nodes[door], &site.apps[0]);
+        let door = &site.nodes[door];
+        let app = &site.apps[0];
         let mut sockets: Vec<Ends> = (0..7).map(|_| open_websocket(door, app, "GET /")).collect();
         let waiting = [&UPGRADE[..], &["accept: text/event-stream"]].map(|fields| send(door, head("GET /", fields)));
         let status = text(&run(&["status", "--admin", &door.admin.to_string_lossy()]).stdout);
@@ -252,6 +270,8 @@ fn websockets_and_event_streams_leave_room_for_requests_and_status_names_the_lim
         assert_eq!(ask(door, "GET /", &[]).instance(), "a");
 
         sockets.clear();
-        waiting.into_iter().for_each(|mut client| assert_eq!(client.message().instance(), "a"));
+        for mut client in waiting {
+            assert_eq!(client.message().instance(), "a");
+        }
     }
 }

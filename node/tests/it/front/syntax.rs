@@ -9,7 +9,8 @@ use crate::harness::text;
 
 #[test]
 fn a_head_that_stops_at_any_byte_is_answered_once_the_rest_arrives() {
-    let (site, request) = (Site::new(1, &[]), head("GET /cart", &[]));
+    let site = Site::new(1, &[]);
+    let request = head("GET /cart", &[]);
     let mut clients: Vec<_> = (1..request.len()).map(|at| (send(&site.nodes[0], &request[..at]), at)).collect();
     assert_eq!(ask(&site.nodes[0], "GET /whole", &[]).instance(), "a");
     assert_eq!(site.apps[0].seen().len(), 1);
@@ -86,7 +87,8 @@ fn flawed_requests() -> Vec<String> {
 #[test]
 fn a_flawed_request_is_refused_and_nothing_from_it_on_reaches_the_application() {
     let site = Site::new(1, &[]);
-    let (good, smuggled) = (head("POST /good", &["content-length: 2"]) + "\n\n", head("GET /smuggled", &[]));
+    let good = head("POST /good", &["content-length: 2"]) + "\n\n";
+    let smuggled = head("GET /smuggled", &[]);
     for request in flawed_requests() {
         let first = send(&site.nodes[0], format!("{request}{smuggled}"));
         let mut pipelined = send(&site.nodes[0], format!("{good}{request}{smuggled}"));
@@ -104,7 +106,8 @@ fn a_flawed_request_is_refused_and_nothing_from_it_on_reaches_the_application() 
 
 #[test]
 fn a_head_of_60_kib_crosses_a_hop_and_the_sender_of_a_longer_one_can_read_why_not() {
-    let (site, value) = (Site::near_and_far(&[]), "x".repeat(60 << 10));
+    let site = Site::near_and_far(&[]);
+    let value = "x".repeat(60 << 10);
     let answer = ask(&site.nodes[1], "GET /", &[&format!("x-add: x-long: {value}")]);
     assert!(answer.field("x-long") == Some(&value), "{}", answer.line);
     let [long, huge] =

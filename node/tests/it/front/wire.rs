@@ -116,7 +116,8 @@ impl Wire {
     /// The next message without its body. `None` if the connection ends first.
     #[track_caller]
     pub(super) fn head(&mut self) -> Option<Message> {
-        let (line, fields) = (self.line()?, self.fields()?);
+        let line = self.line()?;
+        let fields = self.fields()?;
         let names = fields.iter().map(|(name, _)| name.clone()).collect();
         let fields = fields.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
         Some(Message { line, fields, names, ..Message::default() })

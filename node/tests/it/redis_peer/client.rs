@@ -89,7 +89,8 @@ impl Client {
 
     /// Follows the cursor of `HSCAN`, `SSCAN` or `ZSCAN` to its end. Returns all that was found, or the first error.
     pub(super) fn scan(&mut self, is_in_script: bool, command: &[String]) -> Answer {
-        let (mut command, mut all) = (command.to_vec(), Vec::new());
+        let mut command = command.to_vec();
+        let mut all = Vec::new();
         for _ in 0..10_000 {
             let answer = self.ask_in(is_in_script, &command);
             let Answer::Array(parts) = &answer else { return answer };

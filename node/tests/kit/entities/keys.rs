@@ -13,11 +13,14 @@ fn each_key_is_listed_once_while_keys_move() {
         let values: Vec<(String, u64)> = (0..2_500).map(|number| (format!("{number:04}"), number)).collect();
         assert!(numbers.put_many(values.iter().map(|(key, value)| (&**key, value))).await.iter().all(Result::is_ok));
         nodes[0].map::<str, u64>("numbers2").put("other", &1).await.unwrap();
-        let (mut listed, mut next, mut pages) = (Vec::new(), Some(KeyCursor::default()), 0);
+        let mut listed = Vec::new();
+        let mut next = Some(KeyCursor::default());
+        let mut pages = 0;
         while let Some(from) = next {
             nodes[1].cordon(pages % 2 == 0).await;
             let page = numbers.keys(from).await.unwrap();
-            (next, pages) = (page.next, pages + 1);
+            next = page.next;
+            pages += 1;
             listed.extend(page.keys);
         }
         listed.sort();

@@ -24,7 +24,8 @@ fn a_change_that_cannot_be_stored_leaves_the_old_value() {
     test_kit::seeds([0]).run(async |sim| {
         let limits = StoreLimits { entries_max: 10, bytes_max: 100 };
         sim.start(2, move |builder| app(builder).store(Store::with_limits(limits))).await;
-        let (tallies, mut stored) = (map(&sim, 0, "plain"), 0);
+        let tallies = map(&sim, 0, "plain");
+        let mut stored = 0;
         let full = loop {
             match tallies.call(NOTE, "k", &stored).await {
                 Ok(total) => stored = total,

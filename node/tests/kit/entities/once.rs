@@ -17,9 +17,11 @@ async fn under_load(
     every: Duration,
     faults: impl Future<Output = ()>,
 ) -> Vec<Duration> {
-    let (mut calls, mut faults) = (Vec::new(), std::pin::pin!(faults));
+    let mut calls = Vec::new();
+    let mut faults = std::pin::pin!(faults);
     while tokio::time::timeout(every, &mut faults).await.is_err() {
-        let (call, caller) = (calls.len() as u64, callers[calls.len() / 3 % callers.len()].clone());
+        let call = calls.len() as u64;
+        let caller = callers[calls.len() / 3 % callers.len()].clone();
         calls.push(tokio::spawn(async move {
             let begun = tokio::time::Instant::now();
             caller.call(NOTE, &format!("k{}", call % KEYS), &call).await.map(|_| begun.elapsed())
@@ -96,7 +98,9 @@ fn a_call_whose_owner_dies_between_storing_and_answering_gets_its_first_answer()
     test_kit::seeds([0]).run(async |sim| {
         sim.start(2, app).await;
         sim.start(1, |builder| app(builder).weight(0)).await;
-        let (key, noted, taken) = (key_of(&sim, 1), map(&sim, 2, "noted"), map(&sim, 2, "taken"));
+        let key = key_of(&sim, 1);
+        let noted = map(&sim, 2, "noted");
+        let taken = map(&sim, 2, "taken");
         taken.call(NOTE, &key, &7).await.unwrap();
         sim.cut_one_way(1, 2);
         let is_killed = Cell::new(false);

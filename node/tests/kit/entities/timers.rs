@@ -104,7 +104,8 @@ fn in_a_partition_a_timer_runs_once_on_each_side_and_does_not_double_afterwards(
 fn after_a_pause_a_call_does_not_overtake_timers_that_were_due_before() {
     test_kit::seeds([0]).run(async |sim| {
         sim.start(3, app).await;
-        let (tallies, key) = (map(&sim, 0, "plain"), key_of(&sim, 2));
+        let tallies = map(&sim, 0, "plain");
+        let key = key_of(&sim, 2);
         for call in 1..=5 {
             tallies.call(NOTE_AFTER, &key, &(100 * MILLISECOND, call)).await.unwrap();
         }

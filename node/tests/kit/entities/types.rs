@@ -29,7 +29,8 @@ fn two_builds_whose_type_gained_lost_and_reordered_fields_share_their_values() {
         sim.start(1, |builder| builder.method(PAY, |cart, by, _| cart.credit += by)).await;
         sim.start(1, |builder| builder.method(Method::new("pay"), |cart: &mut After, by: u64, _| cart.credit += by))
             .await;
-        let (old, new) = (sim.node(0).map::<str, Before>("carts"), sim.node(1).map::<str, After>("carts"));
+        let old = sim.node(0).map::<str, Before>("carts");
+        let new = sim.node(1).map::<str, After>("carts");
         for key in [key_of(&sim, 0), key_of(&sim, 1)] {
             old.put(&key, &Before { user: 7, credit: 100, coupon: true }).await.unwrap();
             old.call(PAY, &key, &1).await.unwrap();
@@ -50,7 +51,8 @@ fn two_builds_whose_type_gained_lost_and_reordered_fields_share_their_values() {
 fn values_without_field_names_get_them_by_a_write_or_a_rewrite() {
     test_kit::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, |builder| builder.method(PAY, |cart, by, _| cart.credit += by)).await;
-        let (named, new) = (nodes[0].map::<str, Before>("carts"), nodes[0].map::<str, After>("carts"));
+        let named = nodes[0].map::<str, Before>("carts");
+        let new = nodes[0].map::<str, After>("carts");
         let positional = named.clone().encoding(Encoding::Positional).expires_after(5 * SECOND);
         for key in ["paid", "deleted", "idle"] {
             positional.put(key, &Before { user: 7, credit: 100, coupon: true }).await.unwrap();

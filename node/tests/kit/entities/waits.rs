@@ -88,7 +88,8 @@ fn equal_waits_share_their_calls_and_idle_ones_make_none() {
             flag.then_some(())
         };
         let nodes = sim.start(2, move |builder| builder.reading_method(IS_SET, is_set.clone())).await;
-        let (key, flags) = (key_of(&sim, 1), nodes[0].map::<str, bool>("flags"));
+        let key = key_of(&sim, 1);
+        let flags = nodes[0].map::<str, bool>("flags");
         let set = async {
             sleep(10 * SECOND).await;
             flags.put(&key, &true).await.unwrap()
@@ -107,7 +108,8 @@ fn thousands_of_waits_and_a_reader_that_has_stopped_delay_no_leave() {
             let tallies = tallies.clone();
             tokio::spawn(async move { tallies.wait_for(ABOVE, &key.to_string(), &0).await })
         };
-        let (mut waits, mut stopped) = ((0..5_000).map(wait).collect::<Vec<_>>(), tallies.watch(&key_of(&sim, 1)));
+        let mut waits = (0..5_000).map(wait).collect::<Vec<_>>();
+        let mut stopped = tallies.watch(&key_of(&sim, 1));
         assert!(futures_util::FutureExt::now_or_never(stopped.next()).is_none());
         sleep(SECOND).await;
         let leaves = async |node: usize| {
@@ -130,7 +132,8 @@ fn a_test_with_waits_runs_the_same_way_each_time() {
         let nodes = sim.start(3, app).await;
         let tallies = map(&sim, 0, "plain");
         let wait = |number: u32| {
-            let (tallies, key) = (tallies.clone(), "k".repeat(1 + number as usize % 20));
+            let tallies = tallies.clone();
+            let key = "k".repeat(1 + number as usize % 20);
             tokio::spawn(async move {
                 tallies.wait_for(ABOVE, &key, &0).await.unwrap();
                 // The order in which they wake shows in the time of the next packet.

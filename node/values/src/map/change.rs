@@ -179,7 +179,9 @@ impl<'a> Change<'a> {
         mut notes: Notes<'b>,
         terms: Terms,
     ) -> Result<Decision, Failure> {
-        let (effects, set_by, before) = (&output.effects, (self.writer.id, self.writer.time), notes.timers.len());
+        let effects = &output.effects;
+        let set_by = (self.writer.id, self.writer.time);
+        let before = notes.timers.len();
         notes.timers.retain(|timer| !effects.cancelled.contains(&timer.method));
         for (delay, method, argument) in &effects.timers {
             notes.timers.push(Timer { at: self.after(*delay), set_by, method, argument: Slice(argument) });
@@ -195,7 +197,8 @@ impl<'a> Change<'a> {
 
     fn update(&self, name: &str, argument: &[u8], encoding: Encoding) -> Result<Decision, Failure> {
         let Some(function) = self.functions.updates.get(name) else { return Ok(only(&Reply::UnknownFunction)) };
-        let (output, terms) = (self.run(function, argument, encoding)?, self.operation.terms(self.now));
+        let output = self.run(function, argument, encoding)?;
+        let terms = self.operation.terms(self.now);
         // Each update sets the expiry anew.
         if self.only_reads(&output) && terms == self.same_terms() {
             return Ok(only(&Reply::Updated(Slice(&output.answer))));

@@ -108,8 +108,8 @@ impl Functions {
         R: Serialize,
     {
         let run = move |input: Input<'_>| {
-            let (mut value, mut turn) =
-                (input.decode::<V>()?.unwrap_or_default(), Turn::new(input.key.clone(), input.time));
+            let mut value = input.decode::<V>()?.unwrap_or_default();
+            let mut turn = Turn::new(input.key.clone(), input.time);
             // The stored bytes differ without any change if the type has a hash map, or other fields than the build that wrote them.
             let before = Named.encode_value(&value)?;
             let answer = Named.encode(&function(&mut value, Named.decode(input.argument)?, &mut turn))?;

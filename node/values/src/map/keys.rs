@@ -113,12 +113,14 @@ pub(crate) fn service(store: Store) -> Entry {
 async fn list(store: &Store, question: &Question<'_>) -> Option<Listing> {
     let mut listing = Listing { count: 0, keys: Vec::new(), until: question.from };
     while listing.until < GROUPS && question.limit.is_none_or(|limit| listing.count < limit) {
-        let (group, now) = (listing.until, store.now()?);
+        let group = listing.until;
+        let now = store.now()?;
         store.claimed(group.into()).await;
         store.with(|replica| {
             if replica.serves_group(question.ring, group)? {
                 let keys = keys_in(replica, now, question.map, group);
-                (listing.count, listing.until) = (listing.count + keys.len() as u64, group + 1);
+                listing.count += keys.len() as u64;
+                listing.until = group + 1;
                 listing
                     .keys
                     .extend(keys.into_iter().filter(|_| question.limit.is_some()).map(|key| (group, Blob(key.into()))));
@@ -143,7 +145,9 @@ fn keys_in<'a>(replica: &'a Replica, now: Instant, map: &str, group: u16) -> BTr
 impl RawMap {
     /// Asks all owners, and again while the members change.
     async fn list(&self, from: u16, limit: Option<u64>) -> Result<Vec<Listing>, MapError> {
-        let (calls, deadline, mut failures) = (self.values.calls(), self.deadline(), 0);
+        let calls = self.values.calls();
+        let deadline = self.deadline();
+        let mut failures = 0;
         self.require_entities().await?;
         loop {
             if self.values.store().is_some_and(Store::refuses_to_list) {
@@ -216,7 +220,8 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// # Errors
     /// The first error of any key, after all others were tried. [`MapError::OtherVersion`] if other callers changed one all the time.
     pub async fn rewrite(&self) -> Result<u64, MapError> {
-        let (mut next, mut rewritten) = (Some(KeyCursor::default()), Ok(0));
+        let mut next = Some(KeyCursor::default());
+        let mut rewritten = Ok(0);
         while let Some(from) = next {
             let page = self.raw.page(from).await?;
             next = page.next;
@@ -228,7 +233,8 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     }
 
     async fn rewrite_key(&self, key: Vec<u8>) -> Result<bool, MapError> {
-        let (wanted, deadline) = (self.raw.encoding, self.raw.deadline());
+        let wanted = self.raw.encoding;
+        let deadline = self.raw.deadline();
         loop {
             let body = self.raw.send(&key, Action::Get).await?;
             let (encoding, version, held) = match reply(&body)? {

@@ -25,9 +25,11 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run_timers(store: Store, calls: Arc<Calls>) {
-    let (mut running, mut logs_from) = (FuturesUnordered::new(), Instant::ORIGIN);
+    let mut running = FuturesUnordered::new();
+    let mut logs_from = Instant::ORIGIN;
     loop {
-        let (now, (runner, sooner)) = (calls.clock.now(), caller());
+        let now = calls.clock.now();
+        let (runner, sooner) = caller();
         let next = store.change(|replica| {
             let due = std::iter::from_fn(|| replica.poll_due(now)).take(AT_ONCE_MAX - running.len());
             running.extend(due.map(|stored_key| run(&calls, stored_key)));

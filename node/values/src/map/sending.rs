@@ -95,7 +95,8 @@ pub(super) struct RawMap {
 
 impl RawMap {
     pub(super) fn new(values: Values, name: Cow<'static, str>) -> Self {
-        let (shared, copies) = (Arc::clone(values.sending()), Copies::Before(1));
+        let shared = Arc::clone(values.sending());
+        let copies = Copies::Before(1);
         Self {
             values,
             shared,
@@ -160,8 +161,8 @@ impl RawMap {
             Copies::Before(count) => (count, true, false),
             Copies::Exactly(count) => (count, true, true),
         };
-        let (ttl_ms, idempotent) =
-            (self.ttl.map(|ttl| ttl.as_millis().min(u64::MAX.into()) as u64), action.is_repeatable());
+        let ttl_ms = self.ttl.map(|ttl| ttl.as_millis().min(u64::MAX.into()) as u64);
+        let idempotent = action.is_repeatable();
         let operation = encode(&(Operation { map: &self.name, copies, ttl_ms, action }, self.in_gap));
         CallOptions::new(SERVICE, key.to_vec(), operation, self.timeout).idempotent(idempotent)
     }
@@ -172,7 +173,8 @@ impl RawMap {
 
     /// Calls a method, and again under the same id until it has an answer or its deadline has passed.
     pub(super) async fn call_once(&self, key: &[u8], method: &str, argument: &[u8]) -> Result<Bytes, MapError> {
-        let (calls, deadline) = (self.values.calls(), self.deadline());
+        let calls = self.values.calls();
+        let deadline = self.deadline();
         self.require_entities().await?;
         let hash = calls.hash(key);
         let slots = self.shared.slots.get_or_init(|| std::iter::repeat_with(Slots::new).take(SLOT_SETS).collect());
@@ -185,10 +187,12 @@ impl RawMap {
         });
         let number = self.shared.calls_so_far.fetch_add(1, Ordering::Relaxed);
         let id = CallId { process: calls.me.life, slot: slot.number, number };
-        let (mut failures, mut unknown) = (0, None);
+        let mut failures = 0;
+        let mut unknown = None;
         loop {
             let mut options = self.options(key, Action::Call(method, Slice(argument), id));
-            (options.hash, options.timeout) = (Some(hash), deadline.since(calls.clock.now()));
+            options.hash = Some(hash);
+            options.timeout = deadline.since(calls.clock.now());
             let response = calls.call(options).await;
             if let Outcome::Unknown(why) = response.outcome {
                 unknown = Some(why);

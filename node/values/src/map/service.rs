@@ -127,7 +127,9 @@ impl Owner {
             let deleted =
                 || replica.entries().find(keys.place, keys.of(Encoding::Named)).map_or(0, entries::Entry::version);
             let last_version = stored.map_or_else(deleted, |stored| stored.version);
-            let (key, functions, deadline) = (&request.key, &self.functions, request.deadline);
+            let key = &request.key;
+            let functions = &self.functions;
+            let deadline = request.deadline;
             Change { operation, key, keys, functions, stored, last_version, writer: replica.writer(now), now, deadline }
         })?;
         change.stored = change.stored.map(|stored| stored.with_bytes(&bytes));

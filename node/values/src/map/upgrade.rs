@@ -46,7 +46,9 @@ mod tests {
 
     #[test]
     fn a_member_of_an_earlier_release_counts_until_it_is_upgraded_has_left_or_is_given_up() {
-        let (name, earlier, mut members) = (Name::new("a").unwrap(), Formats::default(), EarlierMembers::default());
+        let name = Name::new("a").unwrap();
+        let earlier = Formats::default();
+        let mut members = EarlierMembers::default();
         let mut counts = |minutes: u64, listed: Option<(State, Formats)>| {
             let listed = listed.map(|(state, formats)| (&name, state, formats));
             members.observe_members(Instant::from_millis(minutes * 60_000), listed.into_iter()).is_some()

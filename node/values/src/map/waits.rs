@@ -58,7 +58,8 @@ impl RawMap {
     /// Waits until the reply to `action` is another one than [`Reply::NotYet`].
     async fn wait(&self, key: &[u8], action: Action<'_>) -> Result<Bytes, MapError> {
         self.require_entities().await?;
-        let (options, begun) = (self.options(key, action), self.values.waits().questions_so_far.load(Ordering::SeqCst));
+        let options = self.options(key, action);
+        let begun = self.values.waits().questions_so_far.load(Ordering::SeqCst);
         let leaving = &self.values.calls().long_streams.leaving;
         loop {
             let mut wait = self.join(&options)?;
@@ -80,20 +81,25 @@ impl RawMap {
         if running.len() >= WAITS_MAX {
             return Err(MapError::Busy);
         }
-        let ((callers, joined), map, options) = (broadcast::channel(1), self.clone(), options.clone());
+        let (callers, joined) = broadcast::channel(1);
+        let map = self.clone();
+        let options = options.clone();
         running.insert(question.clone(), callers.clone());
         self.values.calls().spawn(Box::pin(async move {
             let ended = map.ask_after_each_change(&options, &callers).await;
             lock(&map.values.waits().running).remove(&question);
             // A caller that has joined after the last one left finds the channel closed, and begins again.
-            ended.into_iter().for_each(|ended| _ = callers.send(ended));
+            if let Some(ended) = ended {
+                _ = callers.send(ended);
+            }
         }));
         Ok(joined)
     }
 
     /// `None` if no caller is left.
     async fn ask_after_each_change(&self, options: &CallOptions, callers: &broadcast::Sender<Ended>) -> Option<Ended> {
-        let (values, key) = (&self.values, &options.payload.key);
+        let values = &self.values;
+        let key = &options.payload.key;
         loop {
             // The node that answers is another one while this node's view is behind.
             let expected = values.host().owner(key);
@@ -121,7 +127,9 @@ impl RawMap {
 
     /// Asks until an owner has answered, and returns that owner too.
     async fn ask(&self, options: &CallOptions) -> (Ended, Option<NodeId>) {
-        let (waits, calls, mut failures) = (self.values.waits(), self.values.calls(), 0);
+        let waits = self.values.waits();
+        let calls = self.values.calls();
+        let mut failures = 0;
         loop {
             let owner = self.values.host().owner(&options.payload.key).map_or(0, |owner| owner.to_u128() as usize);
             let place = waits.questions[owner % waits.questions.len()].acquire().await;

@@ -85,9 +85,10 @@ impl Streams {
         version: u64,
         given_up: impl Future<Output = ()>,
     ) {
-        let (queue, number) = (self.queue(values, owner), self.watches_so_far.fetch_add(1, Ordering::Relaxed));
-        let (watch, (watcher, ended)) =
-            (Message::Watch { number, map: map.into(), key: Blob(key.into()), version }, oneshot::channel());
+        let queue = self.queue(values, owner);
+        let number = self.watches_so_far.fetch_add(1, Ordering::Relaxed);
+        let watch = Message::Watch { number, map: map.into(), key: Blob(key.into()), version };
+        let (watcher, ended) = oneshot::channel();
         tokio::select! {
             biased;
             // If the stream has ended, both fail at once.
@@ -116,7 +117,9 @@ async fn watch_at(values: Values, owner: NodeId, mut queued: mpsc::Receiver<Queu
     let Ok(LongStream { mut reader, mut writer, .. }) = values.host().open_stream(request).await else {
         return tokio::time::sleep(RETRY_AFTER).await;
     };
-    let (watchers, mut buffer, mut batch) = (Mutex::new(BTreeMap::new()), BytesMut::new(), Vec::new());
+    let watchers = Mutex::new(BTreeMap::new());
+    let mut buffer = BytesMut::new();
+    let mut batch = Vec::new();
     let receiving = async {
         while let Some(number) = next::<u64>(&mut reader, &mut buffer).await {
             lock(&watchers).remove(&number);
@@ -150,7 +153,9 @@ pub(crate) fn service(store: Store) -> StreamService {
 
 /// The owner's end.
 async fn serve(store: Store, LongStream { mut reader, mut writer, .. }: LongStream) {
-    let (mut watches, mut ended, mut buffer) = (BTreeMap::new(), FuturesUnordered::new(), BytesMut::new());
+    let mut watches = BTreeMap::new();
+    let mut ended = FuturesUnordered::new();
+    let mut buffer = BytesMut::new();
     let forget = |id: WatcherId| store.change(|replica| replica.forget_watcher(id));
     while ended.len() <= 2 * WAITS_MAX {
         tokio::select! {
@@ -181,7 +186,8 @@ async fn serve(store: Store, LongStream { mut reader, mut writer, .. }: LongStre
 
 /// Lets a watcher wait for a change. Drops it if that has happened already.
 fn watch(store: &Store, (map, key): (&str, &[u8]), version: u64, watcher: Caller) -> Option<WatcherId> {
-    let (keys, now) = (StoredKeys::new(store.place(key)?, map, key), store.now()?);
+    let keys = StoredKeys::new(store.place(key)?, map, key);
+    let now = store.now()?;
     store.change(|replica| {
         let is_same = replica.access(keys.place) == Access::Served && version_of(keys.get(replica, now)) == version;
         is_same.then(|| replica.await_change(keys.place, watcher))

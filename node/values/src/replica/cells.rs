@@ -77,7 +77,9 @@ impl Cells {
         let mut owned = Self::none(layout);
         for arc in ring.owned_arcs(me) {
             let first = arc.0 as usize * cells_of_arc;
-            (first..first + cells_of_arc).for_each(|cell| owned.words[cell / 64] |= 1 << (cell % 64));
+            for cell in first..first + cells_of_arc {
+                owned.words[cell / 64] |= 1 << (cell % 64);
+            }
         }
         owned
     }

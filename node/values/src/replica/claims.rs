@@ -84,7 +84,9 @@ impl<W> Replica<W> {
             if is_new {
                 // Nobody goes on where the earlier claim was.
                 let is_known = claim.number > 0;
-                self.peers.values_mut().filter(|_| is_known).for_each(|peer| peer.forget_claim(number));
+                for peer in self.peers.values_mut().filter(|_| is_known) {
+                    peer.forget_claim(number);
+                }
                 self.claims_so_far += 1;
                 claim.number = self.claims_so_far;
                 claim.asked.clear();
@@ -117,7 +119,9 @@ impl<W> Replica<W> {
             Some(last) if !last.is_empty() && last.iter().all(is_gone) => {
                 let next = claim.next.clone().unwrap_or_else(|| self.next_owners(group, &claim.cells));
                 let open = next.iter().copied().filter(has_to_answer).collect();
-                self.claims.get_mut(&group).into_iter().for_each(|claim| claim.next = Some(next.clone()));
+                if let Some(claim) = self.claims.get_mut(&group) {
+                    claim.next = Some(next.clone());
+                }
                 open
             }
             // The last owners are not known, or were still claiming the cells themselves.
@@ -168,7 +172,9 @@ impl<W> Replica<W> {
         self.time.begin();
         self.begin_history(now);
         let serving = self.serving.group_mut(group.into());
-        serving.iter_mut().zip(&claim.cells).for_each(|(held, won)| *held |= won);
+        for (held, won) in serving.iter_mut().zip(&claim.cells) {
+            *held |= won;
+        }
         self.released.extend(claim.waiting);
         self.checks.add(now, group);
     }
@@ -229,7 +235,9 @@ impl<W> Replica<W> {
             return message::encode(&Response::OtherRing);
         };
         let is_theirs = |place| seen.ring.owner(place) == Ok(from.node);
-        let (mut held, mut items, mut bytes) = (Vec::new(), Items::default(), 0);
+        let mut held = Vec::new();
+        let mut items = Items::default();
+        let mut bytes = 0;
         for (group, after) in groups.iter().filter(|(group, _)| usize::from(*group) < self.config.layout.groups()) {
             if bytes >= MESSAGE_BYTES {
                 break;
@@ -245,7 +253,9 @@ impl<W> Replica<W> {
             let served = numbers(&lost).filter(|cell| is_theirs(self.config.layout.place_of(index, *cell)));
             let served: Vec<u16> = served.collect();
             let words = self.serving.group_mut(index);
-            served.iter().for_each(|cell| words[usize::from(cell / 64)] &= !(1 << (cell % 64)));
+            for cell in &served {
+                words[usize::from(cell / 64)] &= !(1 << (cell % 64));
+            }
             if !served.is_empty() {
                 // Once the claimant has them, this node may drop them.
                 self.checks.add(now + CLAIM_TAKES, *group);
@@ -292,7 +302,9 @@ impl<W> Replica<W> {
             let is_theirs = |cell: &u16| {
                 seen.ring.owner(self.config.layout.place_of(group, *cell)).is_ok_and(|owner| nodes.contains(&owner))
             };
-            numbers(&lost).filter(is_theirs).for_each(|cell| words[usize::from(cell / 64)] &= !(1 << (cell % 64)));
+            for cell in numbers(&lost).filter(is_theirs) {
+                words[usize::from(cell / 64)] &= !(1 << (cell % 64));
+            }
         }
     }
 
@@ -302,7 +314,8 @@ impl<W> Replica<W> {
             // What does not fit stays with the other process, which offers it again.
             _ = self.merge(now, item, source);
         }
-        let (mut left, answered) = (sent.claims.clone(), held.len());
+        let mut left = sent.claims.clone();
+        let answered = held.len();
         for HeldGroup { group, more, served } in held {
             let Some(at) = left.iter().position(|(asked, ..)| *asked == group) else { continue };
             let (_, number, _) = left.swap_remove(at);
@@ -345,7 +358,9 @@ impl<W> Replica<W> {
 fn next_claim(peer: &mut Peer, kind: Kind) -> Option<(u16, Option<Cursor>)> {
     if kind == Kind::Claim {
         let next = peer.claims.pop_first();
-        next.iter().for_each(|(group, _)| _ = peer.urgent.remove(group));
+        if let Some((group, _)) = &next {
+            _ = peer.urgent.remove(group);
+        }
         return next;
     }
     while let Some(group) = peer.urgent.pop_first() {

@@ -55,7 +55,9 @@ pub enum Edit<'a> {
 /// Encodes edits, one after the other.
 pub fn encode_edits<'a>(edits: impl IntoIterator<Item = Edit<'a>>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    edits.into_iter().for_each(|edit| codec::encode(&edit, &mut bytes));
+    for edit in edits {
+        codec::encode(&edit, &mut bytes);
+    }
     bytes
 }
 
@@ -152,7 +154,8 @@ impl Collection {
 
     /// Decodes a whole value. `None` if it is not a collection.
     pub(crate) fn decode(value: &[u8]) -> Option<Self> {
-        let (kind, mut named) = (Kind::of(value)?, Vec::new());
+        let kind = Kind::of(value)?;
+        let mut named = Vec::new();
         let mut ordered: Vec<Element> = if kind == Kind::List {
             let values: Vec<Slice<'_>> = codec::decode_long(&value[1..]).ok()?;
             values.iter().map(|value| Element::new(0, 0, b"", value.0)).collect()
@@ -170,7 +173,8 @@ impl Collection {
         if named.windows(2).any(|two| two[0].cursor == two[1].cursor && two[0].name() == two[1].name()) {
             return None;
         }
-        let (next_order, element_bytes) = (ordered.len() as u64, ordered.iter().map(|of| bytes_of(kind, of)).sum());
+        let next_order = ordered.len() as u64;
+        let element_bytes = ordered.iter().map(|of| bytes_of(kind, of)).sum();
         Some(Self { kind, ordered: Tree::of(ordered), named: Tree::of(named), next_order, element_bytes })
     }
 
@@ -255,7 +259,9 @@ impl Collection {
                 }
                 (Edit::Insert(at, value), true) => self.insert(at.min(self.len()), Element::new(0, 0, b"", value.0)),
                 (Edit::Cut(at, count), _) => {
-                    (0..count.min(self.len().saturating_sub(at))).for_each(|_| self.remove(at))
+                    for _ in 0..count.min(self.len().saturating_sub(at)) {
+                        self.remove(at);
+                    }
                 }
                 _ => {}
             }
@@ -316,7 +322,9 @@ mod tests {
     /// Nodes of all later releases have to read these. Hashes and lists are as 0.1.1 stores them.
     #[test]
     fn the_bytes_of_values_and_edits_stay_the_same() {
-        let (a, b, score) = (Slice(b"a"), Slice(b"b"), 1.5_f64.to_be_bytes());
+        let a = Slice(b"a");
+        let b = Slice(b"b");
+        let score = 1.5_f64.to_be_bytes();
         assert_eq!(
             with(Kind::Hash, &[Edit::Put(b, a), Edit::Put(a, a), Edit::Put(b, b)]).encode(),
             b"\x01\x02\x01b\x01b\x01a\x01a"
@@ -334,16 +342,21 @@ mod tests {
     #[test]
     fn a_copy_that_was_made_whole_stays_the_same_under_the_same_edits() {
         for kind in [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet] {
-            let (mut random, mut original, mut copy) =
-                (Rng::new(kind as u64), Collection::new(kind), Collection::new(kind));
+            let mut random = Rng::new(kind as u64);
+            let mut original = Collection::new(kind);
+            let mut copy = Collection::new(kind);
             for step in 0..3_000 {
                 let name = random.index(600).to_string().repeat(1 + random.index(2) * 130).into_bytes();
-                let (value, at) = ((random.index(40) as f64 - 20.0).to_be_bytes(), random.index(original.len() + 2));
-                let (name, value) = (Slice(&name), Slice(&value));
+                let value = (random.index(40) as f64 - 20.0).to_be_bytes();
+                let at = random.index(original.len() + 2);
+                let name = Slice(&name);
+                let value = Slice(&value);
                 let edit = [Edit::Put(name, value), Edit::Insert(at, name), Edit::Remove(name), Edit::Cut(at, 2)];
                 let edits = encode_edits([edit[random.index(if step % 4 == 0 { 4 } else { 2 })]]);
                 let before = original.whole_bytes();
-                [&mut original, &mut copy].into_iter().for_each(|of| of.apply(&edits));
+                for of in [&mut original, &mut copy] {
+                    of.apply(&edits);
+                }
                 assert!(original.whole_bytes() <= before + growth(&edits).1 + 2);
                 if step % 200 == 0 {
                     let whole = original.encode();
@@ -360,7 +373,8 @@ mod tests {
         let names: Vec<String> = (0..1_000).map(|number| number.to_string()).collect();
         let put = |number: usize| Edit::Put(Slice(names[number].as_bytes()), Slice(b""));
         let mut set = with(Kind::Set, &(0..800).map(put).collect::<Vec<_>>());
-        let (mut seen, mut cursor) = (BTreeSet::new(), 0);
+        let mut seen = BTreeSet::new();
+        let mut cursor = 0;
         for step in 0.. {
             let found;
             (found, cursor) = set.scan(cursor, 10);

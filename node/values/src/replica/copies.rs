@@ -55,7 +55,9 @@ impl<W> Replica<W> {
     /// Sends a change of this node to the nodes that should have copies.
     pub(super) fn copy(&mut self, now: Instant, place: KeyHash, change: VersionRef, copies: u8, is_awaited: bool) {
         let holders = self.holders(place, copies);
-        holders.iter().for_each(|node| self.queue_change(*node, change));
+        for node in &holders {
+            self.queue_change(*node, change);
+        }
         if is_awaited && !holders.is_empty() {
             let pending = self.pending.get_or_insert(change.key, || Pending {
                 place,
@@ -67,7 +69,9 @@ impl<W> Replica<W> {
                 sent: now,
                 spread: 0,
             });
-            (pending.change, pending.copies, pending.needed) = (change, copies, holders.len());
+            pending.change = change;
+            pending.copies = copies;
+            pending.needed = holders.len();
         }
     }
 
@@ -158,7 +162,9 @@ impl<W> Replica<W> {
             _ => self.next_nodes(place, usize::from(copies) + spread),
         };
         let targets = targets.into_iter().filter(|node| Some(*node) != refused_by);
-        targets.for_each(|node| self.queue_change(node, change));
+        for node in targets {
+            self.queue_change(node, change);
+        }
     }
 
     /// Lets those callers go on whose copies exist.
@@ -187,7 +193,9 @@ impl<W> Replica<W> {
     /// Notes that a process has this version of an entry, or a later one.
     pub(super) fn note_confirmed(&mut self, now: Instant, version: VersionRef, peer: PeerId) {
         let entry = self.entries.by_number(version.group.into(), version.key);
-        entry.filter(|entry| entry.version() == version.version).into_iter().for_each(|entry| entry.note_at(peer));
+        if let Some(entry) = entry.filter(|entry| entry.version() == version.version) {
+            entry.note_at(peer);
+        }
         if let Some(pending) = self.pending.get_mut(version.key) {
             match pending.confirmed.iter_mut().find(|(by, _)| *by == peer) {
                 Some((_, held)) => *held = version.version.max(*held),
@@ -198,10 +206,13 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn change_request(&mut self, now: Instant, node: NodeId, kind: Kind) -> Option<(Sent, Vec<u8>)> {
-        let (mut sent, mut items, mut bytes) = (self.sent(node, kind), Items::default(), 0);
+        let mut sent = self.sent(node, kind);
+        let mut items = Items::default();
+        let mut bytes = 0;
         let mut collections = Vec::new();
         let bytes_max = if kind == Kind::Change { SMALL_BYTES_MAX } else { MESSAGE_BYTES };
-        let (time, entries) = (self.time(now), &self.entries);
+        let time = self.time(now);
+        let entries = &self.entries;
         let peer = self.peers.get_mut(&node)?;
         while bytes < bytes_max
             && let Some((group, changes)) = peer.changes.begin(kind)
@@ -242,7 +253,9 @@ impl<W> Replica<W> {
             }
         }
         let request = items.request(now, time, bytes)?;
-        collections.iter().for_each(|change| self.set_follows(change, sent.peer, true));
+        for change in &collections {
+            self.set_follows(change, sent.peer, true);
+        }
         let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<BTreeSet<u64>>());
         self.void_offers(move |offered| keys.contains(&offered.key));
         Some((sent, request))
@@ -250,11 +263,15 @@ impl<W> Replica<W> {
 
     /// Sets whether the next edits of a collection are remembered for a process. If not, it gets the whole value next.
     fn set_follows(&mut self, of: &VersionRef, peer: PeerId, follows: bool) {
-        self.entries.by_number(of.group.into(), of.key).into_iter().for_each(|entry| entry.set_follows(peer, follows));
+        if let Some(entry) = self.entries.by_number(of.group.into(), of.key) {
+            entry.set_follows(peer, follows);
+        }
     }
 
     pub(super) fn repair_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
-        let (mut sent, mut items, mut bytes) = (self.sent(node, Kind::Repair), Items::default(), 0);
+        let mut sent = self.sent(node, Kind::Repair);
+        let mut items = Items::default();
+        let mut bytes = 0;
         let time = self.time(now);
         let mut groups = std::mem::take(&mut self.peers.get_mut(&node)?.repairs);
         let peer = &self.peers[&node];
@@ -262,7 +279,8 @@ impl<W> Replica<W> {
             && let Some(group) = groups.pop_first()
         {
             for entry in self.entries.group(group.into()) {
-                let (place, version) = (entry.place(), entry.version());
+                let place = entry.place();
+                let version = entry.version();
                 let lacks = entry.copies() > 0 && !entry.is_at(peer.id) && self.access(place) == Access::Served;
                 if !lacks || !self.holders(place, entry.copies()).contains(&node) {
                     continue;
@@ -283,7 +301,9 @@ impl<W> Replica<W> {
         }
         let peer = self.peers.get_mut(&node)?;
         peer.repairs = groups;
-        sent.entries.iter().for_each(|entry| peer.sent.insert(entry.key, entry.version));
+        for entry in &sent.entries {
+            peer.sent.insert(entry.key, entry.version);
+        }
         Some((sent, items.request(now, time, bytes)?))
     }
 

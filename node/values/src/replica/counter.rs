@@ -73,7 +73,8 @@ impl Counter {
             at
         });
         let (_, last, sum) = &mut self.sums[at];
-        (*last, *sum) = (writer.time, sum.checked_add(by)?);
+        *last = writer.time;
+        *sum = sum.checked_add(by)?;
         if self.sums.len() > SUMS_MAX {
             let is_too_long = self.sums.len() > NEW_SUMS_MAX;
             self.shorten(if is_too_long { writer.time - 1 } else { writer.settled });
@@ -88,7 +89,8 @@ impl Counter {
         let sum = old.clone().map(|(.., sum)| i128::from(*sum)).sum::<i128>() + i128::from(self.start);
         if let (Some(last), Ok(start)) = (old.map(|(_, last, _)| *last).max(), i64::try_from(sum)) {
             // Not later than necessary: a process that has not heard the time of the others yet adds with an earlier one.
-            (self.start, self.until) = (start, last);
+            self.start = start;
+            self.until = last;
             self.sums.retain(|sum| !is_old(sum));
         }
     }
@@ -171,7 +173,8 @@ mod tests {
 
     #[test]
     fn a_counter_stays_short_and_still_joins_a_copy_that_did_not() {
-        let (mut counter, mut copy) = (Counter::new(0, 0), None);
+        let mut counter = Counter::new(0, 0);
+        let mut copy = None;
         for id in 1..=1_000 {
             let writer = Writer { id, time: id, settled: id.saturating_sub(10) };
             assert_eq!(counter.add(writer, 1), Some(id as i64));

@@ -96,7 +96,8 @@ impl<W> Replica<W> {
         let repairs =
             repairs.chain(self.peers.values().flat_map(|peer| &peer.repairs)).map(|group| usize::from(*group));
         let groups: BTreeSet<usize> = repairs.chain(self.next_check..self.config.layout.groups()).collect();
-        let (mut looked_at, mut missing) = (0, 0);
+        let mut looked_at = 0;
+        let mut missing = 0;
         for (done, group) in groups.iter().enumerate() {
             if looked_at >= ENTRIES_LOOKED_AT {
                 return missing * groups.len() / done;

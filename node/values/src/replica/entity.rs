@@ -231,7 +231,8 @@ mod tests {
 
     #[test]
     fn an_entity_remembers_one_call_for_each_slot_within_limits() {
-        let (mut notes, long) = (Notes::default(), vec![0; ANSWER_BYTES_MAX]);
+        let mut notes = Notes::default();
+        let long = vec![0; ANSWER_BYTES_MAX];
         assert!((0..100).all(|number| notes.remember(call(0, number, b"short"))));
         assert_eq!([98, 99, 100].map(|number| notes.recall(call(0, number, b"").id).is_some()), [true, true, false]);
         assert!(notes.remember(call(1, 0, &long)));
@@ -255,11 +256,17 @@ mod tests {
     #[test]
     fn a_join_keeps_the_timers_that_neither_side_has_run() {
         let mut one = Notes::default();
-        ["ran here", "waits", "ran there"].into_iter().for_each(|method| set(&mut one, (1, 1), method));
+        for method in ["ran here", "waits", "ran there"] {
+            set(&mut one, (1, 1), method);
+        }
         let mut other = one.clone();
         _ = (one.timers.remove(0), other.timers.pop());
-        ["tick", "new here"].into_iter().for_each(|method| set(&mut one, (2, 3), method));
-        ["tick", "new there"].into_iter().for_each(|method| set(&mut other, (3, 2), method));
+        for method in ["tick", "new here"] {
+            set(&mut one, (2, 3), method);
+        }
+        for method in ["tick", "new there"] {
+            set(&mut other, (3, 2), method);
+        }
         one.join(&other);
         assert_eq!(
             one.timers.iter().map(|timer| timer.method).collect::<Vec<_>>(),

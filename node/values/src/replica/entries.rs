@@ -154,7 +154,9 @@ impl Entry {
 
     /// Notes that another process may not have this version any more.
     pub fn forget_at(&mut self, peer: PeerId) {
-        self.known_at.iter_mut().filter(|at| **at == peer).for_each(|at| *at = PeerId::default());
+        for at in self.known_at.iter_mut().filter(|at| **at == peer) {
+            *at = PeerId::default();
+        }
     }
 
     /// Forgets which other processes have this version.
@@ -436,16 +438,20 @@ impl Entries {
     /// Stores an entry in place of what its key has, whatever the limits say.
     pub(super) fn replace(&mut self, change: Change) {
         let Change { place, content, version, expires, writes, copies, is_deleted } = change;
-        let (expires, known_at) = (expires.unwrap_or(NEVER), Default::default());
+        let expires = expires.unwrap_or(NEVER);
+        let known_at = Default::default();
         let has_timers = entity::due(&content).is_some();
-        let (used, content) = (self.uses.tick().into(), Content::Flat(content));
+        let used = self.uses.tick().into();
+        let content = Content::Flat(content);
         let entry = Entry { place, expires, version, writes, copies, is_deleted, has_timers, known_at, used, content };
-        let (number, key) = (self.layout.group_of(place), entry.content.key());
+        let number = self.layout.group_of(place);
+        let key = entry.content.key();
         let Some(at) = self.groups[number].position(self.hasher.hash_one(key), key) else { return self.add(entry) };
         self.count(&entry, 1);
         self.log.put(&entry);
         let group = &mut self.groups[number];
-        let (replaced, due) = (std::mem::replace(&mut group.entries[at], entry), group.next_expiry);
+        let replaced = std::mem::replace(&mut group.entries[at], entry);
+        let due = group.next_expiry;
         group.next_expiry = due.min(expires);
         self.count(&replaced, -1);
         self.schedule(number, due);
@@ -517,7 +523,8 @@ impl Entries {
             return false;
         };
         let too_many = self.deleted > self.limits.entries_max;
-        let (mut expired, mut forgotten) = (Vec::new(), self.forgotten);
+        let mut expired = Vec::new();
+        let mut forgotten = self.forgotten;
         self.retain(group, |entry| match entry.expires <= now {
             false => true,
             true if entry.is_deleted && !too_many && keeps(entry) => {
@@ -530,7 +537,8 @@ impl Entries {
             }
             true => {
                 let Entry { place, version, writes, copies, known_at, .. } = *entry;
-                let (content, expires) = (KeyValue::new(entry.content.key(), b""), now + DELETED_FOR);
+                let content = KeyValue::new(entry.content.key(), b"");
+                let expires = now + DELETED_FOR;
                 expired.push(Entry {
                     place,
                     expires,
@@ -547,7 +555,9 @@ impl Entries {
             }
         });
         self.forgotten = forgotten;
-        expired.into_iter().for_each(|entry| self.add(entry));
+        for entry in expired {
+            self.add(entry);
+        }
         true
     }
 
@@ -558,7 +568,8 @@ impl Entries {
 
     /// Notes that the next expiry of a group may have changed from `before`.
     fn schedule(&mut self, group: usize, before: Instant) {
-        let (next, number) = (self.groups[group].next_expiry, group as u32);
+        let next = self.groups[group].next_expiry;
+        let number = group as u32;
         if next != before {
             self.due.remove(&(before, number));
             self.due.extend((next != NEVER).then_some((next, number)));

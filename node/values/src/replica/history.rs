@@ -60,7 +60,9 @@ impl History {
 
     pub(super) fn join(&mut self, other: &Self) {
         self.floor = self.floor.max(other.floor);
-        other.last.iter().for_each(|write| self.note(*write));
+        for write in &other.last {
+            self.note(*write);
+        }
     }
 }
 
@@ -70,7 +72,8 @@ mod tests {
 
     #[test]
     fn a_history_stays_short_and_still_tells_its_past_from_a_branch() {
-        let (mut history, mut past) = (History::default(), Vec::new());
+        let mut history = History::default();
+        let mut past = Vec::new();
         for id in 1..=1_000 {
             history.add(Writer { id, time: id, settled: id.saturating_sub(3) }, 0);
             past.push(history.clone());

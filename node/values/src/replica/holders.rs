@@ -36,7 +36,8 @@ impl<W> Replica<W> {
         if copies == 0 || self.peers.is_empty() {
             return SmallVec::new();
         }
-        let (layout, KnownHolders { nodes, groups }) = (self.config.layout, &self.known_holders);
+        let layout = self.config.layout;
+        let KnownHolders { nodes, groups } = &self.known_holders;
         let unknown = || std::iter::repeat_with(Positions::default).take(layout.cells_of_group()).collect();
         let cell = layout.cell_of(place) & (layout.cells_of_group() - 1);
         let positions = &groups[layout.group_of(place)].get_or_init(unknown)[cell];
@@ -54,7 +55,8 @@ impl<W> Replica<W> {
     pub(super) fn next_nodes(&self, place: KeyHash, copies: usize) -> Vec<NodeId> {
         let has_none = copies == 0 || self.peers.is_empty();
         let Some(seen) = self.surroundings.as_ref().filter(|_| !has_none) else { return Vec::new() };
-        let (owner, me) = (seen.ring.owner(place).ok(), self.config.me);
+        let owner = seen.ring.owner(place).ok();
+        let me = self.config.me;
         let is_able = |node: &NodeId| *node == me || self.peers.get(node).is_some_and(|peer| peer.is_able);
         let unable = self.peers.values().filter(|peer| !peer.is_able).count();
         let next = seen.ring.owners(place, copies + 1 + unable);

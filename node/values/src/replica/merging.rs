@@ -34,7 +34,9 @@ impl<W> Replica<W> {
             return Err(Full);
         }
         self.hear_version(now, item.version);
-        let (place, key, value) = (KeyHash(item.place), item.key.0, item.value.0);
+        let place = KeyHash(item.place);
+        let key = item.key.0;
+        let value = item.value.0;
         if self.is_left_to_owner(now, item) {
             // The check offers the owner what this node has.
             self.checks.add(now, self.group(place));
@@ -70,7 +72,8 @@ impl<W> Replica<W> {
             self.release_watchers(place);
         }
         if let Some(from) = source.holder.filter(|_| merged != Merged::Older) {
-            let (group, key) = (self.group(place), self.entries.key_number(key));
+            let group = self.group(place);
+            let key = self.entries.key_number(key);
             self.note_confirmed(now, VersionRef { group, key, version: item.version }, from);
         }
         Ok(merged)
@@ -92,7 +95,9 @@ impl<W> Replica<W> {
         from: Option<PeerId>,
     ) -> Result<Merged, Full> {
         self.hear_version(now, item.version);
-        let (place, key, edits) = (KeyHash(item.place), item.key.0, item.value.0);
+        let place = KeyHash(item.place);
+        let key = item.key.0;
+        let edits = item.value.0;
         let Item { version, writes, copies, .. } = *item;
         let held = self.entries.find(place, key).ok_or(Full)?;
         let merged = match (held.version(), held.is_deleted()).cmp(&(version, false)) {
@@ -115,16 +120,19 @@ impl<W> Replica<W> {
 
     /// Whether a copy of an entity was written apart from the one that this node has. Only the owner merges them, so it happens once.
     fn is_left_to_owner(&self, now: Instant, item: &Item<'_>) -> bool {
-        let (place, key) = (KeyHash(item.place), item.key.0);
+        let place = KeyHash(item.place);
+        let key = item.key.0;
         let is_copy = key.first() >= Some(&entity::MARK) && self.access(place) == Access::Elsewhere;
         let Some(held) = is_copy.then(|| self.entries.get(now, place, key)).flatten() else { return false };
-        let (ours, theirs) = (Entity::of(held.content().value()), Entity::of(item.value.0));
+        let ours = Entity::of(held.content().value());
+        let theirs = Entity::of(item.value.0);
         theirs.lacks_writes_of(&ours) && ours.lacks_writes_of(&theirs)
     }
 
     /// A new version with the content of two that were written apart. `None` if the later of them has everything.
     fn join(&mut self, now: Instant, item: &Item<'_>) -> Option<Change> {
-        let (place, key) = (KeyHash(item.place), item.key.0);
+        let place = KeyHash(item.place);
+        let key = item.key.0;
         let held = self.entries.get(now, place, key).filter(|_| item.is_live())?;
         let (earlier, later, expires) = match item.version > held.version() {
             true => (held.content().value(), item.value.0, item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl))),
@@ -134,7 +142,8 @@ impl<W> Replica<W> {
             true => self.join_entities(key, Entity::of(earlier), Entity::of(later))?,
             false => counter::join(key, held.content().value(), item.value.0).filter(|joined| joined != later)?,
         };
-        let (writes, copies) = (held.writes().max(item.writes), held.copies().max(item.copies));
+        let writes = held.writes().max(item.writes);
+        let copies = held.copies().max(item.copies);
         let content = (self.config.allocate)(key, &joined);
         // Not just the next number: two nodes that join different values must not give them the same version.
         let are_guesses = is_guess(held.version()) && is_guess(item.version);

@@ -25,7 +25,9 @@ pub(super) struct Missing(BTreeMap<NodeId, (Instance, Instant)>);
 
 impl Missing {
     pub(super) fn observe(&mut self, now: Instant, seen: &Surroundings) {
-        seen.down.iter().for_each(|process| self.note_down(now, *process));
+        for process in &seen.down {
+            self.note_down(now, *process);
+        }
         for (process, _) in &seen.others {
             if let Some((_, until)) = self.0.get_mut(&process.node) {
                 // It is back, or another process is, perhaps with its saved values. The entries are being compared.

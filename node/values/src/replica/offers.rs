@@ -21,10 +21,13 @@ impl<W> Replica<W> {
         self.checks.remove(group);
         self.confirm_guesses(group);
         let mut is_expected = false;
-        let (mut repairs, mut offers, mut unable) = (BTreeSet::new(), BTreeSet::new(), false);
+        let mut repairs = BTreeSet::new();
+        let mut offers = BTreeSet::new();
+        let mut unable = false;
         let mut timers = Vec::new();
         for entry in self.entries.group(group.into()) {
-            let (place, copies) = (entry.place(), entry.copies());
+            let place = entry.place();
+            let copies = entry.copies();
             let access = self.access(place);
             if access == Access::Served {
                 timers.extend(entry.due().map(|due| (self.entries.key_number(entry.content().key()), due)));
@@ -45,13 +48,19 @@ impl<W> Replica<W> {
                 }
             }
         }
-        timers.into_iter().for_each(|(key, due)| self.schedule(now, group, key, Some(due)));
+        for (key, due) in timers {
+            self.schedule(now, group, key, Some(due));
+        }
         for node in repairs {
-            self.peers.get_mut(&node).into_iter().for_each(|peer| _ = peer.repairs.insert(group));
+            if let Some(peer) = self.peers.get_mut(&node) {
+                _ = peer.repairs.insert(group);
+            }
             self.ready.insert(node);
         }
         for node in offers {
-            self.peers.get_mut(&node).into_iter().for_each(|peer| _ = peer.offers.insert(group));
+            if let Some(peer) = self.peers.get_mut(&node) {
+                _ = peer.offers.insert(group);
+            }
             self.ready.insert(node);
         }
         if is_expected {
@@ -72,7 +81,8 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn offer_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
-        let (mut sent, mut entries) = (self.sent(node, Kind::Offer), Vec::new());
+        let mut sent = self.sent(node, Kind::Offer);
+        let mut entries = Vec::new();
         let mut groups = std::mem::take(&mut self.peers.get_mut(&node)?.offers);
         let owner = self.peers[&node].id;
         while entries.len() < OFFERED_MAX
@@ -80,7 +90,8 @@ impl<W> Replica<W> {
         {
             for entry in self.entries.group(group.into()).iter().filter(|entry| self.owner(entry.place()) == Some(node))
             {
-                let (place, version) = (entry.place(), entry.version());
+                let place = entry.place();
+                let version = entry.version();
                 let holders = self.holders(place, entry.copies());
                 let key = self.entries.key_number(entry.content().key());
                 // After the answer to a copy on its way, the group is checked again.
@@ -102,7 +113,9 @@ impl<W> Replica<W> {
     pub(super) fn void_offers(&mut self, is_void: impl Fn(&VersionRef) -> bool) {
         let offers = self.requests.values_mut().filter(|sent| sent.kind == Kind::Offer);
         let entries = offers.flat_map(|sent| &mut sent.entries).filter(|offered| is_void(offered));
-        entries.for_each(|offered| offered.version = 0);
+        for offered in entries {
+            offered.version = 0;
+        }
     }
 
     /// Tells another process what to do with entries that this node owns.
@@ -110,7 +123,8 @@ impl<W> Replica<W> {
         let peer = self.sender(from, time).filter(|(_, counts)| *counts).map(|(peer, _)| peer);
         self.time.hear(now, time);
         let mut verdicts = Vec::with_capacity(entries.len());
-        let (mut last, mut held) = (None, BTreeMap::new());
+        let mut last = None;
+        let mut held = BTreeMap::new();
         // The answer to a claim may say that the process has an entry, after it was told to drop it.
         let claims = self.requests.values().filter(|sent| sent.to == from.node).flat_map(|sent| &sent.claims);
         let claimed: BTreeSet<u16> = claims.map(|(group, ..)| *group).collect();
@@ -140,7 +154,9 @@ impl<W> Replica<W> {
                 self.note_confirmed(now, VersionRef { group, key, version: *version }, peer);
             } else if is_copied && !is_sent {
                 verdicts.push(Verdict::Drop);
-                self.entries.by_number(group.into(), key).into_iter().for_each(|entry| entry.forget_at(peer));
+                if let Some(entry) = self.entries.by_number(group.into(), key) {
+                    entry.forget_at(peer);
+                }
             } else {
                 verdicts.push(Verdict::Later);
                 self.checks.add(now, group);
@@ -157,7 +173,9 @@ impl<W> Replica<W> {
                 Verdict::Later => self.checks.add(now + LATER, offered.group),
                 Verdict::Want => {
                     let entry = self.entries.by_number(offered.group.into(), offered.key);
-                    entry.into_iter().for_each(|entry| entry.forget_at(sent.peer));
+                    if let Some(entry) = entry {
+                        entry.forget_at(sent.peer);
+                    }
                     let peer = self.peers.get_mut(&sent.to).expect("answers of former peers are dropped");
                     peer.wanted.insert(offered.group);
                     if !peer.changes.push(*offered) {

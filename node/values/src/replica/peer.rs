@@ -146,7 +146,8 @@ impl Peer {
     /// overloaded, or change their rings all the time, are not kept busy with questions.
     pub(super) fn retry_at(&mut self, now: Instant, after: Duration) -> Instant {
         if self.retry_after != after {
-            (self.retry_after, self.failures) = (after, 0);
+            self.retry_after = after;
+            self.failures = 0;
         }
         // Requests that were sent together fail together, and count once.
         if self.not_before <= now {

@@ -69,7 +69,8 @@ impl<W> Replica<W> {
 
     /// What a node tells others of its values, if each has so many `copies`.
     pub fn counts(&self, now: Instant, copies: u8) -> DataCounts {
-        let (limits, progress) = (self.entries.limits(), self.progress());
+        let limits = self.entries.limits();
+        let progress = self.progress();
         DataCounts {
             entries: self.entries.len(),
             bytes: self.entries.bytes(),

@@ -125,7 +125,9 @@ impl<W> Replica<W> {
         let Some(peer) = self.peers.get_mut(&sent.to).filter(|peer| peer.id == sent.peer) else { return };
         peer.note_answered(sent.kind);
         if matches!(sent.kind, Kind::Change | Kind::LargeChange) {
-            sent.groups.iter().for_each(|group| peer.changes.end(*group));
+            for group in &sent.groups {
+                peer.changes.end(*group);
+            }
         }
         self.ready.insert(sent.to);
         for entry in &sent.entries {
@@ -154,7 +156,8 @@ impl<W> Replica<W> {
         if !retry_after.is_zero() {
             return self.send_again(now, retry_after, sent);
         }
-        (peer.failures, peer.answered) = (0, now);
+        peer.failures = 0;
+        peer.answered = now;
         let counts = |time: u64| time >= peer.counts_since;
         match response {
             Some(Response::Have { time, groups, items }) => {

@@ -255,14 +255,16 @@ impl<W> Replica<W> {
     /// Notes that the last batch of a rewrite is written, and that earlier files are gone.
     pub(crate) fn end_rewrite(&mut self) {
         if self.saving.rewrite.take().is_some() && self.entries.log.is_on() {
-            (self.saving.is_exact, self.entries.log.has_gap) = (self.owns_keys(), false);
+            self.saving.is_exact = self.owns_keys();
+            self.entries.log.has_gap = false;
         }
     }
 
     /// Notes that a batch could not be written.
     pub(crate) fn abandon_log(&mut self) {
         self.entries.log.abandon();
-        (self.saving.is_exact, self.saving.rewrite) = (false, None);
+        self.saving.is_exact = false;
+        self.saving.rewrite = None;
     }
 
     /// Whether changes are missing in the files and in the log.
@@ -295,14 +297,16 @@ impl<W> Replica<W> {
             self.saving.complete_until = at;
         }
         self.forget_members(now, copies);
-        let (complete_until, mut history) = (self.saving.complete_until, self.history(now));
+        let complete_until = self.saving.complete_until;
+        let mut history = self.history(now);
         // Files that lag behind must not outdate themselves.
         history.forgotten = history.forgotten.min(complete_until);
         let members = self.saving.members.values().cloned().collect();
         let mut mark = Mark { places, at, complete_until, history, copies, members };
         if !self.owns_keys() && self.surroundings.as_ref().is_some_and(|seen| !seen.ring.members().is_empty()) {
             // Other nodes go on without this one. Their marks count, and fewer nodes than usual may have saved their values.
-            (mark.at, mark.copies) = (complete_until, 0);
+            mark.at = complete_until;
+            mark.copies = 0;
         }
         let file_time_ms = now.as_millis().wrapping_add(self.saving.clock_offset_ms?);
         let written = Moment { time: at, time_of_day_ms: time_of_day.as_millis() as u64, file_time_ms };
@@ -319,7 +323,8 @@ impl<W> Replica<W> {
     /// Forgets the members that are gone, unless some values may be in their files only. A node without keys cannot know.
     fn forget_members(&mut self, now: Instant, copies: u8) {
         let may_lack_values = self.is_restoring() || self.toll(now, copies).is_some_and(|toll| toll.loses_values);
-        let (me, owns_keys) = (self.config.me, self.owns_keys());
+        let me = self.config.me;
+        let owns_keys = self.owns_keys();
         self.saving.members.retain(|node, _| {
             // A member that has ended without keys and without leaving could not hand over all its values.
             let is_lost = self.missing.is_down(now, *node) && self.gaps.is_lost(*node);

@@ -27,7 +27,8 @@ pub struct Surroundings {
 impl Surroundings {
     /// What a view says. `owned`: the cells of an earlier one, if the ring is the same.
     pub fn of(view: &View, layout: Layout, owned: Option<&Arc<Cells>>, retaken: bool) -> Self {
-        let (ring, me) = (Arc::clone(view.ring()), view.me());
+        let ring = Arc::clone(view.ring());
+        let me = view.me();
         let owned = owned.map_or_else(|| Arc::new(Cells::owned(layout, &ring, me.node)), Arc::clone);
         let others = view.members().filter(|member| member.state.is_present() && member.record.id() != me.node);
         let others = others.map(|member| (member.record.instance(), member.record.phase() == Phase::Joining)).collect();

@@ -145,7 +145,8 @@ impl Cluster {
         self.lives += 1 << 32;
         let layout = Layout::new(2, PLACEMENT.arcs_log2);
         let limits = StoreLimits { entries_max: 10_000, bytes_max: 10_000_000 };
-        let (message_bytes_max, allocate) = (16 << 20, KeyValue::new);
+        let message_bytes_max = 16 << 20;
+        let allocate = KeyValue::new;
         let process_id = self.lives;
         let config = StoreConfig { me: id(index), process_id, layout, limits, message_bytes_max, seed: 1, allocate };
         let before = self.nodes[index].members[index];
@@ -268,7 +269,9 @@ impl Cluster {
             }
             Letter::Answer(id, body) if self.nodes[to].life == life => {
                 let answer = body.as_ref().filter(|_| arrives).map_or(Answer::Failed, |body| Answer::Body(body));
-                self.nodes[to].store.iter_mut().for_each(|store| store.handle_answer(now, id, answer));
+                if let Some(store) = &mut self.nodes[to].store {
+                    store.handle_answer(now, id, answer);
+                }
                 self.pump(to);
             }
             Letter::Answer(..) => {}
@@ -278,7 +281,9 @@ impl Cluster {
     fn tick(&mut self, index: usize) {
         if self.is_active(index) {
             let now = self.now;
-            self.nodes[index].store.iter_mut().for_each(|store| while store.handle_timeout(now) {});
+            if let Some(store) = &mut self.nodes[index].store {
+                while store.handle_timeout(now) {}
+            }
             self.pump(index);
             let store = self.nodes[index].store.as_ref().expect("it is active");
             let is_empty = store.entries().is_empty() && store.entries().deleted() == 0;
@@ -296,19 +301,20 @@ impl Cluster {
                     // The last one takes its data along.
                     self.acknowledged = Default::default();
                 }
-                (0..NODES).filter(|other| self.is_active(*other)).collect::<Vec<_>>().into_iter().for_each(|other| {
+                for other in (0..NODES).filter(|other| self.is_active(*other)).collect::<Vec<_>>() {
                     if self.side[other] == self.side[index] {
                         self.learn(other, &members);
                         self.limit_failures(other);
                     }
-                });
+                }
             }
         }
     }
 
     fn write(&mut self, index: usize, key: usize, deletes: bool) {
         // No two nodes write in the same nanosecond.
-        let (now, copies) = (self.now + Duration::from_nanos(index as u64), self.copies);
+        let now = self.now + Duration::from_nanos(index as u64);
+        let copies = self.copies;
         let is_paused = self.nodes[index].is_paused;
         let Some(store) = self.nodes[index].store.as_mut().filter(|_| !is_paused) else { return };
         if store.access(place(key)) != Access::Served {
@@ -372,7 +378,9 @@ impl Cluster {
     fn settle(&mut self, is_last: bool) {
         self.side = [false; NODES];
         if !(0..NODES).any(|node| self.is_active(node)) {
-            self.nodes.iter_mut().for_each(|node| node.is_paused = false);
+            for node in &mut self.nodes {
+                node.is_paused = false;
+            }
         }
         for round in 0..60 {
             self.is_over = is_last && round > 10;
@@ -418,7 +426,9 @@ impl Cluster {
     fn exchange(&mut self) {
         for _ in 0..60 {
             self.now = self.now + Duration::from_millis(60);
-            (0..NODES).for_each(|index| self.tick(index));
+            for index in 0..NODES {
+                self.tick(index);
+            }
             self.deliver_all();
         }
     }
@@ -475,7 +485,8 @@ impl Cluster {
 
     fn step(&mut self, random: &mut Rng, calm: u64) {
         self.now = self.now + Duration::from_millis(random.below(12));
-        let (one, other) = (random.index(NODES), random.index(NODES));
+        let one = random.index(NODES);
+        let other = random.index(NODES);
         let active = (0..NODES).filter(|node| self.is_active(*node)).count();
         let rare = random.below(calm) == 0;
         let loses = random.below(8) == 0;
@@ -556,7 +567,9 @@ impl Cluster {
         let able =
             |letter: &(usize, usize, u64, Letter)| !self.nodes[letter.1].is_paused && !is_kept(letter.0, letter.1);
         let next = next.or_else(|| self.mail.iter().position(able));
-        next.into_iter().for_each(|at| self.deliver(at));
+        if let Some(at) = next {
+            self.deliver(at);
+        }
     }
 }
 

@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn a_store_that_joins_takes_over_the_time_of_the_others() {
-        let (now, year) = (Instant::from_millis(1_000), Duration::from_secs(365 * 86_400));
+        let now = Instant::from_millis(1_000);
+        let year = Duration::from_secs(365 * 86_400);
         let mut time = SharedTime::default();
         time.propose(now, year);
         assert_eq!(time.at(now), 0, "others must not follow a time that nobody has agreed to");

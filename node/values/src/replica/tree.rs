@@ -205,8 +205,10 @@ mod tests {
     #[test]
     fn a_tree_behaves_like_a_sorted_vector_and_its_clones_stay_as_they_were() {
         for (seed, first) in [(1, 0), (2, 33), (3, 1_025)] {
-            let (mut random, mut model) = (Rng::new(seed), (0..first).map(|n| n * 50).collect::<Vec<usize>>());
-            let (mut tree, mut clones) = (Tree::of(model.clone()), Vec::new());
+            let mut random = Rng::new(seed);
+            let mut model = (0..first).map(|n| n * 50).collect::<Vec<usize>>();
+            let mut tree = Tree::of(model.clone());
+            let mut clones = Vec::new();
             for step in 0..12_000 {
                 // It grows to three levels, and shrinks to nothing.
                 if random.index(10) < if step < 4_000 { 8 } else { 1 } {

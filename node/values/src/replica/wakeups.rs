@@ -99,6 +99,8 @@ impl<W> Replica<W> {
     pub(super) fn release_watchers_of_moved_keys(&mut self) {
         let places = self.wakeups.watchers.keys().map(|(place, _)| *place);
         let moved: Vec<KeyHash> = places.filter(|place| self.access(*place) != Access::Served).collect();
-        moved.into_iter().for_each(|place| self.release_watchers(place));
+        for place in moved {
+            self.release_watchers(place);
+        }
     }
 }

@@ -73,7 +73,8 @@ impl<W> Replica<W> {
         }
         let version = self.version_for(now, place, content.key(), terms.copies, basis);
         let writes = self.get(now, place, content.key()).map_or(0, Entry::writes).saturating_add(1);
-        let (key, due) = (self.entries.key_number(content.key()), entity::due(&content));
+        let key = self.entries.key_number(content.key());
+        let due = entity::due(&content);
         let Terms { expires, copies, awaits_copies } = terms;
         self.entries.replace(Change { place, content, version, expires, writes, copies, is_deleted: false });
         self.copy(now, place, VersionRef { group: self.group(place), key, version }, copies, awaits_copies);
@@ -99,7 +100,8 @@ impl<W> Replica<W> {
         terms: Terms,
     ) -> Result<(), Full> {
         let held = self.get(now, place, key).ok_or(Full)?;
-        let (writes, (elements, bytes)) = (held.writes().saturating_add(1), collection::growth(edits));
+        let writes = held.writes().saturating_add(1);
+        let (elements, bytes) = collection::growth(edits);
         if elements > 0 {
             if self.is_too_long(key.len() + held.whole_bytes() + bytes) {
                 return Err(Full);
@@ -165,7 +167,8 @@ impl<W> Replica<W> {
     ///
     /// A store that is far above its limits, as after the death of another node, evicts twice what each write adds. So no write takes long.
     fn make_room(&mut self, now: Instant, place: KeyHash, growth: (usize, usize)) -> Result<(), Full> {
-        let (limits, mut freed) = (self.entries.limits(), (0, 0));
+        let limits = self.entries.limits();
+        let mut freed = (0, 0);
         if growth.0 > limits.entries_max || growth.1 > limits.bytes_max {
             return Err(Full);
         }

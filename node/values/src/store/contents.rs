@@ -93,8 +93,10 @@ impl Store {
 
     /// The keys of a map that this node serves, from a group on, about [`KEYS_AT_ONCE`] of them. Also the group to continue with.
     pub(crate) fn keys(&self, map: &str, first: usize) -> (Vec<Vec<u8>>, Option<usize>) {
-        let (now, prefix) = (self.now().unwrap_or_default(), stored_key(map, b""));
-        let (mut keys, mut next) = (Vec::new(), first);
+        let now = self.now().unwrap_or_default();
+        let prefix = stored_key(map, b"");
+        let mut keys = Vec::new();
+        let mut next = first;
         // Each group by itself, so that no call waits long.
         while next < 1 << GROUPS_LOG2 {
             if keys.len() >= KEYS_AT_ONCE {
@@ -113,7 +115,8 @@ impl Store {
 
     /// How much the store keeps, how much it may, and what still moves.
     pub fn data(&self) -> StoredData {
-        let (limits, progress) = (self.limits(), self.progress());
+        let limits = self.limits();
+        let progress = self.progress();
         StoredData {
             entries: self.len(),
             entries_max: limits.entries_max,

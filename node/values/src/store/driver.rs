@@ -57,7 +57,8 @@ impl Store {
                     None
                 }
             };
-            let (now, mut held) = (calls.clock.now(), self.lock());
+            let now = calls.clock.now();
+            let mut held = self.lock();
             held.is_sending = false;
             let Some(replica) = &mut held.replica else { continue };
             if let Some((id, outcome)) = &answered {
@@ -71,7 +72,8 @@ impl Store {
     /// Does what has to be done over time, until the node ends.
     pub(super) async fn run_timers(self) {
         let Some((clock, ending)) = self.calls().map(|calls| (calls.clock(), calls.ending())) else { return };
-        let (mut observe_at, mut pause) = (Instant::ORIGIN, Duration::ZERO);
+        let mut observe_at = Instant::ORIGIN;
+        let mut pause = Duration::ZERO;
         let mut lost_writes = 0;
         while !ending.is_cancelled() {
             let now = clock.now();

@@ -59,7 +59,9 @@ impl Store {
         let known = self.lock().owned.clone().filter(|(of, _)| *of == digest).map(|(_, owned)| owned);
         // Without the lock, because it looks at all arcs.
         let mut seen = Surroundings::of(view, layout, known.as_ref(), retaken);
-        let (calls, eviction, saves) = (self.calls(), self.eviction(), self.saving().is_some());
+        let calls = self.calls();
+        let eviction = self.eviction();
+        let saves = self.saving().is_some();
         let message_bytes_max = calls.as_ref().map_or(usize::MAX, |calls| calls.body_bytes_max);
         let mut held = self.lock();
         if held.replica.is_some() && held.version > view.version() && !retaken {
@@ -84,7 +86,9 @@ impl Store {
                 seed: clock.as_ref().map_or_else(|| OperatingSystem.seed(), |clock| clock.system().seed()),
                 allocate: content,
             });
-            clock.iter().for_each(|clock| replica.set_time_of_day(now, clock.time_of_day()));
+            if let Some(clock) = &clock {
+                replica.set_time_of_day(now, clock.time_of_day());
+            }
             replica.set_eviction(eviction);
             replica
         });
@@ -115,8 +119,12 @@ impl Store {
 
 impl Keeper for Store {
     fn observe(&self, view: &View, retaken: bool) {
-        self.now().into_iter().for_each(|now| self.observe_at(now, view, retaken));
-        self.0.next.get().into_iter().for_each(|next| next.observe(view, retaken));
+        if let Some(now) = self.now() {
+            self.observe_at(now, view, retaken);
+        }
+        if let Some(next) = self.0.next.get() {
+            next.observe(view, retaken);
+        }
     }
 
     fn has_leftovers(&self) -> bool {

@@ -140,14 +140,16 @@ impl Store {
         tracing::info!(directory = %saving.directory.display(), values, bytes = files.bytes(), ?took, "read the saved values");
         let mut state = saving.state();
         state.saved = series.iter().map(Series::saved).collect();
-        (state.report.is_loading, state.report.file_bytes, state.report.damaged_bytes) =
-            (true, files.bytes(), files.damaged_bytes);
+        state.report.is_loading = true;
+        state.report.file_bytes = files.bytes();
+        state.report.damaged_bytes = files.damaged_bytes;
         Ok(Some(Loaded { files, series, places }))
     }
 
     /// Takes the saved values once the node may, lets it take keys, and saves changes until it ends.
     pub(crate) fn load(&self, node: Host, loaded: Loaded) -> impl Future<Output = ()> + Send + use<> {
-        let (store, saving) = (self.clone(), self.saving().expect("only a store that saves has files"));
+        let store = self.clone();
+        let saving = self.saving().expect("only a store that saves has files");
         saving.state().has_task = true;
         if !saving.state().saved.is_empty() {
             self.change(Replica::expect_files);
@@ -162,7 +164,9 @@ impl Store {
             {
                 let mut state = saving.state();
                 state.saved.clear();
-                (state.report.is_loading, state.report.awaited, state.report.awaited_members) = (false, Vec::new(), 0);
+                state.report.is_loading = false;
+                state.report.awaited = Vec::new();
+                state.report.awaited_members = 0;
             }
             store.0.awaits_nodes.store(false, Relaxed);
             tracing::info!(event = "loaded", values = store.len(), "this node has its saved values");
@@ -174,7 +178,8 @@ impl Store {
     async fn await_members(&self, node: &Host, saving: &Saving) -> Resumption {
         let expected = self.settings().expected;
         let mut start = Start::new(node.cluster().clone(), node.name().to_string(), expected, self.copies());
-        let (clock, began) = (node.calls().clock(), node.calls().clock.now());
+        let clock = node.calls().clock();
+        let began = node.calls().clock.now();
         while !node.is_joined().await {
             if clock.now() >= began + JOINED_WITHIN
                 && let Err(awaited) = start.decide(clock.now(), &self.standing(&clock), &[], false)
@@ -192,7 +197,8 @@ impl Store {
             let others = view.members().filter(|member| member.state.is_present());
             let others = others.map(|member| &member.record).filter(|record| record.id() != node.id());
             let ask = |record: &swimring_membership::Record| {
-                let (name, asked) = (record.profile().name.to_string(), ask(node, record.id(), question.clone()));
+                let name = record.profile().name.to_string();
+                let asked = ask(node, record.id(), question.clone());
                 async move { (name, asked.await) }
             };
             let answers = join_all(others.map(ask).collect::<Vec<_>>()).await;
@@ -219,7 +225,8 @@ impl Store {
                 awaited,
                 "this node waits for others before it serves values; `swimring data resume` goes on without them"
             );
-            (report.awaited, report.awaited_members) = (nodes, members);
+            report.awaited = nodes;
+            report.awaited_members = members;
         }
     }
 

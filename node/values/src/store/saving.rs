@@ -198,7 +198,8 @@ impl Writer {
 
     /// Writes one batch. Returns whether a rewrite has more.
     async fn write_next(&mut self, is_last: bool) -> io::Result<bool> {
-        let (store, clock) = (self.store.clone(), self.clock.clone());
+        let store = self.store.clone();
+        let clock = self.clock.clone();
         let begins = store.change(|replica| {
             let begins = replica.needs_rewrite(self.is_large(replica)) && (!is_last || replica.has_unsaved());
             if begins {
@@ -252,7 +253,8 @@ impl Writer {
         let mut state = self.saving.state();
         state.report.file_bytes = self.size.bytes;
         if is_saved {
-            (state.unsaved_since, state.report.problem) = (None, None);
+            state.unsaved_since = None;
+            state.report.problem = None;
             if self.retry_after.take().is_some() {
                 tracing::info!(directory = %self.saving.directory.display(), "the node saves its values again");
             }
@@ -262,7 +264,8 @@ impl Writer {
     /// Returns how long to wait before the next attempt.
     async fn note_failure(&mut self, problem: &io::Error, is_last: bool) -> Duration {
         self.store.change(Replica::abandon_log);
-        let (directory, was_failing) = (self.saving.directory.display(), self.retry_after.is_some());
+        let directory = self.saving.directory.display();
+        let was_failing = self.retry_after.is_some();
         if is_last {
             tracing::error!(%directory, %problem, "the node ends, and cannot save its last changes");
         } else if !was_failing {

@@ -62,7 +62,9 @@ impl World {
             return;
         }
         let own = self.values.in_flight.iter().filter(|(_, operation)| operation.caller == index);
-        own.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|id| self.on_answer(id, Answer::Unknown));
+        for id in own.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.on_answer(id, Answer::Unknown);
+        }
         self.values.ended.push(self.now);
         if !self.is_orderly && self.ended_since(self.now) > self.copies().into() {
             self.schedule(self.now + LAST_MESSAGES, WorldEvent::ForgiveLosses);
@@ -86,10 +88,13 @@ impl World {
 
     /// Takes out of the ledger what only the hosts have that do not stay. Returns a key that loses something.
     pub(crate) fn limit_values(&mut self, stays: impl Fn(usize) -> bool) -> Option<usize> {
-        let (all, left, mut lost) = (self.nodes(|_| true), self.nodes(stays), None);
+        let all = self.nodes(|_| true);
+        let left = self.nodes(stays);
+        let mut lost = None;
         for number in 0..self.values.keys.len() {
             let known = &self.values.keys[number];
-            let (key, before) = (&known.key, known.acknowledged);
+            let key = &known.key;
+            let before = known.acknowledged;
             let version = |nodes: &[Swimring]| nodes.iter().filter_map(|node| Some(key.held_by(node)?.version)).max();
             let least = if known.is_counter {
                 before.least.saturating_sub((key.count_at(&all) - key.count_at(&left)).max(0) as u64)
@@ -121,7 +126,9 @@ impl World {
         };
         if self.keepers().all(rests) && self.whole_disagreement(&hosts).is_none() {
             self.values.counted_at = self.now;
-            (0..self.values.keys.len()).for_each(|key| self.count_copies(key));
+            for key in 0..self.values.keys.len() {
+                self.count_copies(key);
+            }
         }
     }
 
@@ -152,7 +159,8 @@ impl World {
             let known = &self.values.keys[number];
             let serving = self.keepers().filter(|(_, whole)| known.key.is_served_by(whole.node()));
             let serving: Vec<usize> = serving.map(|(host, _)| host + 1).collect();
-            let (least, most) = (known.acknowledged.least, known.additions);
+            let least = known.acknowledged.least;
+            let most = known.additions;
             if known.is_counter {
                 let count = known.key.count_at([&node]) as u64;
                 self.check(owner, Property::S4, (least..=most).contains(&count), || {

@@ -25,7 +25,8 @@ impl Broadcasts {
             return Vec::new();
         }
         self.queue.sort_by_key(|(_, sent, turn)| (*sent, std::cmp::Reverse(*turn)));
-        let (mut left, mut taken) = (room, Vec::new());
+        let mut left = room;
+        let mut taken = Vec::new();
         for (update, sent, _) in &mut self.queue {
             let bytes = size(update);
             if bytes <= left {

@@ -61,7 +61,8 @@ impl Cluster {
     /// The next member to probe. Skips dead members. After each pass it forgets those that have been dead for long, and shuffles
     /// the rest.
     fn next_target(&mut self, id: Id) -> Option<Id> {
-        let (now, dead_for) = (self.now, Duration::from_secs(self.model.gossip_to_the_dead_s));
+        let now = self.now;
+        let dead_for = Duration::from_secs(self.model.gossip_to_the_dead_s);
         for _ in 0..=self.members[id].order.len() {
             let member = &mut self.members[id];
             if member.next >= member.order.len() {
@@ -116,7 +117,9 @@ impl Cluster {
     fn ping_target(&mut self, id: Id) {
         let Some(probe) = &mut self.members[id].probe else { return };
         probe.stage = Stage::Direct;
-        let (seq, target, timeout) = (probe.seq, probe.target, probe.timeout);
+        let seq = probe.seq;
+        let target = probe.target;
+        let timeout = probe.timeout;
         self.ping(id, target, seq);
         self.after(timeout, Event::Direct(id, seq));
     }
@@ -142,7 +145,9 @@ impl Cluster {
         let blocked = self.members[id].blocked;
         let Some(probe) = &mut self.members[id].probe else { return };
         probe.stage = if blocked { Stage::Asking } else { Stage::Indirect };
-        let (seq, target, ends) = (probe.seq, probe.target, probe.ends);
+        let seq = probe.seq;
+        let target = probe.target;
+        let ends = probe.ends;
         if blocked {
             return;
         }
@@ -190,7 +195,8 @@ impl Cluster {
         let member = &mut self.members[id];
         if let Some(relay) = member.relays.get_mut(&seq) {
             relay.answered = true;
-            let (requester, seq) = (relay.requester, relay.seq);
+            let requester = relay.requester;
+            let seq = relay.seq;
             self.send(id, requester, Kind::Ack { seq });
         } else if member.probe.as_ref().is_some_and(|probe| probe.seq == seq && !probe.is_over) {
             self.judge_health(id, -1);
@@ -242,7 +248,8 @@ impl Cluster {
 
     pub(super) fn on_nack_due(&mut self, id: Id, own: u32) {
         if let Some(relay) = self.members[id].relays.get(&own).filter(|relay| !relay.answered) {
-            let (requester, seq) = (relay.requester, relay.seq);
+            let requester = relay.requester;
+            let seq = relay.seq;
             self.send(id, requester, Kind::Nack { seq });
         }
     }
@@ -251,7 +258,8 @@ impl Cluster {
         if self.members[id].gossip.first.is_some() || self.members[id].broadcasts.is_empty() {
             return;
         }
-        let (now, dead_for) = (self.now, Duration::from_secs(self.model.gossip_to_the_dead_s));
+        let now = self.now;
+        let dead_for = Duration::from_secs(self.model.gossip_to_the_dead_s);
         let mut to = self
             .pick(id, self.model.gossip_nodes, |_, row| row.claim != Claim::Dead || now.since(row.since) <= dead_for);
         if self.members[id].blocked && !to.is_empty() {
@@ -259,7 +267,9 @@ impl Cluster {
             let packet = self.packet(id, Kind::Gossip);
             self.members[id].gossip = Gossip { first: Some((first, packet)), rest: to };
         } else {
-            to.into_iter().for_each(|to| self.gossip(id, to));
+            for to in to {
+                self.gossip(id, to);
+            }
         }
     }
 
@@ -275,6 +285,8 @@ impl Cluster {
         if let Some((to, packet)) = first {
             self.put_on_wire(id, to, packet);
         }
-        rest.into_iter().for_each(|to| self.gossip(id, to));
+        for to in rest {
+            self.gossip(id, to);
+        }
     }
 }

@@ -68,7 +68,8 @@ impl Cluster {
     }
 
     fn on_alive(&mut self, id: Id, update: Update) {
-        let (now, member) = (self.now, &mut self.members[id]);
+        let now = self.now;
+        let member = &mut self.members[id];
         if update.about == id
             || member.rows[update.about].as_ref().is_some_and(|row| update.incarnation <= row.incarnation)
         {
@@ -105,8 +106,10 @@ impl Cluster {
             }
             return;
         }
-        let (now, about) = (self.now, update.about);
-        let (min, lha) = (self.suspicion_min, self.model.lha_suspicion);
+        let now = self.now;
+        let about = update.about;
+        let min = self.suspicion_min;
+        let lha = self.model.lha_suspicion;
         let max = if lha { min * self.model.beta } else { min };
         let confirmations = if lha { self.model.confirmations } else { 0 };
         let member = &mut self.members[id];

@@ -35,7 +35,8 @@ pub(super) fn plan(seed: u64) -> Plan {
     let handler = Latency::Exp(millis(&mut rng, 1, 300));
     let load = Load { handler, deadline: secs(&mut rng, 6, 20), ..draw_load(&mut rng, Profile::Rolling) };
     let most = (nodes - 1) / 2;
-    let (mut steps, mut gone) = (Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut gone = 0;
     let mut at = Duration::from_secs(5 + rng.below(20));
     while at < LAST {
         let action = match rng.below(10) {

@@ -92,7 +92,8 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 fn draw_steps(rng: &mut Rng, size: &Size, nodes: usize, fails: bool) -> Vec<Step> {
     let most = (nodes - 1) / 2;
-    let (mut steps, mut gone) = (Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut gone = 0;
     let mut at = Duration::from_secs(10 + rng.below(5));
     while at.as_secs() < size.last_s {
         let (action, lasts) = if fails && rng.chance(600_000) {

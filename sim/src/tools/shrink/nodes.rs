@@ -16,7 +16,9 @@ pub(super) fn keep(plan: &mut Plan, nodes: usize) {
         counts(&mut step.action, &mut |count| *count = (*count * nodes).div_ceil(before));
         if let Action::Cut(Cut::Groups(groups)) = &mut step.action {
             let mut grouped = std::collections::BTreeSet::new();
-            groups.iter_mut().for_each(|group| group.retain(|node| grouped.insert(*node)));
+            for group in groups.iter_mut() {
+                group.retain(|node| grouped.insert(*node));
+            }
             groups.retain(|group| !group.is_empty());
         }
     }

@@ -119,7 +119,9 @@ impl Summary {
             *self.faults.entry((*kind).into()).or_insert(0) += count;
         }
         self.oracles.add(&world.findings.checks);
-        world.findings.checks.iter().for_each(|(property, _)| self.oracle_plans.count(property));
+        for (property, _) in world.findings.checks.iter() {
+            self.oracle_plans.count(property);
+        }
         self.calls += world.ledger.calls();
         self.hops_max = self.hops_max.max(world.ledger.hops_max);
         for (kind, count) in &world.ledger.outcomes {
@@ -131,11 +133,13 @@ impl Summary {
             *self.converged_ms.entry(converged).or_insert(0) += 1;
             let bound = world.plan.expect.converged.as_millis() as u64;
             let (plans, latest) = self.bounds.entry(bound).or_default();
-            (*plans, *latest) = (*plans + 1, converged.max(*latest));
+            *plans += 1;
+            *latest = converged.max(*latest);
         }
         // Of several equal times keep the lowest seed, so that the order in which runs end does not matter.
         if (converged, self.slowest_seed) > (self.converged_ms_max, seed) || self.plans == 1 {
-            (self.converged_ms_max, self.slowest_seed) = (converged, seed);
+            self.converged_ms_max = converged;
+            self.slowest_seed = seed;
         }
         for stretch in &world.measured {
             let sum = &mut self.measured;

@@ -76,7 +76,9 @@ impl World {
         if !host.is_stalled() {
             let now = host.local(self.now);
             let ready = host.app.as_mut().map(|app| app.maintain_links(now)).unwrap_or_default();
-            ready.into_iter().for_each(|to| self.watch_link(process.host, to));
+            for to in ready {
+                self.watch_link(process.host, to);
+            }
             self.pump_calls(process.host);
             self.check_accounting(process.host);
         }
@@ -105,7 +107,8 @@ impl World {
     pub(crate) fn pump_calls(&mut self, index: usize) {
         loop {
             let host = &mut self.hosts[index];
-            let (now, process) = (host.local(self.now), host.process());
+            let now = host.local(self.now);
+            let process = host.process();
             let Some(app) = &mut host.app else { return };
             if let Some(event) = app.peers.poll_event() {
                 self.on_call_peers_event(index, &event);
@@ -131,7 +134,9 @@ impl World {
             }
             let Some(link) = app.links.next_ready() else { break };
             let Some(conn) = link.connection_with_replies().or(link.preferred()) else { break };
-            let (mut bytes, before, to) = (Vec::new(), link.pending_count(), link.to());
+            let mut bytes = Vec::new();
+            let before = link.pending_count();
+            let to = link.to();
             link.take(now, conn, BATCH, &mut bytes);
             let mut alone = || {
                 let opening = link.take_duplex(now, conn).map(|opening| opening.frame);

@@ -33,7 +33,8 @@ impl World {
             return;
         }
         self.schedule(self.now + ACROSS_EVERY, WorldEvent::Call(CallEvent::Across));
-        let (mut rng, count) = (self.draws(For::Apart, 0), self.hosts.len());
+        let mut rng = self.draws(For::Apart, 0);
+        let count = self.hosts.len();
         let pairs = (0..PAIRS_TRIED).map(|_| (rng.index(count), rng.index(count)));
         let is_apart = |(one, other): &(usize, usize)| {
             self.apart_since(*one, *other).is_some_and(|since| self.now > since + FOUND_AFTER)
@@ -48,7 +49,8 @@ impl World {
     pub(super) fn check_detour(&mut self, index: usize, id: u64, active: &Active, outcome: &Outcome<Arc<[u8]>>) {
         let Some(other) = active.sent.and_then(|(to, _)| self.host_of(to)) else { return };
         let Some(entry) = self.ledger.get(id).filter(|entry| !entry.ignored) else { return };
-        let (made, within) = (entry.made, entry.deadline.since(entry.made));
+        let made = entry.made;
+        let within = entry.deadline.since(entry.made);
         let is_delayed = active.call.repeats_for(Repeat::Trouble) + active.call.repeats_for(Repeat::Moving) > 0;
         // A later release may refuse a call even after its handler has begun.
         if is_delayed || entry.begun || within < self.longest_handler() + DETOUR_MAX {
@@ -71,7 +73,8 @@ impl World {
         let ends = self.healthy_since(one)?.max(self.healthy_since(other)?);
         // In a large cluster, a node asks only its neighbours for a way.
         let knows = |host: usize, third: usize| {
-            let (control, third) = (self.hosts[host].control.as_ref(), self.hosts[third].id);
+            let control = self.hosts[host].control.as_ref();
+            let third = self.hosts[third].id;
             control.map(Control::membership).is_some_and(|membership| {
                 membership.roster().present(third).is_some()
                     && (membership.is_mesh() || membership.neighbours().any(|neighbour| neighbour.id == third))

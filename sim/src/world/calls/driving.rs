@@ -109,7 +109,8 @@ impl World {
 
     fn wake_at(&mut self, index: usize, id: u64, until: Instant) {
         let host = &self.hosts[index];
-        let (at, process) = (host.world(until).max(self.now), host.process());
+        let at = host.world(until).max(self.now);
+        let process = host.process();
         self.schedule(at, WorldEvent::Call(CallEvent::Timer(process, id)));
     }
 
@@ -140,7 +141,9 @@ impl World {
             control.command(now, |membership| membership.find_detour(now, to.node));
             self.pump(index);
         }
-        over.unsent.into_iter().for_each(|(token, proof)| self.on_unsent(index, token, proof));
+        for (token, proof) in over.unsent {
+            self.on_unsent(index, token, proof);
+        }
         for token in over.lost {
             self.report(index, token, Report::Late);
         }
@@ -202,7 +205,8 @@ impl World {
         });
         let Some(app) = &mut self.hosts[index].app else { return };
         let Some(active) = app.active.get_mut(&token.call) else { return };
-        let (link, hop) = (app.links.to(now, to), outbound.hop);
+        let link = app.links.to(now, to);
+        let hop = outbound.hop;
         match link.enqueue(outbound, token) {
             Ok(seq) => (active.sent, active.hop) = (Some((to, seq)), hop),
             Err((_, proof)) => {

@@ -68,7 +68,9 @@ impl World {
         if active.call.repeats() > 0 || active.call.hops() > 1 || body > LANE_BODY_BYTES_MAX || !has_waited {
             return;
         }
-        let (made, took, handled) = (entry.made, self.now.since(entry.made), entry.handled);
+        let made = entry.made;
+        let took = self.now.since(entry.made);
+        let handled = entry.handled;
         let other = match (active.sent, outcome) {
             (Some((to, _)), _) => self.host_of(to),
             (None, Outcome::Ok(_) | Outcome::Executed(_)) => Some(index),

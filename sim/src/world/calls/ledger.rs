@@ -98,7 +98,9 @@ fn place(call: u64) -> Option<usize> {
 impl World {
     /// Notes that the handler of a call took this time for something else than its own work.
     pub(crate) fn note_handled(&mut self, call: u64, time: Duration) {
-        self.ledger.get_mut(call).into_iter().for_each(|entry| entry.handled += time);
+        if let Some(entry) = self.ledger.get_mut(call) {
+            entry.handled += time;
+        }
     }
 
     /// Whether a call that a process begins now must be answered, even though other nodes join and leave.
@@ -117,7 +119,9 @@ impl World {
     /// ones.
     pub(super) fn check_accounting(&mut self, index: usize) {
         let Some(app) = &self.hosts[index].app else { return };
-        let (begun, over, open) = (app.started_calls as usize, app.ended_calls as usize, app.active.len());
+        let begun = app.started_calls as usize;
+        let over = app.ended_calls as usize;
+        let open = app.active.len();
         self.check(index, Property::F10, begun == over + open, || {
             format!("began {begun} calls, of which {over} are over and {open} are not")
         });

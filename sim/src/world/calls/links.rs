@@ -68,7 +68,9 @@ impl Links {
         runs: impl Fn(u64) -> bool,
         may_return: impl Fn(Instance) -> bool,
     ) -> (Vec<ConnId>, Vec<Instance>, Vec<Instance>) {
-        let (mut in_use, mut ready, mut obsolete) = (Vec::new(), Vec::new(), Vec::new());
+        let mut in_use = Vec::new();
+        let mut ready = Vec::new();
+        let mut obsolete = Vec::new();
         for process_id in &self.process_ids {
             let Some(link) = self.by_process_id.get_mut(process_id) else { continue };
             in_use.extend(link.upkeep(now, runs(*process_id)));

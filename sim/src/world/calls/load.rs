@@ -48,7 +48,8 @@ impl World {
         let gap = draw(&mut self.load_rng, plan::Latency::Exp(Duration::from_secs(1) / rate));
         self.schedule(self.now + gap.max(Duration::from_micros(1)), WorldEvent::Call(CallEvent::Arrive));
         let pick = self.load_rng.index(self.hosts.len());
-        let (key, idempotent) = (draw_key(&mut self.load_rng, load.keys), self.load_rng.chance(load.idempotent));
+        let key = draw_key(&mut self.load_rng, load.keys);
+        let idempotent = self.load_rng.chance(load.idempotent);
         let Some(call) = self.make_call(pick, key, (idempotent, load.deadline), false, None) else { return };
         if self.load_rng.chance(DROPPED_SHARE) {
             let at = self.now + self.load_rng.span(Duration::ZERO, load.deadline);
@@ -120,7 +121,8 @@ impl World {
         if !rng.chance(SCOPED_SHARE) {
             return (None, Scope::Owner);
         }
-        let (view, hash) = (self.view(index), self.hasher.hash(key));
+        let view = self.view(index);
+        let hash = self.hasher.hash(key);
         let count = 1 + rng.index(3);
         let (nodes, scope): (Vec<NodeId>, _) = if rng.chance(700_000) {
             let owners = view.ring().owners(hash, count);

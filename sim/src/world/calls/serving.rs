@@ -126,7 +126,9 @@ impl World {
             Ok(Arrival::Goodbye(back)) => {
                 let left = link.queued_count();
                 self.check(index, Property::P4, left == 0, || format!("{left} calls wait for {from:?}, which goes"));
-                back.into_iter().for_each(|(token, proof)| self.on_unsent(index, token, proof));
+                for (token, proof) in back {
+                    self.on_unsent(index, token, proof);
+                }
             }
             Ok(Arrival::Begun(seq)) => {
                 let Some(token) = link.pending(seq).copied() else { return };
@@ -134,7 +136,9 @@ impl World {
                     entry.begun = true;
                 }
                 let call = self.hosts[index].app.as_mut().and_then(|app| app.active.get_mut(&token.call));
-                call.into_iter().for_each(|active| active.call.begun(token.attempt));
+                if let Some(active) = call {
+                    active.call.begun(token.attempt);
+                }
             }
             Ok(Arrival::Cancel(seq)) => {
                 app.admission.cancel(from, seq);
@@ -201,7 +205,8 @@ impl World {
             Verdict::Run(permit) => {
                 let call =
                     u64::from_le_bytes(*body.first_chunk().expect("the load starts every body with the call's number"));
-                let (me, limits) = (app.me, app.admission.limits());
+                let me = app.me;
+                let limits = app.admission.limits();
                 let cancelled = app.cancelled.get(&(from.life, header.seq)).is_some();
                 let remembered = (self.runs.is_multiple_of(CHECK_MEMORY_EVERY)).then(|| app.admission.remembered());
                 let sound = header.process_id == me.life
@@ -234,7 +239,8 @@ impl World {
                 }
                 let Some(app) = &self.hosts[index].app else { return };
                 let room = app.admission.remembered().callers < app.admission.limits().callers_max;
-                let (me, is_addressee) = (app.me, header.process_id == app.me.life);
+                let me = app.me;
+                let is_addressee = header.process_id == app.me.life;
                 let waited = self.waits_for(from, me, header.seq);
                 self.check(index, Property::F18, !(first && is_addressee && room && waited), || {
                     format!("passed over {header:?}, for which its caller waits")
@@ -277,7 +283,8 @@ impl World {
         let view = self.view(index);
         let now = self.hosts[index].local(self.now);
         let Some(app) = &mut self.hosts[index].app else { return };
-        let (from, seq) = (permit.caller(), permit.seq());
+        let from = permit.caller();
+        let seq = permit.seq();
         if app.cancelled.get(&(from.life, seq)).is_some() {
             return app.admission.complete(now, permit);
         }
@@ -336,7 +343,8 @@ impl World {
         self.trace.note(self.now, index, 4, &call.to_le_bytes());
         self.say(|| format!("n{:<4} runs call {call}", index + 1));
         self.note(|| Event::Run { call, node: index });
-        let (view, hash) = (self.view(index), self.hasher.hash(key));
+        let view = self.view(index);
+        let hash = self.hasher.hash(key);
         let here = may_run_here(&view, hash, scope);
         self.check(index, Property::F6, here, || format!("ran call {call}, which is for others: {scope:?}"));
         let host = &self.hosts[index];
@@ -359,7 +367,9 @@ impl World {
         });
         if let Some(entry) = self.ledger.get_mut(call) {
             entry.executed += 1;
-            let (executed, idempotent, outcome) = (entry.executed, entry.idempotent, entry.outcome);
+            let executed = entry.executed;
+            let idempotent = entry.idempotent;
+            let outcome = entry.outcome;
             self.check(index, Property::F2, idempotent || executed == 1, || {
                 format!("call {call} ran {executed} times")
             });
@@ -481,8 +491,11 @@ impl World {
             return;
         };
         app.ended_calls += 1;
-        Repeat::ALL.iter().for_each(|why| app.repeats[*why as usize] += active.call.repeats_for(*why));
-        let (fresh, repeats) = (app.started_calls, app.repeats);
+        for why in &Repeat::ALL {
+            app.repeats[*why as usize] += active.call.repeats_for(*why);
+        }
+        let fresh = app.started_calls;
+        let repeats = app.repeats;
         let [trouble, _unreached, moving] = repeats;
         let are_few = trouble <= 10 + fresh / 10 && moving <= 1_000 + fresh;
         self.check(index, Property::F12, are_few, || format!("tried {repeats:?} times again for {fresh} calls"));
@@ -490,10 +503,13 @@ impl World {
             return;
         };
         let kind = kind_of(outcome);
-        let (must_be_answered, orderly, since) = (entry.must_be_answered, entry.orderly, self.now);
+        let must_be_answered = entry.must_be_answered;
+        let orderly = entry.orderly;
+        let since = self.now;
         let before = entry.outcome.replace(kind);
         self.trace.note(since, index, 5, kind.as_bytes());
-        let (deadline, executed) = (entry.deadline, entry.executed);
+        let deadline = entry.deadline;
+        let executed = entry.executed;
         *self.ledger.outcomes.entry(kind).or_insert(0) += 1;
         self.ledger.hops_max = self.ledger.hops_max.max(active.call.hops());
         self.say(|| format!("n{:<4} call {id}: {}", index + 1, describe(outcome)));

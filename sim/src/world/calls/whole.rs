@@ -44,7 +44,8 @@ impl World {
     pub(crate) fn on_whole_run(&mut self, index: usize, call: u64) {
         let Some(entry) = self.ledger.get_mut(call) else { return };
         entry.executed += 1;
-        let (may_run, was_denied) = (entry.idempotent || entry.executed == 1, entry.outcome == Some("not_executed"));
+        let may_run = entry.idempotent || entry.executed == 1;
+        let was_denied = entry.outcome == Some("not_executed");
         self.note(|| Event::Run { call, node: index });
         self.check(index, Property::F2, may_run, || format!("runs call {call} again"));
         self.check(index, Property::F3, !was_denied, || format!("runs call {call}, which ended as not executed"));
@@ -52,10 +53,13 @@ impl World {
 
     pub(crate) fn on_whole_outcome(&mut self, index: usize, call: u64, response: &CallResponse) {
         let Some(entry) = self.ledger.get_mut(call) else { return };
-        let (outcome, hops, kind) = (&response.outcome, response.hops, kind_of(&response.outcome));
+        let outcome = &response.outcome;
+        let hops = response.hops;
+        let kind = kind_of(&response.outcome);
         entry.outcome = Some(kind);
         // The deadline of the load may be too short for its handlers.
-        let (executed, must_be_answered) = (entry.executed, entry.must_be_answered && entry.is_short);
+        let executed = entry.executed;
+        let must_be_answered = entry.must_be_answered && entry.is_short;
         *self.ledger.outcomes.entry(kind).or_insert(0) += 1;
         self.ledger.hops_max = self.ledger.hops_max.max(hops);
         self.trace.note(self.now, index, 5, kind.as_bytes());

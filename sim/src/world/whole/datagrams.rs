@@ -58,7 +58,8 @@ impl World {
         }
         let Some(&to) = self.by_address.get(&SocketAddr::new(datagram.to.ip(), GOSSIP_PORT)) else { return };
         let Some(whole) = &mut self.hosts[from].whole else { return };
-        let (peer, carried) = (whole.peers.entry(datagram.to).or_default(), carried_by(&datagram));
+        let peer = whole.peers.entry(datagram.to).or_default();
+        let carried = carried_by(&datagram);
         peer.sent = self.now;
         if carried == Carried::Handshakes {
             if !peer.is_in_handshake(self.now) {

@@ -40,7 +40,8 @@ impl Session {
     /// Counts a failed login, and lets its client wait. All wait one after the other, so that guessing a password takes long.
     async fn slow_down(&self) {
         metrics::redis_login_failed();
-        let (now, machine) = (self.shared.node.calls().clock.now(), self.client.machine());
+        let now = self.shared.node.calls().clock.now();
+        let machine = self.client.machine();
         if self.shared.log_dedup.is_new(now, machine) {
             tracing::warn!(client = machine, "a Redis client has sent a wrong user name or password");
         }
@@ -58,7 +59,8 @@ impl Session {
             Some("3") => true,
             _ => return Err(Reply::Error("NOPROTO unsupported protocol version".into())),
         };
-        let (mut at, mut name) = (1, None);
+        let mut at = 1;
+        let mut name = None;
         while let Some(option) = words.get(at) {
             match (&**option, arguments.len() - at) {
                 ("AUTH", 3..) => {

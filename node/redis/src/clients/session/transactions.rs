@@ -100,7 +100,9 @@ impl Session {
         tag: &[u8],
         watched: &Versions,
     ) -> Result<Reply, Reply> {
-        let (mut keyed, mut others, mut selected) = (Vec::new(), Vec::new(), self.database);
+        let mut keyed = Vec::new();
+        let mut others = Vec::new();
+        let mut selected = self.database;
         let mut are_together = watched.keys().all(|(of, key)| *of == database && self::tag(key) == tag);
         for command in commands {
             let spec = self.check(&command)?;
@@ -144,7 +146,8 @@ impl Session {
 
     /// Runs the commands of a transaction that have no keys. The answers to the others are there already.
     async fn run_others(&mut self, commands: Vec<Option<(&'static str, Command)>>, answers: Vec<Reply>) -> Vec<Reply> {
-        let (mut answers, mut all) = (answers.into_iter(), Vec::new());
+        let mut answers = answers.into_iter();
+        let mut all = Vec::new();
         let mut reply_bytes = 0;
         for command in commands {
             let reply = match command {

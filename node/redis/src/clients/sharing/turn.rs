@@ -62,7 +62,8 @@ mod tests {
 
     /// How many milliseconds the next round waits after one with these clients and round trips (in µs) that takes `milliseconds`.
     async fn wait_after(clients: usize, round_trips: &[Option<u64>], milliseconds: u64) -> u128 {
-        let (turns, begun) = (Turns::default(), Instant::now());
+        let turns = Turns::default();
+        let begun = Instant::now();
         let turn =
             turns.next().await.keep_if_busy(clients, round_trips.iter().map(|time| time.map(Duration::from_micros)));
         let next = async {

@@ -13,7 +13,8 @@ use super::*;
 
 /// The only node of a cluster, which serves all keys.
 fn store(now: Instant) -> Replica<()> {
-    let (me, layout) = (NodeId::from_u128(1), Layout::new(4, 8));
+    let me = NodeId::from_u128(1);
+    let layout = Layout::new(4, 8);
     let limits = StoreLimits { entries_max: 20, bytes_max: 10_000 };
     let message_bytes_max = 1 << 20;
     let mut store = Replica::new(StoreConfig {
@@ -42,7 +43,9 @@ fn play(script: &str) {
         let words: Vec<&[u8]> = words.map(|word| if word == "''" { b"" } else { word.as_bytes() }).collect();
         let now = start + Duration::from_secs(seconds);
         let unix_ms = 1_000_000 + seconds as i64 * 1_000;
-        let (place, number, copies) = (KeyHash(5), 0, 1);
+        let place = KeyHash(5);
+        let number = 0;
+        let copies = 1;
         let reply = Database { store: &mut store, now, unix_ms, place, number, copies, writer: None }.run(&words);
         let mut out = Vec::new();
         reply.write(false, &mut out);

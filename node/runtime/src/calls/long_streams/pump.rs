@@ -68,7 +68,8 @@ impl Pump {
     }
 
     async fn send(&self, mut send: impl AsyncWrite + Unpin, mut from_app: BodyReader) -> io::Result<()> {
-        let (mut has_asked_to_end, mut is_sent) = (false, false);
+        let mut has_asked_to_end = false;
+        let mut is_sent = false;
         loop {
             tokio::select! {
                 biased;

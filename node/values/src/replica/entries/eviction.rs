@@ -78,7 +78,10 @@ impl Entries {
             _ => stamp.wrapping_sub(entry.used.load(Relaxed)).into(),
         };
         let may_go = |entry: &&Entry| !entry.is_deleted && (policy == Eviction::AllKeysLru || entry.expires != NEVER);
-        let (mut best, mut seen, mut own, mut looked_at) = (None::<&Entry>, 0, 0, 0);
+        let mut best = None::<&Entry>;
+        let mut seen = 0;
+        let mut own = 0;
+        let mut looked_at = 0;
         for _ in 0..self.groups.len() {
             *cursor = (*cursor + 1) % self.groups.len();
             let entries = &self.groups[*cursor].entries;

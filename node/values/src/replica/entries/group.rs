@@ -42,7 +42,8 @@ impl Group {
             // By a quarter, not double: free room costs memory in every group.
             self.entries.reserve_exact((self.entries.len() / 4).max(4));
         }
-        let (hash, at) = (hasher.hash_one(entry.content.key()), self.entries.len() as u32);
+        let hash = hasher.hash_one(entry.content.key());
+        let at = self.entries.len() as u32;
         self.next_expiry = self.next_expiry.min(entry.expires);
         self.entries.push(entry);
         let entries = &self.entries;
@@ -53,7 +54,8 @@ impl Group {
     pub(super) fn remove(&mut self, at: usize, hasher: &FixedState) -> Entry {
         let hash = |at: usize| hasher.hash_one(self.entries[at].content.key());
         let last = self.entries.len() - 1;
-        let (removed, moved) = (hash(at), hash(last));
+        let removed = hash(at);
+        let moved = hash(last);
         if let Ok(slot) = self.index.find_entry(removed, |held| *held as usize == at) {
             slot.remove();
         }

@@ -194,7 +194,8 @@ impl Entries {
 
     /// Takes a collection of another store of this process, and remembers its edits for `follower`. The value of `head` is its kind.
     pub(crate) fn share(&mut self, head: Change, collection: Collection, follower: PeerId) {
-        let (place, key) = (head.place, head.content.key().to_vec());
+        let place = head.place;
+        let key = head.content.key().to_vec();
         self.replace(head);
         let Some(at) = self.position(place, &key) else { return };
         self.keep_open(at, collection);
@@ -209,7 +210,8 @@ impl Entries {
         if entry.collection().is_none() {
             self.keep_open((group, at), Collection::decode(entry.content.value())?);
         }
-        let (due, expires) = (self.groups[group].next_expiry, edited.expires.unwrap_or(NEVER));
+        let due = self.groups[group].next_expiry;
+        let expires = edited.expires.unwrap_or(NEVER);
         let entry = &mut self.groups[group].entries[at];
         let before = (entry.bytes(), usize::from(entry.expires != NEVER));
         self.cached.count(group, &self.hasher, entry, -1);
@@ -222,9 +224,13 @@ impl Entries {
         // A process that lacks much gets the whole value.
         let bytes_max = (open.collection.whole_bytes() / 2).max(FLAT_MAX.1);
         open.followers.retain(|(_, lacked)| lacked.edits.len() + edited.edits.len() <= bytes_max);
-        open.followers.iter_mut().for_each(|(_, lacked)| lacked.edits.extend_from_slice(edited.edits));
-        (entry.version, entry.expires, entry.writes, entry.copies) =
-            (edited.version, expires, edited.writes, edited.copies);
+        for (_, lacked) in &mut open.followers {
+            lacked.edits.extend_from_slice(edited.edits);
+        }
+        entry.version = edited.version;
+        entry.expires = expires;
+        entry.writes = edited.writes;
+        entry.copies = edited.copies;
         entry.used.store(self.uses.tick(), std::sync::atomic::Ordering::Relaxed);
         self.bytes = self.bytes - before.0 + entry.bytes();
         self.expiring = self.expiring - before.1 + usize::from(expires != NEVER);

@@ -79,7 +79,8 @@ impl Reader {
             match record {
                 Record::Put(item) if item.key.0.len() > u16::MAX.into() => return Err(LaterFormat),
                 Record::Put(item) => {
-                    let (content, expires) = ((self.allocate)(item.key.0, item.value.0), self.expires(&item));
+                    let content = (self.allocate)(item.key.0, item.value.0);
+                    let expires = self.expires(&item);
                     let Item { place, version, writes, copies, is_deleted, .. } = item;
                     self.entries.replace(Change {
                         place: KeyHash(place),
@@ -92,8 +93,10 @@ impl Reader {
                     });
                 }
                 Record::Edit(item, base) => {
-                    let (place, key, edits, expires) =
-                        (KeyHash(item.place), item.key.0, item.value.0, self.expires(&item));
+                    let place = KeyHash(item.place);
+                    let key = item.key.0;
+                    let edits = item.value.0;
+                    let expires = self.expires(&item);
                     // Otherwise a rewrite has the whole collection further on, or a block with earlier edits is damaged.
                     if self.entries.find(place, key).and_then(Entry::base) == Some(base) {
                         let Item { version, writes, copies, .. } = item;
@@ -195,7 +198,8 @@ mod tests {
     const MARKER: u64 = 0x0123_4567_89ab_cdef;
 
     fn item<'a>(key: &'a [u8], value: &'a [u8], version: u64, expires_ms: Option<u64>) -> Item<'a> {
-        let (key, value) = (Slice(key), Slice(value));
+        let key = Slice(key);
+        let value = Slice(value);
         Item { place: 7, version, writes: 1, copies: 1, is_deleted: false, ttl_ms: expires_ms, key, value }
     }
 
@@ -203,7 +207,9 @@ mod tests {
         let mut file = Vec::new();
         for block in blocks {
             let mut records = Vec::new();
-            block.iter().for_each(|record| codec::encode(record, &mut records));
+            for record in *block {
+                codec::encode(record, &mut records);
+            }
             write_block(MARKER, &records, &mut file);
         }
         file
@@ -223,7 +229,8 @@ mod tests {
     /// All later releases have to read this file.
     #[test]
     fn the_bytes_of_a_file_stay_the_same() {
-        let (history, members) = (History { since: 4, forgotten: 5 }, vec!["a".into(), "b".into()]);
+        let history = History { since: 4, forgotten: 5 };
+        let members = vec!["a".into(), "b".into()];
         let mark = Mark { places: 1, at: 9, complete_until: 8, history, copies: 1, members };
         let records = [
             Record::Put(item(b"text", b"\0v", 1, Some(6_000))),

@@ -6,7 +6,8 @@ use super::*;
 #[test]
 fn entries_that_do_not_fit_into_one_message_are_all_copied() {
     let mut cluster = Cluster::new(1, 1, Trouble::Orderly);
-    let (now, terms) = (cluster.now, Terms { copies: 1, ..Terms::default() });
+    let now = cluster.now;
+    let terms = Terms { copies: 1, ..Terms::default() };
     for length in (0..1_000).map(|key| key * 7 % 3_000) {
         let content = KeyValue::new(format!("key {length}").as_bytes(), &vec![0; length]);
         cluster.nodes[0].store.as_mut().unwrap().put(now, place(0), content, terms).unwrap();
@@ -24,15 +25,23 @@ fn a_deleted_value_does_not_return_with_a_node_that_was_away_for_half_an_hour() 
     let away = (0..3).find(|node| cluster.nodes[*node].store.as_ref().unwrap().access(place(0)) != Access::Served);
     let away = away.expect("one node serves the key");
     let others: Vec<usize> = (0..3).filter(|node| *node != away).collect();
-    others.iter().for_each(|node| cluster.write(*node, 0, false));
+    for node in &others {
+        cluster.write(*node, 0, false);
+    }
     cluster.settle(false);
     assert!(cluster.nodes[away].store.as_ref().unwrap().entries().find(place(0), KEYS[0]).is_some());
     cluster.nodes[away].is_paused = true;
-    others.iter().for_each(|node| cluster.give_up(*node, away));
+    for node in &others {
+        cluster.give_up(*node, away);
+    }
     cluster.settle(false);
-    others.iter().for_each(|node| cluster.write(*node, 0, true));
+    for node in &others {
+        cluster.write(*node, 0, true);
+    }
     cluster.forgets_the_dead = true;
-    others.iter().for_each(|node| cluster.observe(*node, false));
+    for node in &others {
+        cluster.observe(*node, false);
+    }
     for _ in 0..30 {
         cluster.now = cluster.now + Duration::from_secs(60);
         cluster.settle(false);
@@ -57,7 +66,8 @@ fn both_sides_of_a_partition_add_to_one_counter() {
     };
     let add = |cluster: &mut Cluster, node: usize, by: i64| {
         let mut sum = counter(cluster, node).unwrap_or(Counter::new(0, 0));
-        let (now, terms) = (cluster.now, Terms { copies: 1, ..Terms::default() });
+        let now = cluster.now;
+        let terms = Terms { copies: 1, ..Terms::default() };
         let store = cluster.nodes[node].store.as_mut().unwrap();
         if store.access(place(0)) == Access::Served {
             sum.add(store.writer(now), by).unwrap();
@@ -69,7 +79,9 @@ fn both_sides_of_a_partition_add_to_one_counter() {
     assert_eq!((0..2).filter(|node| add(&mut cluster, *node, 5)).count(), 1, "one node owns the key");
     cluster.settle(false);
     cluster.side[1] = true;
-    [(0, 1), (1, 0)].into_iter().for_each(|(node, other)| cluster.give_up(node, other));
+    for (node, other) in [(0, 1), (1, 0)] {
+        cluster.give_up(node, other);
+    }
     cluster.exchange();
     assert!(add(&mut cluster, 0, 3) && add(&mut cluster, 1, 4), "both sides serve");
     cluster.settle(true);
@@ -78,11 +90,13 @@ fn both_sides_of_a_partition_add_to_one_counter() {
 
 #[test]
 fn after_a_crash_in_a_large_cluster_a_store_asks_a_few_others() {
-    let (all, now) = (200_u64, Instant::from_millis(1_000));
+    let all = 200_u64;
+    let now = Instant::from_millis(1_000);
     let member = |node: u64| RingMember { id: NodeId::from_u128(node.into()), weight: 1, zone: None };
     let instance = |node: u64| Instance { node: NodeId::from_u128(node.into()), life: node };
     let layout = Layout::new(4, 14);
-    let (me, limits) = (instance(0), StoreLimits { entries_max: 100, bytes_max: 10_000 });
+    let me = instance(0);
+    let limits = StoreLimits { entries_max: 100, bytes_max: 10_000 };
     let mut store: Replica<u64> = Replica::new(StoreConfig {
         me: me.node,
         process_id: 0,
@@ -115,12 +129,18 @@ fn after_a_crash_in_a_large_cluster_a_store_asks_a_few_others() {
 #[test]
 fn a_deleted_value_does_not_return_although_all_others_were_restarted_meanwhile() {
     let mut cluster = Cluster::new(3, 2, Trouble::Crashes);
-    (0..3).for_each(|node| cluster.write(node, 0, false));
+    for node in 0..3 {
+        cluster.write(node, 0, false);
+    }
     cluster.settle(false);
     cluster.nodes[2].is_paused = true;
-    [0, 1].into_iter().for_each(|node| cluster.give_up(node, 2));
+    for node in [0, 1] {
+        cluster.give_up(node, 2);
+    }
     cluster.settle(false);
-    [0, 1].into_iter().for_each(|node| cluster.write(node, 0, true));
+    for node in [0, 1] {
+        cluster.write(node, 0, true);
+    }
     cluster.settle(false);
     // Views have long ceased to list the missing node when others start.
     cluster.forgets_the_dead = true;
@@ -180,7 +200,8 @@ fn an_owner_that_is_sent_an_old_version_makes_the_missing_copies_of_the_new_one_
     let owner = (0..3).find(|node| store(&cluster, *node) == Access::Served).unwrap();
     cluster.write(owner, 0, false);
     cluster.settle(false);
-    let (now, other) = (cluster.now, (owner + 1) % 3);
+    let now = cluster.now;
+    let other = (owner + 1) % 3;
     let from = Instance { node: id(other), life: cluster.nodes[other].life };
     let store = cluster.nodes[owner].store.as_mut().unwrap();
     let time = store.time(now);

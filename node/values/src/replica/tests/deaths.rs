@@ -12,13 +12,19 @@ fn are_lost(cluster: &Cluster, node: usize) -> Option<bool> {
 fn kill(cluster: &mut Cluster, node: usize) {
     cluster.nodes[node].store = None;
     let others: Vec<usize> = (0..NODES).filter(|other| cluster.nodes[*other].store.is_some()).collect();
-    others.into_iter().for_each(|other| cluster.give_up(other, node));
+    for other in others {
+        cluster.give_up(other, node);
+    }
 }
 
 #[test]
 fn values_are_lost_only_if_their_owner_and_its_copies_die_at_once() {
     let mut cluster = Cluster::new(5, 1, Trouble::Crashes);
-    (0..5).for_each(|node| (0..KEYS.len()).for_each(|key| cluster.write(node, key, false)));
+    for node in 0..5 {
+        for key in 0..KEYS.len() {
+            cluster.write(node, key, false);
+        }
+    }
     cluster.settle(false);
     assert_eq!(are_lost(&cluster, 0), None);
     kill(&mut cluster, 4);
@@ -46,10 +52,14 @@ fn values_are_lost_only_if_their_owner_and_its_copies_die_at_once() {
 #[test]
 fn a_process_that_was_only_cut_off_has_taken_nothing_along() {
     let mut cluster = Cluster::new(3, 1, Trouble::Crashes);
-    [1, 2].iter().for_each(|other| cluster.give_up(0, *other));
+    for other in &[1, 2] {
+        cluster.give_up(0, *other);
+    }
     assert_eq!(are_lost(&cluster, 0), Some(true));
     // They hear that they were given up, and object.
-    [1, 2, 1, 2].iter().for_each(|other| cluster.meet(0, *other));
+    for other in &[1, 2, 1, 2] {
+        cluster.meet(0, *other);
+    }
     assert_eq!(are_lost(&cluster, 0), None);
 }
 
@@ -71,7 +81,8 @@ fn no_value_dies_with_a_zone() {
     };
     let loses = |down: &[usize], others: &[usize]| {
         let limits = StoreLimits::default();
-        let (message_bytes_max, allocate) = (16 << 20, KeyValue::new);
+        let message_bytes_max = 16 << 20;
+        let allocate = KeyValue::new;
         let config = StoreConfig { me: id(0), process_id: 1, layout, limits, message_bytes_max, seed: 1, allocate };
         let mut store = Replica::<u64>::new(config);
         store.observe(Instant::ORIGIN, seen(&[1, 2, 3], &[]));

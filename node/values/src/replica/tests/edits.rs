@@ -29,11 +29,14 @@ fn process(number: usize) -> Instance {
 
 impl Pair {
     fn new(takes_edits: bool) -> Self {
-        let (now, layout) = (Instant::from_millis(1_000), Layout::new(4, 8));
+        let now = Instant::from_millis(1_000);
+        let layout = Layout::new(4, 8);
         let members = [0, 1].map(|number| RingMember { id: process(number).node, weight: 1, zone: None });
         let ring = Arc::new(Ring::build(Placement { arcs_log2: 8 }, members));
         let stores = [0, 1].map(|number| {
-            let (me, limits, allocate) = (process(number).node, StoreLimits::default(), KeyValue::new);
+            let me = process(number).node;
+            let limits = StoreLimits::default();
+            let allocate = KeyValue::new;
             let mut store = Replica::new(StoreConfig {
                 me,
                 process_id: 1,
@@ -43,7 +46,8 @@ impl Pair {
                 seed: 1,
                 allocate,
             });
-            let (owned, others) = (Arc::new(Cells::owned(layout, &ring, me)), vec![(process(1 - number), false)]);
+            let owned = Arc::new(Cells::owned(layout, &ring, me));
+            let others = vec![(process(1 - number), false)];
             store.observe(
                 now,
                 Surroundings { ring: Arc::clone(&ring), owned, others, down: Vec::new(), retaken: false },
@@ -65,7 +69,8 @@ impl Pair {
     fn exchange(&mut self, mut lost: usize) -> usize {
         let mut bytes = 0;
         for turn in 0..200 {
-            let (from, now) = (turn % 2, self.now);
+            let from = turn % 2;
+            let now = self.now;
             while self.stores[from].handle_timeout(now) {}
             while let Some(request) = self.stores[from].poll_request(now) {
                 bytes += if from == 0 { request.body.len() } else { 0 };
