@@ -48,7 +48,7 @@ pub mod runtime {
     pub use swimring_runtime::telemetry::metrics;
     pub use swimring_runtime::transport::stream_limits::{DUPLEX_MAX, LANES};
     pub use swimring_runtime::transport::{certs, identity, system};
-    pub use swimring_runtime::{service, streaming, streaming as bodies, typed};
+    pub use swimring_runtime::{bodies, bodies as streaming, service, typed};
     pub use swimring_values::store;
 
     #[cfg(feature = "runtime")]

@@ -53,6 +53,7 @@ pub use {
     self::builder::Builder,
     self::node::Swimring,
     swimring_proto::shutdown::Unfinished,
+    swimring_runtime::bodies::LongStream,
     swimring_runtime::calls::CallResponse,
     swimring_runtime::host::{
         CALL_TIMEOUT, CALL_TIMEOUT_MAX, CALLS_AT_ONCE_MAX, CallRequest, Gathered, NameLost, NeverReady, OWNERS_MAX,
@@ -61,12 +62,11 @@ pub use {
     swimring_runtime::losses::LostMember,
     swimring_runtime::publisher::RingChange,
     swimring_runtime::service::{Handler, Request, ServiceError, handler},
-    swimring_runtime::streaming::LongStream,
     swimring_runtime::telemetry::journal::Journal,
     swimring_runtime::telemetry::{metrics, trace},
     swimring_runtime::transport::stream_limits::{DUPLEX_MAX, LANES, LONG_STREAMS_MAX},
     swimring_runtime::transport::{certs, system},
-    swimring_runtime::{arcs, streaming, typed},
+    swimring_runtime::{arcs, bodies as streaming, typed},
     swimring_values::map::{
         Copies, Encoding, KeyCursor, KeyPage, ListedKey, MAP_NAME_BYTES_MAX, Map, MapError, Method, Turn, Watch,
     },

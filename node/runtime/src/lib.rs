@@ -4,6 +4,7 @@
 //! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
 
 pub mod arcs;
+pub mod bodies;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
 pub mod calls;
 mod gossip;
@@ -19,7 +20,6 @@ pub mod publisher;
 pub mod sabotage;
 pub mod service;
 mod state;
-pub mod streaming;
 pub mod telemetry;
 pub mod transport;
 pub mod typed;

@@ -18,7 +18,7 @@ use swimring_ring::{Hashing, KeyHash, KeyHasher, Placement};
 use tower::Service;
 
 pub(crate) use self::starting::{Begun, Handle, Handles, Remaining, drop_catching, end, is_deep, ready, run};
-use crate::streaming::Duplex;
+use crate::bodies::Duplex;
 
 mod starting;
 

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use smallvec::SmallVec;
 use swimring_forwarder::{Outcome, Unknown};
 use swimring_membership::NodeId;
-use swimring_runtime::calls::streams::yield_once;
+use swimring_runtime::calls::lanes::yield_once;
 use swimring_values::store::Store;
 use tokio::sync::oneshot;
 

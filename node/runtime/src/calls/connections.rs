@@ -14,8 +14,8 @@ use swimring_proto::peers::{Command, ConnId, DialId, Goodbye, Peers, PeersEvent,
 use swimring_proto::view::View;
 use tokio::time::MissedTickBehavior;
 
+use super::lanes::{keep_lane, open_lanes, receive_large, send_large};
 use super::peer_link::{PeerLink, Writers};
-use super::streams::{keep_lane, open_lanes, receive_large, send_large};
 use super::{Calls, Gone, Report};
 use crate::gossip::{ControlRequest, Input, ToDial};
 use crate::telemetry::metrics;

@@ -14,8 +14,8 @@ use swimring_ring::KeyHash;
 use tokio::sync::oneshot;
 
 use super::{CallOptions, CallResponse, Calls, Report};
+use crate::bodies::DuplexCall;
 use crate::service::CallParts;
-use crate::streaming::DuplexCall;
 use crate::{sabotage, service};
 
 /// One outbound call, from its options to its outcome.

@@ -15,10 +15,10 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::connections::Lane;
+use super::lanes::{LARGE_TIMEOUT, Unacknowledged, close_malformed, on_arrival, read_answer, read_body};
 use super::long_streams::on_long_stream;
 use super::serving::{Body, CallSlot, on_call, turn_away};
-use super::streams::{LARGE_TIMEOUT, Unacknowledged, close_malformed, on_arrival, read_answer, read_body};
-use crate::streaming::{BodyReader, BodyWriter, Duplex, DuplexCall, body};
+use crate::bodies::{BodyReader, BodyWriter, Duplex, DuplexCall, body};
 use crate::transport::stream_limits::{DUPLEX_BYTES, DUPLEX_MAX};
 
 /// The stream error code for a body that was cut off.

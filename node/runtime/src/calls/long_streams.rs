@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 use self::pump::{Pump, Transport};
 use super::Calls;
 use super::connections::Lane;
+use crate::bodies::{LongStream, body};
 use crate::publisher::Published;
-use crate::streaming::{LongStream, body};
 use crate::telemetry::metrics;
 use crate::transport::stream_limits::{ConnectionLimits, LONG_STREAMS_MAX};
 

@@ -10,7 +10,7 @@ use swimring_membership::NodeId;
 use swimring_proto::link::Payload;
 use swimring_ring::KeyHash;
 
-use crate::streaming::DuplexCall;
+use crate::bodies::DuplexCall;
 
 /// What to call and how.
 #[derive(Clone, Debug)]

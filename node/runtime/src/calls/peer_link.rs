@@ -13,8 +13,8 @@ use tokio::sync::Notify;
 use super::long_streams::Places;
 use super::serving::Running;
 use super::{Report, Token, rank};
+use crate::bodies::DuplexCall;
 use crate::ordered_mutex::{Held, OrderedMutex};
-use crate::streaming::DuplexCall;
 use crate::transport::stream_limits::LONG_STREAMS_MAX;
 
 type LinkPart<T> = OrderedMutex<T, { rank::LINK_PARTS }>;

@@ -9,8 +9,8 @@ use swimring_membership::Instant;
 use swimring_proto::inbound_call;
 
 use super::connections::Lane;
+use super::lanes::BATCH;
 use super::serving::end_in_task;
-use super::streams::BATCH;
 use super::waiting::{Ticket, WAITS_MAX, Waiting};
 use crate::service::{self, Begun, Handles, Request};
 

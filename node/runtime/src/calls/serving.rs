@@ -22,9 +22,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::connections::Lane;
 use super::duplex::Exchange;
+use super::lanes::read_body;
 use super::peer_link::PeerLink;
 use super::reader::Reader;
-use super::streams::read_body;
 use super::waiting::Ticket;
 use super::{CALL_TIMEOUT_MAX, Calls, within_limit};
 use crate::gossip::{ControlRequest, Input};

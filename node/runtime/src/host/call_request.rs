@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use swimring_ring::KeyHash;
 
+use crate::bodies::{BodyReader, BodyWriter, DuplexCall};
 use crate::calls::{CALL_TIMEOUT_MAX, CallOptions};
-use crate::streaming::{BodyReader, BodyWriter, DuplexCall};
 
 /// The default timeout of a call.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use swimring_membership::codec::Slice;
 use swimring_ring::KEY_BYTES_MAX;
 
 use super::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, Host};
-use crate::streaming::LongStream;
+use crate::bodies::LongStream;
 
 /// Where to open a long stream, and its limits. See [`Swimring::open_stream`].
 #[derive(Clone, Debug)]

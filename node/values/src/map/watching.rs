@@ -14,9 +14,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Blob};
+use swimring_runtime::bodies::{BodyReader, LongStream};
 use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::host::StreamRequest;
-use swimring_runtime::streaming::{BodyReader, LongStream};
 use tokio::sync::{mpsc, oneshot};
 
 use super::stored::{StoredKeys, version_of};

@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::Instant;
-use swimring_runtime::calls::streams::yield_once;
+use swimring_runtime::calls::lanes::yield_once;
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::keeper::Keeper;
 use swimring_runtime::service::{Entry, Request, handler};

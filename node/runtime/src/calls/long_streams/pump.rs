@@ -14,7 +14,7 @@ use swimring_membership::Instant;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-use crate::streaming::{BodyReader, BodyWriter};
+use crate::bodies::{BodyReader, BodyWriter};
 use crate::transport::system::Clock;
 
 /// The sender has written everything.

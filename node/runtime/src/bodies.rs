@@ -16,9 +16,9 @@ use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-pub use self::stream_io::StreamIo;
+pub use self::async_io::StreamIo;
 
-mod stream_io;
+mod async_io;
 
 /// Most bytes in one chunk between two processes. [`BodyWriter::write`] splits longer ones.
 const CHUNK_BYTES_MAX: usize = LANE_BODY_BYTES_MAX;
