@@ -203,10 +203,6 @@ fn run_all<'a>(
 ) -> (Vec<Option<Reply>>, Copied) {
     let number = database.number;
     let is_shared = !further_clients.is_empty();
-    if commands.len() > 1 {
-        let keys = commands.clone().map(|(place, arguments)| (place, inline_key(number, arguments[1])));
-        database.store.entries().prefetch(keys);
-    }
     let mut last = None;
     let mut runs = false;
     let mut count = 0;

@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
-use smallvec::SmallVec;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
@@ -296,19 +295,6 @@ impl Entries {
     pub fn find(&self, place: KeyHash, key: &[u8]) -> Option<&Entry> {
         let group = &self.groups[self.layout.group_of(place)];
         group.position(self.hasher.hash_one(key), key).map(|at| &group.entries[at])
-    }
-
-    /// Loads the entries of several keys into the processor's cache. Each takes four loads from memory that depend on each other.
-    /// Stage by stage, those of all keys overlap.
-    pub fn prefetch(&self, keys: impl Iterator<Item = (KeyHash, impl AsRef<[u8]>)>) {
-        let hashed =
-            keys.map(|(place, key)| (&self.groups[self.layout.group_of(place)], self.key_number(key.as_ref())));
-        let hashed: SmallVec<[(&Group, u64); 32]> = hashed.collect();
-        let found =
-            hashed.iter().filter_map(|(group, hash)| group.entries.get(*group.index.find(*hash, |_| true)? as usize));
-        let found: SmallVec<[&Entry; 32]> = found.collect();
-        let contents: SmallVec<[&[u8]; 32]> = found.iter().map(|entry| entry.content.parts().0).collect();
-        std::hint::black_box(contents.iter().filter_map(|content| content.first()).fold(0, |all, byte| all ^ byte));
     }
 
     /// The entry of a key, unless it has expired or was deleted.

@@ -12,7 +12,7 @@ use super::{Entry, NEVER};
 #[derive(Debug)]
 pub(super) struct Group {
     /// Positions in `entries`, found by the hash of the key.
-    pub(super) index: HashTable<u32>,
+    index: HashTable<u32>,
     pub(super) entries: Vec<Entry>,
     /// No entry expires before this time.
     pub(super) next_expiry: Instant,
