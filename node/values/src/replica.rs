@@ -398,11 +398,6 @@ impl<W> Replica<W> {
         (self.config.allocate)(key, value)
     }
 
-    /// Like [`allocate`](Self::allocate), and faster for a value that replaces one of the same length.
-    pub fn content(&mut self, key: &[u8], value: &[u8]) -> KeyValue {
-        self.entries.reuse(key, value).unwrap_or_else(|| self.allocate(key, value))
-    }
-
     /// The value of a key that this node serves.
     pub fn get(&self, now: Instant, place: KeyHash, key: &[u8]) -> Option<&Entry> {
         self.entries.get(now, place, key)

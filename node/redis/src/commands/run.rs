@@ -213,7 +213,7 @@ impl<W> Database<'_, W> {
         let mut head = inline_key(self.number, key);
         head.push(kind);
         // The kind is allocated as the end of the key, so that the value is copied once.
-        let content = self.store.content(&head, value).with_key_of(head.len() - 1);
+        let content = self.store.allocate(&head, value).with_key_of(head.len() - 1);
         let stored = self.store.write(self.now, self.place, content, self.terms(expires), basis);
         stored.map(|_| ()).map_err(|_| full())
     }

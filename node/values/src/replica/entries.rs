@@ -36,9 +36,6 @@ mod saving;
 /// The expiry time of an entry that does not expire.
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
-/// Longer memory of a replaced value is freed at once.
-const SPARE_BYTES_MAX: usize = 4 << 10;
-
 /// The most that a node keeps.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
@@ -225,8 +222,6 @@ pub struct Entries {
     uses: Uses,
     /// The highest version of a deletion that is not remembered any more.
     forgotten: u64,
-    /// The memory of the short value that was replaced last. See [`reuse`](Self::reuse).
-    spare: Box<[u8]>,
     /// The changes that still have to be saved.
     pub(super) log: Log,
 }
@@ -236,11 +231,10 @@ impl Entries {
     pub fn new(layout: Layout, limits: StoreLimits, seed: u64) -> Self {
         let groups = std::iter::repeat_with(Group::default).take(layout.groups()).collect();
         let hasher = FixedState::with_seed(seed);
-        let (due, uses, spare, log) = Default::default();
         Self {
             layout,
             groups,
-            due,
+            due: BTreeSet::new(),
             limits,
             live: 0,
             deleted: 0,
@@ -249,10 +243,9 @@ impl Entries {
             bytes: 0,
             cached: Cached::default(),
             hasher,
-            uses,
+            uses: Uses::default(),
             forgotten: 0,
-            spare,
-            log,
+            log: Log::default(),
         }
     }
 
@@ -441,22 +434,6 @@ impl Entries {
         group.next_expiry = due.min(expires);
         self.count(&replaced, -1);
         self.schedule(number, due);
-        if let Content::Flat(KeyValue::Owned(_, bytes)) = replaced.content
-            && bytes.len() <= SPARE_BYTES_MAX
-        {
-            self.spare = bytes;
-        }
-    }
-
-    /// Puts a key and its value into the memory of the value that was replaced last, if they are as long. That memory is in the processor's
-    /// cache, and what an allocator has is not, in a large store.
-    pub(super) fn reuse(&mut self, key: &[u8], value: &[u8]) -> Option<KeyValue> {
-        (key.len() + value.len() == self.spare.len()).then(|| {
-            let mut bytes = std::mem::take(&mut self.spare);
-            bytes[..key.len()].copy_from_slice(key);
-            bytes[key.len()..].copy_from_slice(value);
-            KeyValue::Owned(key.len() as u16, bytes)
-        })
     }
 
     fn add(&mut self, entry: Entry) {
@@ -594,18 +571,6 @@ mod tests {
     fn change(key: u8, value: &[u8], version: u64, expires: Option<Instant>) -> Change {
         let content = KeyValue::new(&[key], value);
         Change { place: place(key), content, version, expires, writes: 1, copies: 0, is_deleted: false }
-    }
-
-    #[test]
-    fn the_memory_of_a_replaced_value_takes_the_next_one_of_its_length() {
-        let mut entries = entries(NO_LIMITS);
-        entries.replace(change(1, b"first", 1, None));
-        let memory = entries.find(place(1), &[1]).unwrap().content().key().as_ptr();
-        entries.replace(change(1, b"second", 2, None));
-        assert!(entries.reuse(b"ab", b"cde").is_none());
-        let reused = entries.reuse(b"ab", b"cdef").unwrap();
-        assert_eq!((reused.key(), reused.value(), reused.key().as_ptr()), (&b"ab"[..], &b"cdef"[..], memory));
-        assert!(entries.reuse(b"ab", b"cdef").is_none());
     }
 
     #[derive(Clone, Debug)]

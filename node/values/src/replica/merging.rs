@@ -65,7 +65,7 @@ impl<W> Replica<W> {
         };
         if merged == Merged::Newer {
             self.note_compared(item, source);
-            let content = self.content(key, value);
+            let content = self.allocate(key, value);
             let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
             let Item { version, writes, copies, is_deleted, .. } = *item;
             self.entries.take(now, Change { place, content, version, expires, writes, copies, is_deleted })?;
