@@ -21,7 +21,6 @@ use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use self::barrier::Barrier;
-use self::by_number::ByNumber;
 use self::cells::{Cells, Layout};
 use self::checks::Checks;
 use self::claims::Claim;
@@ -49,7 +48,6 @@ pub use self::wakeups::WatcherId;
 use self::writes::Evictions;
 
 pub mod barrier;
-pub mod by_number;
 pub mod cells;
 pub mod changes;
 pub mod checks;
@@ -163,7 +161,7 @@ pub struct Replica<W> {
     /// The cells that were given to a claimant under this ring, in case it has to ask again.
     given: BTreeMap<u16, (NodeId, Vec<u16>)>,
     /// Changes for whose copies callers wait, by the number of the key.
-    pending: ByNumber<Pending<W>>,
+    pending: BTreeMap<u64, Pending<W>>,
     known_holders: KnownHolders,
     /// Reserved key hashes, and the callers that wait for each.
     reservations: BTreeMap<KeyHash, Vec<W>>,
@@ -229,7 +227,7 @@ impl<W> Replica<W> {
             claims: BTreeMap::new(),
             claims_so_far: 0,
             given: BTreeMap::new(),
-            pending: ByNumber::default(),
+            pending: BTreeMap::new(),
             known_holders: KnownHolders::default(),
             reservations: BTreeMap::new(),
             released: Vec::new(),

@@ -3,11 +3,10 @@
 //! All waiting changes of a group leave in one message, and the next ones after its answer. So the process has or lacks what was
 //! changed in one step as a whole, and never has a later change without an earlier one.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use smallvec::SmallVec;
 
-use super::by_number::ByNumber;
 use super::peer::{Kind, VersionRef};
 
 /// Most changes that wait for a process. If there are more, it gets them by a repair of all groups.
@@ -18,7 +17,7 @@ type Waiting = SmallVec<[VersionRef; 1]>;
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// The changes that wait. Each of these groups is in one of the two queues, or has changes in flight.
-    groups: ByNumber<Waiting>,
+    groups: BTreeMap<u16, Waiting>,
     /// The groups whose changes can be sent now, the oldest first.
     ready: VecDeque<u16>,
     /// The same for groups whose changes are large, so that small ones do not wait behind them.
@@ -33,7 +32,7 @@ impl Changes {
         if self.count >= CHANGES_MAX {
             return false;
         }
-        let waiting = self.groups.get_or_insert(change.group.into(), || {
+        let waiting = self.groups.entry(change.group).or_insert_with(|| {
             self.ready.push_back(change.group);
             Waiting::new()
         });
@@ -48,7 +47,7 @@ impl Changes {
     /// Takes the changes of the next group. They are in flight until [`end`](Self::end) or [`set_aside`](Self::set_aside).
     pub(super) fn begin(&mut self, kind: Kind) -> Option<(u16, Waiting)> {
         let group = if kind == Kind::LargeChange { self.large.pop_front() } else { self.ready.pop_front() }?;
-        let changes = std::mem::take(self.groups.get_mut(group.into())?);
+        let changes = std::mem::take(self.groups.get_mut(&group)?);
         self.count -= changes.len();
         Some((group, changes))
     }
@@ -56,7 +55,7 @@ impl Changes {
     /// Puts changes back that did not fit into a message.
     pub(super) fn put_back(&mut self, group: u16, changes: &[VersionRef]) {
         self.count += changes.len();
-        self.groups.get_or_insert(group.into(), Waiting::new).insert_from_slice(0, changes);
+        self.groups.entry(group).or_default().insert_from_slice(0, changes);
     }
 
     /// Leaves a group that was begun to the requests for large changes.
@@ -66,15 +65,15 @@ impl Changes {
 
     /// The changes of this group in flight have arrived, or have to be sent again.
     pub(super) fn end(&mut self, group: u16) {
-        match self.groups.get(group.into()) {
+        match self.groups.get(&group) {
             Some(waiting) if !waiting.is_empty() => self.ready.push_back(group),
-            _ => _ = self.groups.remove(group.into()),
+            _ => _ = self.groups.remove(&group),
         }
     }
 
     /// Whether changes of this group wait, or are in flight.
     pub(super) fn has(&self, group: u16) -> bool {
-        self.groups.get(group.into()).is_some()
+        self.groups.contains_key(&group)
     }
 
     /// How many wait.

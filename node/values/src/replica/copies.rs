@@ -59,7 +59,7 @@ impl<W> Replica<W> {
             self.queue_change(*node, change);
         }
         if is_awaited && !holders.is_empty() {
-            let pending = self.pending.get_or_insert(change.key, || Pending {
+            let pending = self.pending.entry(change.key).or_insert_with(|| Pending {
                 place,
                 change,
                 copies,
@@ -95,14 +95,15 @@ impl<W> Replica<W> {
             return false;
         }
         let key = self.entries.key_number(key);
-        let Some(pending) = self.pending.get_mut(key) else { return false };
+        let Some(pending) = self.pending.get_mut(&key) else { return false };
         pending.waiting.push((pending.change.version, caller()));
         true
     }
 
     /// Sends the changes for whose copies callers wait to the nodes that should have them by the present ring.
     pub(super) fn send_pending(&mut self, now: Instant) {
-        for key in self.pending.numbers(|_| true) {
+        let keys: Vec<u64> = self.pending.keys().copied().collect();
+        for key in keys {
             self.resend(now, key, None);
             self.count_anew(key);
             self.release_copied(now, key);
@@ -111,13 +112,13 @@ impl<W> Replica<W> {
 
     /// Counts how many copies of a change are needed, and how many exist, with the present members.
     fn count_anew(&mut self, key: u64) {
-        let Some(&Pending { place, copies, .. }) = self.pending.get(key) else { return };
+        let Some(&Pending { place, copies, .. }) = self.pending.get(&key) else { return };
         let needed = match self.owner(place) {
             // Another owner has to have what this node has written as its predecessor.
             Some(owner) if owner != self.config.me => 1,
             _ => self.holders(place, copies).len(),
         };
-        let pending = self.pending.get_mut(key).expect("it was just found");
+        let pending = self.pending.get_mut(&key).expect("it was just found");
         pending.needed = needed;
         // A copy at a process that is gone does not count.
         pending.confirmed.retain(|(by, _)| self.peers.values().any(|peer| peer.id == *by));
@@ -126,7 +127,8 @@ impl<W> Replica<W> {
     /// Sends the changes that take too long to further nodes.
     pub(super) fn spread_pending(&mut self, now: Instant) {
         let is_late = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER && !self.is_queued(now, pending);
-        for key in self.pending.numbers(is_late) {
+        let late: Vec<u64> = self.pending.iter().filter(|(_, pending)| is_late(pending)).map(|(key, _)| *key).collect();
+        for key in late {
             // The majority may have been confirmed since a spare copy was.
             self.release_copied(now, key);
             self.spread(now, key, None);
@@ -146,7 +148,7 @@ impl<W> Replica<W> {
     /// node that has refused: it would go on without a pause.
     fn spread(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
         if let Some(pending) =
-            self.pending.get_mut(key).filter(|pending| refused_by.is_none() || pending.spread < SPREAD_MAX)
+            self.pending.get_mut(&key).filter(|pending| refused_by.is_none() || pending.spread < SPREAD_MAX)
         {
             pending.spread = (pending.spread + 1).min(SPREAD_MAX);
             self.resend(now, key, refused_by);
@@ -154,7 +156,7 @@ impl<W> Replica<W> {
     }
 
     fn resend(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
-        let Some(pending) = self.pending.get_mut(key) else { return };
+        let Some(pending) = self.pending.get_mut(&key) else { return };
         pending.sent = now;
         let Pending { place, change, copies, spread, .. } = *pending;
         let targets = match self.owner(place) {
@@ -169,7 +171,7 @@ impl<W> Replica<W> {
 
     /// Lets those callers go on whose copies exist.
     fn release_copied(&mut self, now: Instant, key: u64) {
-        let Some(pending) = self.pending.get(key) else { return };
+        let Some(pending) = self.pending.get(&key) else { return };
         let mut safe = pending.copied_until(|_| true);
         let is_in_doubt = pending.spread > 0 || self.is_ring_unconfirmed();
         if let Some(majority_at) = self.majority_time(now).filter(|time| is_in_doubt && *time < safe) {
@@ -182,11 +184,11 @@ impl<W> Replica<W> {
             self.needs_majority |= at_holders < safe;
             safe = at_holders.max(majority_at);
         }
-        let pending = self.pending.get_mut(key).expect("it was just found");
+        let pending = self.pending.get_mut(&key).expect("it was just found");
         let done = pending.waiting.partition_point(|(version, _)| *version <= safe);
         self.released.extend(pending.waiting.drain(..done).map(|(_, caller)| caller));
         if pending.change.version <= safe {
-            self.pending.remove(key);
+            self.pending.remove(&key);
         }
     }
 
@@ -196,7 +198,7 @@ impl<W> Replica<W> {
         if let Some(entry) = entry.filter(|entry| entry.version() == version.version) {
             entry.note_at(peer);
         }
-        if let Some(pending) = self.pending.get_mut(version.key) {
+        if let Some(pending) = self.pending.get_mut(&version.key) {
             match pending.confirmed.iter_mut().find(|(by, _)| *by == peer) {
                 Some((_, held)) => *held = version.version.max(*held),
                 None => pending.confirmed.push((peer, version.version)),
@@ -228,7 +230,7 @@ impl<W> Replica<W> {
             let is_too_long = !items.is_empty() && bytes + length > bytes_max;
             let mut next = 0;
             while let Some(change) = changes.get(next).filter(|_| !is_too_long) {
-                let is_sent = |version| peer.sent.get(change.key) == Some(&version);
+                let is_sent = |version| peer.sent.get(&change.key) == Some(&version);
                 if let Some(entry) = latest(change).filter(|entry| !entry.is_at(peer.id) && !is_sent(entry.version())) {
                     if !items.is_empty() && bytes + peer.bytes_of(entry) > self.config.message_bytes_max {
                         break;
@@ -286,7 +288,7 @@ impl<W> Replica<W> {
                     continue;
                 }
                 let key = self.entries.key_number(entry.content().key());
-                if peer.sent.get(key) == Some(&version) {
+                if peer.sent.get(&key) == Some(&version) {
                     continue;
                 }
                 if !items.is_empty() && bytes + message::bytes_of(entry) > self.config.message_bytes_max {

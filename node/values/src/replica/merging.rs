@@ -59,7 +59,7 @@ impl<W> Replica<W> {
         }
         let merged = match self.compare_guess_with_deletion(now, item) {
             // Callers wait for copies of the deletion, and a lower version would not count for them.
-            Some(Merged::Newer) if self.pending.get(self.entries.key_number(key)).is_some() => return Err(Full),
+            Some(Merged::Newer) if self.pending.contains_key(&self.entries.key_number(key)) => return Err(Full),
             Some(merged) => merged,
             None => self.entries.compare(place, key, (item.version, item.is_deleted, value)),
         };

@@ -95,7 +95,7 @@ impl<W> Replica<W> {
                 let holders = self.holders(place, entry.copies());
                 let key = self.entries.key_number(entry.content().key());
                 // After the answer to a copy on its way, the group is checked again.
-                let is_sent = self.peers[&node].sent.get(key).is_some();
+                let is_sent = self.peers[&node].sent.contains_key(&key);
                 if !is_sent && (!entry.is_at(owner) || !holders.contains(&self.config.me)) {
                     entries.push((place.0, version));
                     sent.entries.push(VersionRef { group, key, version });
@@ -148,7 +148,7 @@ impl<W> Replica<W> {
             let holders = self.holders(place, entry.copies());
             let is_copied = holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)));
             // The answer to a copy that is on its way would say that the process has the entry, after it was told to drop it.
-            let is_sent = self.peers.get(&from.node).is_some_and(|peer| peer.sent.get(key).is_some());
+            let is_sent = self.peers.get(&from.node).is_some_and(|peer| peer.sent.contains_key(&key));
             if holders.contains(&from.node) {
                 verdicts.push(Verdict::Keep);
                 self.note_confirmed(now, VersionRef { group, key, version: *version }, peer);

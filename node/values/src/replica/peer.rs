@@ -6,7 +6,6 @@ use std::time::Duration;
 use swimring_membership::{Instance, Instant};
 
 use super::barrier::Stage;
-use super::by_number::ByNumber;
 use super::changes::Changes;
 use super::entries::{Entry, Lacked, PeerId};
 use super::message::{self, Cursor};
@@ -99,7 +98,7 @@ pub(super) struct Peer {
     pub(super) stage: Stage,
     pub(super) is_to_be_asked: bool,
     /// The versions that are in flight, by key.
-    pub(super) sent: ByNumber<u64>,
+    pub(super) sent: BTreeMap<u64, u64>,
     /// When it last answered a request.
     pub(super) answered: Instant,
     in_flight: [u8; Kind::ALL.len()],
@@ -133,7 +132,7 @@ impl Peer {
             wanted: BTreeSet::new(),
             stage: Stage::Busy,
             is_to_be_asked: false,
-            sent: ByNumber::default(),
+            sent: BTreeMap::new(),
             answered: Instant::ORIGIN,
             in_flight: Default::default(),
             not_before: Instant::ORIGIN,

@@ -131,8 +131,8 @@ impl<W> Replica<W> {
         }
         self.ready.insert(sent.to);
         for entry in &sent.entries {
-            if peer.sent.get(entry.key) == Some(&entry.version) {
-                peer.sent.remove(entry.key);
+            if peer.sent.get(&entry.key) == Some(&entry.version) {
+                peer.sent.remove(&entry.key);
             }
         }
         let (response, Appended { missing, history, outages, conflicts }) = match answer {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
-use super::by_number::ByNumber;
 use super::{Access, Replica};
 
 /// When an entity is named again if its timer has not run, for example because the store is full. In nanoseconds.
@@ -22,7 +21,7 @@ pub type WatcherId = (KeyHash, u64);
 pub(super) struct Wakeups<W> {
     /// The first timer of each entity: its time, the group, and the number of the key.
     due: BTreeSet<(u64, u16, u64)>,
-    due_of: ByNumber<u64>,
+    due_of: BTreeMap<u64, u64>,
     /// Waits for a timer that is earlier than all others.
     runner: Option<W>,
     watchers: BTreeMap<WatcherId, W>,
@@ -42,7 +41,7 @@ impl<W> Replica<W> {
         let due = due.map(|due| due.min(self.time(now) + LOOKED_AT_WITHIN));
         let wakeups = &mut self.wakeups;
         let first = wakeups.due.first().map(|(at, ..)| *at);
-        if let Some(before) = wakeups.due_of.remove(key) {
+        if let Some(before) = wakeups.due_of.remove(&key) {
             wakeups.due.remove(&(before, group, key));
         }
         let Some(due) = due else { return };
