@@ -16,17 +16,5 @@ pub mod store;
 /// Encodes the body of a call, or of its answer.
 #[cfg(feature = "store")]
 pub fn encode(message: &impl serde::Serialize) -> bytes::Bytes {
-    /// Longer messages keep the buffer instead of being copied from it.
-    const COPIED_BYTES_MAX: usize = 4 << 10;
-    // A message then takes one allocation. A buffer that grows takes several, and one more to become `Bytes`.
-    thread_local!(static BUFFER: std::cell::RefCell<Vec<u8>> = const { std::cell::RefCell::new(Vec::new()) });
-    BUFFER.with_borrow_mut(|buffer| {
-        buffer.clear();
-        swimring_membership::codec::encode(message, buffer);
-        if buffer.len() > COPIED_BYTES_MAX {
-            std::mem::take(buffer).into()
-        } else {
-            bytes::Bytes::copy_from_slice(buffer)
-        }
-    })
+    replica::message::encode(message).into()
 }
