@@ -36,6 +36,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use self::connections::{accept, dial_on_request, run_deadlines, run_timers};
+pub use self::cork::Cork;
+use self::cork::Corks;
 use self::drive::Driver;
 use self::in_flight::{Counts, InFlight};
 use self::local::{CallerThreads, LocalStart};
@@ -57,6 +59,7 @@ use crate::transport::endpoint::{Port, close, close_code};
 use crate::transport::system::Clock;
 
 mod connections;
+mod cork;
 mod drive;
 pub(crate) mod duplex;
 mod in_flight;
@@ -172,6 +175,7 @@ pub struct Calls {
     /// Limits the bytes of responses that wait for peers that do not read.
     unread: Semaphore,
     budget: OrderedMutex<Budget, { rank::BUDGET }>,
+    corks: Arc<Corks>,
     rng: Rng,
     next_call: AtomicU64,
     counts: Counts,
@@ -239,6 +243,7 @@ impl Calls {
             unread: Semaphore::new(UNREAD_BYTES_MAX),
             budget: OrderedMutex::default(),
             rng: start.rng,
+            corks: Arc::default(),
             next_call: AtomicU64::new(0),
             counts: Counts::default(),
             tally: Tally::default(),
@@ -280,6 +285,11 @@ impl Calls {
     /// The runtime of this node's tasks.
     pub fn runtime(&self) -> &Handle {
         &self.runtime
+    }
+
+    /// Lets responses wait for calls that are about to be queued.
+    pub fn cork(&self) -> Cork {
+        self.corks.insert()
     }
 
     /// Cancelled when the node ends.

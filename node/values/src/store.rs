@@ -14,7 +14,7 @@ use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
-use swimring_runtime::calls::{CallOptions, Calls};
+use swimring_runtime::calls::{CallOptions, Calls, Cork};
 use swimring_runtime::majority::MajorityState;
 use swimring_runtime::service::{Request, ServiceError};
 use swimring_runtime::transport::system::Clock;
@@ -115,8 +115,8 @@ struct Held {
     lapses: u64,
     /// When the timers are looked at next.
     planned: Instant,
-    /// Whether the task that sends requests is about to look for some.
-    is_sending: bool,
+    /// Held while the task that sends requests is about to look for some.
+    cork: Option<Cork>,
 }
 
 impl Default for Store {
@@ -263,10 +263,13 @@ impl Store {
 
     /// Wakes the callers that can go on, and the tasks that have something to do. Called after every change.
     fn release(&self, now: Instant, mut held: Locked<'_>) {
-        let Held { replica: Some(replica), planned, is_sending, .. } = &mut *held else { return };
+        let Held { replica: Some(replica), planned, cork, .. } = &mut *held else { return };
         let released: SmallVec<[Caller; 32]> = std::iter::from_fn(|| replica.poll_released()).collect();
         self.0.awaits_files.store(replica.awaits_files(), Relaxed);
-        let sends = replica.has_requests() && !std::mem::replace(is_sending, true);
+        let sends = replica.has_requests() && cork.is_none();
+        if sends {
+            *cork = self.calls().map(|calls| calls.cork());
+        }
         if replica.is_due_before(now, *planned) {
             *planned = now;
             self.0.timers.notify_one();

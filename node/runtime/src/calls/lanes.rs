@@ -35,8 +35,6 @@ const GROUPS: usize = 8;
 /// Fewest and most frames in a group. Other tasks wait for the link's lock meanwhile. But the calls that follow a group of
 /// responses share packets, and a packet costs both ends more than a call does.
 const GROUP: (usize, usize) = (32, 64);
-/// After how many turns of the ready tasks a store has queued the copies of its writes.
-const TURNS_OF_COPIES: usize = 4;
 /// How much memory a large body gets before it has arrived. A buffer that grows is copied.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
 /// Timeout for sending or receiving a large body: no call waits longer.
@@ -109,9 +107,7 @@ async fn write(lane: &Lane, mut send: SendStream) {
                 _ = lane.connection.closed() => return,
             }
             if lane.writers.expects_calls.swap(false, Ordering::Relaxed) {
-                for _ in 0..TURNS_OF_COPIES {
-                    yield_once().await;
-                }
+                lane.calls.corks.next_removed().await;
             } else if !lane.link.lock().has_frames() {
                 // Only calls wait. Other tasks that are ready may add calls to the same packet.
                 yield_once().await;

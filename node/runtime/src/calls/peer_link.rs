@@ -45,7 +45,7 @@ pub(super) struct Writers {
     pub(super) duplex: Notify,
     /// Whether all lanes are open, so that other streams may follow.
     pub(super) has_lanes: AtomicBool,
-    /// Whether the next responses should wait for calls that can share their packet: handlers wait, most of them for copies.
+    /// Whether the next responses respect a [`Cork`](super::Cork): handlers on this connection wait, most of them for copies.
     pub(super) expects_calls: AtomicBool,
 }
 

@@ -1,5 +1,6 @@
 //! Carries the requests of a replica to the stores of other nodes, answers theirs, and runs its timers.
 
+use std::future::poll_fn;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -45,10 +46,17 @@ impl Store {
     /// Sends requests to other stores, and hands their answers to the replica.
     pub(super) async fn send_requests(self, calls: Arc<Calls>) {
         let mut in_flight = FuturesUnordered::new();
+        let mut cork = None;
         loop {
+            let next_answer = poll_fn(|context| {
+                // The first poll of a request queues its call.
+                let answered = in_flight.poll_next_unpin(context);
+                cork = None;
+                answered
+            });
             let answered = tokio::select! {
                 biased;
-                Some(answered) = in_flight.next() => Some(answered),
+                Some(answered) = next_answer => Some(answered),
                 () = self.0.requests.notified() => {
                     // Other tasks that are ready may add their changes to the same request.
                     if self.with(Replica::awaited_changes) < Some(WORTH_A_REQUEST) {
@@ -59,7 +67,7 @@ impl Store {
             };
             let now = calls.clock.now();
             let mut held = self.lock();
-            held.is_sending = false;
+            cork = held.cork.take();
             let Some(replica) = &mut held.replica else { continue };
             if let Some((id, outcome)) = &answered {
                 replica.handle_answer(now, *id, answer_of(outcome));
