@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CALL_TIMEOUT_MAX;
-use swimring_runtime::service::Request;
+use swimring_runtime::service::{Request, Unfulfilled};
 use swimring_values::encode;
 use swimring_values::store::{Copied, Mode, Replica, Retry, Step, Store};
 
@@ -90,7 +90,7 @@ impl Runner {
     }
 
     /// Runs a script, and returns its encoded answer. Its messages are sent once its changes are stored.
-    pub(super) async fn run(self: &Arc<Self>, script: Script, request: &Request) -> Step<Bytes> {
+    pub(super) async fn run(self: &Arc<Self>, script: Script, request: &Request) -> Result<Step<Bytes>, Unfulfilled> {
         let script = Arc::new(script);
         let mut is_long = script.text.len() > QUICK_TEXT_BYTES_MAX;
         let mut turn = None;
@@ -103,20 +103,22 @@ impl Runner {
                 continue;
             }
             let Step::Done((commit, copied)) = self.commit(request, mode, &done.transaction).await else {
-                return Step::Elsewhere;
+                return Ok(Step::Elsewhere);
             };
             match commit {
                 Commit::Stored => {
                     drop((turn, done.transaction));
-                    finish(&self.store, &self.channels, copied, done.messages).await;
-                    return Step::Done(done.answer);
+                    finish(&self.store, &self.channels, copied, done.messages).await?;
+                    return Ok(Step::Done(done.answer));
                 }
-                Commit::Refused(error) => return Step::Done(encode_answer(&error)),
+                Commit::Refused(error) => return Ok(Step::Done(encode_answer(&error))),
                 // Lets the deadline of the call end the attempts.
                 Commit::Conflict if turn.is_some() => tokio::task::yield_now().await,
                 Commit::Conflict => {
                     drop(done);
-                    let Step::Done(taken) = self.turns.take(&self.store, request).await else { return Step::Elsewhere };
+                    let Step::Done(taken) = self.turns.take(&self.store, request).await else {
+                        return Ok(Step::Elsewhere);
+                    };
                     turn = Some(taken);
                 }
             }
@@ -181,17 +183,23 @@ fn failed() -> Reply {
 }
 
 /// Waits until the changes have their copies, and sends the messages then, even if the client does not wait any longer.
-async fn finish(store: &Store, channels: &Arc<Channels>, copied: Copied, messages: Vec<Message>) {
+async fn finish(
+    store: &Store,
+    channels: &Arc<Channels>,
+    copied: Copied,
+    messages: Vec<Message>,
+) -> Result<(), Unfulfilled> {
     let channels = Arc::clone(channels);
     let calls = store.calls();
     let copied = copied.wait();
     let Some(calls) = calls.filter(|_| !messages.is_empty()) else { return copied.await };
     let runtime = calls.runtime().clone();
     let sent = runtime.spawn(async move {
-        let is_copied = tokio::time::timeout(CALL_TIMEOUT_MAX, copied).await.is_ok();
-        for message in messages.into_iter().filter(|_| is_copied) {
+        tokio::time::timeout(CALL_TIMEOUT_MAX, copied).await.unwrap_or(Err(Unfulfilled::Unknown))?;
+        for message in messages {
             _ = channels.send(&calls, message);
         }
+        Ok(())
     });
-    _ = sent.await;
+    sent.await.unwrap_or(Err(Unfulfilled::Unknown))
 }

@@ -11,7 +11,8 @@ use swimring_forwarder::{Outcome, Why};
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Blob, Slice};
 use swimring_ring::KeyHash;
-use swimring_runtime::calls::{CallOptions, Calls};
+use swimring_runtime::calls::retries::{Backoff, is_refused_for_now};
+use swimring_runtime::calls::{CallOptions, CallResponse, Calls};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
 use swimring_values::replica::{Access, Basis, GROUPS_LOG2, entries};
@@ -121,7 +122,7 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
         async move {
             let (batch, unix_ms, further_clients) = Batch::decode(&request.body)?;
             if let Some(script) = Script::of(&batch, unix_ms, &request) {
-                return match Box::pin(runner.run(script, &request)).await {
+                return match Box::pin(runner.run(script, &request)).await? {
                     Step::Done(answer) => Ok(answer),
                     Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
                 };
@@ -173,10 +174,10 @@ async fn run_batch(
             run_all(store, &mut database, places.iter().copied().zip(commands), further_clients, basis);
         (shared::encode_within(replies, bytes_max), copied)
     };
-    let Step::Done((answers, copied)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
+    let Step::Done(((answers, copied), _)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
         return Ok(Step::Elsewhere);
     };
-    copied.wait().await;
+    copied.wait().await?;
     Ok(Step::Done(answers))
 }
 
@@ -340,18 +341,17 @@ pub(crate) async fn ask(
     (service, idempotent): (&'static str, bool),
     body: Bytes,
 ) -> Option<Outcome<Bytes>> {
-    let give_up = tokio::time::Instant::now() + ASK_TIMEOUT;
-    loop {
-        let options = CallOptions::new(service, "redis", body.clone(), ASK_TIMEOUT);
-        let outcome = calls.call(options.at(member, Scope::Members).idempotent(idempotent)).await.outcome;
-        let is_present = || calls.view().member(member).is_some_and(|member| member.state.is_present());
-        match &outcome {
-            Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => return None,
-            Outcome::NotExecuted(_) | Outcome::Unknown(_) if !is_present() => return None,
-            // It joins or leaves just now.
-            Outcome::NotExecuted(_) if tokio::time::Instant::now() < give_up => tokio::time::sleep(RETRY_AFTER).await,
-            _ => return Some(outcome),
-        }
+    let backoff = Backoff::constant(RETRY_AFTER, calls.clock.now() + ASK_TIMEOUT);
+    let attempt = || {
+        CallOptions::new(service, "redis", body.clone(), ASK_TIMEOUT).at(member, Scope::Members).idempotent(idempotent)
+    };
+    let is_present = || calls.view().member(member).is_some_and(|member| member.state.is_present());
+    // A member refuses while it joins or leaves.
+    let is_retried = |response: &CallResponse| is_refused_for_now(response) && is_present();
+    match calls.call_with_retries(backoff, attempt, is_retried).await.outcome {
+        Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => None,
+        Outcome::NotExecuted(_) | Outcome::Unknown(_) if !is_present() => None,
+        outcome => Some(outcome),
     }
 }
 

@@ -18,15 +18,15 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dashmap::DashMap;
 use quinn::Connection;
-use swimring_forwarder::wire::Frame;
-use swimring_forwarder::{Admission, Budget, NeverSent, Outcome, Unknown, Unsent, Why};
+use swimring_forwarder::wire::{Frame, Refusal};
+use swimring_forwarder::{Admission, Budget, NeverSent, NotExecuted, Outcome, Unknown, Unsent, Why};
 use swimring_membership::{Instance, Instant, NodeId, Peer, Rng, State};
 use swimring_proto::breaker::ASKED_AFTER;
 use swimring_proto::link::{Link, LinkLimits, Outbound};
-use swimring_proto::outbound_call;
 use swimring_proto::peers::{ConnId, DialId, Goodbye, Peers};
 use swimring_proto::shutdown::Unfinished;
 use swimring_proto::view::View;
+use swimring_proto::{inbound_call, outbound_call};
 use swimring_ring::{KeyHash, KeyHasher};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
@@ -49,7 +49,7 @@ use self::serving::{MERGES_MAX, UNREAD_BYTES_MAX};
 use self::tally::{TIMED_ONE_IN, Tally};
 use super::gossip::{ControlRequest, Input, ToDial};
 use super::publisher::Behind;
-use super::service::{self, Services};
+use super::service::{self, Services, Unfulfilled};
 use crate::bodies::{DuplexCall, EndOnDrop};
 use crate::liveness_lease::LivenessLease;
 use crate::majority::MajorityState;
@@ -70,6 +70,7 @@ mod options;
 mod peer_link;
 mod reader;
 mod refusing;
+pub mod retries;
 mod serving;
 mod tally;
 mod waiting;
@@ -131,7 +132,20 @@ pub struct CallResponse {
 fn outcome_of(result: Result<Bytes, Bytes>) -> Outcome<Bytes> {
     match result {
         Ok(body) => Outcome::Ok(body),
+        Err(error) if Unfulfilled::NotOwner.is(&error) => {
+            Outcome::NotExecuted(NotExecuted::because(Refusal::NotOwner.into()))
+        }
         Err(error) => Outcome::Executed(error),
+    }
+}
+
+/// The frame and the body that tell a caller what the handler has returned.
+fn reply_of(seq: u64, fence: u64, result: Result<Bytes, Bytes>) -> (Frame<'static>, Bytes) {
+    match result {
+        Err(error) if Unfulfilled::NotOwner.is(&error) => {
+            (inbound_call::refusal(seq, (Refusal::NotOwner, None)), Bytes::new())
+        }
+        result => inbound_call::reply(seq, fence, result),
     }
 }
 

@@ -18,9 +18,11 @@ use swimring_ring::{Hashing, KeyHash, KeyHasher, Placement};
 use tower::Service;
 
 pub(crate) use self::starting::{Begun, Handle, Handles, Remaining, drop_catching, end, is_deep, ready, run};
+pub use self::unfulfilled::Unfulfilled;
 use crate::bodies::Duplex;
 
 mod starting;
+mod unfulfilled;
 
 /// A call, as a service receives it.
 #[derive(Clone, Debug)]

@@ -112,7 +112,10 @@ impl Store {
             _ => Ok(answer(if replica.delete(now, place, &key, terms) { FOUND } else { ABSENT } | mark, &[])),
         });
         match step.await {
-            Step::Done(result) => result,
+            Step::Done((result, copied)) => {
+                copied.wait().await?;
+                result
+            }
             Step::Elsewhere => {
                 // The future of this function is `Sync`, as in 0.1.0.
                 let answered = SyncFuture::new(self.pass_on(SERVICE, &request, command == Command::Get)).await?;

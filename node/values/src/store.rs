@@ -14,9 +14,10 @@ use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
+use swimring_runtime::calls::retries::{Backoff, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, Calls, Cork};
 use swimring_runtime::majority::MajorityState;
-use swimring_runtime::service::{Request, ServiceError};
+use swimring_runtime::service::{Request, ServiceError, Unfulfilled};
 use swimring_runtime::transport::system::Clock;
 use tokio::sync::{Notify, oneshot};
 
@@ -293,20 +294,20 @@ impl Store {
         if self.lock().is_alone {
             return Ok(None);
         }
-        loop {
-            let Some(calls) = self.calls() else { return Ok(None) };
+        let Some(calls) = self.calls() else { return Ok(None) };
+        let attempt = || {
             let timeout = request.deadline.since(calls.clock.now());
             let mut options = CallOptions::new(service, request.key.clone(), request.body.clone(), timeout);
             options.payload.context = request.context.clone();
-            options.idempotent = idempotent;
-            match calls.call(options).await.outcome {
-                Outcome::Ok(body) => return Ok(Some(body)),
-                Outcome::Executed(error) => return Err(ServiceError(error)),
-                Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => return Ok(None),
-                Outcome::NotExecuted(_) => tokio::time::sleep(RETRY_AFTER).await,
-                // The caller must not hear that it has not run. At its deadline, it hears that it may have.
-                Outcome::Unknown(_) => std::future::pending().await,
-            }
+            options.idempotent(idempotent)
+        };
+        let backoff = Backoff::constant(RETRY_AFTER, request.deadline);
+        match calls.call_with_retries(backoff, attempt, is_refused_for_now).await.outcome {
+            Outcome::Ok(body) => Ok(Some(body)),
+            Outcome::Executed(error) => Err(ServiceError(error)),
+            Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => Ok(None),
+            Outcome::NotExecuted(_) => Err(Unfulfilled::NotOwner.into()),
+            Outcome::Unknown(_) => Err(Unfulfilled::Unknown.into()),
         }
     }
 }

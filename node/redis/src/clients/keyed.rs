@@ -225,7 +225,9 @@ async fn wait(node: &Redis, copied: Vec<Copied>) -> Result<(), Reply> {
     }
     let all = async {
         for copied in copied {
-            copied.wait().await;
+            if copied.wait().await.is_err() {
+                return Outcome::Unknown(Unknown::Lost);
+            }
         }
         Outcome::Ok(Bytes::new())
     };

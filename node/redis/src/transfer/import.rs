@@ -64,14 +64,18 @@ pub(crate) fn service(store: Store) -> Entry {
         let store = store.clone();
         async move {
             let batch = codec::decode_long(&request.body).map_err(|_| "these are not records")?;
-            let verdicts = store_all(&store, &batch).await.ok_or("a key is not valid, or the node has ended")?;
+            let (verdicts, copies) =
+                store_all(&store, &batch).await.ok_or("a key is not valid, or the node has ended")?;
+            for copied in copies {
+                copied.wait().await?;
+            }
             Ok::<_, ServiceError>(encode(&verdicts))
         }
     };
     Entry::new(handler(answer))
 }
 
-async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<Vec<Option<Verdict>>> {
+async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<(Vec<Option<Verdict>>, Vec<Copied>)> {
     let calls = store.calls()?;
     let arrived = store.now()?;
     let owner = Owner { batch, arrived, copies: store.copies() };
@@ -95,10 +99,7 @@ async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<Vec<Option<Ve
         }));
         tokio::task::yield_now().await;
     }
-    for copied in copies {
-        copied.wait().await;
-    }
-    Some(verdicts)
+    Some((verdicts, copies))
 }
 
 struct Owner<'a> {

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use super::{CallOptions, CallResponse, Calls, Report};
 use crate::bodies::DuplexCall;
-use crate::service::CallParts;
+use crate::service::{CallParts, Unfulfilled};
 use crate::{sabotage, service};
 
 /// One outbound call, from its options to its outcome.
@@ -170,7 +170,10 @@ impl<'a> Driver<'a> {
         self.has_begun = true;
         tokio::select! {
             biased;
-            result = service::run(service, request) => self.call.ran(result),
+            result = service::run(service, request) => match result {
+                Err(error) if Unfulfilled::NotOwner.is(&error) => self.call.not_run(&mut LocalState::new(calls), Refusal::NotOwner),
+                result => self.call.ran(result),
+            },
             () = calls.clock.wait_until(deadline) => self.call.timeout(calls.clock.now().max(deadline)),
         }
     }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::Instant;
-use swimring_proto::inbound_call;
 
 use super::connections::Lane;
 use super::lanes::BATCH;
+use super::reply_of;
 use super::serving::end_in_task;
 use super::waiting::{Ticket, WAITS_MAX, Waiting};
 use crate::service::{self, Begun, Handles, Request};
@@ -91,7 +91,7 @@ impl Reader {
         if self.responses.capacity() == 0 {
             self.responses.reserve(RESPONSES_CAPACITY);
         }
-        let (frame, body) = inbound_call::reply(ticket.permit.seq(), ticket.fence, result);
+        let (frame, body) = reply_of(ticket.permit.seq(), ticket.fence, result);
         frame.encode(&body, &mut self.responses);
         calls.lock_admission().complete(now, ticket.permit);
     }

@@ -26,7 +26,7 @@ use super::lanes::read_body;
 use super::peer_link::PeerLink;
 use super::reader::Reader;
 use super::waiting::Ticket;
-use super::{CALL_TIMEOUT_MAX, Calls, within_limit};
+use super::{CALL_TIMEOUT_MAX, Calls, reply_of, within_limit};
 use crate::gossip::{ControlRequest, Input};
 use crate::service::{CallParts, Entry, Handle, Request};
 use crate::telemetry::metrics;
@@ -297,7 +297,7 @@ async fn finish(slot: CallSlot, fence: u64, result: Result<Bytes, Bytes>) {
         Box::pin(link.wait_for_room()).await;
     }
     drop(slot);
-    let (frame, body) = inbound_call::reply(seq, fence, within_limit(result, calls.body_bytes_max));
+    let (frame, body) = reply_of(seq, fence, within_limit(result, calls.body_bytes_max));
     link.queue(|link| link.answer(on, &frame, body));
 }
 

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use tower::Service;
 
-use super::{Entry, Request, ServiceError};
+use super::{Entry, Request, ServiceError, Unfulfilled};
 
 type Answer = Result<Bytes, ServiceError>;
 
@@ -52,9 +52,13 @@ type Slot<F> = Pin<Box<Option<F>>>;
 
 /// Drops the future as soon as it is ready, because a layer may hold a resource until then, or panic then.
 #[inline(always)]
-fn poll_slot<F: Future>(slot: &mut Slot<F>, context: &mut Context<'_>) -> Poll<F::Output> {
+fn poll_slot<F: Future<Output = Answer>>(slot: &mut Slot<F>, context: &mut Context<'_>) -> Poll<Answer> {
     let answer = ready!(slot.as_mut().as_pin_mut().map_or(Poll::Pending, |future| future.poll(context)));
     slot.set(None);
+    if answer.as_ref().is_err_and(|error| Unfulfilled::Unknown.is(&error.0)) {
+        // The deadline or a cancellation ends the call.
+        return Poll::Pending;
+    }
     Poll::Ready(answer)
 }
 

@@ -12,10 +12,11 @@ use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_membership::Instant;
 use swimring_membership::codec::{self, Blob, Slice};
 use swimring_runtime::calls::CallOptions;
+use swimring_runtime::calls::retries::is_transient;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_runtime::typed::CallError;
 
-use super::sending::{RawMap, is_passing, not_executed};
+use super::sending::{RawMap, not_executed};
 use super::stored::{StoredKeys, version_of};
 use super::wire::{Action, Reply};
 use super::{Encoding, Map, MapError, decode, each, refusal, reply};
@@ -147,7 +148,7 @@ impl RawMap {
     async fn list(&self, from: u16, limit: Option<u64>) -> Result<Vec<Listing>, MapError> {
         let calls = self.values.calls();
         let deadline = self.deadline();
-        let mut failures = 0;
+        let mut backoff = Self::backoff(deadline);
         self.require_entities().await?;
         loop {
             if self.values.store().is_some_and(Store::refuses_to_list) {
@@ -165,7 +166,7 @@ impl RawMap {
             let mut error = not_executed(if owners.is_empty() { Why::NoOwner } else { Refusal::NotOwner.into() });
             let mut listings = Vec::new();
             for response in responses {
-                match (is_passing(&response), response.into_result()) {
+                match (is_transient(&response), response.into_result()) {
                     (true, Err(failed)) => error = failed.into(),
                     (_, body) => listings
                         .extend(codec::decode_long::<Option<Listing>>(&body?).map_err(|_| CallError::Undecodable)?),
@@ -174,10 +175,9 @@ impl RawMap {
             if listings.len() == owners.len().max(1) {
                 return Ok(listings);
             }
-            if !self.pause(failures, deadline).await {
+            if !backoff.pause(calls).await {
                 return Err(error);
             }
-            failures += 1;
         }
     }
 

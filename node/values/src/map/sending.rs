@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{NotExecuted, Outcome, Why};
 use swimring_membership::Instant;
 use swimring_membership::codec::Slice;
 use swimring_proto::view::View;
+use swimring_runtime::calls::retries::{Backoff, is_transient};
 use swimring_runtime::calls::{CallOptions, CallResponse};
 use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_runtime::typed::CallError;
@@ -26,8 +26,9 @@ use crate::replica::entity::CallId;
 
 /// How many sets of slots a node has. Keys that share one share its limit.
 const SLOT_SETS: usize = 4_096;
-/// The first and the longest pause before a call is sent again.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(250));
+/// The pauses before a call is sent again.
+const FIRST_PAUSE: Duration = Duration::from_millis(4);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
 /// What the maps of one node share.
 #[derive(Default)]
@@ -147,11 +148,8 @@ impl RawMap {
         }
     }
 
-    /// Waits before the next attempt, longer after each failed one. Returns false if no time is left for it.
-    pub(super) async fn pause(&self, failures: u32, deadline: Instant) -> bool {
-        let next = self.values.calls().clock.now() + (RETRY_AFTER.0 * (1 << failures.min(8))).min(RETRY_AFTER.1);
-        _ = Box::pin(self.until(next.min(deadline), Why::Deadline, std::future::pending::<()>())).await;
-        next < deadline
+    pub(super) fn backoff(deadline: Instant) -> Backoff {
+        Backoff::doubling(FIRST_PAUSE, LONGEST_PAUSE, deadline)
     }
 
     pub(super) fn options(&self, key: &[u8], action: Action<'_>) -> CallOptions {
@@ -187,34 +185,23 @@ impl RawMap {
         });
         let number = self.shared.calls_so_far.fetch_add(1, Ordering::Relaxed);
         let id = CallId { process: calls.me.life, slot: slot.number, number };
-        let mut failures = 0;
-        let mut unknown = None;
-        loop {
+        let attempt = || {
             let mut options = self.options(key, Action::Call(method, Slice(argument), id));
             options.hash = Some(hash);
             options.timeout = deadline.since(calls.clock.now());
-            let response = calls.call(options).await;
+            options
+        };
+        let mut unknown = None;
+        let is_retried = |response: &CallResponse| {
             if let Outcome::Unknown(why) = response.outcome {
                 unknown = Some(why);
             }
-            if !is_passing(&response) || !self.pause(failures, deadline).await {
-                // A refusal of the last attempt says nothing about earlier ones.
-                let refusal = |error: CallError| unknown.map_or(error, Into::into);
-                return Ok(response.into_result().map_err(refusal)?);
-            }
-            failures += 1;
-        }
-    }
-}
-
-/// Whether a call has failed, and may succeed a little later.
-pub(super) fn is_passing(response: &CallResponse) -> bool {
-    match &response.outcome {
-        Outcome::Ok(_) | Outcome::Executed(_) => false,
-        Outcome::NotExecuted(no) => {
-            !matches!(no.why(), Why::Leaving | Why::Invalid(_) | Why::Refused(Refusal::NoService | Refusal::Invalid))
-        }
-        Outcome::Unknown(_) => true,
+            is_transient(response)
+        };
+        let response = calls.call_with_retries(Self::backoff(deadline), attempt, is_retried).await;
+        // A refusal of the last attempt says nothing about earlier ones.
+        let refusal = |error: CallError| unknown.map_or(error, Into::into);
+        Ok(response.into_result().map_err(refusal)?)
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use swimring_membership::{Instant, codec};
-use swimring_runtime::service::{Entry, Request, ServiceError, handler};
+use swimring_runtime::service::{Entry, Request, ServiceError, Unfulfilled, handler};
 
 use super::Encoding;
 use super::change::{Change, Decision, Write};
@@ -49,15 +49,15 @@ impl Owner {
             return answered.ok_or_else(|| "the key has moved to a node without maps".into());
         };
         if !copied.exist() {
-            copied.wait().await;
+            copied.wait().await?;
         }
         let (copies, _, is_strict) = operation.copies;
         if has_written
             && is_strict
             && self.store.with(|replica| replica.has_holders(request.hash, copies)) != Some(true)
         {
-            // The nodes for its copies were lost before they had them. At its deadline, the caller hears that it may have run.
-            std::future::pending::<()>().await;
+            // The nodes for its copies were lost before they had them.
+            return Err(Unfulfilled::Unknown.into());
         }
         reply.or_else(|failure| match operation.action {
             Action::Update(..) | Action::UpdateNamed(..) => Err(of_update_function(failure)),

@@ -13,13 +13,14 @@ use futures_util::stream::{BoxStream, Stream, StreamExt, unfold};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring_forwarder::Why;
-use swimring_membership::NodeId;
 use swimring_membership::codec::Slice;
+use swimring_membership::{Instant, NodeId};
 use swimring_runtime::calls::CallOptions;
+use swimring_runtime::calls::retries::is_transient;
 use swimring_runtime::host::CALL_TIMEOUT;
 use tokio::sync::{Semaphore, broadcast};
 
-use super::sending::{RawMap, is_passing, not_executed};
+use super::sending::{RawMap, not_executed};
 use super::watching::Streams;
 use super::wire::{Action, Reply};
 use super::{Encoding, Map, MapError, Method, answer, found, reply};
@@ -129,19 +130,18 @@ impl RawMap {
     async fn ask(&self, options: &CallOptions) -> (Ended, Option<NodeId>) {
         let waits = self.values.waits();
         let calls = self.values.calls();
-        let mut failures = 0;
+        let mut backoff = Self::backoff(Instant::from_nanos(u64::MAX));
         loop {
             let owner = self.values.host().owner(&options.payload.key).map_or(0, |owner| owner.to_u128() as usize);
             let place = waits.questions[owner % waits.questions.len()].acquire().await;
             let number = waits.questions_so_far.fetch_add(1, Ordering::SeqCst);
             let response = calls.call(CallOptions { timeout: CALL_TIMEOUT, ..options.clone() }).await;
-            if !is_passing(&response) {
+            if !is_transient(&response) {
                 let owner = response.owner;
                 return ((number, response.into_result().map_err(MapError::Call)), owner);
             }
             drop(place);
-            self.pause(failures, calls.clock.now() + CALL_TIMEOUT).await;
-            failures += 1;
+            Box::pin(backoff.pause(calls)).await;
         }
     }
 }

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 use swimring_runtime::majority::MajorityState;
-use swimring_runtime::service::Request;
+use swimring_runtime::service::{Request, Unfulfilled};
 use tokio::sync::oneshot;
 
 use super::{Replica, Store, caller};
@@ -77,15 +77,16 @@ impl Copied {
         self.copied.is_none()
     }
 
-    /// Never ends if the node loses its majority meanwhile: the other side goes on without the change, so it must not be acknowledged.
-    #[doc(hidden)]
-    pub async fn wait(self) {
+    /// Waits until the copies exist.
+    ///
+    /// # Errors
+    /// If the node has lost its majority meanwhile. The other side goes on without the change, so it must not be acknowledged.
+    pub async fn wait(self) -> Result<(), Unfulfilled> {
         if let Some(copied) = self.copied {
             _ = copied.await;
         }
-        if self.majority.is_some_and(|(majority, lapses)| majority.lapses() != lapses) {
-            std::future::pending::<()>().await;
-        }
+        let has_lost_majority = self.majority.is_some_and(|(majority, lapses)| majority.lapses() != lapses);
+        if has_lost_majority { Err(Unfulfilled::Unknown) } else { Ok(()) }
     }
 }
 
@@ -117,7 +118,7 @@ impl Store {
         }
     }
 
-    /// Runs an operation under the lock, and returns its answer once the last changes of `keys` have their copies.
+    /// Runs an operation under the lock. Its answer has to wait until the last changes of `keys` have their copies.
     #[doc(hidden)]
     pub async fn run<T>(
         &self,
@@ -125,11 +126,8 @@ impl Store {
         keys: &[impl AsRef<[u8]>],
         mode: Mode,
         mut operation: impl FnMut(&mut Replica, Instant) -> T,
-    ) -> Step<T> {
-        let attempt = || std::future::ready(self.attempt(request, keys, mode, &mut operation));
-        let Step::Done((answer, copied)) = Self::retry(attempt).await else { return Step::Elsewhere };
-        copied.wait().await;
-        Step::Done(answer)
+    ) -> Step<(T, Copied)> {
+        Self::retry(|| std::future::ready(self.attempt(request, keys, mode, &mut operation))).await
     }
 
     /// Reads `keys` for a later [`write`](Self::write).

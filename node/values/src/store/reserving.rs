@@ -18,7 +18,7 @@ impl Store {
         let place = request.hash;
         // Without keys, this does not wait once it has reserved, so it cannot be cancelled then.
         match self.run(request, &[] as &[&[u8]], Mode::Normal, |replica, _| replica.reserve(place)).await {
-            Step::Done(()) => Step::Done(Reservation { store: self, place }),
+            Step::Done(_) => Step::Done(Reservation { store: self, place }),
             Step::Elsewhere => Step::Elsewhere,
         }
     }
