@@ -172,7 +172,7 @@ impl fmt::Debug for Duplex {
     }
 }
 
-/// One end of a long stream between two nodes. See [`Swimring::open_stream`](crate::Swimring::open_stream).
+/// One end of a long stream between two nodes. See `Swimring::open_stream`.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LongStream {

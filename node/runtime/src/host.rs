@@ -43,7 +43,7 @@ mod start;
 mod start_error;
 mod stream_request;
 
-/// How often [`Swimring::ready`] checks the state when the view has not changed.
+/// How often `Swimring::ready` checks the state when the view has not changed.
 const READY_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// What the layers above need of a running node. Clones are handles to the same node.
 ///

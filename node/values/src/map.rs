@@ -62,7 +62,7 @@ pub enum Copies {
 /// Keys are bytes or text, and lie at the same node as the calls with that key. Values are serde types, stored with their field
 /// names, so that a type can gain and lose fields ([`Encoding`]).
 ///
-/// All nodes that own keys need a [store](crate::Builder::store).
+/// All nodes that own keys need a store (`Builder::store`).
 pub struct Map<K: ?Sized, V> {
     raw: RawMap,
     types: PhantomData<fn(&K) -> V>,
@@ -107,7 +107,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
         self
     }
 
-    /// How long to wait for a result, like [`CallRequest::timeout`](crate::CallRequest::timeout). Default: 5 s.
+    /// How long to wait for a result, like [`CallRequest::timeout`](swimring_runtime::host::CallRequest::timeout). Default: 5 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.raw.timeout = timeout.min(CALL_TIMEOUT_MAX);

@@ -165,7 +165,7 @@ impl Store {
     }
 
     /// Saves the values in a directory, so that they survive a stop of the whole cluster. A power cut costs the last second at most. Set it
-    /// at all nodes, before the store is given to [`Builder::store`](crate::Builder::store). Default: values are in memory only.
+    /// at all nodes, before the store is given to `Builder::store`. Default: values are in memory only.
     ///
     /// The node then takes no keys until the nodes with the other saved values are there.
     #[must_use]

@@ -12,7 +12,7 @@ use crate::calls::{CALL_TIMEOUT_MAX, CallOptions};
 /// The default timeout of a call.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A keyed call: a service, a key, a body, and options. Make it with [`Swimring::call`].
+/// A keyed call: a service, a key, a body, and options. Make it with `Swimring::call`.
 #[derive(Clone, Debug)]
 pub struct CallRequest {
     pub(crate) options: CallOptions,
@@ -23,13 +23,13 @@ impl CallRequest {
     /// [timeout](Self::timeout) of [`CALL_TIMEOUT`] (5 s).
     ///
     /// The service name has at most 64 bytes, the key 1 to 1,024 bytes, and the body at most 16 MiB unless
-    /// [`Builder::limits`] says otherwise. A call that breaks a limit ends as
+    /// `Builder::limits` says otherwise. A call that breaks a limit ends as
     /// [`NotExecuted`](swimring_forwarder::NotExecuted).
     pub fn new(service: impl Into<Cow<'static, str>>, key: impl Into<Bytes>, body: impl Into<Bytes>) -> Self {
         Self { options: CallOptions::new(service, key, body, CALL_TIMEOUT) }
     }
 
-    /// Sets the key's hash, so that it is not computed again. It must come from [`Swimring::hash`] for the same key:
+    /// Sets the key's hash, so that it is not computed again. It must come from `Swimring::hash` for the same key:
     /// another hash sends the call to the wrong owner. Builds with debug assertions panic in that case.
     #[must_use]
     pub fn hashed(mut self, hash: KeyHash) -> Self {
@@ -54,17 +54,17 @@ impl CallRequest {
     }
 
     /// Makes this a duplex call: both sides stream more bytes while the handler runs. Use the writer and the reader
-    /// while [`Swimring::call`] is awaited, not after it. A writer waits while the reader at the other end is behind.
+    /// while `Swimring::call` is awaited, not after it. A writer waits while the reader at the other end is behind.
     /// The call's own body opens the call and has at most 64 KiB.
     ///
-    /// [`Swimring::call`] returns the outcome only after everything that the handler wrote has been read, or the
+    /// `Swimring::call` returns the outcome only after everything that the handler wrote has been read, or the
     /// reader was dropped.
     ///
     /// Streamed bytes go to one handler only. Once that has started, a lost connection ends the call as `Unknown`,
     /// even if the call is [idempotent](Self::idempotent).
     ///
     /// A duplex call can be made once; a clone of it counts as the same call. At most
-    /// [`DUPLEX_MAX`](crate::DUPLEX_MAX) (16) are in flight from one node to another; further ones wait.
+    /// `DUPLEX_MAX` (16) are in flight from one node to another; further ones wait.
     #[must_use]
     pub fn duplex(mut self) -> (Self, BodyWriter, BodyReader) {
         let (call, writer, reader) = DuplexCall::new();

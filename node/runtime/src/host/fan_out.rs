@@ -10,12 +10,12 @@ use tokio::task::JoinSet;
 use super::{CallRequest, Host};
 use crate::calls::{CallOptions, CallResponse};
 
-/// The most owners of a key that one [`Swimring::call_owners`] addresses.
+/// The most owners of a key that one `Swimring::call_owners` addresses.
 pub const OWNERS_MAX: u8 = 16;
-/// The most calls that one [`Swimring::call_each`] or [`Swimring::call_members`] has in flight at a time.
+/// The most calls that one `Swimring::call_each` or `Swimring::call_members` has in flight at a time.
 pub const CALLS_AT_ONCE_MAX: usize = 1_024;
 
-/// The result of [`Swimring::call_owners`].
+/// The result of `Swimring::call_owners`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Gathered {

@@ -20,7 +20,7 @@ pub enum StartError {
     /// The certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The certificate is for another node than [`Builder::name`](super::builder::Builder::name) says.
+    /// The certificate is for another node than `Builder::name` says.
     #[error("the certificate is for node {certified}, not {wanted}")]
     OtherNode {
         /// The name in the certificate.
@@ -37,7 +37,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// The node cannot listen for calls on this address: the port after the gossip port, unless
-    /// [`Builder::listen_calls`](super::builder::Builder::listen_calls) says otherwise.
+    /// `Builder::listen_calls` says otherwise.
     #[error("cannot listen for calls on {address} (UDP): {source}{}", hint(.source))]
     ListenCalls {
         /// The address.

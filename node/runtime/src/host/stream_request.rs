@@ -13,7 +13,7 @@ use swimring_ring::KEY_BYTES_MAX;
 use super::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, Host};
 use crate::bodies::LongStream;
 
-/// Where to open a long stream, and its limits. See [`Swimring::open_stream`].
+/// Where to open a long stream, and its limits. See `Swimring::open_stream`.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct StreamRequest {
@@ -33,7 +33,7 @@ impl StreamRequest {
         Self { service: service.into(), key: key.into(), at: None, timeout: CALL_TIMEOUT, idle, drain }
     }
 
-    /// Opens the stream to this member, whichever owns the key. Needs [`Builder::stream_service_everywhere`].
+    /// Opens the stream to this member, whichever owns the key. Needs `Builder::stream_service_everywhere`.
     pub fn at(self, member: NodeId) -> Self {
         Self { at: Some(member), ..self }
     }

@@ -14,7 +14,7 @@ use super::wire::{Action, Failure, Reply};
 use super::{Encoding, Map, MapError, answer, decode, refusal, reply};
 
 /// The name of a method of values `V`, which takes an argument `A` and answers with `R`. Register it with
-/// [`Builder::method`](crate::Builder::method), and run it with [`Map::call`].
+/// `Builder::method`, and run it with [`Map::call`].
 pub struct Method<V, A, R> {
     name: &'static str,
     types: PhantomData<fn(V, A) -> R>,
@@ -134,7 +134,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     }
 
     /// Runs a function on the value at the key's owner, and returns what the function returns. Nothing else changes the value
-    /// meanwhile. See [`Builder::update_function`](crate::Builder::update_function).
+    /// meanwhile. See `Builder::update_function`.
     ///
     /// # Errors
     /// [`MapError::UnknownFunction`] if the owner has no function with this name. Otherwise see [`put`](Self::put).
