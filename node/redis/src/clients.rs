@@ -104,7 +104,7 @@ pub fn needs_password(address: SocketAddr) -> bool {
 
 /// What all connections share.
 struct Shared {
-    node: Redis,
+    redis: Redis,
     settings: RedisSettings,
     clients: Clients,
     /// Counts the commands.
@@ -113,7 +113,7 @@ struct Shared {
     failed_logins: Mutex<()>,
     log_dedup: Once,
     /// How many clients are connected.
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// The memory of all clients that do not read their answers.
     backlog_bytes: Arc<AtomicUsize>,
     /// Whether clients have asked to be told when the node stops.
@@ -133,22 +133,27 @@ impl Drop for CloseOnDrop<'_> {
 }
 
 /// Serves the clients of these listeners until `ending` is cancelled.
-pub async fn serve_all(listeners: Vec<RedisListener>, node: Redis, settings: RedisSettings, ending: CancellationToken) {
+pub async fn serve_all(
+    listeners: Vec<RedisListener>,
+    redis: Redis,
+    settings: RedisSettings,
+    ending: CancellationToken,
+) {
     let clients = Clients::default();
     let commands = telemetry::metrics::redis_commands();
-    let places = telemetry::client_places::open("Redis", CLIENTS_MAX);
+    let permits = telemetry::client_places::open("Redis", CLIENTS_MAX);
     let has_listeners = AtomicBool::new(false);
     let failed_logins = Mutex::default();
     let log_dedup = Once::default();
     let closing = CancellationToken::new();
     let shared = Arc::new(Shared {
-        node,
+        redis,
         settings,
         clients,
         commands,
         failed_logins,
         log_dedup,
-        places,
+        permits,
         backlog_bytes: Arc::default(),
         has_listeners,
         closing,
@@ -186,7 +191,7 @@ async fn accept(listener: RedisListener, shared: &Arc<Shared>, connections: &Tas
 }
 
 async fn admit_plain(mut stream: TcpStream, shared: Arc<Shared>) {
-    let Ok(_place) = shared.places.try_acquire() else {
+    let Ok(_permit) = shared.permits.try_acquire() else {
         telemetry::metrics::redis_client_refused();
         return connection::refuse(&mut stream, "max number of clients reached").await;
     };
@@ -196,11 +201,11 @@ async fn admit_plain(mut stream: TcpStream, shared: Arc<Shared>) {
 async fn admit_tls(stream: TcpStream, address: SocketAddr, tls: Arc<Tls>, shared: Arc<Shared>) {
     let warn = |problem: &str| {
         let client = address.ip();
-        if tls.log_dedup.is_new(shared.node.calls().clock.now(), format!("{client} {problem}")) {
+        if tls.log_dedup.is_new(shared.redis.calls().clock.now(), format!("{client} {problem}")) {
             tracing::warn!(%client, problem, "a Redis client could not connect with TLS");
         }
     };
-    let Ok(_place) = shared.places.try_acquire() else {
+    let Ok(_permit) = shared.permits.try_acquire() else {
         // An answer would need a handshake, and those count against the limit.
         telemetry::metrics::redis_client_refused();
         return warn("max number of clients reached");

@@ -166,7 +166,7 @@ mod tests {
 
     /// Sends 2 MiB to a client that first sends so many MiB. Returns how that has ended, and how many bytes were kept.
     async fn answer_after(mebibytes: usize, backlog: &mut Backlog) -> (Sent, usize) {
-        let (node, mut client) = tokio::io::duplex(1 << 20);
+        let (redis, mut client) = tokio::io::duplex(1 << 20);
         let output = vec![0; 2 << 20];
         let client = async {
             for _ in 0..mebibytes {
@@ -175,7 +175,7 @@ mod tests {
             client.read_exact(&mut vec![0; output.len()]).await
         };
         let mut input = BytesMut::new();
-        let (sent, _) = tokio::join!(backlog.send(node, &output, &mut input), client);
+        let (sent, _) = tokio::join!(backlog.send(redis, &output, &mut input), client);
         (sent, input.len())
     }
 

@@ -110,7 +110,7 @@ impl<S: Stream> Connection<'_, S> {
         if let [command] = &*self.commands
             && let Some(reply) = self.session.run_single(command).await
         {
-            reply.write(self.session.is_third(), &mut self.output);
+            reply.write(self.session.is_resp3(), &mut self.output);
             self.commands.clear();
         } else if has_commands {
             // On the heap, so that the memory that a client needs for single commands is small, and stays in the processor's cache.
@@ -196,7 +196,7 @@ impl<S: Stream> Connection<'_, S> {
             read = self.stream.read_buf(&mut self.input) => matches!(read, Ok(1..)),
             event = self.session.next_event(stage) => match event {
                 Event::Message(message) => {
-                    message.write(self.session.is_third(), &mut self.output);
+                    message.write(self.session.is_resp3(), &mut self.output);
                     true
                 }
                 Event::Stage => true,
@@ -236,7 +236,7 @@ async fn answer(session: &mut Session, commands: &mut Vec<Command>, output: &mut
     let is_long = session.weight(commands) > SHORT_WEIGHT_MAX;
     let run = pin!(async {
         for reply in session.run(commands).await {
-            reply.write(session.is_third(), output);
+            reply.write(session.is_resp3(), output);
         }
     });
     if is_long { pacing::run_in_thread(run).await } else { run.await }

@@ -161,13 +161,13 @@ pub(super) fn config(patterns: &[Bytes], data: &Data) -> Reply {
 }
 
 /// The answer to `HELLO`.
-pub(super) fn hello(is_third: bool, client: u64) -> Reply {
+pub(super) fn hello(is_resp3: bool, client: u64) -> Reply {
     let text = |key: &str, value: &str| (Reply::text(key), Reply::text(value));
     let number = |key: &str, value: i64| (Reply::text(key), Reply::Integer(value));
     Reply::Map(vec![
         text("server", "redis"),
         text("version", REDIS_VERSION.0),
-        number("proto", if is_third { 3 } else { 2 }),
+        number("proto", if is_resp3 { 3 } else { 2 }),
         number("id", client as i64),
         text("mode", "standalone"),
         text("role", "master"),

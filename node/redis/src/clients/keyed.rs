@@ -67,7 +67,7 @@ pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// A command for one key, and the number of its answer.
 struct Part<'a> {
-    place: KeyHash,
+    key_hash: KeyHash,
     command: &'a Command,
     is_read: bool,
     answer: usize,
@@ -78,7 +78,7 @@ type Message<'a> = (Option<NodeId>, Vec<Part<'a>>);
 
 /// Commands while they run.
 struct Progress<'a> {
-    node: &'a Redis,
+    redis: &'a Redis,
     database: u8,
     answers: Vec<Reply>,
     answer_bytes: usize,
@@ -91,10 +91,10 @@ struct Progress<'a> {
 }
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
-pub(super) async fn run<'a>(node: &'a Redis, database: u8, commands: &'a [Keyed]) -> Vec<Reply> {
+pub(super) async fn run<'a>(redis: &'a Redis, database: u8, commands: &'a [Keyed]) -> Vec<Reply> {
     let parts = commands.iter().flat_map(|of| of.parts.iter().map(|part| (part, of.spec.is_read)));
     let part = |(answer, (command, is_read)): (usize, (&'a Command, bool))| Part {
-        place: node.host().hash(tag(&command[1])),
+        key_hash: redis.host().hash(tag(&command[1])),
         command,
         is_read,
         answer,
@@ -102,8 +102,9 @@ pub(super) async fn run<'a>(node: &'a Redis, database: u8, commands: &'a [Keyed]
     let mut left: Vec<Part<'a>> = parts.enumerate().map(part).collect();
     let answers = vec![Reply::Null; left.len()];
     // Commands at one place stay together, in their order.
-    left.sort_by_key(|part| part.place);
-    let mut progress = Progress { node, database, answers, answer_bytes: 0, left, is_retry: false, copied: Vec::new() };
+    left.sort_by_key(|part| part.key_hash);
+    let mut progress =
+        Progress { redis, database, answers, answer_bytes: 0, left, is_retry: false, copied: Vec::new() };
     if let Err(error) = progress.run().await {
         return vec![error; commands.len()];
     }
@@ -112,29 +113,29 @@ pub(super) async fn run<'a>(node: &'a Redis, database: u8, commands: &'a [Keyed]
 }
 
 /// Runs one short command, as most clients send them, without splitting and joining. `None`: it has not run.
-pub(super) async fn run_single(node: &Redis, database: u8, command: &Command, is_read: bool) -> Option<Reply> {
-    if !sharing::takes(node, [command].into_iter()) {
+pub(super) async fn run_single(redis: &Redis, database: u8, command: &Command, is_read: bool) -> Option<Reply> {
+    if !sharing::takes(redis, [command].into_iter()) {
         return None;
     }
-    let view = node.host().view();
-    let place = node.host().hash(tag(&command[1]));
-    let owner = view.ring().owner(place).ok()?;
+    let view = redis.host().view();
+    let key_hash = redis.host().hash(tag(&command[1]));
+    let owner = view.ring().owner(key_hash).ok()?;
     // Writes for this node share a call as well: their copies then leave in the packets of the other calls.
     if owner != view.me().node || !is_read {
         drop(view);
-        let replies = sharing::ask(node, Route { owner, database, is_read }, [command].into_iter()).await;
+        let replies = sharing::ask(redis, Route { owner, database, is_read }, [command].into_iter()).await;
         return replies.map_or_else(Some, |mut replies| replies.pop()?);
     }
-    let store = node.store().filter(|_| node.calls().is_confirmed_now(&view))?;
-    let (mut replies, copied) = run_now(store, database, &[(place, command)]);
-    if copied.exist() { replies.pop()? } else { Box::pin(wait(node, vec![copied])).await.err().or(replies.pop()?) }
+    let store = redis.store().filter(|_| redis.calls().is_confirmed_now(&view))?;
+    let (mut replies, copied) = run_now(store, database, &[(key_hash, command)]);
+    if copied.exist() { replies.pop()? } else { Box::pin(wait(redis, vec![copied])).await.err().or(replies.pop()?) }
 }
 
 impl<'a> Progress<'a> {
     async fn run(&mut self) -> Result<(), Reply> {
         let is_long = pacing::weight(self.left.iter().map(|part| part.command)) > SHORT_WEIGHT_MAX;
         while !self.left.is_empty() {
-            let mut messages = messages(self.node, std::mem::take(&mut self.left)).into_iter();
+            let mut messages = messages(self.redis, std::mem::take(&mut self.left)).into_iter();
             while messages.len() > 0 {
                 if is_long {
                     Box::pin(self.run_step(messages.by_ref().take(MESSAGES_PER_STEP).collect())).await?;
@@ -144,7 +145,7 @@ impl<'a> Progress<'a> {
             }
             self.is_retry = true;
         }
-        wait(self.node, std::mem::take(&mut self.copied)).await
+        wait(self.redis, std::mem::take(&mut self.copied)).await
     }
 
     /// Also waits for the copies. Otherwise they would pile up ahead of those of other clients.
@@ -152,18 +153,18 @@ impl<'a> Progress<'a> {
         let weight = pacing::weight(messages.iter().flat_map(|(_, parts)| parts).map(|part| part.command));
         let step = async {
             self.send(messages.into_iter()).await;
-            wait(self.node, std::mem::take(&mut self.copied)).await
+            wait(self.redis, std::mem::take(&mut self.copied)).await
         };
         pacing::run_step(weight, step).await
     }
 
     /// Runs the messages for this node without a call, and sends the others at the same time.
     async fn send(&mut self, messages: impl Iterator<Item = Message<'a>>) {
-        let node = self.node;
+        let redis = self.redis;
         let database = self.database;
-        let view = node.host().view();
-        let calls = node.calls();
-        let store = node.store().filter(|_| !self.is_retry && calls.is_confirmed_now(&view));
+        let view = redis.host().view();
+        let calls = redis.calls();
+        let store = redis.store().filter(|_| !self.is_retry && calls.is_confirmed_now(&view));
         let mut elsewhere = Vec::new();
         for (owner, parts) in messages {
             if self.answer_bytes > ANSWER_BYTES_MAX {
@@ -171,7 +172,7 @@ impl<'a> Progress<'a> {
                     self.answers[part.answer] = too_long();
                 }
             } else if let Some(store) = store.filter(|_| owner == Some(view.me().node)) {
-                let commands: Vec<_> = parts.iter().map(|part| (part.place, part.command)).collect();
+                let commands: Vec<_> = parts.iter().map(|part| (part.key_hash, part.command)).collect();
                 let (replies, copied) = run_now(store, database, &commands);
                 self.copied.push(copied);
                 self.take_answers(parts, replies);
@@ -185,9 +186,9 @@ impl<'a> Progress<'a> {
         let asked = elsewhere.into_iter().map(|(owner, parts)| async move {
             let is_read = parts.iter().all(|part| part.is_read);
             let commands = parts.iter().map(|part| part.command);
-            let is_shared = !is_retry && sharing::takes(node, commands.clone());
+            let is_shared = !is_retry && sharing::takes(redis, commands.clone());
             let replies = match owner.filter(|_| is_shared) {
-                Some(owner) => sharing::ask(node, Route { owner, database, is_read }, commands).await,
+                Some(owner) => sharing::ask(redis, Route { owner, database, is_read }, commands).await,
                 None => Box::pin(ask(calls, (database, tag(&parts[0].command[1])), &[], commands, is_read))
                     .await
                     .map(|answers| answers.unwrap_or_default().into()),
@@ -207,7 +208,7 @@ impl<'a> Progress<'a> {
             match replies.next().flatten() {
                 Some(reply) => {
                     if part.is_read && !is_internal(&part.command[0]) {
-                        self.node.common.statistics.count_read(&reply);
+                        self.redis.common.statistics.count_read(&reply);
                     }
                     self.answer_bytes += reply.memory();
                     self.answers[part.answer] = reply;
@@ -219,7 +220,7 @@ impl<'a> Progress<'a> {
 }
 
 /// Waits until changes have their copies.
-async fn wait(node: &Redis, copied: Vec<Copied>) -> Result<(), Reply> {
+async fn wait(redis: &Redis, copied: Vec<Copied>) -> Result<(), Reply> {
     if copied.iter().all(Copied::exist) {
         return Ok(());
     }
@@ -231,7 +232,7 @@ async fn wait(node: &Redis, copied: Vec<Copied>) -> Result<(), Reply> {
         }
         Outcome::Ok(Bytes::new())
     };
-    let ending = node.calls().ending();
+    let ending = redis.calls().ending();
     let outcome = tokio::select! {
         biased;
         // First, because the store may drop what waits for copies then.
@@ -247,23 +248,23 @@ pub(super) fn too_long() -> Reply {
 }
 
 /// Joins the commands for each owner. Those at one place stay together.
-fn messages<'a>(node: &Redis, parts: Vec<Part<'a>>) -> Vec<Message<'a>> {
-    let view = node.host().view();
+fn messages<'a>(redis: &Redis, parts: Vec<Part<'a>>) -> Vec<Message<'a>> {
+    let view = redis.host().view();
     let mut messages = Vec::<(_, Vec<Part<'a>>)>::new();
     // For each owner, its last message and the size of that.
     let mut last = BTreeMap::new();
     let mut before = None;
     for part in parts {
-        let owner = view.ring().owner(part.place).ok();
+        let owner = view.ring().owner(part.key_hash).ok();
         let (message, bytes) = last.entry(owner).or_insert((usize::MAX, 0));
         let is_full = |(_, message): &(_, Vec<_>)| message.len() >= COMMANDS_MAX || *bytes >= MESSAGE_BYTES_MAX;
-        if before != Some(part.place) && messages.get(*message).is_none_or(is_full) {
+        if before != Some(part.key_hash) && messages.get(*message).is_none_or(is_full) {
             *message = messages.len();
             *bytes = 0;
             messages.push((owner, Vec::new()));
         }
         *bytes += part.command.iter().map(Bytes::len).sum::<usize>();
-        before = Some(part.place);
+        before = Some(part.key_hash);
         messages[*message].1.push(part);
     }
     messages
@@ -271,14 +272,14 @@ fn messages<'a>(node: &Redis, parts: Vec<Part<'a>>) -> Vec<Message<'a>> {
 
 /// Runs a transaction whose keys are all at one place, unless a watched key has changed.
 pub(super) async fn run_watched(
-    node: &Redis,
+    redis: &Redis,
     (database, tag): (u8, &[u8]),
     watched: &[(Bytes, u64)],
     commands: &[Keyed],
 ) -> Reply {
     let parts = commands.iter().flat_map(|command| &command.parts);
     let weight = pacing::weight(parts.clone()) + watched.len();
-    match pacing::run_whole(weight, pin!(ask(node.calls(), (database, tag), watched, parts, false))).await {
+    match pacing::run_whole(weight, pin!(ask(redis.calls(), (database, tag), watched, parts, false))).await {
         Ok(None) => Reply::NullArray,
         Ok(Some(replies)) => {
             let mut replies = replies.into_iter().map(Option::unwrap_or_default);

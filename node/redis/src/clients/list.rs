@@ -57,7 +57,7 @@ pub(super) struct Seen {
     /// The name and the version of its library.
     pub(super) library: [Bytes; 2],
     pub(super) database: u8,
-    pub(super) is_third: bool,
+    pub(super) is_resp3: bool,
     /// How many channels, patterns and shard channels it has subscribed to.
     pub(super) subscriptions: [usize; 3],
     /// How many commands wait for `EXEC`.
@@ -261,7 +261,7 @@ impl Client {
         let database = seen.database;
         let watched = seen.watched;
         let command = seen.command.to_ascii_lowercase();
-        let protocol = if seen.is_third { 3 } else { 2 };
+        let protocol = if seen.is_resp3 { 3 } else { 2 };
         format!(
             "id={id} addr={address} laddr={local} fd=0 name={name} age={age} idle={idle} flags={flags} db={database} sub={channels} \
              psub={patterns} ssub={shards} multi={queued} watch={watched} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 \

@@ -15,7 +15,7 @@ use crate::node::Redis;
 
 /// The subscriptions of one client.
 pub(super) struct Subscriptions {
-    node: Redis,
+    redis: Redis,
     client: u64,
     names: BTreeSet<(Kind, Bytes)>,
     /// How many of the names are of each kind.
@@ -28,14 +28,14 @@ pub(super) struct Subscriptions {
 impl Drop for Subscriptions {
     fn drop(&mut self) {
         for (kind, name) in &self.names {
-            self.node.common.channels.unsubscribe(self.client, *kind, name);
+            self.redis.common.channels.unsubscribe(self.client, *kind, name);
         }
     }
 }
 
 impl Subscriptions {
-    pub(super) fn new(node: Redis, client: u64) -> Self {
-        Self { node, client, names: BTreeSet::new(), counts: [0; 3], quota: Quota::default(), inbox: None }
+    pub(super) fn new(redis: Redis, client: u64) -> Self {
+        Self { redis, client, names: BTreeSet::new(), counts: [0; 3], quota: Quota::default(), inbox: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -58,7 +58,7 @@ impl Subscriptions {
     /// Ends all subscriptions. Lets other tasks run meanwhile, which `drop` cannot.
     pub(super) async fn end(&mut self) {
         while let Some((kind, name)) = self.names.pop_first() {
-            self.node.common.channels.unsubscribe(self.client, kind, &name);
+            self.redis.common.channels.unsubscribe(self.client, kind, &name);
             consume_budget().await;
         }
         self.counts = [0; 3];
@@ -86,11 +86,11 @@ impl Subscriptions {
                 self.names.insert((kind, Bytes::copy_from_slice(name)));
                 self.counts[kind as usize] += 1;
                 let inbox = self.inbox.get_or_insert_with(Inbox::new);
-                self.node.common.channels.subscribe(self.client, inbox, kind, name);
+                self.redis.common.channels.subscribe(self.client, inbox, kind, name);
             } else if !is_new && self.names.remove(&(kind, name.clone())) {
                 self.quota.give_back(name);
                 self.counts[kind as usize] -= 1;
-                self.node.common.channels.unsubscribe(self.client, kind, name);
+                self.redis.common.channels.unsubscribe(self.client, kind, name);
             }
             answers.push(self.answer(&word, kind, Reply::text(&**name)));
             consume_budget().await;
@@ -110,27 +110,27 @@ impl Subscriptions {
 }
 
 /// Sends a message to the subscribers of all nodes. Returns how many there are.
-pub(super) async fn publish(node: &Redis, command: &str, name: &[u8], text: &[u8]) -> Reply {
+pub(super) async fn publish(redis: &Redis, command: &str, name: &[u8], text: &[u8]) -> Reply {
     let kind = if command == "SPUBLISH" { Kind::Shard } else { Kind::Channel };
     let message = Message { kind, name: name.to_vec(), text: text.to_vec() };
-    Reply::Integer(node.common.channels.publish(node.calls(), message).await as i64)
+    Reply::Integer(redis.common.channels.publish(redis.calls(), message).await as i64)
 }
 
 /// Answers `PUBSUB`.
-pub(super) async fn inspect(node: &Redis, arguments: &[Bytes]) -> Result<Reply, Reply> {
+pub(super) async fn inspect(redis: &Redis, arguments: &[Bytes]) -> Result<Reply, Reply> {
     let name = String::from_utf8_lossy(&arguments[0]).to_ascii_uppercase();
     let kind = if name.starts_with("SHARD") { Kind::Shard } else { Kind::Channel };
     match (name.trim_start_matches("SHARD"), &arguments[1..]) {
         ("CHANNELS", patterns @ ([] | [_])) => {
             let pattern = patterns.first().map_or(&b"*"[..], |pattern| pattern);
-            let heard = tell(node, &Notice::Names(kind, Slice(pattern))).await?;
+            let heard = tell(redis, &Notice::Names(kind, Slice(pattern))).await?;
             let names: BTreeSet<Vec<u8>> = heard.into_iter().flat_map(|heard| heard.names).map(|name| name.0).collect();
             Ok(Reply::Array(names.into_iter().map(Reply::text).collect()))
         }
         ("NUMSUB", names) => {
             let mut pairs = Vec::new();
             for names in names.chunks(NAMES_AT_ONCE_MAX) {
-                let heard = tell(node, &Notice::Count(kind, names.iter().map(|name| Slice(name)).collect())).await?;
+                let heard = tell(redis, &Notice::Count(kind, names.iter().map(|name| Slice(name)).collect())).await?;
                 let count = |at: usize| heard.iter().filter_map(|heard| heard.counts.get(at)).sum::<u64>() as i64;
                 let counted = names.iter().enumerate();
                 pairs.extend(counted.flat_map(|(at, name)| [Reply::text(&**name), Reply::Integer(count(at))]));
@@ -138,7 +138,7 @@ pub(super) async fn inspect(node: &Redis, arguments: &[Bytes]) -> Result<Reply, 
             Ok(Reply::Array(pairs))
         }
         ("NUMPAT", []) => {
-            let heard = tell(node, &Notice::Names(Kind::Pattern, Slice(b"*"))).await?;
+            let heard = tell(redis, &Notice::Names(Kind::Pattern, Slice(b"*"))).await?;
             let names: BTreeSet<Vec<u8>> = heard.into_iter().flat_map(|heard| heard.names).map(|name| name.0).collect();
             Ok(Reply::Integer(names.len() as i64))
         }
@@ -146,8 +146,8 @@ pub(super) async fn inspect(node: &Redis, arguments: &[Bytes]) -> Result<Reply, 
     }
 }
 
-async fn tell(node: &Redis, notice: &Notice<'_>) -> Result<Vec<Heard>, Reply> {
-    let answers = ask_all(node, SERVICE, &encode(notice)).await?;
+async fn tell(redis: &Redis, notice: &Notice<'_>) -> Result<Vec<Heard>, Reply> {
+    let answers = ask_all(redis, SERVICE, &encode(notice)).await?;
     let heard = answers.iter().map(|answer| codec::decode_long(answer));
     heard.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
 }

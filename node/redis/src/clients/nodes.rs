@@ -31,14 +31,14 @@ pub(super) const NAMES_AT_ONCE_MAX: usize = 10_000;
 /// The longest answer to `KEYS`, in bytes of all names.
 const NAMES_BYTES_MAX: usize = 64 << 20;
 
-pub(super) async fn run(node: &Redis, name: &str, database: u8, command: &Command) -> Reply {
+pub(super) async fn run(redis: &Redis, name: &str, database: u8, command: &Command) -> Reply {
     let answer = match name {
-        "SCAN" => scan(node, database, command).await,
-        "KEYS" => all_keys(node, database, &command[1]).await,
-        "DBSIZE" => count(node, &Look::Count(database)).await.map(|count| Reply::Integer(count as i64)),
+        "SCAN" => scan(redis, database, command).await,
+        "KEYS" => all_keys(redis, database, &command[1]).await,
+        "DBSIZE" => count(redis, &Look::Count(database)).await.map(|count| Reply::Integer(count as i64)),
         _ if !is_flush_option(&command[1..]) => Err(Reply::error("syntax error")),
-        "FLUSHDB" => flush(node, database..=database).await,
-        _ => flush(node, 0..=DATABASES - 1).await,
+        "FLUSHDB" => flush(redis, database..=database).await,
+        _ => flush(redis, 0..=DATABASES - 1).await,
     };
     answer.unwrap_or_else(|error| error)
 }
@@ -49,7 +49,7 @@ pub(super) fn is_flush_option(options: &[Bytes]) -> bool {
     options.len() < 2 && options.iter().all(is_known)
 }
 
-async fn scan(node: &Redis, database: u8, command: &Command) -> Result<Reply, Reply> {
+async fn scan(redis: &Redis, database: u8, command: &Command) -> Result<Reply, Reply> {
     let invalid = || Reply::error("invalid cursor");
     let from = number(&command[1]).and_then(|cursor| u32::try_from(cursor).ok()).ok_or_else(invalid)?;
     let mut pattern = &b"*"[..];
@@ -71,17 +71,17 @@ async fn scan(node: &Redis, database: u8, command: &Command) -> Result<Reply, Re
             _ => return Err(Reply::error("syntax error")),
         }
     }
-    let (names, next) = keys(node, database, (from, (count as u64).min(KEYS_AT_ONCE)), (pattern, &kind)).await?;
+    let (names, next) = keys(redis, database, (from, (count as u64).min(KEYS_AT_ONCE)), (pattern, &kind)).await?;
     let names = names.into_iter().map(Reply::text).collect();
     Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(names)]))
 }
 
-async fn all_keys(node: &Redis, database: u8, pattern: &[u8]) -> Result<Reply, Reply> {
+async fn all_keys(redis: &Redis, database: u8, pattern: &[u8]) -> Result<Reply, Reply> {
     let mut all = Vec::new();
     let mut bytes = 0;
     let mut from = 0;
     loop {
-        let (names, next) = keys(node, database, (from, KEYS_AT_ONCE), (pattern, "")).await?;
+        let (names, next) = keys(redis, database, (from, KEYS_AT_ONCE), (pattern, "")).await?;
         bytes += names.iter().map(Vec::len).sum::<usize>();
         if bytes > NAMES_BYTES_MAX {
             return Err(Reply::error("the names of all keys are longer than 64 MiB: use SCAN"));
@@ -96,46 +96,46 @@ async fn all_keys(node: &Redis, database: u8, pattern: &[u8]) -> Result<Reply, R
 
 /// Some keys of all nodes, and where to continue.
 async fn keys(
-    node: &Redis,
+    redis: &Redis,
     database: u8,
     (from, count): (u32, u64),
     (pattern, kind): (&[u8], &str),
 ) -> Result<(BTreeSet<Vec<u8>>, u32), Reply> {
-    let seen = look(node, &Look::Keys { database, from, count, pattern: Slice(pattern), kind }).await?;
+    let seen = look(redis, &Look::Keys { database, from, count, pattern: Slice(pattern), kind }).await?;
     let parts: Vec<(Vec<Blob>, u32)> = seen
         .into_iter()
         .filter_map(|seen| if let Seen::Keys(names, next) = seen { Some((names, next)) } else { None })
         .collect();
     // Up to here, all nodes have looked. The rest comes next time.
     let next = parts.iter().map(|(_, next)| *next).filter(|next| *next > 0).min().unwrap_or(0);
-    let is_complete = |key: &[u8]| next == 0 || node.host().hash(tag(key)).0 >> (64 - GROUPS_LOG2) < next.into();
+    let is_complete = |key: &[u8]| next == 0 || redis.host().hash(tag(key)).0 >> (64 - GROUPS_LOG2) < next.into();
     let names = parts.into_iter().flat_map(|(names, _)| names).map(|Blob(name)| name);
     Ok((names.filter(|name| is_complete(name)).collect(), next))
 }
 
-async fn count(node: &Redis, question: &Look<'_>) -> Result<u64, Reply> {
-    let seen = look(node, question).await?;
+async fn count(redis: &Redis, question: &Look<'_>) -> Result<u64, Reply> {
+    let seen = look(redis, question).await?;
     Ok(seen.into_iter().map(|seen| if let Seen::Count(count) = seen { count } else { 0 }).sum())
 }
 
 /// Deletes all keys, each at its owner.
-async fn flush(node: &Redis, databases: RangeInclusive<u8>) -> Result<Reply, Reply> {
+async fn flush(redis: &Redis, databases: RangeInclusive<u8>) -> Result<Reply, Reply> {
     let mut has_deleted = false;
     for database in databases {
-        if let Err(error) = flush_database(node, database, &mut has_deleted).await {
+        if let Err(error) = flush_database(redis, database, &mut has_deleted).await {
             return Err(if has_deleted { after_first_parts(error) } else { error });
         }
     }
     Ok(Reply::ok())
 }
 
-async fn flush_database(node: &Redis, database: u8, has_deleted: &mut bool) -> Result<(), Reply> {
+async fn flush_database(redis: &Redis, database: u8, has_deleted: &mut bool) -> Result<(), Reply> {
     let delete = table::find(b"DEL").ok_or_else(Reply::default)?;
     let mut from = 0;
     loop {
-        let (names, next) = keys(node, database, (from, KEYS_AT_ONCE), (b"*", "")).await?;
+        let (names, next) = keys(redis, database, (from, KEYS_AT_ONCE), (b"*", "")).await?;
         let command = std::iter::once(Bytes::from_static(b"DEL")).chain(names.into_iter().map(Bytes::from));
-        match keyed::run(node, database, &[Keyed::new(delete, command.collect())]).await.pop() {
+        match keyed::run(redis, database, &[Keyed::new(delete, command.collect())]).await.pop() {
             Some(error @ Reply::Error(_)) => return Err(error),
             deleted => *has_deleted |= deleted != Some(Reply::Integer(0)),
         }
@@ -147,27 +147,26 @@ async fn flush_database(node: &Redis, database: u8, has_deleted: &mut bool) -> R
 }
 
 /// The keys of all members that answer in time.
-pub(super) async fn keyspace(node: &Redis) -> Keyspace {
+pub(super) async fn keyspace(redis: &Redis) -> Keyspace {
     let count = async {
-        let redis = &node.common;
         let own = async {
-            let Some(store) = node.store() else { return Keyspace::default() };
-            redis.own_keys.or_count(keyspace::count_own(store)).await
+            let Some(store) = redis.store() else { return Keyspace::default() };
+            redis.common.own_keys.or_count(keyspace::count_own(store)).await
         };
         let question = Bytes::new();
-        let (mut sum, answers) = tokio::join!(own, ask_in_time(node, keyspace::SERVICE, &question));
+        let (mut sum, answers) = tokio::join!(own, ask_in_time(redis, keyspace::SERVICE, &question));
         for of_member in answers.iter().filter_map(|answer| codec::decode_long(answer).ok()) {
             sum.add(of_member);
         }
         sum
     };
-    node.common.all_keys.or_count(count).await
+    redis.common.all_keys.or_count(count).await
 }
 
-async fn look(node: &Redis, question: &Look<'_>) -> Result<Vec<Seen>, Reply> {
-    let check = || if node.store().is_some_and(Store::refuses_to_list) { Err(may_be_missing()) } else { Ok(()) };
+async fn look(redis: &Redis, question: &Look<'_>) -> Result<Vec<Seen>, Reply> {
+    let check = || if redis.store().is_some_and(Store::refuses_to_list) { Err(may_be_missing()) } else { Ok(()) };
     check()?;
-    let answers = ask_all(node, KEYS_SERVICE, &encode(question)).await?;
+    let answers = ask_all(redis, KEYS_SERVICE, &encode(question)).await?;
     // Members may have been lost meanwhile.
     check()?;
     let seen = answers.iter().map(|answer| codec::decode_long(answer));
@@ -175,21 +174,21 @@ async fn look(node: &Redis, question: &Look<'_>) -> Result<Vec<Seen>, Reply> {
 }
 
 /// Asks all members. Those that have gone meanwhile, or run an earlier release, have nothing to say.
-pub(super) async fn ask_all(node: &Redis, service: &'static str, body: &Bytes) -> Result<Vec<Bytes>, Reply> {
+pub(super) async fn ask_all(redis: &Redis, service: &'static str, body: &Bytes) -> Result<Vec<Bytes>, Reply> {
     // A node that is still joining knows no other members.
-    let joined = timeout(CALL_TIMEOUT, node.host().wait_for(View::has_joined)).await;
+    let joined = timeout(CALL_TIMEOUT, redis.host().wait_for(View::has_joined)).await;
     let view = joined.ok().flatten().ok_or_else(|| not_joined("this node has not joined its cluster"))?;
     let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
-    let ask = |member| ask(node.calls(), member, (service, true), body.clone());
+    let ask = |member| ask(redis.calls(), member, (service, true), body.clone());
     join_all(members.map(ask)).await.into_iter().flatten().map(result).collect()
 }
 
 /// Asks all other members something that one can do without. Those that do not answer in time have nothing to say.
-pub(super) async fn ask_in_time(node: &Redis, service: &'static str, body: &Bytes) -> Vec<Bytes> {
-    let view = node.host().view();
+pub(super) async fn ask_in_time(redis: &Redis, service: &'static str, body: &Bytes) -> Vec<Bytes> {
+    let view = redis.host().view();
     let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
     let ask = async |member| {
-        let answer = timeout(LATE_AFTER, ask(node.calls(), member, (service, true), body.clone())).await;
+        let answer = timeout(LATE_AFTER, ask(redis.calls(), member, (service, true), body.clone())).await;
         answer.ok().flatten().and_then(|outcome| result(outcome).ok())
     };
     join_all(members.filter(|member| *member != view.me().node).map(ask)).await.into_iter().flatten().collect()

@@ -19,8 +19,8 @@ use crate::node::Redis;
 use crate::scripts::check;
 
 /// `SCRIPT LOAD`, `SCRIPT EXISTS` and `SCRIPT FLUSH`.
-pub(super) async fn manage(node: &Redis, arguments: &[Bytes]) -> Reply {
-    let scripts = &node.common.scripts;
+pub(super) async fn manage(redis: &Redis, arguments: &[Bytes]) -> Reply {
+    let scripts = &redis.common.scripts;
     match (&*arguments[0].to_ascii_uppercase(), &arguments[1..]) {
         (b"LOAD", [text]) => match check(text.clone()).await {
             Ok(()) => Reply::text(scripts.add(text)),
@@ -33,7 +33,7 @@ pub(super) async fn manage(node: &Redis, arguments: &[Bytes]) -> Reply {
                     continue;
                 }
                 let question = Question::Which(names.iter().map(|name| Slice(name)).collect());
-                for answer in ask_others(node, &question).await {
+                for answer in ask_others(redis, &question).await {
                     for (known, has) in known.iter_mut().zip(answer.which) {
                         *known |= has;
                     }
@@ -44,31 +44,31 @@ pub(super) async fn manage(node: &Redis, arguments: &[Bytes]) -> Reply {
         (b"FLUSH", options) if !is_flush_option(options) => Reply::error("SCRIPT FLUSH only support SYNC|ASYNC option"),
         (b"FLUSH", _) => {
             scripts.forget();
-            ask_others(node, &Question::Forget).await;
+            ask_others(redis, &Question::Forget).await;
             Reply::ok()
         }
         (other, _) => super::session::unknown_subcommand("SCRIPT", &String::from_utf8_lossy(other)),
     }
 }
 
-async fn ask_others(node: &Redis, question: &Question<'_>) -> Vec<Answer> {
-    let answers = ask_in_time(node, SERVICE, &encode(question)).await;
+async fn ask_others(redis: &Redis, question: &Question<'_>) -> Vec<Answer> {
+    let answers = ask_in_time(redis, SERVICE, &encode(question)).await;
     answers.iter().filter_map(|answer| codec::decode_long(answer).ok()).collect()
 }
 
 /// The text of a script that a client has sent to this node or another one.
-async fn find(node: &Redis, name: &Bytes) -> Option<Bytes> {
-    if let Some(text) = node.common.scripts.get(name) {
+async fn find(redis: &Redis, name: &Bytes) -> Option<Bytes> {
+    if let Some(text) = redis.common.scripts.get(name) {
         return Some(text);
     }
-    let answers = ask_others(node, &Question::Text(Slice(name))).await;
+    let answers = ask_others(redis, &Question::Text(Slice(name))).await;
     let text = Bytes::from(answers.into_iter().find_map(|answer| answer.text)?.0);
-    node.common.scripts.add(&text);
+    redis.common.scripts.add(&text);
     Some(text)
 }
 
 /// Sends a script to the owner of its keys: `EVAL text number-of-keys key... argument...`.
-pub(super) async fn run(node: &Redis, name: &str, database: u8, mut command: Command) -> Result<Reply, Reply> {
+pub(super) async fn run(redis: &Redis, name: &str, database: u8, mut command: Command) -> Result<Reply, Reply> {
     let not_a_number = || Reply::error("value is not an integer or out of range");
     let count = number(&command[2]).ok_or_else(not_a_number)?;
     let count = usize::try_from(count).map_err(|_| Reply::error("Number of keys can't be negative"))?;
@@ -86,12 +86,12 @@ pub(super) async fn run(node: &Redis, name: &str, database: u8, mut command: Com
     }
     if name.starts_with("EVALSHA") {
         let missing = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into());
-        command[1] = find(node, &command[1]).await.ok_or_else(missing)?;
+        command[1] = find(redis, &command[1]).await.ok_or_else(missing)?;
     } else {
-        node.common.scripts.add(&command[1]);
+        redis.common.scripts.add(&command[1]);
     }
     command[0] = Bytes::from_static(b"EVAL");
-    let asked = pin!(ask(node.calls(), (database, &place), &[], std::iter::once(&command), false));
+    let asked = pin!(ask(redis.calls(), (database, &place), &[], std::iter::once(&command), false));
     let answers = pacing::run_whole(pacing::weight([&command]), asked).await?;
     Ok(answers.and_then(|answers| answers.into_iter().next()).flatten().unwrap_or_default())
 }

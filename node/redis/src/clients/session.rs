@@ -34,8 +34,8 @@ pub(super) struct Session {
     /// The name and the version of the client's library.
     library: [Bytes; 2],
     database: u8,
-    /// Whether the client speaks the third version of the protocol.
-    is_third: bool,
+    /// Whether the client speaks RESP3.
+    is_resp3: bool,
     is_trusted: bool,
     /// When the client connected, or began anew.
     since: Instant,
@@ -80,7 +80,7 @@ static VERSION_SPEC: Spec = Spec { name: VERSION, arity: 2, keys: Keys::One, is_
 impl Session {
     pub(super) fn new(shared: Arc<Shared>, client: Arc<Client>) -> Self {
         let is_trusted = shared.settings.password.is_none();
-        let subscriptions = Subscriptions::new(shared.node.clone(), client.id);
+        let subscriptions = Subscriptions::new(shared.redis.clone(), client.id);
         Self {
             shared,
             subscriptions,
@@ -88,7 +88,7 @@ impl Session {
             name: Bytes::new(),
             library: Default::default(),
             database: 0,
-            is_third: false,
+            is_resp3: false,
             is_trusted,
             since: Instant::now(),
             is_over: false,
@@ -115,7 +115,7 @@ impl Session {
     /// Logs why the node closes the connection, once in a while for each machine.
     pub(super) fn warn_of_backlog(&self) {
         let client = self.client.machine();
-        if self.shared.log_dedup.is_new(self.shared.node.calls().clock.now(), format!("{client} backlog")) {
+        if self.shared.log_dedup.is_new(self.shared.redis.calls().clock.now(), format!("{client} backlog")) {
             tracing::warn!(
                 client,
                 "closed the connection of a Redis client: it does not read its answers, and they take too much memory"
@@ -123,8 +123,8 @@ impl Session {
         }
     }
 
-    pub(super) fn is_third(&self) -> bool {
-        self.is_third
+    pub(super) fn is_resp3(&self) -> bool {
+        self.is_resp3
     }
 
     pub(super) fn stage(&self) -> Stage {
@@ -198,10 +198,10 @@ impl Session {
         let spec = table::find(&command[0]).filter(|spec| spec.has_one_key())?;
         let is_plain = self.is_trusted && self.transaction.is_none() && self.answers == Answers::All;
         self.check_known(spec, command).ok().filter(|()| is_plain)?;
-        let reply = keyed::run_single(&self.shared.node, self.database, command, spec.is_read).await?;
+        let reply = keyed::run_single(&self.shared.redis, self.database, command, spec.is_read).await?;
         self.count_commands(1);
         if spec.is_read {
-            self.shared.node.common.statistics.count_read(&reply);
+            self.shared.redis.common.statistics.count_read(&reply);
         }
         count_full(std::slice::from_ref(&reply));
         self.client.note_command(spec.name);
@@ -249,7 +249,7 @@ impl Session {
 
     fn count_commands(&self, commands: usize) {
         self.shared.commands.increment(commands as u64);
-        self.shared.node.common.statistics.count_commands(commands);
+        self.shared.redis.common.statistics.count_commands(commands);
     }
 
     /// Runs a command by itself. `None`: the client wants no answer.
@@ -266,7 +266,7 @@ impl Session {
     }
 
     async fn run_one(&mut self, spec: Result<&'static Spec, Reply>, command: Command) -> Reply {
-        let node = &self.shared.node;
+        let redis = &self.shared.redis;
         let database = self.database;
         let spec = match spec {
             Ok(spec) => spec,
@@ -282,11 +282,11 @@ impl Session {
         }
         let ran = match spec.keys {
             _ if is_keyed(spec, &command) => {
-                Ok(keyed::run(node, database, &[Keyed::new(spec, command)]).await.pop().unwrap_or_default())
+                Ok(keyed::run(redis, database, &[Keyed::new(spec, command)]).await.pop().unwrap_or_default())
             }
-            Keys::Nodes => Ok(nodes::run(node, spec.name, database, &command).await),
-            Keys::Script => scripts::run(node, spec.name, database, command).await,
-            Keys::One => renames::run(node.calls(), spec.name, database, &command).await,
+            Keys::Nodes => Ok(nodes::run(redis, spec.name, database, &command).await),
+            Keys::Script => scripts::run(redis, spec.name, database, command).await,
+            Keys::One => renames::run(redis.calls(), spec.name, database, &command).await,
             _ => self.run_here(spec.name, command).await,
         };
         ran.unwrap_or_else(|error| error)
@@ -299,7 +299,7 @@ impl Session {
             name: self.name.clone(),
             library: self.library.clone(),
             database: self.database,
-            is_third: self.is_third,
+            is_resp3: self.is_resp3,
             subscriptions: self.subscriptions.counts(),
             queued: self.transaction.as_ref().map(|transaction| transaction.commands.len()),
             watched: self.watched.versions.len(),
@@ -312,7 +312,7 @@ impl Session {
         if commands.is_empty() {
             return Vec::new();
         }
-        keyed::run(&self.shared.node, self.database, &std::mem::take(commands)).await
+        keyed::run(&self.shared.redis, self.database, &std::mem::take(commands)).await
     }
 
     /// Finds the command, and refuses what cannot run.
@@ -349,7 +349,7 @@ impl Session {
         }
         // The owner checks them too, unless it runs 0.1.2 or earlier.
         keys_of(spec, command).try_for_each(|key| check_key(key))?;
-        if let Some(store) = self.shared.node.store().filter(|_| spec.keys != Keys::None) {
+        if let Some(store) = self.shared.redis.store().filter(|_| spec.keys != Keys::None) {
             if store.is_awaiting_nodes() {
                 return Err(keyed::not_joined("the cluster waits for nodes with saved values, see `swimring status`"));
             }
@@ -358,8 +358,8 @@ impl Session {
             }
         }
         let is_allowed = || spec.name.ends_with("SUBSCRIBE") || ["PING", "QUIT", "RESET"].contains(&spec.name);
-        if !self.is_third && !self.subscriptions.is_empty() && !is_allowed() {
-            // Clients of the second version could not tell the answer from a message.
+        if !self.is_resp3 && !self.subscriptions.is_empty() && !is_allowed() {
+            // RESP2 clients could not tell the answer from a message.
             let name = spec.name.to_ascii_lowercase();
             return Err(Reply::error(format_args!(
                 "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
@@ -374,7 +374,7 @@ impl Session {
             command[1..].iter().map(|word| String::from_utf8_lossy(word).to_ascii_uppercase()).collect();
         match name {
             "PING" if command.len() > 2 => Err(wrong_number("PING")),
-            "PING" if !self.is_third && !self.subscriptions.is_empty() => {
+            "PING" if !self.is_resp3 && !self.subscriptions.is_empty() => {
                 let text = command.get(1).map_or_else(|| Reply::text(""), |text| Reply::text(&**text));
                 Ok(Reply::Push(vec![Reply::text("pong"), text]))
             }
@@ -391,10 +391,10 @@ impl Session {
             "CONFIG" if words[0] == "GET" && words.len() == 1 => Err(wrong_number("config|get")),
             "CONFIG" if words[0] == "GET" => Ok(info::config(&command[2..], &self.data())),
             "CONFIG" => Err(unknown_subcommand("CONFIG", &words[0])),
-            "PUBLISH" | "SPUBLISH" => Ok(messages::publish(&self.shared.node, name, &command[1], &command[2]).await),
-            "PUBSUB" => messages::inspect(&self.shared.node, &command[1..]).await,
+            "PUBLISH" | "SPUBLISH" => Ok(messages::publish(&self.shared.redis, name, &command[1], &command[2]).await),
+            "PUBSUB" => messages::inspect(&self.shared.redis, &command[1..]).await,
             _ if name.ends_with("SUBSCRIBE") => Ok(self.subscriptions.change(name, &command[1..]).await),
-            "SCRIPT" => Ok(scripts::manage(&self.shared.node, &command[1..]).await),
+            "SCRIPT" => Ok(scripts::manage(&self.shared.redis, &command[1..]).await),
             "CLUSTER" => Err(Reply::error("This instance has cluster support disabled")),
             "TIME" => {
                 let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
@@ -427,23 +427,23 @@ impl Session {
     }
 
     fn data(&self) -> info::Data {
-        self.shared.node.store().map(info::Data::of).unwrap_or_default()
+        self.shared.redis.store().map(info::Data::of).unwrap_or_default()
     }
 
     async fn info(&self, sections: &[String]) -> Reply {
-        let node = &self.shared.node;
+        let redis = &self.shared.redis;
         let keyspace = match info::is_wanted(sections, "Keyspace") {
-            true => nodes::keyspace(node).await,
+            true => nodes::keyspace(redis).await,
             false => Keyspace::default(),
         };
-        let clients = (CLIENTS_MAX - self.shared.places.available_permits()) as u64;
+        let clients = (CLIENTS_MAX - self.shared.permits.available_permits()) as u64;
         let about = info::About {
             clients: (clients, self.shared.clients.so_far()),
-            uptime: node.host().uptime(),
+            uptime: redis.host().uptime(),
             port: self.client.port(),
             data: self.data(),
-            scripts: node.common.scripts.count(),
-            statistics: &node.common.statistics,
+            scripts: redis.common.scripts.count(),
+            statistics: &redis.common.statistics,
             keyspace,
         };
         info::info(sections, &about)

@@ -75,22 +75,22 @@ impl Sharing {
 }
 
 /// Whether commands may share a call.
-pub(super) fn takes<'a>(node: &Redis, commands: impl Iterator<Item = &'a Command>) -> bool {
+pub(super) fn takes<'a>(redis: &Redis, commands: impl Iterator<Item = &'a Command>) -> bool {
     commands.flatten().map(|argument| argument.len() + 4).sum::<usize>() <= CLIENT_BYTES_MAX
-        && node.calls().body_bytes_max >= BODY_BYTES_MIN
-        && node.store().is_some_and(Store::has_collections)
+        && redis.calls().body_bytes_max >= BODY_BYTES_MIN
+        && redis.store().is_some_and(Store::has_collections)
 }
 
 /// Adds commands to the next call to their owner. Those at one place have to stand together.
 pub(super) fn ask<'a>(
-    node: &Redis,
+    redis: &Redis,
     route: Route,
     commands: impl ExactSizeIterator<Item = &'a Command>,
 ) -> impl Future<Output = Replies> {
     let (client, replies) = oneshot::channel();
     let count = commands.len();
     let mut commands = commands.peekable();
-    let mut open = node.common.sharing.lock();
+    let mut open = redis.common.sharing.lock();
     let calls = open.calls.entry(route).or_default();
     if calls.last().is_none_or(|call| call.batch.len() + count > COMMANDS_MAX || call.batch.bytes() >= BYTES_MAX) {
         let tag = commands.peek().map(|first| Bytes::copy_from_slice(tag(&first[1]))).unwrap_or_default();
@@ -103,14 +103,14 @@ pub(super) fn ask<'a>(
     let is_first = open.added == 1;
     drop(open);
     if is_first {
-        tokio::spawn(send_all(node.clone()));
+        tokio::spawn(send_all(redis.clone()));
     }
     async { replies.await.unwrap_or_else(|_| result(Outcome::Unknown(Unknown::Lost)).map(|_| SmallVec::new())) }
 }
 
 /// Waits for the commands that have arrived already, and makes the calls.
-async fn send_all(node: Redis) {
-    let sharing = &node.common.sharing;
+async fn send_all(redis: Redis) {
+    let sharing = &redis.common.sharing;
     let mut added = 1;
     yield_once().await;
     let turn = sharing.turns.next().await;
@@ -123,11 +123,11 @@ async fn send_all(node: Redis) {
         yield_once().await;
     }
     let Open { calls, added } = std::mem::take(&mut *sharing.lock());
-    let me = node.host().id();
+    let me = redis.host().id();
     let mut others: SmallVec<[NodeId; 4]> =
         calls.keys().map(|route| route.owner).filter(|owner| *owner != me).collect();
     others.dedup();
-    let round_trips = others.into_iter().map(|owner| node.calls().min_round_trip(owner));
+    let round_trips = others.into_iter().map(|owner| redis.calls().min_round_trip(owner));
     let turn = turn.keep_if_busy(added, round_trips);
     let makes_copies = calls.keys().any(|route| route.owner == me && !route.is_read);
     let calls = calls.into_iter().flat_map(|(route, calls)| calls.into_iter().map(move |call| (route, call)));
@@ -136,13 +136,13 @@ async fn send_all(node: Redis) {
             // The copies of the writes at this node then leave in the same packets.
             yield_once().await;
         }
-        send(&node, route, call).await;
+        send(&redis, route, call).await;
     });
     turn.run(join_all(sent)).await;
 }
 
-async fn send(node: &Redis, route: Route, Call { tag, batch, clients }: Call) {
-    let mut answers = call(node.calls(), tag, batch.encode(), route.is_read)
+async fn send(redis: &Redis, route: Route, Call { tag, batch, clients }: Call) {
+    let mut answers = call(redis.calls(), tag, batch.encode(), route.is_read)
         .await
         .map(|answers| answers.unwrap_or_default().into_iter());
     for (client, count) in clients {

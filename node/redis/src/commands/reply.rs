@@ -22,7 +22,7 @@ pub enum Reply {
     Error(String),
     /// Several answers.
     Array(Vec<Self>),
-    /// Pairs. Clients of the second version get one array with all keys and values.
+    /// Pairs. RESP2 clients get one array with all keys and values.
     Map(Vec<(Self, Self)>),
     /// There is no array: a transaction that did not run.
     NullArray,
@@ -30,11 +30,11 @@ pub enum Reply {
     Push(Vec<Self>),
     /// Several answers to one command, one after the other.
     Several(Vec<Self>),
-    /// A score. Clients of the second version get a text.
+    /// A score. RESP2 clients get a text.
     Double(f64),
-    /// The members of a set. Clients of the second version get an array.
+    /// The members of a set. RESP2 clients get an array.
     Set(Vec<Self>),
-    /// Members with their scores: an array of pairs, or for clients of the second version one flat array.
+    /// Members with their scores: an array of pairs, or for RESP2 clients one flat array.
     Scored(Vec<(Blob, f64)>),
 }
 
@@ -59,7 +59,7 @@ impl Reply {
         Self::Array(scored.into_iter().flat_map(|(member, score)| [Self::Text(member), Self::Double(score)]).collect())
     }
 
-    /// A score as the second version of the protocol has it.
+    /// A score as RESP2 has it.
     pub(crate) fn score_text(score: f64) -> Self {
         Self::text(shortest(score))
     }
@@ -90,59 +90,59 @@ impl Reply {
         size_of::<Self>() + inside
     }
 
-    /// Appends the answer as it is sent to a client. `is_third`: the client speaks the third version of the protocol.
-    pub fn write(&self, is_third: bool, out: &mut Vec<u8>) {
+    /// Appends the answer as it is sent to a client. `is_resp3`: the client speaks RESP3.
+    pub fn write(&self, is_resp3: bool, out: &mut Vec<u8>) {
         match self {
-            Self::Null | Self::NullArray if is_third => write_line(b'_', "", out),
+            Self::Null | Self::NullArray if is_resp3 => write_line(b'_', "", out),
             Self::Null => write_number(b'$', -1, out),
             Self::NullArray => write_number(b'*', -1, out),
             Self::Integer(number) => write_number(b':', *number, out),
             Self::Status(text) => write_line(b'+', text, out),
             Self::Error(text) => write_line(b'-', text, out),
             Self::Text(Blob(text)) => write_text(text, out),
-            Self::Double(score) if is_third => write_line(b',', &shortest(*score), out),
+            Self::Double(score) if is_resp3 => write_line(b',', &shortest(*score), out),
             Self::Double(score) => write_text(shortest(*score).as_bytes(), out),
             Self::Set(parts) => {
-                write_number(if is_third { b'~' } else { b'*' }, parts.len(), out);
+                write_number(if is_resp3 { b'~' } else { b'*' }, parts.len(), out);
                 for part in parts {
-                    part.write(is_third, out);
+                    part.write(is_resp3, out);
                 }
             }
             Self::Scored(scored) => {
-                write_number(b'*', if is_third { scored.len() } else { scored.len() * 2 }, out);
+                write_number(b'*', if is_resp3 { scored.len() } else { scored.len() * 2 }, out);
                 for (Blob(member), score) in scored {
-                    if is_third {
+                    if is_resp3 {
                         write_number(b'*', 2, out);
                     }
                     write_text(member, out);
-                    Self::Double(*score).write(is_third, out);
+                    Self::Double(*score).write(is_resp3, out);
                 }
             }
             Self::Array(parts) => {
                 write_number(b'*', parts.len(), out);
                 for part in parts {
-                    part.write(is_third, out);
+                    part.write(is_resp3, out);
                 }
             }
             Self::Push(parts) => {
-                write_number(if is_third { b'>' } else { b'*' }, parts.len(), out);
+                write_number(if is_resp3 { b'>' } else { b'*' }, parts.len(), out);
                 for part in parts {
-                    part.write(is_third, out);
+                    part.write(is_resp3, out);
                 }
             }
             Self::Several(replies) => {
                 for reply in replies {
-                    reply.write(is_third, out);
+                    reply.write(is_resp3, out);
                 }
             }
             Self::Map(pairs) => {
-                if is_third {
+                if is_resp3 {
                     write_number(b'%', pairs.len(), out);
                 } else {
                     write_number(b'*', pairs.len() * 2, out);
                 }
                 for part in pairs.iter().flat_map(|(key, value)| [key, value]) {
-                    part.write(is_third, out);
+                    part.write(is_resp3, out);
                 }
             }
         }
@@ -188,12 +188,12 @@ mod tests {
             Reply::error("two\r\nlines"),
             Reply::Map(vec![(Reply::text("k"), Reply::NullArray)]),
         ]);
-        for (is_third, expected) in [
+        for (is_resp3, expected) in [
             (false, "*6\r\n$-1\r\n:-5\r\n$4\r\na\r\nb\r\n+OK\r\n-ERR two  lines\r\n*2\r\n$1\r\nk\r\n*-1\r\n"),
             (true, "*6\r\n_\r\n:-5\r\n$4\r\na\r\nb\r\n+OK\r\n-ERR two  lines\r\n%1\r\n$1\r\nk\r\n_\r\n"),
         ] {
             let mut out = Vec::new();
-            reply.write(is_third, &mut out);
+            reply.write(is_resp3, &mut out);
             assert_eq!(String::from_utf8(out).unwrap(), expected);
         }
     }

@@ -40,7 +40,7 @@ impl Session {
     /// Counts a failed login, and lets its client wait. All wait one after the other, so that guessing a password takes long.
     async fn slow_down(&self) {
         metrics::redis_login_failed();
-        let now = self.shared.node.calls().clock.now();
+        let now = self.shared.redis.calls().clock.now();
         let machine = self.client.machine();
         if self.shared.log_dedup.is_new(now, machine) {
             tracing::warn!(client = machine, "a Redis client has sent a wrong user name or password");
@@ -54,7 +54,7 @@ impl Session {
 
     pub(super) async fn hello(&mut self, arguments: &[Bytes], words: &[String]) -> Result<Reply, Reply> {
         let version = match words.first().map(String::as_str) {
-            None => self.is_third,
+            None => self.is_resp3,
             Some("2") => false,
             Some("3") => true,
             _ => return Err(Reply::Error("NOPROTO unsupported protocol version".into())),
@@ -79,7 +79,7 @@ impl Session {
             return Err(Reply::Error(text.into()));
         }
         self.name = name.unwrap_or(std::mem::take(&mut self.name));
-        self.is_third = version;
+        self.is_resp3 = version;
         Ok(info::hello(version, self.client.id))
     }
 
@@ -94,7 +94,7 @@ impl Session {
             }
             // With another type, the client expects the address of another node. This one knows none that the client can reach.
             ("MAINT_NOTIFICATIONS", [_, _, _])
-                if words[1..] == ["ON", "MOVING-ENDPOINT-TYPE", "NONE"] && self.is_third =>
+                if words[1..] == ["ON", "MOVING-ENDPOINT-TYPE", "NONE"] && self.is_resp3 =>
             {
                 self.notice = Notice::Wanted;
                 self.shared.has_listeners.store(true, Ordering::Relaxed);

@@ -63,7 +63,7 @@ impl Session {
 
     pub(super) async fn watch(&mut self, keys: &[Bytes]) -> Result<Reply, Reply> {
         let ask: Vec<Keyed> = keys.iter().map(version_of).collect();
-        let versions = keyed::run(&self.shared.node, self.database, &ask).await;
+        let versions = keyed::run(&self.shared.redis, self.database, &ask).await;
         for (key, version) in keys.iter().zip(versions) {
             let Reply::Integer(version) = version else { return Err(version) };
             let Entry::Vacant(new) = self.watched.versions.entry((self.database, Bytes::copy_from_slice(key))) else {
@@ -124,7 +124,7 @@ impl Session {
         if keyed.is_empty() {
             // The keys may live anywhere: nothing depends on them but whether the others run.
             for ((database, key), version) in watched {
-                let now = keyed::run(&self.shared.node, *database, &[version_of(key)]).await;
+                let now = keyed::run(&self.shared.redis, *database, &[version_of(key)]).await;
                 match now.first() {
                     Some(Reply::Integer(now)) if *now as u64 == *version => {}
                     Some(Reply::Error(_)) => return Err(now.into_iter().next().unwrap_or_default()),
@@ -137,7 +137,7 @@ impl Session {
             return Err(Reply::Error("CROSSSLOT Keys in request don't hash to the same slot".into()));
         }
         let versions: Vec<(Bytes, u64)> = watched.iter().map(|((_, key), version)| (key.clone(), *version)).collect();
-        let answers = match keyed::run_watched(&self.shared.node, (database, tag), &versions, &keyed).await {
+        let answers = match keyed::run_watched(&self.shared.redis, (database, tag), &versions, &keyed).await {
             Reply::Array(answers) => answers,
             changed => return Ok(changed),
         };
