@@ -211,13 +211,6 @@ impl Client {
         *self.seen.lock().expect("nothing panics while it holds the lock") = seen;
     }
 
-    /// Like [`note`](Self::note), for a command that changes nothing of the client.
-    pub(super) fn note_command(&self, command: &'static str) {
-        let mut seen = self.seen.lock().expect("nothing panics while it holds the lock");
-        seen.command = command;
-        seen.at = Some(Instant::now());
-    }
-
     fn kill(&self) {
         self.is_killed.store(true, Ordering::Release);
         self.task.wake();
