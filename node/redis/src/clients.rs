@@ -18,6 +18,7 @@ use tokio_util::task::TaskTracker;
 use self::list::{Clients, Stage};
 use self::session::Session;
 use self::stream::Stream;
+use crate::counts;
 use crate::node::Redis;
 
 mod backlog;
@@ -140,7 +141,7 @@ pub async fn serve_all(
     ending: CancellationToken,
 ) {
     let clients = Clients::default();
-    let commands = telemetry::metrics::redis_commands();
+    let commands = counts::commands();
     let permits = telemetry::client_places::open("Redis", CLIENTS_MAX);
     let has_listeners = AtomicBool::new(false);
     let failed_logins = Mutex::default();
@@ -192,7 +193,7 @@ async fn accept(listener: RedisListener, shared: &Arc<Shared>, connections: &Tas
 
 async fn admit_plain(mut stream: TcpStream, shared: Arc<Shared>) {
     let Ok(_permit) = shared.permits.try_acquire() else {
-        telemetry::metrics::redis_client_refused();
+        counts::client_refused();
         return connection::refuse(&mut stream, "max number of clients reached").await;
     };
     serve_client(stream, &shared).await;
@@ -207,7 +208,7 @@ async fn admit_tls(stream: TcpStream, address: SocketAddr, tls: Arc<Tls>, shared
     };
     let Ok(_permit) = shared.permits.try_acquire() else {
         // An answer would need a handshake, and those count against the limit.
-        telemetry::metrics::redis_client_refused();
+        counts::client_refused();
         return warn("max number of clients reached");
     };
     let accepted = tokio::select! {

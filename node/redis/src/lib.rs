@@ -12,6 +12,8 @@ mod channels;
 #[cfg(feature = "clients")]
 pub mod clients;
 #[cfg(feature = "clients")]
+mod counts;
+#[cfg(feature = "clients")]
 mod keyspace;
 #[cfg(feature = "clients")]
 mod known_scripts;

@@ -13,8 +13,8 @@ use crate::clients::sharing::Sharing;
 use crate::clients::statistics::Statistics;
 use crate::keyspace::{self, Recent};
 use crate::known_scripts::{self, KnownScripts};
-use crate::service;
 use crate::transfer::{export, import};
+use crate::{counts, service};
 
 /// What the Redis clients of one node share.
 #[derive(Default)]
@@ -37,6 +37,7 @@ pub struct RedisSetup(Common);
 impl RedisSetup {
     /// Adds the services that other nodes call for their clients.
     pub fn prepare(node: &mut Prepared, store: Option<&Store>) -> Self {
+        counts::describe();
         let common = Common::default();
         node.add_service(channels::SERVICE, channels::service(Arc::clone(&common.channels)));
         node.add_service(known_scripts::SERVICE, known_scripts::service(Arc::clone(&common.scripts)));

@@ -2,6 +2,7 @@
 
 pub mod client_places;
 pub mod journal;
+pub mod labels;
 pub mod log_dedup;
 pub mod metrics;
 pub mod trace;

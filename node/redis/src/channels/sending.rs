@@ -6,13 +6,13 @@ use swimring_forwarder::Outcome;
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
 use swimring_runtime::calls::Calls;
-use swimring_runtime::telemetry::metrics;
 use swimring_values::encode;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Channels, Heard, Kind, Notice, Outboxes, SERVICE};
 use crate::commands::outbox::{LATE_AFTER, Outbox};
+use crate::counts;
 use crate::service::ask;
 
 /// A message for a channel.
@@ -63,7 +63,7 @@ impl Channels {
                 Outbox::new(now)
             });
             if !outbox.push((Arc::clone(&message), heard), message.name.len() + message.text.len()) {
-                metrics::redis_message_dropped();
+                counts::message_dropped();
             } else if !outbox.is_late(now) {
                 answers.push(answer);
             }

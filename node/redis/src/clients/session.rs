@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use swimring_runtime::telemetry::metrics;
 
 use self::transactions::{Transaction, Watched};
 use super::backlog::Backlog;
@@ -18,6 +17,7 @@ use crate::commands::run::VERSION;
 use crate::commands::split::Command;
 use crate::commands::table::{self, Keys, Spec, count_keys};
 use crate::commands::{check_key, database_of};
+use crate::counts;
 use crate::keyspace::Keyspace;
 
 mod identity;
@@ -467,7 +467,7 @@ fn is_keyed(spec: &Spec, command: &Command) -> bool {
 /// Counts what a full node has refused.
 fn count_full(replies: &[Reply]) {
     let is_full = |reply: &&Reply| matches!(reply, Reply::Error(why) if why.starts_with("OOM"));
-    metrics::redis_full(replies.iter().filter(is_full).count());
+    counts::refused_by_full_store(replies.iter().filter(is_full).count());
 }
 
 fn wrong_number(command: &str) -> Reply {
@@ -481,7 +481,7 @@ const PROBES: [&str; 3] = ["CLIENT CAPA", "CLIENT MAINT_NOTIFICATIONS", "SENTINE
 /// Counts a command that is missing here.
 fn count_refused(name: &str) {
     if !PROBES.contains(&name) {
-        metrics::redis_refused(name);
+        counts::unknown_command(name);
     }
 }
 

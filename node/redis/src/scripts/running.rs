@@ -1,7 +1,6 @@
 //! One run of a script: which commands it may call, and what they do. Nothing here changes the store or sends a message.
 
 use bytes::Bytes;
-use swimring_runtime::telemetry::metrics;
 use swimring_values::store::Store;
 
 use super::workspace::{Transaction, Workspace};
@@ -12,6 +11,7 @@ use crate::commands::run::{full, too_many_repetitions};
 use crate::commands::split::{self, Command, split};
 use crate::commands::table::{self, Keys, Spec, count_keys};
 use crate::commands::{database_of, header, tag};
+use crate::counts;
 use crate::lua::{self, Allowance, Exceeded, Interpreter, Invocation, Limits};
 use crate::service::unix_ms;
 
@@ -101,7 +101,7 @@ impl<'a> Running<'a> {
     /// Runs a command of the script.
     fn call(&mut self, command: Command) -> Result<Reply, Exceeded> {
         let Some(spec) = table::find(&command[0]) else {
-            metrics::redis_refused(&String::from_utf8_lossy(&command[0]).to_ascii_uppercase());
+            counts::unknown_command(&String::from_utf8_lossy(&command[0]).to_ascii_uppercase());
             return Ok(self.refuse(Reply::error("Unknown Redis command called from script")));
         };
         if !spec.takes(command.len()) {

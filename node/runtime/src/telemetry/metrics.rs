@@ -2,18 +2,18 @@
 //!
 //! Labels never contain names of nodes or keys, because their number has no bound.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError, RwLock};
+use std::collections::BTreeMap;
+use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
-use metrics::{
-    Counter, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
-};
+use metrics::{Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 use swimring_forwarder::wire::Refusal as CallRefusal;
 use swimring_forwarder::{AdmissionStats, Outcome, Remembered, Running, Unsent, Why};
 use swimring_membership::{Roster, State, Stats};
 use swimring_proto::hello::{Class, Refusal};
 use swimring_proto::report::DataCounts;
+
+use super::labels::{LABEL_VALUES_MAX, LabelValues};
 
 /// How often the gauges are updated.
 pub const OBSERVE_EVERY: Duration = Duration::from_secs(1);
@@ -121,15 +121,6 @@ pub const REDIS_MESSAGES_DROPPED: &str = "swimring_redis_messages_dropped_total"
 /// Describes each metric to the recorder, and creates the series that alerts use.
 pub(crate) fn describe() {
     describe_counter!(DATAGRAMS, "UDP datagrams received");
-    describe_counter!(REDIS_COMMANDS, "commands of Redis clients");
-    describe_counter!(REDIS_REFUSED, "commands of Redis clients that do not exist here");
-    describe_counter!(REDIS_LOGINS_FAILED, "logins of Redis clients with a wrong name or password");
-    describe_counter!(REDIS_CLIENTS_REFUSED, "Redis clients that were not served, because too many are connected");
-    describe_counter!(REDIS_FULL, "commands of Redis clients that were refused because the store is full");
-    describe_counter!(
-        REDIS_MESSAGES_DROPPED,
-        "messages of channels that did not reach a member, because too many others wait for it"
-    );
     describe_counter!(DATAGRAMS_REFUSED, "datagrams that belong to no connection");
     describe_counter!(RELAYED, "packets for calls between members that cannot reach each other");
     describe_counter!(SOCKETS_FAILED, "UDP sockets that failed permanently and were replaced");
@@ -292,73 +283,18 @@ pub fn http_refused(reason: &'static str) {
     counter!(HTTP_REFUSED, "reason" => reason).increment(1);
 }
 
-/// The counter of the commands of Redis clients.
-#[doc(hidden)]
-pub fn redis_commands() -> Counter {
-    counter!(REDIS_COMMANDS)
-}
-
-/// Most different names that one label tells apart.
-const NAMES_MAX: usize = 100;
-
-/// The names that others have chosen for one label.
-type Names = Mutex<BTreeSet<String>>;
-
-/// A name that others have chosen, as the value of a label: only the first hundred are told apart.
-fn limited(names: &Names, name: &str) -> String {
-    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b" -._".contains(&byte);
-    let mut names = names.lock().expect("nothing panics while it holds the lock");
-    let is_told_apart = name.len() <= 32
-        && name.bytes().all(is_name)
-        && (names.contains(name) || names.len() < NAMES_MAX && names.insert(name.into()));
-    if is_told_apart { name.to_owned() } else { "other".into() }
-}
-
-/// Counts a refused command of a Redis client.
-#[doc(hidden)]
-pub fn redis_refused(name: &str) {
-    static NAMES: Names = Mutex::new(BTreeSet::new());
-    counter!(REDIS_REFUSED, "command" => limited(&NAMES, name)).increment(1);
-}
-
-/// Counts a login of a Redis client with a wrong name or password.
-#[doc(hidden)]
-pub fn redis_login_failed() {
-    counter!(REDIS_LOGINS_FAILED).increment(1);
-}
-
-/// Counts a Redis client that is not served.
-#[doc(hidden)]
-pub fn redis_client_refused() {
-    counter!(REDIS_CLIENTS_REFUSED).increment(1);
-}
-
-/// Counts commands that a full store has refused.
-#[doc(hidden)]
-pub fn redis_full(commands: usize) {
-    if commands > 0 {
-        counter!(REDIS_FULL).increment(commands as u64);
-    }
-}
-
-/// Counts a message of a channel that does not reach a member.
-#[doc(hidden)]
-pub fn redis_message_dropped() {
-    counter!(REDIS_MESSAGES_DROPPED).increment(1);
-}
-
 /// Records how long a call took.
 pub(crate) fn call_took(service: &str, took: Duration) {
-    static NAMES: Names = Mutex::new(BTreeSet::new());
+    static SERVICES: LabelValues = LabelValues::new();
     /// To find a series by its labels takes longer than to record a value.
     static KNOWN: RwLock<BTreeMap<String, Histogram>> = RwLock::new(BTreeMap::new());
     let known = KNOWN.read().unwrap_or_else(PoisonError::into_inner);
     if let Some(histogram) = known.get(service) {
         return histogram.record(took);
     }
-    let has_room = known.len() < NAMES_MAX;
+    let has_room = known.len() < LABEL_VALUES_MAX;
     drop(known);
-    let histogram = histogram!(CALL_SECONDS, "service" => limited(&NAMES, service));
+    let histogram = histogram!(CALL_SECONDS, "service" => SERVICES.admit(service));
     histogram.record(took);
     if has_room {
         KNOWN.write().unwrap_or_else(PoisonError::into_inner).insert(service.into(), histogram);

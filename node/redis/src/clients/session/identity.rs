@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use swimring_runtime::telemetry::metrics;
 use tokio::time::timeout;
 
 use super::super::{FAILED_LOGIN_PAUSE, LOGIN_TIMEOUT, info};
 use super::{Answers, Notice, Session, unknown_subcommand};
 use crate::commands::reply::Reply;
+use crate::counts;
 
 /// The longest name of a client or of its library, in bytes. `CLIENT LIST` repeats those of all clients.
 const LABEL_BYTES_MAX: usize = 1_024;
@@ -39,7 +39,7 @@ impl Session {
 
     /// Counts a failed login, and lets its client wait. All wait one after the other, so that guessing a password takes long.
     async fn slow_down(&self) {
-        metrics::redis_login_failed();
+        counts::login_failed();
         let now = self.shared.redis.calls().clock.now();
         let machine = self.client.machine();
         if self.shared.log_dedup.is_new(now, machine) {
