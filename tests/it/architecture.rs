@@ -84,7 +84,7 @@ const OUTSIDE: [&str; 12] = [
 ];
 
 /// Files of the node that may use the operating system, and why.
-const MAY_USE_IT: [(&str, &str); 11] = [
+const MAY_USE_IT: [(&str, &str); 14] = [
     ("transport/system.rs", "`OperatingSystem`"),
     ("transport/state_directory.rs", "`OperatingSystem`"),
     ("transport/save_directory.rs", "`OperatingSystem`"),
@@ -96,11 +96,14 @@ const MAY_USE_IT: [(&str, &str); 11] = [
     ("transport/tls.rs", "checks an identity when the operating system reads it"),
     ("transport/server_certificate.rs", "for the TCP listeners of clients, outside a node"),
     ("transport/client_tls.rs", "for the TCP listeners of clients, outside a node"),
+    ("clients/connection.rs", "serves a TCP connection of a Redis client, and is fair to its input and its messages"),
+    ("lua/meter.rs", "measures the CPU time of scripts"),
+    ("background.rs", "the threads of long scripts"),
 ];
 
 #[test]
 fn a_node_gets_everything_from_outside_through_its_system() {
-    let packages = ["runtime", "values"].map(|package| root().join("node").join(package).join("src"));
+    let packages = ["runtime", "values", "redis"].map(|package| root().join("node").join(package).join("src"));
     let mut checked = 0;
     let mut wrong = Vec::new();
     for path in sources() {

@@ -211,11 +211,9 @@ async fn admit_tls(stream: TcpStream, address: SocketAddr, tls: Arc<Tls>, shared
         counts::client_refused();
         return warn("max number of clients reached");
     };
-    let accepted = tokio::select! {
-        // On the heap, so that the task does not keep this memory after the handshake.
-        accepted = Box::pin(tls.acceptor.accept(stream)) => accepted,
-        () = shared.closing.cancelled() => return,
-    };
+    // On the heap, so that the task does not keep this memory after the handshake.
+    let handshake = Box::pin(tls.acceptor.accept(stream));
+    let Some(accepted) = shared.closing.run_until_cancelled(handshake).await else { return };
     match accepted {
         Ok(stream) => serve_client(stream, &shared).await,
         Err(HandshakeError::Unused) => {}

@@ -40,6 +40,8 @@ pub(crate) struct Invocation<'a> {
     pub(crate) source: &'a [u8],
     pub(crate) keys: &'a [Bytes],
     pub(crate) arguments: &'a [Bytes],
+    /// Where `math.random` begins, unless the script calls `math.randomseed`.
+    pub(crate) seed: u64,
 }
 
 /// One instance of Lua.
@@ -54,6 +56,8 @@ struct Engine {
     meter: Rc<Meter>,
     /// Whether the running script wants answers in RESP3.
     wants_resp3: Rc<Cell<bool>>,
+    /// The state of `math.random`.
+    random: Rc<Cell<u64>>,
 }
 
 thread_local!(static SHARED: RefCell<Option<Engine>> = const { RefCell::new(None) });
@@ -107,13 +111,15 @@ impl Engine {
         host.set("set_version", lua.create_function(set_version)?)?;
         texts::add(&lua, &host, &meter)?;
         libraries::add(&lua, &host, &meter)?;
+        let random = Rc::default();
+        libraries::add_random(&lua, &host, &random)?;
         let lists = lua.load(include_str!("lua/lists.lua")).set_name("=redis").into_function()?;
         let prelude = lua.load(include_str!("lua/prelude.lua")).set_name("=redis");
         let (compile, execute) = prelude.call((host, lists))?;
         let triggers = HookTriggers::new().on_calls().every_nth_instruction(INSTRUCTIONS);
         lua.set_global_hook(triggers, move |_, _| hook.check().map(|()| VmState::Continue))?;
         let compiled = lua.create_table()?;
-        Ok(Self { lua, compile, execute, compiled, meter, wants_resp3 })
+        Ok(Self { lua, compile, execute, compiled, meter, wants_resp3, random })
     }
 
     /// Applies limits to what follows.
@@ -134,6 +140,7 @@ impl Engine {
         };
         self.limit(limits)?;
         self.wants_resp3.set(false);
+        self.random.set(invocation.seed);
         let keys = self.list(invocation.keys)?;
         let arguments = self.list(invocation.arguments)?;
         self.lua.scope(|scope| {

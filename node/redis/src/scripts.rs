@@ -1,10 +1,12 @@
 //! Runs a script on copies of its keys, without the lock of the store. Its changes are stored in one step, if nothing else has changed
 //! those keys meanwhile. Otherwise it runs again, while other commands on them wait.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use swimring_membership::Rng;
+use swimring_membership::codec::Slice;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CALL_TIMEOUT_MAX;
 use swimring_runtime::service::{Request, Unfulfilled};
@@ -45,27 +47,8 @@ pub(super) struct Script {
     text: Bytes,
     keys: Vec<Bytes>,
     arguments: Vec<Bytes>,
-}
-
-impl Script {
-    /// The script in the batch of a request: `EVAL text number-of-keys key... argument...`.
-    pub(super) fn of(batch: &Batch<'_>, unix_ms: i64, request: &Request) -> Option<Self> {
-        let [command] = &*batch.commands else { return None };
-        let [name, text, count, rest @ ..] = &**command else { return None };
-        let count = parser::number(count.0).and_then(|count| usize::try_from(count).ok());
-        let count = count.filter(|count| name.0 == b"EVAL" && *count <= rest.len())?;
-        let mut texts = rest.iter().map(|text| request.body.slice_ref(text.0));
-        let keys = texts.by_ref().take(count).collect();
-        Some(Self {
-            database: batch.database,
-            unix_ms,
-            tag: request.key.clone(),
-            place: request.hash,
-            text: request.body.slice_ref(text.0),
-            keys,
-            arguments: texts.collect(),
-        })
-    }
+    /// Where `math.random` begins.
+    seed: u64,
 }
 
 /// Runs scripts at the owner of their keys.
@@ -73,6 +56,8 @@ pub(super) struct Runner {
     store: Store,
     channels: Arc<Channels>,
     turns: Turns,
+    /// Draws the seed of each script. Seeded by the node's `System` when the first script arrives.
+    seeds: Mutex<Option<Rng>>,
 }
 
 /// What became of the changes of a script.
@@ -86,7 +71,32 @@ enum Commit {
 
 impl Runner {
     pub(super) fn new(store: Store, channels: Arc<Channels>) -> Self {
-        Self { store, channels, turns: Turns::new() }
+        Self { store, channels, turns: Turns::new(), seeds: Mutex::default() }
+    }
+
+    /// The script in the batch of a request, if it is one: `EVAL text number-of-keys key... argument...`.
+    pub(super) fn script_in(&self, batch: &Batch<'_>, unix_ms: i64, request: &Request) -> Option<Script> {
+        let [command] = &*batch.commands else { return None };
+        let [Slice(b"EVAL"), text, count, rest @ ..] = &**command else { return None };
+        let count = usize::try_from(parser::number(count.0)?).ok()?;
+        let (keys, arguments) = rest.split_at_checked(count)?;
+        let share = |argument: &Slice<'_>| request.body.slice_ref(argument.0);
+        Some(Script {
+            database: batch.database,
+            unix_ms,
+            tag: request.key.clone(),
+            place: request.hash,
+            text: share(text),
+            keys: keys.iter().map(share).collect(),
+            arguments: arguments.iter().map(share).collect(),
+            seed: self.draw_seed(),
+        })
+    }
+
+    fn draw_seed(&self) -> u64 {
+        let first_seed = || self.store.calls().map_or(0, |calls| calls.clock.system().seed());
+        let mut seeds = self.seeds.lock().expect("nothing panics while it holds the lock");
+        seeds.get_or_insert_with(|| Rng::new(first_seed())).next_u64()
     }
 
     /// Runs a script, and returns its encoded answer. Its messages are sent once its changes are stored.

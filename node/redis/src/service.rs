@@ -1,7 +1,7 @@
 //! Runs Redis commands at the owners of their keys, and looks through the keys of a node.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,13 +14,14 @@ use swimring_ring::KeyHash;
 use swimring_runtime::calls::retries::{Backoff, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, CallResponse, Calls};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
+use swimring_runtime::transport::system::Clock;
 use swimring_values::encode;
 use swimring_values::replica::{Access, Basis, GROUPS_LOG2, entries};
 use swimring_values::store::{Caller, Copied, Mode, Replica, Step, Store};
 
 pub(crate) use self::shared::SharedBatch;
 use super::channels::Channels;
-use super::scripts::{Runner, Script};
+use super::scripts::Runner;
 use crate::commands::gaps::may_be_missing;
 use crate::commands::glob::Pattern;
 use crate::commands::reply::Reply;
@@ -53,15 +54,27 @@ pub struct Batch<'a> {
 impl<'a> Batch<'a> {
     /// Encodes it with the time of day here. Times of day in the commands are judged by that, so a wrong clock of another node does not
     /// matter. 0.1.1 ignores it, and uses its own clock.
-    pub fn encode(&self) -> Bytes {
-        encode(&(self, Some(unix_ms())))
+    pub fn encode(&self, clock: &Clock) -> Bytes {
+        encode(&(self, Some(unix_ms(clock))))
     }
+}
 
-    /// Decodes it, with the time of day at the node that the client has asked, and the further clients of a [`SharedBatch`].
-    fn decode(bytes: &'a [u8]) -> Result<(Self, i64, Vec<usize>), ServiceError> {
+/// A [`Batch`] as it arrives at the owner, with the fields that later releases have appended.
+#[derive(PartialEq, Debug)]
+struct ReceivedBatch<'a> {
+    batch: Batch<'a>,
+    /// The time of day at the client's node. 0.1.1 sends none.
+    unix_ms: Option<i64>,
+    /// In a [`SharedBatch`], the positions at which the commands of another client begin.
+    further_clients: Vec<usize>,
+}
+
+impl<'a> ReceivedBatch<'a> {
+    fn decode(bytes: &'a [u8]) -> Result<Self, ServiceError> {
         let (batch, mut rest) = codec::decode_long_prefix(bytes).map_err(|_| "these are not commands")?;
-        let unix_ms = codec::decode_appended::<Option<i64>>(&mut rest).unwrap_or_else(unix_ms);
-        Ok((batch, unix_ms, codec::decode_appended(&mut rest)))
+        let unix_ms = codec::decode_appended(&mut rest);
+        let further_clients = codec::decode_appended(&mut rest);
+        Ok(Self { batch, unix_ms, further_clients })
     }
 }
 
@@ -120,8 +133,9 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
         let store = store.clone();
         let runner = Arc::clone(&runner);
         async move {
-            let (batch, unix_ms, further_clients) = Batch::decode(&request.body)?;
-            if let Some(script) = Script::of(&batch, unix_ms, &request) {
+            let ReceivedBatch { batch, unix_ms, further_clients } = ReceivedBatch::decode(&request.body)?;
+            let unix_ms = unix_ms.or_else(|| unix_ms_of(&store)).ok_or("the node has ended")?;
+            if let Some(script) = runner.script_in(&batch, unix_ms, &request) {
                 return match Box::pin(runner.run(script, &request)).await? {
                     Step::Done(answer) => Ok(answer),
                     Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
@@ -182,10 +196,15 @@ async fn run_batch(
 }
 
 /// Runs commands for keys that this node serves, without a call. The answers have to wait for what stands beside them.
-pub(crate) fn run_now(store: &Store, number: u8, commands: &[(KeyHash, &Command)]) -> (Vec<Option<Reply>>, Copied) {
+pub(crate) fn run_now(
+    store: &Store,
+    clock: &Clock,
+    number: u8,
+    commands: &[(KeyHash, &Command)],
+) -> (Vec<Option<Reply>>, Copied) {
     let copies = store.copies();
     let now = store.now().unwrap_or_default();
-    let unix_ms = store.unix_ms_at(now, unix_ms());
+    let unix_ms = store.unix_ms_at(now, unix_ms(clock));
     store.change(|replica| {
         let mut database = Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies, writer: None };
         let split =
@@ -252,8 +271,13 @@ fn passed_on(answer: Option<Bytes>) -> Result<Bytes, ServiceError> {
 }
 
 /// The time of day, in milliseconds since 1970.
-pub(super) fn unix_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as i64)
+pub(crate) fn unix_ms(clock: &Clock) -> i64 {
+    clock.time_of_day().as_millis() as i64
+}
+
+/// The time of day at the node of a store. `None`: the node has ended.
+pub(crate) fn unix_ms_of(store: &Store) -> Option<i64> {
+    store.calls().map(|calls| unix_ms(&calls.clock))
 }
 
 /// The service that looks through the keys of a node.

@@ -1,13 +1,14 @@
 //! The connection of one client: reads its commands, and writes the answers in order.
 
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use swimring_runtime::transport::client_tcp::send_with_end;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
+use tokio::time::Instant;
 
 use super::backlog::{self, Backlog, Sent};
 use super::list::Stage;
@@ -187,6 +188,7 @@ impl<S: Stream> Connection<'_, S> {
         self.backlog.resize(0);
         self.input.reserve(BUFFER_BYTES);
         let login_deadline = self.session.login_deadline();
+        // Not biased: a client that keeps sending must still get its pub/sub messages, and the reverse.
         tokio::select! {
             read = self.stream.read_buf(&mut self.input) => matches!(read, Ok(1..)),
             event = self.session.next_event(stage) => match event {
@@ -204,7 +206,7 @@ impl<S: Stream> Connection<'_, S> {
 
 async fn wait_until(deadline: Option<Instant>) {
     match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }

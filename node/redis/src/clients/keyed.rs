@@ -154,7 +154,7 @@ impl<'a> Progress<'a> {
                 }
             } else if let Some(store) = store.filter(|_| owner == Some(view.me().node)) {
                 let commands: Vec<_> = parts.iter().map(|part| (part.key_hash, part.command)).collect();
-                let (replies, copied) = run_now(store, database, &commands);
+                let (replies, copied) = run_now(store, &calls.clock, database, &commands);
                 self.copied.push(copied);
                 self.take_answers(parts, replies);
                 // Many keys must not starve other tasks.
@@ -282,7 +282,8 @@ pub(super) async fn ask<'a>(
     let watched = watched.iter().map(|(key, version)| (Slice(key), *version)).collect();
     let commands = commands.map(|command| command.iter().map(|argument| Slice(argument)).collect()).collect();
     let answers =
-        call(calls, Bytes::copy_from_slice(tag), Batch { database, watched, commands }.encode(), is_read).await?;
+        call(calls, Bytes::copy_from_slice(tag), Batch { database, watched, commands }.encode(&calls.clock), is_read)
+            .await?;
     // Without the first answer, asking again could go on for ever.
     let is_valid = answers.as_ref().is_none_or(|answers| answers.first().is_some_and(Option::is_some));
     if is_valid { Ok(answers) } else { Err(other_release()) }

@@ -1,15 +1,14 @@
 //! The clients that are connected to this node, for `CLIENT INFO`, `CLIENT LIST` and `CLIENT KILL`.
 
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
-use std::time::Instant;
-
-use bytes::Bytes;
-use futures_util::task::AtomicWaker;
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 
 use crate::commands::parser::number;
 use crate::commands::reply::Reply;

@@ -1,9 +1,8 @@
 //! What a server remembers of a client: its database, its transaction, and whether it has sent the password.
 
-use std::sync::Arc;
-use std::time::Instant;
-
 use bytes::Bytes;
+use std::sync::Arc;
+use tokio::time::Instant;
 
 use self::transactions::{Transaction, Watched};
 use super::backlog::Backlog;
@@ -382,7 +381,7 @@ impl Session {
             "SCRIPT" => Ok(scripts::manage(&self.shared.redis, &command[1..]).await),
             "CLUSTER" => Err(Reply::error("This instance has cluster support disabled")),
             "TIME" => {
-                let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+                let now = self.shared.redis.calls().clock.time_of_day();
                 let parts = [now.as_secs().to_string(), now.subsec_micros().to_string()];
                 Ok(Reply::Array(parts.map(Reply::text).into()))
             }

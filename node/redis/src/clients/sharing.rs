@@ -20,7 +20,7 @@ use crate::commands::reply::Reply;
 use crate::commands::split::Command;
 use crate::commands::tag;
 use crate::node::Redis;
-use crate::service::{COMMANDS_MAX, SharedBatch};
+use crate::service::{COMMANDS_MAX, SharedBatch, unix_ms};
 
 mod turn;
 
@@ -142,7 +142,7 @@ async fn send_all(redis: Redis) {
 }
 
 async fn send(redis: &Redis, route: Route, Call { tag, batch, clients }: Call) {
-    let mut answers = call(redis.calls(), tag, batch.encode(), route.is_read)
+    let mut answers = call(redis.calls(), tag, batch.encode(unix_ms(&redis.calls().clock)), route.is_read)
         .await
         .map(|answers| answers.unwrap_or_default().into_iter());
     for (client, count) in clients {

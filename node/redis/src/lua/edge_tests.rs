@@ -66,7 +66,7 @@ fn run_each_step(script: &str) {
     let mut step = 0;
     loop {
         let invocation =
-            Invocation { source: script.as_bytes(), keys: &[], arguments: &[(step + 1).to_string().into()] };
+            Invocation { source: script.as_bytes(), keys: &[], arguments: &[(step + 1).to_string().into()], seed: 0 };
         let limits = Limits { time: LIMITS.time, ..TIGHT };
         let ended = run(Interpreter::Shared, invocation, limits, |command| {
             step = std::str::from_utf8(&command[0]).unwrap().parse().unwrap_or(step);

@@ -1,7 +1,6 @@
 //! Functions of the libraries `cjson`, `bit` and `redis` that are written in Rust.
 
 use std::cell::Cell;
-use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 
 use mlua::{IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value, Variadic};
@@ -31,7 +30,6 @@ pub(super) fn add(lua: &Lua, host: &Table, meter: &Rc<Meter>) -> mlua::Result<()
     host.raw_set("sha1hex", lua.create_function(|_, text: LuaString| Ok(name_of(&text.as_bytes())))?)?;
     host.raw_set("version", REDIS_VERSION.0)?;
     host.raw_set("version_number", REDIS_VERSION.1)?;
-    add_random(lua, host)?;
     host.raw_set("bit", bits(lua)?)
 }
 
@@ -48,12 +46,11 @@ fn returned<T>(
 }
 
 /// The random numbers of POSIX `lrand48`, so that a script which names a seed finds the numbers that it finds in Redis.
-fn add_random(lua: &Lua, host: &Table) -> mlua::Result<()> {
-    let state = Rc::new(Cell::new(0_u64));
-    let seed = Rc::clone(&state);
-    let fresh = Rc::clone(&state);
+pub(super) fn add_random(lua: &Lua, host: &Table, state: &Rc<Cell<u64>>) -> mlua::Result<()> {
+    let seed = Rc::clone(state);
+    let state = Rc::clone(state);
     let random = move |_: &Lua, ()| {
-        state.set((state.get().wrapping_mul(0x5_deec_e66d) + 0xb) & ((1 << 48) - 1));
+        state.set(state.get().wrapping_mul(0x5_deec_e66d).wrapping_add(0xb) & ((1 << 48) - 1));
         let most = f64::from(i32::MAX);
         Ok(((state.get() >> 17) as f64 % most) / most)
     };
@@ -61,12 +58,6 @@ fn add_random(lua: &Lua, host: &Table) -> mlua::Result<()> {
         seed.set((number as i64 as u64 & 0xffff_ffff) << 16 | 0x330e);
         Ok(())
     };
-    // What the last script has set is gone.
-    let begin = move |_: &Lua, ()| {
-        fresh.set(RandomState::new().hash_one(0));
-        Ok(())
-    };
-    host.raw_set("begin", lua.create_function(begin)?)?;
     host.raw_set("random", lua.create_function(random)?)?;
     host.raw_set("seed", lua.create_function(seed)?)
 }

@@ -305,7 +305,6 @@ raw_setmetatable(globals, {
 local function execute(script, keys, arguments, command)
     globals.KEYS, globals.ARGV, run = keys, arguments, command
     encode_depth, decode_depth, invalid_numbers = host.depth_max, host.depth_max, false
-    host.begin()
     local is_ok, answer = raw_pcall(script)
     if is_ok then return answer end
     answer = caught(answer)

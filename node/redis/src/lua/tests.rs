@@ -14,7 +14,7 @@ pub(super) fn eval(script: &str) -> Reply {
 
 /// Commands answer with their own words.
 pub(super) fn eval_with(script: &str, arguments: &[Bytes], limits: Limits) -> Result<Reply, Exceeded> {
-    let invocation = Invocation { source: script.as_bytes(), keys: &["k".into()], arguments };
+    let invocation = Invocation { source: script.as_bytes(), keys: &["k".into()], arguments, seed: 0 };
     run(Interpreter::Shared, invocation, limits, |command| match &*command[0] {
         b"FAIL" => Ok(Reply::error("no")),
         _ => Ok(Reply::Array(command.into_iter().map(|word| Reply::text(&*word)).collect())),

@@ -13,7 +13,7 @@ use crate::commands::table::{self, Keys, Spec, count_keys};
 use crate::commands::{database_of, header, tag};
 use crate::counts;
 use crate::lua::{self, Allowance, Exceeded, Interpreter, Invocation, Limits};
-use crate::service::unix_ms;
+use crate::service::unix_ms_of;
 
 /// What a script has done.
 pub(super) struct Done {
@@ -74,7 +74,7 @@ impl<'a> Running<'a> {
             Err(error) => return Done::only(&error, Transaction::default()),
         };
         self.is_read_only = header.is_read_only;
-        let invocation = Invocation { source: header.script, keys, arguments };
+        let invocation = Invocation { source: header.script, keys, arguments, seed: self.script.seed };
         match lua::run(interpreter, invocation, self.limits, |command| self.call(command)) {
             Err(exceeded) => {
                 Done { is_cut_off: true, ..Done::only(&Reply::error(exceeded), self.workspace.into_reads()) }
@@ -150,7 +150,7 @@ impl<'a> Running<'a> {
     fn call_without_keys(&mut self, name: &str, arguments: &[Bytes]) -> Result<Reply, Exceeded> {
         Ok(match (name, arguments) {
             ("TIME", _) => {
-                self.unix_ms = unix_ms();
+                self.unix_ms = unix_ms_of(self.store).unwrap_or(self.unix_ms);
                 let parts = [(self.unix_ms / 1_000).to_string(), (self.unix_ms % 1_000 * 1_000).to_string()];
                 Reply::Array(parts.map(Reply::text).into())
             }

@@ -5,7 +5,6 @@ use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::codec::{self, Slice};
 use swimring_values::encode;
 
-use super::unix_ms;
 use crate::commands::inline_key;
 use crate::commands::reply::Reply;
 use crate::commands::run::Database;
@@ -50,11 +49,8 @@ impl SharedBatch {
         self.commands.len()
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
-        self.encode_at(unix_ms())
-    }
-
-    fn encode_at(&self, unix_ms: i64) -> Bytes {
+    /// Encodes it with the time of day at this node.
+    pub(crate) fn encode(&self, unix_ms: i64) -> Bytes {
         let mut body = Vec::with_capacity(32 + self.commands.len() + self.count);
         let watched = 0_usize;
         codec::encode(&(self.database, watched, self.count), &mut body);
@@ -90,7 +86,7 @@ pub(super) fn encode_within(mut replies: Vec<Option<Reply>>, bytes_max: usize) -
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Answers, Batch};
+    use super::super::{Answers, Batch, ReceivedBatch};
     use super::*;
 
     /// Nodes of all later releases have to read these.
@@ -102,11 +98,11 @@ mod tests {
         shared.push([&get].into_iter());
         let commands = vec![smallvec::smallvec![Slice(b"GET"), Slice(b"k")]; 3];
         let plain = encode(&(Batch { database: 1, watched: Vec::new(), commands }, Some(1_000_i64)));
-        let shared = shared.encode_at(1_000);
+        let shared = shared.encode(1_000);
         assert_eq!(shared, [&*plain, &[1, 2]].concat());
-        let (batch, unix_ms, further_clients) = Batch::decode(&plain).unwrap();
-        assert_eq!(further_clients, [0; 0]);
-        assert_eq!(Batch::decode(&shared).unwrap(), (batch, unix_ms, vec![2]));
+        let plain = ReceivedBatch::decode(&plain).unwrap();
+        assert_eq!(plain.further_clients, [0; 0]);
+        assert_eq!(ReceivedBatch::decode(&shared).unwrap(), ReceivedBatch { further_clients: vec![2], ..plain });
     }
 
     #[test]

@@ -205,7 +205,7 @@ pub async fn page(values: &Values, from: &Position, allow_dead: bool) -> Result<
 /// The members that are considered dead, and may still come back.
 fn dead_members(node: &Host) -> BTreeSet<String> {
     let view = node.view();
-    let since = unix_ms() / 1_000 - EXPECTED_FOR_S;
+    let since = unix_ms(&node.calls().clock) / 1_000 - EXPECTED_FOR_S;
     let is_recent = |at: &str| OffsetDateTime::parse(at, &Rfc3339).ok().is_none_or(|at| at.unix_timestamp() >= since);
     let lost = node.lost_members().into_iter().filter(|lost| !lost.is_back && is_recent(&lost.at));
     let down = view.members().filter(|member| member.state == State::Down);
@@ -219,7 +219,8 @@ async fn ask_owners(node: &Host, from: &Position) -> Result<Page, Failed> {
     let share = PAGE_BYTES.checked_div(owners.len() as u64).ok_or_else(Failed::no_owner)?;
     let ring = view.ring().digest();
     let bytes_max = share.clamp(PART_BYTES.0, PART_BYTES.1);
-    let question = encode(&Question { ring, from: from.clone(), bytes_max, unix_ms: unix_ms() });
+    let unix_ms = unix_ms(&node.calls().clock);
+    let question = encode(&Question { ring, from: from.clone(), bytes_max, unix_ms });
     let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);
     let calls = owners.iter().map(|owner| node.calls().call(options.clone().at(*owner, Scope::Members)));
     let parts = owners.iter().zip(join_all(calls).await).map(|(owner, response)| {

@@ -188,7 +188,7 @@ async fn send_missing(
     verdicts: &mut [Option<Verdict>],
 ) -> Result<(), Failed> {
     let view = node.view();
-    let unix_ms = unix_ms();
+    let unix_ms = unix_ms(&node.calls().clock);
     // For each owner: one of its keys, and the numbers of its records.
     let mut by_owner: BTreeMap<NodeId, (&[u8], Vec<usize>)> = BTreeMap::new();
     for (at, verdict) in verdicts.iter_mut().enumerate().filter(|(_, verdict)| verdict.is_none()) {

@@ -87,7 +87,7 @@ impl Key {
     #[cfg(feature = "runtime")]
     pub async fn increment(&self, node: &Swimring, timeout: Duration) -> Result<i64, CallError> {
         let commands = vec![smallvec::smallvec![Slice(b"INCR"), Slice(self.name.as_bytes())]];
-        let batch = Batch { database: 0, watched: Vec::new(), commands }.encode();
+        let batch = Batch { database: 0, watched: Vec::new(), commands }.encode(&node.host.calls().clock);
         let body =
             node.call(CallRequest::new(SERVICE, self.name.clone(), batch).timeout(timeout)).await.into_result()?;
         match codec::decode_long::<Answers>(&body).ok().flatten().as_deref() {
