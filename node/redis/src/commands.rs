@@ -3,7 +3,9 @@
 //! The server splits commands by key, and sends each part to the owner. There, [`run::Database`] runs it.
 
 mod collections;
+pub(crate) mod expiry;
 pub(crate) mod gaps;
+mod generic;
 pub mod glob;
 mod hashes;
 pub mod header;
@@ -18,6 +20,7 @@ pub mod run;
 mod sets;
 mod sorted_sets;
 pub mod split;
+mod strings;
 pub mod table;
 
 use smallvec::SmallVec;

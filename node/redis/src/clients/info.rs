@@ -13,7 +13,7 @@ use super::connection::LIMITS;
 use super::statistics::Statistics;
 use crate::commands::glob::Pattern;
 use crate::commands::reply::Reply;
-use crate::commands::table::{COMMANDS, Keys, Spec};
+use crate::commands::table::{self, COMMANDS, Keys, Spec};
 use crate::commands::{DATABASES, REDIS_VERSION};
 use crate::keyspace::{KeyCount, Keyspace};
 
@@ -200,7 +200,7 @@ pub(super) fn commands(arguments: &[String]) -> Reply {
         ["COUNT"] => Reply::Integer(COMMANDS.len() as i64),
         ["INFO", ref names @ ..] if names.len() > NAMES_MAX => Reply::error("COMMAND INFO takes at most 1,000 names"),
         ["INFO", ref names @ ..] => {
-            let found = names.iter().map(|name| COMMANDS.iter().find(|spec| spec.name == *name));
+            let found = names.iter().map(|name| table::find(name.as_bytes()));
             Reply::Array(found.map(|spec| spec.map_or(Reply::NullArray, describe)).collect())
         }
         ["LIST", ..] => Reply::Array(COMMANDS.iter().map(|spec| Reply::text(spec.name.to_ascii_lowercase())).collect()),

@@ -9,6 +9,7 @@ use tokio::task::coop::consume_budget;
 
 use super::nodes::{NAMES_AT_ONCE_MAX, ask_all};
 use super::quota::{LIMITS_IN_WORDS, Quota};
+use super::session::{no_handler, unknown_subcommand};
 use crate::channels::{Heard, Inbox, Kind, Message, Notice, SERVICE};
 use crate::commands::reply::Reply;
 use crate::node::Redis;
@@ -67,13 +68,13 @@ impl Subscriptions {
 
     /// Runs `SUBSCRIBE`, `UNSUBSCRIBE` or one of their relatives. There is an answer for each name.
     pub(super) async fn change(&mut self, command: &str, names: &[Bytes]) -> Reply {
-        let kind = match command.as_bytes()[0] {
-            b'P' => Kind::Pattern,
-            b'S' if command.starts_with("SS") || command.starts_with("SUN") => Kind::Shard,
+        let kind = match command {
+            "PSUBSCRIBE" | "PUNSUBSCRIBE" => Kind::Pattern,
+            "SSUBSCRIBE" | "SUNSUBSCRIBE" => Kind::Shard,
             _ => Kind::Channel,
         };
+        let is_new = matches!(command, "SUBSCRIBE" | "PSUBSCRIBE" | "SSUBSCRIBE");
         let word = command.to_ascii_lowercase();
-        let is_new = !command.contains("UNSUB");
         let all = || self.names.iter().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect();
         let names: Vec<Bytes> = if names.is_empty() { all() } else { names.to_vec() };
         let mut answers = Vec::new();
@@ -109,15 +110,24 @@ impl Subscriptions {
     }
 }
 
+/// Runs `PUBLISH`, `SPUBLISH` or `PUBSUB`.
+pub(super) async fn run(redis: &Redis, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
+    match name {
+        "PUBLISH" => Ok(publish(redis, Kind::Channel, &arguments[0], &arguments[1]).await),
+        "SPUBLISH" => Ok(publish(redis, Kind::Shard, &arguments[0], &arguments[1]).await),
+        "PUBSUB" => inspect(redis, arguments).await,
+        _ => Err(no_handler(name)),
+    }
+}
+
 /// Sends a message to the subscribers of all nodes. Returns how many there are.
-pub(super) async fn publish(redis: &Redis, command: &str, name: &[u8], text: &[u8]) -> Reply {
-    let kind = if command == "SPUBLISH" { Kind::Shard } else { Kind::Channel };
+async fn publish(redis: &Redis, kind: Kind, name: &[u8], text: &[u8]) -> Reply {
     let message = Message { kind, name: name.to_vec(), text: text.to_vec() };
     Reply::Integer(redis.common.channels.publish(redis.calls(), message).await as i64)
 }
 
 /// Answers `PUBSUB`.
-pub(super) async fn inspect(redis: &Redis, arguments: &[Bytes]) -> Result<Reply, Reply> {
+async fn inspect(redis: &Redis, arguments: &[Bytes]) -> Result<Reply, Reply> {
     let name = String::from_utf8_lossy(&arguments[0]).to_ascii_uppercase();
     let kind = if name.starts_with("SHARD") { Kind::Shard } else { Kind::Channel };
     match (name.trim_start_matches("SHARD"), &arguments[1..]) {
@@ -142,7 +152,7 @@ pub(super) async fn inspect(redis: &Redis, arguments: &[Bytes]) -> Result<Reply,
             let names: BTreeSet<Vec<u8>> = heard.into_iter().flat_map(|heard| heard.names).map(|name| name.0).collect();
             Ok(Reply::Integer(names.len() as i64))
         }
-        _ => Err(super::session::unknown_subcommand("PUBSUB", &name)),
+        _ => Err(unknown_subcommand("PUBSUB", &name)),
     }
 }
 

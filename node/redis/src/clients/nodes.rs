@@ -14,6 +14,7 @@ use swimring_values::store::Store;
 use tokio::time::timeout;
 
 use super::keyed::{self, Keyed, not_joined, result};
+use super::session::no_handler;
 use crate::commands::gaps::may_be_missing;
 use crate::commands::outbox::LATE_AFTER;
 use crate::commands::parser::number;
@@ -38,7 +39,8 @@ pub(super) async fn run(redis: &Redis, name: &str, database: u8, command: &Comma
         "DBSIZE" => count(redis, &Look::Count(database)).await.map(|count| Reply::Integer(count as i64)),
         _ if !is_flush_option(&command[1..]) => Err(Reply::error("syntax error")),
         "FLUSHDB" => flush(redis, database..=database).await,
-        _ => flush(redis, 0..=DATABASES - 1).await,
+        "FLUSHALL" => flush(redis, 0..=DATABASES - 1).await,
+        _ => Err(no_handler(name)),
     };
     answer.unwrap_or_else(|error| error)
 }

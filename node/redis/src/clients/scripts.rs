@@ -84,7 +84,7 @@ pub(super) async fn run(redis: &Redis, name: &str, database: u8, mut command: Co
     if tags.any(|tag| tag != place) {
         return Err(Reply::Error("CROSSSLOT Keys in request don't hash to the same slot".into()));
     }
-    if name.starts_with("EVALSHA") {
+    if name == "EVALSHA" {
         let missing = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into());
         command[1] = find(redis, &command[1]).await.ok_or_else(missing)?;
     } else {

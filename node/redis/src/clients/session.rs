@@ -12,9 +12,9 @@ use super::messages::{self, Subscriptions};
 use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts};
 use crate::commands::parser::HTTP;
 use crate::commands::reply::Reply;
-use crate::commands::run::VERSION;
+use crate::commands::run::CommandResult;
 use crate::commands::split::Command;
-use crate::commands::table::{self, Keys, Spec, count_keys};
+use crate::commands::table::{self, Definition, Family, Keys, Spec, count_keys};
 use crate::commands::{check_key, database_of};
 use crate::counts;
 use crate::keyspace::Keyspace;
@@ -73,8 +73,6 @@ enum Notice {
     Wanted,
     Sent,
 }
-
-static VERSION_SPEC: Spec = Spec { name: VERSION, arity: 2, keys: Keys::One, is_read: true };
 
 impl Session {
     pub(super) fn new(shared: Arc<Shared>, client: Arc<Client>) -> Self {
@@ -204,9 +202,9 @@ impl Session {
         let arrived = commands.len();
         let mut left = std::mem::take(commands).into_iter();
         for command in left.by_ref() {
-            let spec = self.check(&command);
-            last = spec.as_ref().map_or("", |spec| spec.name);
-            if let Ok(spec) = spec
+            let definition = self.check(&command);
+            last = definition.as_ref().map_or("", |definition| definition.spec.name);
+            if let Ok(Definition { spec, .. }) = definition
                 && self.transaction.is_none()
                 && self.answers == Answers::All
                 && is_keyed(spec, &command)
@@ -216,7 +214,7 @@ impl Session {
             }
             let counted = replies.len();
             replies.extend(self.run_keyed(&mut keyed).await);
-            replies.extend(Box::pin(self.answer_one(spec, command)).await);
+            replies.extend(Box::pin(self.answer_one(definition, command)).await);
             reply_bytes += replies[counted..].iter().map(Reply::memory).sum::<usize>();
             if self.is_over || reply_bytes > keyed::ANSWER_BYTES_MAX {
                 break;
@@ -237,23 +235,23 @@ impl Session {
     }
 
     /// Runs a command by itself. `None`: the client wants no answer.
-    async fn answer_one(&mut self, spec: Result<&'static Spec, Reply>, command: Command) -> Option<Reply> {
+    async fn answer_one(&mut self, definition: Result<&'static Definition, Reply>, command: Command) -> Option<Reply> {
         let wanted = self.answers;
         if wanted == Answers::AllButNext {
             self.answers = Answers::All;
         }
-        let reply = self.run_one(spec, command).await;
+        let reply = self.run_one(definition, command).await;
         let is_turned_on = wanted == Answers::None && self.answers == Answers::All;
         // The confirmations of subscriptions are messages, not answers.
         let is_confirmation = matches!(reply, Reply::Several(_));
         (wanted == Answers::All || is_turned_on || is_confirmation).then_some(reply)
     }
 
-    async fn run_one(&mut self, spec: Result<&'static Spec, Reply>, command: Command) -> Reply {
+    async fn run_one(&mut self, definition: Result<&'static Definition, Reply>, command: Command) -> Reply {
         let redis = &self.shared.redis;
         let database = self.database;
-        let spec = match spec {
-            Ok(spec) => spec,
+        let definition = match definition {
+            Ok(definition) => definition,
             Err(error) => {
                 if let Some(transaction) = &mut self.transaction {
                     transaction.is_invalid = true;
@@ -261,6 +259,7 @@ impl Session {
                 return error;
             }
         };
+        let spec = &definition.spec;
         if self.queues(spec) {
             return self.queue(command);
         }
@@ -271,7 +270,7 @@ impl Session {
             Keys::Nodes => Ok(nodes::run(redis, spec.name, database, &command).await),
             Keys::Script => scripts::run(redis, spec.name, database, command).await,
             Keys::One => renames::run(redis.calls(), spec.name, database, &command).await,
-            _ => self.run_here(spec.name, command).await,
+            _ => self.run_here(definition, command).await,
         };
         ran.unwrap_or_else(|error| error)
     }
@@ -300,34 +299,26 @@ impl Session {
     }
 
     /// Finds the command, and refuses what cannot run.
-    fn check(&mut self, command: &Command) -> Result<&'static Spec, Reply> {
+    fn check(&mut self, command: &Command) -> Result<&'static Definition, Reply> {
         let is_http = |name: &[u8]| name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(HTTP);
         if is_http(&command[0]) {
             // A web page makes its reader's browser send this. What follows could be commands.
             self.is_over = true;
             return Err(Reply::error("this is the Redis protocol, not HTTP"));
         }
-        let spec = table::find(&command[0]);
-        let is_for_strangers = |spec: &Spec| ["AUTH", "HELLO", "QUIT", "RESET"].contains(&spec.name);
-        if !self.is_trusted && !spec.is_some_and(is_for_strangers) {
+        let definition = table::definition(&command[0]);
+        let needs_no_login =
+            |definition: &Definition| matches!(definition.spec.name, "AUTH" | "HELLO" | "QUIT" | "RESET");
+        if !self.is_trusted && !definition.is_some_and(needs_no_login) {
             return Err(Reply::Error("NOAUTH Authentication required.".into()));
         }
-        let Some(spec) = spec else {
-            count_refused(&String::from_utf8_lossy(&command[0]).to_ascii_uppercase());
-            let mut shown = String::new();
-            for argument in &command[1..] {
-                if shown.len() < SHOWN_MAX {
-                    let argument = String::from_utf8_lossy(argument);
-                    shown.extend(["'", &argument.chars().take(SHOWN_MAX - shown.len()).collect::<String>(), "' "]);
-                }
-            }
-            let name: String = String::from_utf8_lossy(&command[0]).chars().take(SHOWN_MAX).collect();
-            return Err(Reply::error(format_args!("unknown command '{name}', with args beginning with: {shown}")));
-        };
-        self.check_known(spec, command).map(|()| spec)
+        let definition = definition.ok_or_else(|| unknown_command(command))?;
+        self.check_known(definition, command)?;
+        Ok(definition)
     }
 
-    fn check_known(&self, spec: &Spec, command: &Command) -> Result<(), Reply> {
+    fn check_known(&self, definition: &Definition, command: &Command) -> Result<(), Reply> {
+        let spec = &definition.spec;
         if !spec.takes(command.len()) {
             return Err(wrong_number(spec.name));
         }
@@ -337,13 +328,13 @@ impl Session {
             if store.is_awaiting_nodes() {
                 return Err(keyed::not_joined("the cluster waits for nodes with saved values, see `swimring status`"));
             }
-            if !store.has_collections() && spec.needs_collections() {
-                return Err(spec.not_yet());
+            if !store.has_collections() && definition.needs_collections {
+                return Err(definition.not_yet());
             }
         }
-        let is_allowed = || spec.name.ends_with("SUBSCRIBE") || ["PING", "QUIT", "RESET"].contains(&spec.name);
-        if !self.is_resp3 && !self.subscriptions.is_empty() && !is_allowed() {
-            // RESP2 clients could not tell the answer from a message.
+        let is_allowed =
+            || definition.family == Family::Subscriptions || matches!(spec.name, "PING" | "QUIT" | "RESET");
+        if self.is_resp2_subscriber() && !is_allowed() {
             let name = spec.name.to_ascii_lowercase();
             return Err(Reply::error(format_args!(
                 "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
@@ -352,40 +343,44 @@ impl Session {
         Ok(())
     }
 
-    /// Runs a command that concerns the connection.
-    async fn run_here(&mut self, name: &str, command: Command) -> Result<Reply, Reply> {
-        let words: Vec<String> =
-            command[1..].iter().map(|word| String::from_utf8_lossy(word).to_ascii_uppercase()).collect();
+    /// Whether the client could not tell an ordinary reply from a pub/sub message.
+    fn is_resp2_subscriber(&self) -> bool {
+        !self.is_resp3 && !self.subscriptions.is_empty()
+    }
+
+    /// Runs a command without keys.
+    async fn run_here(&mut self, definition: &Definition, command: Command) -> CommandResult {
+        let name = definition.spec.name;
+        let arguments = &command[1..];
+        let redis = &self.shared.redis;
+        match definition.family {
+            Family::Connection => self.run_connection_command(name, arguments).await,
+            Family::Server => self.run_server_command(name, arguments).await,
+            Family::Transactions => self.run_transaction_command(name, arguments).await,
+            Family::Scripts => Ok(scripts::manage(redis, arguments).await),
+            Family::PubSub => messages::run(redis, name, arguments).await,
+            Family::Subscriptions => Ok(self.subscriptions.change(name, arguments).await),
+            Family::Generic
+            | Family::Renames
+            | Family::Strings
+            | Family::Hashes
+            | Family::Lists
+            | Family::Sets
+            | Family::SortedSets => Err(no_handler(name)),
+        }
+    }
+
+    async fn run_connection_command(&mut self, name: &str, arguments: &[Bytes]) -> CommandResult {
         match name {
-            "PING" if command.len() > 2 => Err(wrong_number("PING")),
-            "PING" if !self.is_resp3 && !self.subscriptions.is_empty() => {
-                let text = command.get(1).map_or_else(|| Reply::text(""), |text| Reply::text(&**text));
-                Ok(Reply::Push(vec![Reply::text("pong"), text]))
-            }
-            "PING" => Ok(command.get(1).map_or_else(|| Reply::Status("PONG".into()), |text| Reply::text(&**text))),
-            "ECHO" => Ok(Reply::text(&*command[1])),
+            "PING" => self.ping(arguments),
+            "ECHO" => Ok(Reply::text(&*arguments[0])),
             "SELECT" => {
-                self.database = database_of(&command[1])?;
+                self.database = database_of(&arguments[0])?;
                 Ok(Reply::ok())
             }
-            "AUTH" => self.authenticate(&command[1..]).await,
-            "HELLO" => self.hello(&command[1..], &words).await,
-            "CLIENT" => self.client(&command[1..], &words),
-            "COMMAND" => Ok(info::commands(&words)),
-            "CONFIG" if words[0] == "GET" && words.len() == 1 => Err(wrong_number("config|get")),
-            "CONFIG" if words[0] == "GET" => Ok(info::config(&command[2..], &self.data())),
-            "CONFIG" => Err(unknown_subcommand("CONFIG", &words[0])),
-            "PUBLISH" | "SPUBLISH" => Ok(messages::publish(&self.shared.redis, name, &command[1], &command[2]).await),
-            "PUBSUB" => messages::inspect(&self.shared.redis, &command[1..]).await,
-            _ if name.ends_with("SUBSCRIBE") => Ok(self.subscriptions.change(name, &command[1..]).await),
-            "SCRIPT" => Ok(scripts::manage(&self.shared.redis, &command[1..]).await),
-            "CLUSTER" => Err(Reply::error("This instance has cluster support disabled")),
-            "TIME" => {
-                let now = self.shared.redis.calls().clock.time_of_day();
-                let parts = [now.as_secs().to_string(), now.subsec_micros().to_string()];
-                Ok(Reply::Array(parts.map(Reply::text).into()))
-            }
-            "INFO" => Ok(self.info(&words).await),
+            "AUTH" => self.authenticate(arguments).await,
+            "HELLO" => self.hello(arguments, &in_upper_case(arguments)).await,
+            "CLIENT" => self.client(arguments, &in_upper_case(arguments)),
             "QUIT" => {
                 self.is_over = true;
                 Ok(Reply::ok())
@@ -394,19 +389,36 @@ impl Session {
                 self.reset().await;
                 Ok(Reply::Status("RESET".into()))
             }
-            "MULTI" if self.transaction.is_some() => Err(Reply::error("MULTI calls can not be nested")),
-            "MULTI" => {
-                self.transaction = Some(Transaction::default());
-                Ok(Reply::ok())
+            _ => Err(no_handler(name)),
+        }
+    }
+
+    async fn run_server_command(&self, name: &str, arguments: &[Bytes]) -> CommandResult {
+        let words = in_upper_case(arguments);
+        match name {
+            "COMMAND" => Ok(info::commands(&words)),
+            "CONFIG" if words[0] != "GET" => Err(unknown_subcommand("CONFIG", &words[0])),
+            "CONFIG" if words.len() == 1 => Err(wrong_number("config|get")),
+            "CONFIG" => Ok(info::config(&arguments[1..], &self.data())),
+            "CLUSTER" => Err(Reply::error("This instance has cluster support disabled")),
+            "INFO" => Ok(self.info(&words).await),
+            "TIME" => {
+                let now = self.shared.redis.calls().clock.time_of_day();
+                let seconds = Reply::text(now.as_secs().to_string());
+                let microseconds = Reply::text(now.subsec_micros().to_string());
+                Ok(Reply::Array(vec![seconds, microseconds]))
             }
-            "DISCARD" => self.discard(),
-            "EXEC" => Box::pin(self.execute()).await,
-            "UNWATCH" => {
-                self.watched = Watched::default();
-                Ok(Reply::ok())
-            }
-            "WATCH" if self.transaction.is_some() => Err(Reply::error("WATCH inside MULTI is not allowed")),
-            _ => self.watch(&command[1..]).await,
+            _ => Err(no_handler(name)),
+        }
+    }
+
+    fn ping(&self, arguments: &[Bytes]) -> CommandResult {
+        match arguments {
+            [] if self.is_resp2_subscriber() => Ok(Reply::Push(vec![Reply::text("pong"), Reply::text("")])),
+            [echo] if self.is_resp2_subscriber() => Ok(Reply::Push(vec![Reply::text("pong"), Reply::text(&**echo)])),
+            [] => Ok(Reply::Status("PONG".into())),
+            [echo] => Ok(Reply::text(&**echo)),
+            _ => Err(wrong_number("PING")),
         }
     }
 
@@ -482,6 +494,30 @@ fn count_refused(name: &str) {
     if !PROBES.contains(&name) {
         counts::unknown_command(name);
     }
+}
+
+fn in_upper_case(arguments: &[Bytes]) -> Vec<String> {
+    arguments.iter().map(|word| String::from_utf8_lossy(word).to_ascii_uppercase()).collect()
+}
+
+/// The error for a command that the table assigns to a family without a handler for it. That is a bug.
+pub(super) fn no_handler(name: &str) -> Reply {
+    debug_assert!(false, "{name} is in the wrong family");
+    Reply::error(format_args!("{name} has no handler"))
+}
+
+fn unknown_command(command: &Command) -> Reply {
+    let name = String::from_utf8_lossy(&command[0]);
+    count_refused(&name.to_ascii_uppercase());
+    let mut shown = String::new();
+    for argument in &command[1..] {
+        if shown.len() < SHOWN_MAX {
+            let argument = String::from_utf8_lossy(argument);
+            shown.extend(["'", &argument.chars().take(SHOWN_MAX - shown.len()).collect::<String>(), "' "]);
+        }
+    }
+    let name: String = name.chars().take(SHOWN_MAX).collect();
+    Reply::error(format_args!("unknown command '{name}', with args beginning with: {shown}"))
 }
 
 pub(super) fn unknown_subcommand(command: &str, subcommand: &str) -> Reply {

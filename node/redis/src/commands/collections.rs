@@ -12,7 +12,7 @@ use swimring_values::replica::entries::Entry;
 use super::glob::Pattern;
 use super::inline_key;
 use super::reply::Reply;
-use super::run::{Answer, Database, full, integer, syntax_error, wrong_kind};
+use super::run::{CommandResult, Database, full, integer, syntax_error, wrong_kind};
 
 /// A collection with at most so many elements is scanned at once, as in Redis.
 const SCANNED_AT_ONCE: usize = 128;
@@ -67,7 +67,7 @@ impl<W> Database<'_, W> {
     }
 
     /// Removes elements by their names, and answers how many there were.
-    pub(super) fn remove_names(&mut self, key: &[u8], kind: Kind, names: &[&[u8]]) -> Answer {
+    pub(super) fn remove_names(&mut self, key: &[u8], kind: Kind, names: &[&[u8]]) -> CommandResult {
         let held = self.collection(key, kind)?;
         let names = names.iter().filter(|name| held.get(name).is_some());
         let edits = encode_edits(names.map(|name| Edit::Remove(Slice(name))));
@@ -91,7 +91,7 @@ impl<W> Database<'_, W> {
         (key, kind): (&[u8], Kind),
         arguments: &[&[u8]],
         show: impl Fn(&Element) -> [Reply; N],
-    ) -> Answer {
+    ) -> CommandResult {
         let (cursor, options) = arguments.split_first().ok_or_else(syntax_error)?;
         let cursor = std::str::from_utf8(cursor).ok().and_then(|cursor| cursor.parse::<u64>().ok());
         let cursor = cursor.ok_or_else(|| Reply::error("invalid cursor"))?;

@@ -6,12 +6,17 @@ use swimring_values::replica::collection::{Edit, Kind, encode_edits};
 use super::collections::{count, name_of, value_of, wrong_number};
 use super::number::{add, float};
 use super::reply::Reply;
-use super::run::{Answer, Database, integer, syntax_error, too_many_repetitions};
+use super::run::{CommandResult, Database, integer, syntax_error, too_many_repetitions};
 
 /// Most bytes of values in an answer that can repeat them. No hash is longer.
 const REPEATED_BYTES_MAX: usize = 16 << 20;
 
-pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
+pub(super) fn dispatch<W>(
+    database: &mut Database<'_, W>,
+    name: &str,
+    key: &[u8],
+    arguments: &[&[u8]],
+) -> CommandResult {
     match (name, arguments) {
         ("HSET" | "HMSET", pairs) if pairs.is_empty() || pairs.len() % 2 == 1 => return Err(wrong_number(name)),
         ("HDEL", names) => return database.remove_names(key, Kind::Hash, names),

@@ -5,9 +5,14 @@ use swimring_values::replica::collection::{Collection, Edit, Kind, encode_edits}
 
 use super::collections::{count, how_many, positions, value_of, wrong_number};
 use super::reply::Reply;
-use super::run::{Answer, Database, integer, syntax_error};
+use super::run::{CommandResult, Database, integer, syntax_error};
 
-pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
+pub(super) fn dispatch<W>(
+    database: &mut Database<'_, W>,
+    name: &str,
+    key: &[u8],
+    arguments: &[&[u8]],
+) -> CommandResult {
     // Redis looks at these arguments before the key.
     match (name, arguments) {
         ("LRANGE" | "LTRIM", [first, last]) => _ = (integer(first)?, integer(last)?),
@@ -39,7 +44,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
             count(database.edit(key, list, &encode_edits([edit]))?)
         }
         ("LPUSH" | "RPUSH" | "LPUSHX" | "RPUSHX", new) => {
-            let at = |end: usize| if name.starts_with('L') { 0 } else { end };
+            let at = |end: usize| if matches!(name, "LPUSH" | "LPUSHX") { 0 } else { end };
             let edits = new.iter().zip(length..).map(|(value, end)| Edit::Insert(at(end), Slice(value)));
             count(database.edit(key, list, &encode_edits(edits))?)
         }

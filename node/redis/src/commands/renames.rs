@@ -6,14 +6,19 @@ use swimring_values::replica::Basis;
 use swimring_values::replica::collection::count_elements;
 
 use super::reply::Reply;
-use super::run::{Answer, Database, integer, syntax_error};
+use super::run::{CommandResult, Database, integer, syntax_error};
 
 /// The command for everything that a key has: the value, the milliseconds until it expires or -1, and the version.
 pub const DUMP: &str = "SWIMRING.DUMP";
 /// The command that gives a key what another one had. With `NX` at the end, only if it has no value. The answer is its new version, or 0.
 pub const RESTORE: &str = "SWIMRING.RESTORE";
 
-pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
+pub(super) fn dispatch<W>(
+    database: &mut Database<'_, W>,
+    name: &str,
+    key: &[u8],
+    arguments: &[&[u8]],
+) -> CommandResult {
     if name == RESTORE {
         return restore(database, key, arguments);
     }
@@ -60,7 +65,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
     }
 }
 
-fn restore<W>(database: &mut Database<'_, W>, key: &[u8], arguments: &[&[u8]]) -> Answer {
+fn restore<W>(database: &mut Database<'_, W>, key: &[u8], arguments: &[&[u8]]) -> CommandResult {
     let [value, left, condition @ ..] = arguments else { return Err(syntax_error()) };
     if !condition.is_empty() && database.entry(key).is_some() {
         return Ok(Reply::Integer(0));

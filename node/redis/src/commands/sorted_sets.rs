@@ -10,11 +10,16 @@ use self::ranges::{Bounds, By};
 use super::collections::{count, how_many, name_of, wrong_number};
 use super::number::{float, shortest};
 use super::reply::Reply;
-use super::run::{Answer, Database, integer, syntax_error};
+use super::run::{CommandResult, Database, integer, syntax_error};
 
 mod ranges;
 
-pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], arguments: &[&[u8]]) -> Answer {
+pub(super) fn dispatch<W>(
+    database: &mut Database<'_, W>,
+    name: &str,
+    key: &[u8],
+    arguments: &[&[u8]],
+) -> CommandResult {
     let score =
         |set: &Collection, member: &[u8]| set.get(member).map_or(Reply::Null, |held| Reply::Double(held.score()));
     match (name, arguments) {
@@ -41,7 +46,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, name: &str, key: &[u8]
             let bounds = Bounds::parse(by, min, max)?;
             let set = database.collection(key, Kind::SortedSet)?;
             let found = bounds.positions(&set, false);
-            if name.starts_with("ZREM") {
+            if !matches!(name, "ZCOUNT" | "ZLEXCOUNT") {
                 database.cut(key, set, found.clone())?;
             }
             Ok(count(found.len()))
@@ -99,7 +104,12 @@ impl Conditions {
     }
 }
 
-fn add<W>(database: &mut Database<'_, W>, key: &[u8], arguments: &[&[u8]], mut conditions: Conditions) -> Answer {
+fn add<W>(
+    database: &mut Database<'_, W>,
+    key: &[u8],
+    arguments: &[&[u8]],
+    mut conditions: Conditions,
+) -> CommandResult {
     let pair = |pair: &[&[u8]]| float(pair[0]).ok_or_else(|| Reply::error("value is not a valid float"));
     let pairs = conditions.take(arguments)?.chunks_exact(2);
     let scores = pairs.clone().map(pair).collect::<Result<Vec<f64>, Reply>>()?;
@@ -125,7 +135,12 @@ fn add<W>(database: &mut Database<'_, W>, key: &[u8], arguments: &[&[u8]], mut c
     Ok(if conditions.adds_up { last.map_or(Reply::Null, Reply::Double) } else { count(counted) })
 }
 
-fn rank<W>(database: &mut Database<'_, W>, (name, key): (&str, &[u8]), member: &[u8], options: &[&[u8]]) -> Answer {
+fn rank<W>(
+    database: &mut Database<'_, W>,
+    (name, key): (&str, &[u8]),
+    member: &[u8],
+    options: &[&[u8]],
+) -> CommandResult {
     let with_score = match options {
         [] => false,
         [option] if option.eq_ignore_ascii_case(b"WITHSCORE") => true,
@@ -138,7 +153,7 @@ fn rank<W>(database: &mut Database<'_, W>, (name, key): (&str, &[u8]), member: &
     Ok(if with_score { Reply::Array(vec![rank, Reply::Double(held.score())]) } else { rank })
 }
 
-fn pop<W>(database: &mut Database<'_, W>, key: &[u8], arguments: &[&[u8]], is_highest: bool) -> Answer {
+fn pop<W>(database: &mut Database<'_, W>, key: &[u8], arguments: &[&[u8]], is_highest: bool) -> CommandResult {
     let most = match arguments {
         [] => 1,
         [most] => how_many(most)?,
@@ -165,7 +180,7 @@ fn range<W>(
     (name, key): (&str, &[u8]),
     ends: [&[u8]; 2],
     mut options: &[&[u8]],
-) -> Answer {
+) -> CommandResult {
     let (mut by, mut is_reversed) = match name {
         "ZRANGE" => (None, None),
         "ZREVRANGE" => (Some(By::Rank), Some(true)),

@@ -1,8 +1,10 @@
-//! The Redis commands that are there, and how each is split by key.
+//! The table of Redis commands: their arguments, their keys, and the family of handlers that runs each.
 
+use super::renames::{DUMP, RESTORE};
 use super::reply::Reply;
+use super::run::VERSION;
 
-/// Which keys a command names, and so who runs it.
+/// Which keys a command names, and so which node runs it.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Keys {
@@ -12,15 +14,15 @@ pub enum Keys {
     One,
     /// All arguments are keys. The owner of each runs the command for it.
     Each,
-    /// Keys and values take turns.
+    /// Keys and values alternate.
     Pairs,
-    /// After the script and their number. They live at one place, whose owner runs the script.
+    /// After the script and their number. They have one key hash, whose owner runs the script.
     Script,
     /// All nodes run a part.
     Nodes,
 }
 
-/// A command.
+/// What `COMMAND` tells about a command.
 #[derive(Copy, Clone, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Spec {
@@ -35,11 +37,7 @@ pub struct Spec {
 }
 
 impl Spec {
-    const fn new(name: &'static str, arity: i8, keys: Keys, is_read: bool) -> Self {
-        Self { name, arity, keys, is_read }
-    }
-
-    /// Whether its first two arguments are keys. If they are at one place, its owner runs the command.
+    /// Whether its first two arguments are keys. If they have one key hash, its owner runs the command.
     pub(crate) fn has_two_keys(&self) -> bool {
         count_keys(self.name.as_bytes()) == 2
     }
@@ -47,33 +45,6 @@ impl Spec {
     /// Whether its first argument is its only key.
     pub(crate) fn has_one_key(&self) -> bool {
         self.keys == Keys::One && !self.has_two_keys()
-    }
-
-    /// Whether it came with sets and sorted sets, so that nodes of 0.1.1 or earlier cannot run it.
-    pub(crate) fn needs_collections(&self) -> bool {
-        let is_on_sets = matches!(
-            self.name,
-            "SADD"
-                | "SREM"
-                | "SISMEMBER"
-                | "SMISMEMBER"
-                | "SMEMBERS"
-                | "SCARD"
-                | "SSCAN"
-                | "SPOP"
-                | "SRANDMEMBER"
-                | "SUNION"
-                | "SINTER"
-                | "SDIFF"
-        );
-        let is_on_hashes = matches!(self.name, "HSCAN" | "HSTRLEN" | "HINCRBYFLOAT");
-        let is_on_lists = matches!(self.name, "LPOP" | "RPOP" | "LREM" | "LSET" | "LINSERT" | "LPUSHX" | "RPUSHX");
-        is_on_sets || is_on_hashes || is_on_lists || self.name.starts_with('Z')
-    }
-
-    /// The answer to such a command while there are such nodes.
-    pub(crate) fn not_yet(&self) -> Reply {
-        Reply::error(format_args!("{} is not available until all nodes of the cluster are upgraded", self.name))
     }
 
     /// Whether the command can have so many arguments, the name included.
@@ -84,159 +55,261 @@ impl Spec {
     }
 }
 
-/// How many keys a command for one place has after its name, which is in upper case if there are two.
+/// The number of keys that follow the name in a command for one owner. The name has to be in upper case if there are two.
 pub fn count_keys(name: &[u8]) -> usize {
     if matches!(name, b"RENAME" | b"RENAMENX" | b"COPY") { 2 } else { 1 }
 }
 
-const READ: bool = true;
-const WRITE: bool = false;
+/// The group of handlers that runs a command.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Family {
+    // At the owner of the key, each in a module of `commands`.
+    /// Commands for values of any type, such as `DEL` and `EXPIRE`.
+    Generic,
+    Renames,
+    Strings,
+    Hashes,
+    Lists,
+    Sets,
+    SortedSets,
+    // At the node to which the client is connected.
+    Connection,
+    Server,
+    Transactions,
+    Scripts,
+    /// `PUBLISH` and the questions about channels.
+    PubSub,
+    /// `SUBSCRIBE`, `UNSUBSCRIBE`, and their variants for patterns and shard channels.
+    Subscriptions,
+}
 
-/// All commands, by name.
-pub const COMMANDS: [Spec; 131] = [
-    Spec::new("APPEND", 3, Keys::One, WRITE),
-    Spec::new("AUTH", -2, Keys::None, READ),
-    Spec::new("CLIENT", -2, Keys::None, READ),
-    Spec::new("CLUSTER", -2, Keys::None, READ),
-    Spec::new("COMMAND", -1, Keys::None, READ),
-    Spec::new("CONFIG", -2, Keys::None, READ),
-    Spec::new("COPY", -3, Keys::One, WRITE),
-    Spec::new("DBSIZE", 1, Keys::Nodes, READ),
-    Spec::new("DECR", 2, Keys::One, WRITE),
-    Spec::new("DECRBY", 3, Keys::One, WRITE),
-    Spec::new("DEL", -2, Keys::Each, WRITE),
-    Spec::new("DISCARD", 1, Keys::None, READ),
-    Spec::new("ECHO", 2, Keys::None, READ),
-    Spec::new("EVAL", -3, Keys::Script, WRITE),
-    Spec::new("EVALSHA", -3, Keys::Script, WRITE),
-    Spec::new("EXEC", 1, Keys::None, READ),
-    Spec::new("EXISTS", -2, Keys::Each, READ),
-    Spec::new("EXPIRE", -3, Keys::One, WRITE),
-    Spec::new("EXPIREAT", -3, Keys::One, WRITE),
-    Spec::new("FLUSHALL", -1, Keys::Nodes, WRITE),
-    Spec::new("FLUSHDB", -1, Keys::Nodes, WRITE),
-    Spec::new("GET", 2, Keys::One, READ),
-    Spec::new("GETDEL", 2, Keys::One, WRITE),
-    Spec::new("GETEX", -2, Keys::One, WRITE),
-    Spec::new("GETRANGE", 4, Keys::One, READ),
-    Spec::new("GETSET", 3, Keys::One, WRITE),
-    Spec::new("HDEL", -3, Keys::One, WRITE),
-    Spec::new("HELLO", -1, Keys::None, READ),
-    Spec::new("HEXISTS", 3, Keys::One, READ),
-    Spec::new("HGET", 3, Keys::One, READ),
-    Spec::new("HGETALL", 2, Keys::One, READ),
-    Spec::new("HINCRBY", 4, Keys::One, WRITE),
-    Spec::new("HINCRBYFLOAT", 4, Keys::One, WRITE),
-    Spec::new("HKEYS", 2, Keys::One, READ),
-    Spec::new("HLEN", 2, Keys::One, READ),
-    Spec::new("HMGET", -3, Keys::One, READ),
-    Spec::new("HMSET", -4, Keys::One, WRITE),
-    Spec::new("HSCAN", -3, Keys::One, READ),
-    Spec::new("HSET", -4, Keys::One, WRITE),
-    Spec::new("HSETNX", 4, Keys::One, WRITE),
-    Spec::new("HSTRLEN", 3, Keys::One, READ),
-    Spec::new("HVALS", 2, Keys::One, READ),
-    Spec::new("INCR", 2, Keys::One, WRITE),
-    Spec::new("INCRBY", 3, Keys::One, WRITE),
-    Spec::new("INCRBYFLOAT", 3, Keys::One, WRITE),
-    Spec::new("INFO", -1, Keys::None, READ),
-    Spec::new("KEYS", 2, Keys::Nodes, READ),
-    Spec::new("LINDEX", 3, Keys::One, READ),
-    Spec::new("LINSERT", 5, Keys::One, WRITE),
-    Spec::new("LLEN", 2, Keys::One, READ),
-    Spec::new("LPOP", -2, Keys::One, WRITE),
-    Spec::new("LPUSH", -3, Keys::One, WRITE),
-    Spec::new("LPUSHX", -3, Keys::One, WRITE),
-    Spec::new("LRANGE", 4, Keys::One, READ),
-    Spec::new("LREM", 4, Keys::One, WRITE),
-    Spec::new("LSET", 4, Keys::One, WRITE),
-    Spec::new("LTRIM", 4, Keys::One, WRITE),
-    Spec::new("MGET", -2, Keys::Each, READ),
-    Spec::new("MSET", -3, Keys::Pairs, WRITE),
-    Spec::new("MULTI", 1, Keys::None, READ),
-    Spec::new("PERSIST", 2, Keys::One, WRITE),
-    Spec::new("PEXPIRE", -3, Keys::One, WRITE),
-    Spec::new("PEXPIREAT", -3, Keys::One, WRITE),
-    Spec::new("PING", -1, Keys::None, READ),
-    Spec::new("PSETEX", 4, Keys::One, WRITE),
-    Spec::new("PSUBSCRIBE", -2, Keys::None, READ),
-    Spec::new("PTTL", 2, Keys::One, READ),
-    Spec::new("PUBLISH", 3, Keys::None, READ),
-    Spec::new("PUBSUB", -2, Keys::None, READ),
-    Spec::new("PUNSUBSCRIBE", -1, Keys::None, READ),
-    Spec::new("QUIT", -1, Keys::None, READ),
-    Spec::new("RENAME", 3, Keys::One, WRITE),
-    Spec::new("RENAMENX", 3, Keys::One, WRITE),
-    Spec::new("RESET", 1, Keys::None, READ),
-    Spec::new("RPOP", -2, Keys::One, WRITE),
-    Spec::new("RPUSH", -3, Keys::One, WRITE),
-    Spec::new("RPUSHX", -3, Keys::One, WRITE),
-    Spec::new("SADD", -3, Keys::One, WRITE),
-    Spec::new("SCAN", -2, Keys::Nodes, READ),
-    Spec::new("SCARD", 2, Keys::One, READ),
-    Spec::new("SCRIPT", -2, Keys::None, READ),
-    Spec::new("SDIFF", -2, Keys::Each, READ),
-    Spec::new("SELECT", 2, Keys::None, READ),
-    Spec::new("SET", -3, Keys::One, WRITE),
-    Spec::new("SETEX", 4, Keys::One, WRITE),
-    Spec::new("SETNX", 3, Keys::One, WRITE),
-    Spec::new("SINTER", -2, Keys::Each, READ),
-    Spec::new("SISMEMBER", 3, Keys::One, READ),
-    Spec::new("SMEMBERS", 2, Keys::One, READ),
-    Spec::new("SMISMEMBER", -3, Keys::One, READ),
-    Spec::new("SPOP", -2, Keys::One, WRITE),
-    Spec::new("SPUBLISH", 3, Keys::None, READ),
-    Spec::new("SRANDMEMBER", -2, Keys::One, READ),
-    Spec::new("SREM", -3, Keys::One, WRITE),
-    Spec::new("SSCAN", -3, Keys::One, READ),
-    Spec::new("SSUBSCRIBE", -2, Keys::None, READ),
-    Spec::new("STRLEN", 2, Keys::One, READ),
-    Spec::new("SUBSCRIBE", -2, Keys::None, READ),
-    Spec::new("SUBSTR", 4, Keys::One, READ),
-    Spec::new("SUNION", -2, Keys::Each, READ),
-    Spec::new("SUNSUBSCRIBE", -1, Keys::None, READ),
-    Spec::new("TIME", 1, Keys::None, READ),
-    Spec::new("TOUCH", -2, Keys::Each, READ),
-    Spec::new("TTL", 2, Keys::One, READ),
-    Spec::new("TYPE", 2, Keys::One, READ),
-    Spec::new("UNLINK", -2, Keys::Each, WRITE),
-    Spec::new("UNSUBSCRIBE", -1, Keys::None, READ),
-    Spec::new("UNWATCH", 1, Keys::None, READ),
-    Spec::new("WATCH", -2, Keys::None, READ),
-    Spec::new("ZADD", -4, Keys::One, WRITE),
-    Spec::new("ZCARD", 2, Keys::One, READ),
-    Spec::new("ZCOUNT", 4, Keys::One, READ),
-    Spec::new("ZINCRBY", 4, Keys::One, WRITE),
-    Spec::new("ZLEXCOUNT", 4, Keys::One, READ),
-    Spec::new("ZMSCORE", -3, Keys::One, READ),
-    Spec::new("ZPOPMAX", -2, Keys::One, WRITE),
-    Spec::new("ZPOPMIN", -2, Keys::One, WRITE),
-    Spec::new("ZRANGE", -4, Keys::One, READ),
-    Spec::new("ZRANGEBYLEX", -4, Keys::One, READ),
-    Spec::new("ZRANGEBYSCORE", -4, Keys::One, READ),
-    Spec::new("ZRANK", -3, Keys::One, READ),
-    Spec::new("ZREM", -3, Keys::One, WRITE),
-    Spec::new("ZREMRANGEBYLEX", 4, Keys::One, WRITE),
-    Spec::new("ZREMRANGEBYRANK", 4, Keys::One, WRITE),
-    Spec::new("ZREMRANGEBYSCORE", 4, Keys::One, WRITE),
-    Spec::new("ZREVRANGE", -4, Keys::One, READ),
-    Spec::new("ZREVRANGEBYLEX", -4, Keys::One, READ),
-    Spec::new("ZREVRANGEBYSCORE", -4, Keys::One, READ),
-    Spec::new("ZREVRANK", -3, Keys::One, READ),
-    Spec::new("ZSCAN", -3, Keys::One, READ),
-    Spec::new("ZSCORE", 3, Keys::One, READ),
+/// A row of the table: the public [`Spec`], which cannot grow, and what else a node has to know.
+#[derive(Copy, Clone, Debug)]
+pub(crate) struct Definition {
+    pub(crate) spec: Spec,
+    pub(crate) family: Family,
+    /// Whether the command came with sets and sorted sets, so that nodes of 0.1.1 or earlier cannot run it.
+    pub(crate) needs_collections: bool,
+}
+
+impl Definition {
+    const fn since_collections(self) -> Self {
+        Self { needs_collections: true, ..self }
+    }
+
+    /// The error for a command that needs collections while some members lack them.
+    pub(crate) fn not_yet(&self) -> Reply {
+        Reply::error(format_args!("{} is not available until all nodes of the cluster are upgraded", self.spec.name))
+    }
+}
+
+const fn read(name: &'static str, arity: i8, keys: Keys, family: Family) -> Definition {
+    Definition { spec: Spec { name, arity, keys, is_read: true }, family, needs_collections: false }
+}
+
+const fn write(name: &'static str, arity: i8, keys: Keys, family: Family) -> Definition {
+    Definition { spec: Spec { name, arity, keys, is_read: false }, family, needs_collections: false }
+}
+
+const COUNT: usize = 131;
+
+/// The commands of clients, sorted by name.
+static TABLE: [Definition; COUNT] = [
+    write("APPEND", 3, Keys::One, Family::Strings),
+    read("AUTH", -2, Keys::None, Family::Connection),
+    read("CLIENT", -2, Keys::None, Family::Connection),
+    read("CLUSTER", -2, Keys::None, Family::Server),
+    read("COMMAND", -1, Keys::None, Family::Server),
+    read("CONFIG", -2, Keys::None, Family::Server),
+    write("COPY", -3, Keys::One, Family::Renames),
+    read("DBSIZE", 1, Keys::Nodes, Family::Server),
+    write("DECR", 2, Keys::One, Family::Strings),
+    write("DECRBY", 3, Keys::One, Family::Strings),
+    write("DEL", -2, Keys::Each, Family::Generic),
+    read("DISCARD", 1, Keys::None, Family::Transactions),
+    read("ECHO", 2, Keys::None, Family::Connection),
+    write("EVAL", -3, Keys::Script, Family::Scripts),
+    write("EVALSHA", -3, Keys::Script, Family::Scripts),
+    read("EXEC", 1, Keys::None, Family::Transactions),
+    read("EXISTS", -2, Keys::Each, Family::Generic),
+    write("EXPIRE", -3, Keys::One, Family::Generic),
+    write("EXPIREAT", -3, Keys::One, Family::Generic),
+    write("FLUSHALL", -1, Keys::Nodes, Family::Server),
+    write("FLUSHDB", -1, Keys::Nodes, Family::Server),
+    read("GET", 2, Keys::One, Family::Strings),
+    write("GETDEL", 2, Keys::One, Family::Strings),
+    write("GETEX", -2, Keys::One, Family::Strings),
+    read("GETRANGE", 4, Keys::One, Family::Strings),
+    write("GETSET", 3, Keys::One, Family::Strings),
+    write("HDEL", -3, Keys::One, Family::Hashes),
+    read("HELLO", -1, Keys::None, Family::Connection),
+    read("HEXISTS", 3, Keys::One, Family::Hashes),
+    read("HGET", 3, Keys::One, Family::Hashes),
+    read("HGETALL", 2, Keys::One, Family::Hashes),
+    write("HINCRBY", 4, Keys::One, Family::Hashes),
+    write("HINCRBYFLOAT", 4, Keys::One, Family::Hashes).since_collections(),
+    read("HKEYS", 2, Keys::One, Family::Hashes),
+    read("HLEN", 2, Keys::One, Family::Hashes),
+    read("HMGET", -3, Keys::One, Family::Hashes),
+    write("HMSET", -4, Keys::One, Family::Hashes),
+    read("HSCAN", -3, Keys::One, Family::Hashes).since_collections(),
+    write("HSET", -4, Keys::One, Family::Hashes),
+    write("HSETNX", 4, Keys::One, Family::Hashes),
+    read("HSTRLEN", 3, Keys::One, Family::Hashes).since_collections(),
+    read("HVALS", 2, Keys::One, Family::Hashes),
+    write("INCR", 2, Keys::One, Family::Strings),
+    write("INCRBY", 3, Keys::One, Family::Strings),
+    write("INCRBYFLOAT", 3, Keys::One, Family::Strings),
+    read("INFO", -1, Keys::None, Family::Server),
+    read("KEYS", 2, Keys::Nodes, Family::Server),
+    read("LINDEX", 3, Keys::One, Family::Lists),
+    write("LINSERT", 5, Keys::One, Family::Lists).since_collections(),
+    read("LLEN", 2, Keys::One, Family::Lists),
+    write("LPOP", -2, Keys::One, Family::Lists).since_collections(),
+    write("LPUSH", -3, Keys::One, Family::Lists),
+    write("LPUSHX", -3, Keys::One, Family::Lists).since_collections(),
+    read("LRANGE", 4, Keys::One, Family::Lists),
+    write("LREM", 4, Keys::One, Family::Lists).since_collections(),
+    write("LSET", 4, Keys::One, Family::Lists).since_collections(),
+    write("LTRIM", 4, Keys::One, Family::Lists),
+    read("MGET", -2, Keys::Each, Family::Strings),
+    write("MSET", -3, Keys::Pairs, Family::Strings),
+    read("MULTI", 1, Keys::None, Family::Transactions),
+    write("PERSIST", 2, Keys::One, Family::Generic),
+    write("PEXPIRE", -3, Keys::One, Family::Generic),
+    write("PEXPIREAT", -3, Keys::One, Family::Generic),
+    read("PING", -1, Keys::None, Family::Connection),
+    write("PSETEX", 4, Keys::One, Family::Strings),
+    read("PSUBSCRIBE", -2, Keys::None, Family::Subscriptions),
+    read("PTTL", 2, Keys::One, Family::Generic),
+    read("PUBLISH", 3, Keys::None, Family::PubSub),
+    read("PUBSUB", -2, Keys::None, Family::PubSub),
+    read("PUNSUBSCRIBE", -1, Keys::None, Family::Subscriptions),
+    read("QUIT", -1, Keys::None, Family::Connection),
+    write("RENAME", 3, Keys::One, Family::Renames),
+    write("RENAMENX", 3, Keys::One, Family::Renames),
+    read("RESET", 1, Keys::None, Family::Connection),
+    write("RPOP", -2, Keys::One, Family::Lists).since_collections(),
+    write("RPUSH", -3, Keys::One, Family::Lists),
+    write("RPUSHX", -3, Keys::One, Family::Lists).since_collections(),
+    write("SADD", -3, Keys::One, Family::Sets).since_collections(),
+    read("SCAN", -2, Keys::Nodes, Family::Server),
+    read("SCARD", 2, Keys::One, Family::Sets).since_collections(),
+    read("SCRIPT", -2, Keys::None, Family::Scripts),
+    read("SDIFF", -2, Keys::Each, Family::Sets).since_collections(),
+    read("SELECT", 2, Keys::None, Family::Connection),
+    write("SET", -3, Keys::One, Family::Strings),
+    write("SETEX", 4, Keys::One, Family::Strings),
+    write("SETNX", 3, Keys::One, Family::Strings),
+    read("SINTER", -2, Keys::Each, Family::Sets).since_collections(),
+    read("SISMEMBER", 3, Keys::One, Family::Sets).since_collections(),
+    read("SMEMBERS", 2, Keys::One, Family::Sets).since_collections(),
+    read("SMISMEMBER", -3, Keys::One, Family::Sets).since_collections(),
+    write("SPOP", -2, Keys::One, Family::Sets).since_collections(),
+    read("SPUBLISH", 3, Keys::None, Family::PubSub),
+    read("SRANDMEMBER", -2, Keys::One, Family::Sets).since_collections(),
+    write("SREM", -3, Keys::One, Family::Sets).since_collections(),
+    read("SSCAN", -3, Keys::One, Family::Sets).since_collections(),
+    read("SSUBSCRIBE", -2, Keys::None, Family::Subscriptions),
+    read("STRLEN", 2, Keys::One, Family::Strings),
+    read("SUBSCRIBE", -2, Keys::None, Family::Subscriptions),
+    read("SUBSTR", 4, Keys::One, Family::Strings),
+    read("SUNION", -2, Keys::Each, Family::Sets).since_collections(),
+    read("SUNSUBSCRIBE", -1, Keys::None, Family::Subscriptions),
+    read("TIME", 1, Keys::None, Family::Server),
+    read("TOUCH", -2, Keys::Each, Family::Generic),
+    read("TTL", 2, Keys::One, Family::Generic),
+    read("TYPE", 2, Keys::One, Family::Generic),
+    write("UNLINK", -2, Keys::Each, Family::Generic),
+    read("UNSUBSCRIBE", -1, Keys::None, Family::Subscriptions),
+    read("UNWATCH", 1, Keys::None, Family::Transactions),
+    read("WATCH", -2, Keys::None, Family::Transactions),
+    write("ZADD", -4, Keys::One, Family::SortedSets).since_collections(),
+    read("ZCARD", 2, Keys::One, Family::SortedSets).since_collections(),
+    read("ZCOUNT", 4, Keys::One, Family::SortedSets).since_collections(),
+    write("ZINCRBY", 4, Keys::One, Family::SortedSets).since_collections(),
+    read("ZLEXCOUNT", 4, Keys::One, Family::SortedSets).since_collections(),
+    read("ZMSCORE", -3, Keys::One, Family::SortedSets).since_collections(),
+    write("ZPOPMAX", -2, Keys::One, Family::SortedSets).since_collections(),
+    write("ZPOPMIN", -2, Keys::One, Family::SortedSets).since_collections(),
+    read("ZRANGE", -4, Keys::One, Family::SortedSets).since_collections(),
+    read("ZRANGEBYLEX", -4, Keys::One, Family::SortedSets).since_collections(),
+    read("ZRANGEBYSCORE", -4, Keys::One, Family::SortedSets).since_collections(),
+    read("ZRANK", -3, Keys::One, Family::SortedSets).since_collections(),
+    write("ZREM", -3, Keys::One, Family::SortedSets).since_collections(),
+    write("ZREMRANGEBYLEX", 4, Keys::One, Family::SortedSets).since_collections(),
+    write("ZREMRANGEBYRANK", 4, Keys::One, Family::SortedSets).since_collections(),
+    write("ZREMRANGEBYSCORE", 4, Keys::One, Family::SortedSets).since_collections(),
+    read("ZREVRANGE", -4, Keys::One, Family::SortedSets).since_collections(),
+    read("ZREVRANGEBYLEX", -4, Keys::One, Family::SortedSets).since_collections(),
+    read("ZREVRANGEBYSCORE", -4, Keys::One, Family::SortedSets).since_collections(),
+    read("ZREVRANK", -3, Keys::One, Family::SortedSets).since_collections(),
+    read("ZSCAN", -3, Keys::One, Family::SortedSets).since_collections(),
+    read("ZSCORE", 3, Keys::One, Family::SortedSets).since_collections(),
 ];
 
+/// Reads the version of a key, for `WATCH`.
+pub(crate) static READ_VERSION: Definition = read(VERSION, 2, Keys::One, Family::Generic);
+
+/// The commands that only nodes send.
+static INTERNAL: [Definition; 3] =
+    [READ_VERSION, read(DUMP, 2, Keys::One, Family::Renames), write(RESTORE, -4, Keys::One, Family::Renames)];
+
+/// All commands, sorted by name.
+pub const COMMANDS: [Spec; COUNT] = {
+    let mut specs = [TABLE[0].spec; COUNT];
+    let mut at = 0;
+    while at < COUNT {
+        specs[at] = TABLE[at].spec;
+        at += 1;
+    }
+    specs
+};
+
 /// No command has a longer name.
-const NAME_BYTES_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = size_of::<u128>();
+
+/// The names of [`TABLE`] as numbers, which compare faster than strings.
+static SORT_KEYS: [u128; COUNT] = {
+    let mut keys = [0; COUNT];
+    let mut at = 0;
+    while at < COUNT {
+        keys[at] = sort_key(TABLE[at].spec.name.as_bytes());
+        at += 1;
+    }
+    keys
+};
+
+/// A name of up to [`NAME_BYTES_MAX`] bytes in upper case, padded with zeros. The numbers have the order of the names.
+const fn sort_key(name: &[u8]) -> u128 {
+    let mut padded = [0; NAME_BYTES_MAX];
+    let mut at = 0;
+    while at < name.len() {
+        padded[at] = name[at].to_ascii_uppercase();
+        at += 1;
+    }
+    u128::from_be_bytes(padded)
+}
 
 /// Finds a command by its name, in any letter case.
 pub fn find(name: &[u8]) -> Option<&'static Spec> {
-    let mut upper = [0; NAME_BYTES_MAX];
-    let upper = upper.get_mut(..name.len())?;
-    upper.copy_from_slice(name);
-    upper.make_ascii_uppercase();
-    COMMANDS.binary_search_by(|spec| spec.name.as_bytes().cmp(upper)).ok().map(|at| &COMMANDS[at])
+    definition(name).map(|definition| &definition.spec)
+}
+
+/// Like [`find`], but returns the whole row.
+pub(crate) fn definition(name: &[u8]) -> Option<&'static Definition> {
+    if name.len() > NAME_BYTES_MAX {
+        return None;
+    }
+    let definition = &TABLE[SORT_KEYS.binary_search(&sort_key(name)).ok()?];
+    // Zeros at the end of a name look like padding.
+    (definition.spec.name.len() == name.len()).then_some(definition)
+}
+
+/// Like [`definition`], but also finds the commands that only nodes send.
+pub(super) fn definition_at_owner(name: &[u8]) -> Option<&'static Definition> {
+    definition(name)
+        .or_else(|| INTERNAL.iter().find(|internal| name.eq_ignore_ascii_case(internal.spec.name.as_bytes())))
 }
 
 #[cfg(test)]
@@ -249,6 +322,15 @@ mod tests {
         assert!(COMMANDS.iter().all(is_found));
         assert!(find(b"get").is_some_and(|found| found.name == "GET"));
         assert!(find(b"BLPOP").is_none());
+        assert!(find(b"GET\0").is_none());
         assert!(find(&[b'x'; 1_000]).is_none());
+    }
+
+    #[test]
+    fn only_owners_know_the_internal_commands() {
+        for name in [VERSION, DUMP, RESTORE] {
+            assert!(definition(name.as_bytes()).is_none(), "{name}");
+            assert!(definition_at_owner(name.as_bytes()).is_some(), "{name}");
+        }
     }
 }

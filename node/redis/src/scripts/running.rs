@@ -100,15 +100,16 @@ impl<'a> Running<'a> {
 
     /// Runs a command of the script.
     fn call(&mut self, command: Command) -> Result<Reply, Exceeded> {
-        let Some(spec) = table::find(&command[0]) else {
+        let Some(definition) = table::definition(&command[0]) else {
             counts::unknown_command(&String::from_utf8_lossy(&command[0]).to_ascii_uppercase());
             return Ok(self.refuse(Reply::error("Unknown Redis command called from script")));
         };
+        let spec = &definition.spec;
         if !spec.takes(command.len()) {
             return Ok(Reply::error("Wrong number of args calling Redis command from script"));
         }
-        if spec.needs_collections() && !self.store.has_collections() {
-            return Ok(self.refuse(spec.not_yet()));
+        if definition.needs_collections && !self.store.has_collections() {
+            return Ok(self.refuse(definition.not_yet()));
         }
         match spec.keys {
             Keys::None => self.call_without_keys(spec.name, &command[1..]),

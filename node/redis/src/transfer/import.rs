@@ -21,6 +21,7 @@ use swimring_values::store::{Copied, Replica, Store, content};
 
 use super::export::{is_entity, other_encoding};
 use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
+use crate::commands::expiry::TTL_MS_MAX;
 use crate::rdb::record::{SET, SORTED_SET};
 use crate::rdb::{KeyParts, Reason, Record};
 use crate::service::unix_ms;
@@ -33,9 +34,6 @@ pub const BATCH_BYTES_MAX: usize = 768 << 10;
 const HEAD_BYTES: usize = 16;
 /// How many records are stored before other calls get the lock.
 const RECORDS_AT_ONCE: usize = 256;
-/// The longest time to live, in milliseconds: longer than any clock runs.
-const TTL_MS_MAX: i64 = 1 << 43;
-
 /// What has become of a record.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(clippy::exhaustive_enums, reason = "frozen by a release")]

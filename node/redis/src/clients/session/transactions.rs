@@ -7,11 +7,11 @@ use bytes::Bytes;
 
 use super::super::keyed::{self, Keyed};
 use super::super::quota::{LIMITS_IN_WORDS, Quota};
-use super::{Session, VERSION_SPEC, is_keyed, pacing};
+use super::{Session, is_keyed, no_handler, pacing};
 use crate::commands::reply::Reply;
-use crate::commands::run::VERSION;
+use crate::commands::run::{CommandResult, VERSION};
 use crate::commands::split::Command;
-use crate::commands::table::{Keys, Spec};
+use crate::commands::table::{Definition, Keys, READ_VERSION, Spec};
 use crate::commands::{database_of, tag};
 
 /// The commands since `MULTI`.
@@ -55,13 +55,32 @@ impl Session {
         Reply::Status("QUEUED".into())
     }
 
-    pub(super) fn discard(&mut self) -> Result<Reply, Reply> {
+    pub(super) async fn run_transaction_command(&mut self, name: &str, arguments: &[Bytes]) -> CommandResult {
+        match name {
+            "MULTI" if self.transaction.is_some() => Err(Reply::error("MULTI calls can not be nested")),
+            "MULTI" => {
+                self.transaction = Some(Transaction::default());
+                Ok(Reply::ok())
+            }
+            "DISCARD" => self.discard(),
+            "EXEC" => Box::pin(self.execute()).await,
+            "WATCH" if self.transaction.is_some() => Err(Reply::error("WATCH inside MULTI is not allowed")),
+            "WATCH" => self.watch(arguments).await,
+            "UNWATCH" => {
+                self.watched = Watched::default();
+                Ok(Reply::ok())
+            }
+            _ => Err(no_handler(name)),
+        }
+    }
+
+    fn discard(&mut self) -> Result<Reply, Reply> {
         self.transaction.take().ok_or_else(|| Reply::error("DISCARD without MULTI"))?;
         self.watched = Watched::default();
         Ok(Reply::ok())
     }
 
-    pub(super) async fn watch(&mut self, keys: &[Bytes]) -> Result<Reply, Reply> {
+    async fn watch(&mut self, keys: &[Bytes]) -> Result<Reply, Reply> {
         let ask: Vec<Keyed> = keys.iter().map(version_of).collect();
         let versions = keyed::run(&self.shared.redis, self.database, &ask).await;
         for (key, version) in keys.iter().zip(versions) {
@@ -78,7 +97,7 @@ impl Session {
     }
 
     /// Runs the transaction. The commands on each key run together; without `WATCH`, keys of several owners may be in it.
-    pub(super) async fn execute(&mut self) -> Result<Reply, Reply> {
+    async fn execute(&mut self) -> Result<Reply, Reply> {
         let mut transaction = self.transaction.take().ok_or_else(|| Reply::error("EXEC without MULTI"))?;
         let watched = std::mem::take(&mut self.watched).versions;
         if transaction.is_invalid {
@@ -105,7 +124,8 @@ impl Session {
         let mut selected = self.database;
         let mut are_together = watched.keys().all(|(of, key)| *of == database && self::tag(key) == tag);
         for command in commands {
-            let spec = self.check(&command)?;
+            let definition = self.check(&command)?;
+            let spec = &definition.spec;
             if is_keyed(spec, &command) {
                 keyed.push(Keyed::new(spec, command));
                 others.push(None);
@@ -119,7 +139,7 @@ impl Session {
             if spec.name == "SELECT" {
                 selected = database_of(&command[1]).unwrap_or(selected);
             }
-            others.push(Some((spec.name, command)));
+            others.push(Some((definition, command)));
         }
         if keyed.is_empty() {
             // The keys may live anywhere: nothing depends on them but whether the others run.
@@ -145,7 +165,7 @@ impl Session {
     }
 
     /// Runs the commands of a transaction that have no keys. The answers to the others are there already.
-    async fn run_others(&mut self, commands: Vec<Option<(&'static str, Command)>>, answers: Vec<Reply>) -> Vec<Reply> {
+    async fn run_others(&mut self, commands: Vec<Option<(&Definition, Command)>>, answers: Vec<Reply>) -> Vec<Reply> {
         let mut answers = answers.into_iter();
         let mut all = Vec::new();
         let mut reply_bytes = 0;
@@ -153,7 +173,9 @@ impl Session {
             let reply = match command {
                 None => answers.next().unwrap_or_default(),
                 Some(_) if reply_bytes > keyed::ANSWER_BYTES_MAX => keyed::too_long(),
-                Some((name, command)) => Box::pin(self.run_here(name, command)).await.unwrap_or_else(|error| error),
+                Some((definition, command)) => {
+                    Box::pin(self.run_here(definition, command)).await.unwrap_or_else(|error| error)
+                }
             };
             reply_bytes += reply.memory();
             all.push(reply);
@@ -164,5 +186,5 @@ impl Session {
 
 /// The command for the version of a key.
 fn version_of(key: &Bytes) -> Keyed {
-    Keyed::new(&VERSION_SPEC, vec![Bytes::from_static(VERSION.as_bytes()), key.clone()])
+    Keyed::new(&READ_VERSION.spec, vec![Bytes::from_static(VERSION.as_bytes()), key.clone()])
 }

@@ -1,11 +1,12 @@
 //! Commands and their answers, as Redis gives them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use swimring_membership::NodeId;
 use swimring_ring::{Placement, Ring, RingMember};
 use swimring_values::replica::cells::{Cells, Layout};
-use swimring_values::replica::counter::join;
+use swimring_values::replica::counter::{Counter, join};
 use swimring_values::replica::entries::{KeyValue, StoreLimits};
 use swimring_values::replica::{StoreConfig, Surroundings};
 
@@ -55,7 +56,7 @@ fn play(script: &str) {
 }
 
 #[test]
-fn texts_are_set_read_and_deleted_as_in_redis() {
+fn strings_are_set_read_and_deleted_as_in_redis() {
     play(
         "0 GET k => $-1
         0 SET k v => +OK
@@ -304,6 +305,19 @@ fn keys_are_renamed_with_everything_that_they_have() {
 }
 
 #[test]
+fn each_command_on_one_key_has_a_handler_in_its_family() {
+    let now = Instant::ORIGIN;
+    for spec in table::COMMANDS.iter().filter(|spec| spec.keys == table::Keys::One) {
+        let mut command = vec![spec.name, "k"];
+        command.resize(spec.arity.unsigned_abs().into(), "1");
+        if spec.name == "LINSERT" {
+            command[2] = "AFTER";
+        }
+        assert_ne!(run_at(&mut store(now), now, &command), syntax_error(), "{command:?}");
+    }
+}
+
+#[test]
 fn lists_have_two_ends() {
     play(
         "0 LPUSH l a b => :2
@@ -357,7 +371,7 @@ fn a_long_key_is_refused_unless_it_is_stored_already() {
     assert_eq!(run_at(&mut store, now, &["SET", &key, "v"]), refused);
     assert_eq!(run_at(&mut store, now, &["RENAME", "k", &key]), refused);
     let terms = Terms { expires: None, copies: 0, awaits_copies: false };
-    store.put(now, KeyHash(5), KeyValue::new(&inline_key(0, key.as_bytes()), &[TEXT]), terms).unwrap();
+    store.put(now, KeyHash(5), KeyValue::new(&inline_key(0, key.as_bytes()), &[STRING]), terms).unwrap();
     assert_eq!(run_at(&mut store, now, &["DEL", &key]), Reply::Integer(1));
 }
 
