@@ -1,4 +1,4 @@
-//! `swimring node --save` in real processes. `benches/saving.py` does the same under load.
+//! `swimring node --save` in real processes. `tests/kit/full_stops.rs` stops nodes under load.
 
 use std::fs;
 use std::net::TcpStream;

@@ -9,6 +9,7 @@ mod duplex;
 mod entities;
 mod eviction;
 mod faults;
+mod full_stops;
 mod gaps;
 mod lifecycle;
 mod long_streams;
@@ -20,6 +21,7 @@ mod repetition;
 mod router;
 mod saving;
 mod sharing;
+mod silent_streams;
 mod speed;
 mod values;
 
