@@ -1,25 +1,23 @@
 #!/usr/bin/env python3
-"""Large hashes, lists and sorted sets at three nodes with one copy, beside Redis with one replica.
+"""Times commands on large hashes, lists and sorted sets: three nodes with one copy, and Redis with one replica.
 
-    cargo build --release && node/benches/large_collections.py target/release/swimring [--rounds N] [--only NAME]
+    cargo build --release && node/benches/large_collections.py target/release/swimring
 
 Needs Linux and redis-server. The figures are medians of the rounds. Elements have about 50 bytes.
 """
-import argparse
+
 import multiprocessing
-import os
-import socket
-import statistics
-import sys
-import tempfile
 import time
+from functools import partial
+from statistics import mean, median
 
-sys.dont_write_bytecode = True
-from redis import start_nodes, start_redis  # The benchmark beside this file.
+from cluster import argument_parser, in_background, run_benchmark, swimring_and_redis
+from redis_client import Client, encode
 
-SIZES = 1_000, 10_000, 100_000
-# Each tag has its own owner, so that some keys are at the client's node and some are not.
-TAGS = [f"{{{number}}}" for number in range(6)]
+SIZES = [1_000, 10_000, 100_000]
+WRITES_PER_KEY = 200
+# Hash tags spread over the nodes, so that some keys are at the client's node and some are not.
+TAGS = ["{0}", "{1}", "{2}", "{3}", "{4}", "{5}"]
 SLIDING_LOG = """
 redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', ARGV[1] - ARGV[2])
 if redis.call('ZCARD', KEYS[1]) >= tonumber(ARGV[2]) then return redis.error_reply('over the limit') end
@@ -28,143 +26,144 @@ return redis.call('EXPIRE', KEYS[1], 3600)
 """
 
 
-def encode(*command):
-    words = [str(word).encode() for word in command]
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
-
-
-class Client:
-    def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.answers = self.socket.makefile("rb")
-
-    def time(self, encoded, answers=1):
-        """Returns the seconds until all answers have arrived. No text in them may have a line break."""
-        begun = time.perf_counter()
-        self.socket.sendall(encoded)
-        while answers:
-            line = self.answers.readline()
-            assert line[:1] not in (b"-", b""), line
-            answers -= 1
-            if line[:1] == b"*":
-                answers += int(line[1:])
-            elif line[:1] == b"$" and line[1:2] != b"-":
-                self.answers.readline()
-        return time.perf_counter() - begun
-
-
 def element(command, number):
-    return {"HSET": [f"field:{number}", "x" * 40], "RPUSH": [f"{number:050}"], "ZADD": [number, f"{number:042}"]}[command]
+    """Returns the arguments with which `command` adds one element."""
+    match command:
+        case "HSET":
+            return [f"field:{number}", "x" * 40]
+        case "RPUSH":
+            return [f"{number:050}"]
+        case "ZADD":
+            return [number, f"{number:042}"]
 
 
 def fill(client, command, key, size):
     for first in range(0, size, 1_000):
-        client.time(encode(command, key, *(word for at in range(first, first + 1_000) for word in element(command, at))))
+        elements = []
+        for number in range(first, first + 1_000):
+            elements += element(command, number)
+        client.call(command, key, *elements)
 
 
-def by_size(port, command, write):
-    """The mean time of `write(key, size, number)` for each size. The sizes take turns, so that noise hits all alike."""
-    client, times = Client(port), {size: [] for size in SIZES}
-    for tag in TAGS:
-        for size in SIZES:
-            fill(client, command, f"{tag}{size}", size)
-        time.sleep(0.2)
-        for number in range(200):
+def time_by_size(port, fill_command, make_write):
+    """Times the command `make_write(key, size, number)`. The sizes take turns, so that noise affects all alike."""
+    seconds = {size: [] for size in SIZES}
+    with Client(port) as client:
+        for tag in TAGS:
             for size in SIZES:
-                times[size].append(client.time(encode(*write(f"{tag}{size}", size, size + number))))
-        client.time(encode("FLUSHALL"))
-    means = {f"{size}: %.0f us": statistics.mean(of) * 1e6 for size, of in times.items()}
-    return {**means, "growth x%.2f": sum(times[SIZES[-1]]) / sum(times[SIZES[0]])}
+                fill(client, fill_command, f"{tag}{size}", size)
+            time.sleep(0.2)
+            for written in range(WRITES_PER_KEY):
+                for size in SIZES:
+                    write = make_write(f"{tag}{size}", size, size + written)
+                    seconds[size].append(client.time(encode(*write)))
+            client.call("FLUSHALL")
+    figures = {f"{size}: %.0f us": mean(seconds[size]) * 1e6 for size in SIZES}
+    figures["growth x%.2f"] = mean(seconds[max(SIZES)]) / mean(seconds[min(SIZES)])
+    return figures
 
 
-def one(command):
-    return lambda port: by_size(port, command, lambda key, _, number: [command, key, *element(command, number)])
+def add_elements(command, port):
+    def add_one(key, _size, number):
+        return [command, key, *element(command, number)]
+
+    return time_by_size(port, command, add_one)
 
 
 def sliding_log(port):
-    """Each call removes the oldest entry and adds one."""
-    return by_size(port, "ZADD", lambda key, size, now: ["EVAL", SLIDING_LOG, 1, key, now, size, f"{now:042}"])
+    def replace_oldest(key, size, now):
+        return ["EVAL", SLIDING_LOG, 1, key, now, size, f"{now:042}"]
+
+    return time_by_size(port, "ZADD", replace_oldest)
 
 
 def pipeline(port):
-    """20,000 new fields for a hash of 50,000."""
-    client, times = Client(port), []
-    for key in TAGS:
-        fill(client, "HSET", key, 50_000)
-        commands = b"".join(encode("HSET", key, *element("HSET", number)) for number in range(50_000, 70_000))
-        times.append(client.time(commands, 20_000) * 1e3)
-        client.time(encode("FLUSHALL"))
-    return {"fastest key %.0f ms": min(times), "slowest key %.0f ms": max(times)}
+    """Adds 20,000 fields to a hash of 50,000."""
+    seconds = []
+    with Client(port) as client:
+        for key in TAGS:
+            fill(client, "HSET", key, 50_000)
+            commands = [encode("HSET", key, *element("HSET", number)) for number in range(50_000, 70_000)]
+            seconds.append(client.time(b"".join(commands), replies=len(commands)))
+            client.call("FLUSHALL")
+    return {"fastest key %.0f ms": min(seconds) * 1e3, "slowest key %.0f ms": max(seconds) * 1e3}
 
 
 def time_sets(port, key, pipe):
-    client, slowest = Client(port), 0
-    pipe.send("ready")
-    while not pipe.poll(0.001):
-        slowest = max(slowest, client.time(encode("SET", key, "x")))
+    """Sets a key every millisecond until a message arrives on the pipe. Replies with the seconds of the slowest SET."""
+    slowest = 0
+    with Client(port) as client:
+        pipe.send("ready")
+        while not pipe.poll(0.001):
+            slowest = max(slowest, client.time(encode("SET", key, "x")))
     pipe.send(slowest)
 
 
-def beside(port, size, command):
-    """The slowest SET at the owner of a hash of `size` fields, during `command(key)` and for half a second after it."""
-    client, rows = Client(port), []
-    for key in TAGS[:3]:
-        fill(client, "HSET", key, size)
-        encoded, (ours, theirs) = encode(*command(key)), multiprocessing.Pipe()
-        other = multiprocessing.Process(target=time_sets, args=(port, key + "other", theirs), daemon=True)
-        other.start()
-        theirs.close()
-        ours.recv()
-        took = client.time(encoded)
-        time.sleep(0.5)
-        ours.send("stop")
-        rows.append((took, ours.recv()))
-        client.time(encode("FLUSHALL"))
-    took, slowest = (max(of) * 1e3 for of in zip(*rows))
-    return {"itself %.0f ms": took, "slowest SET %.0f ms": slowest}
+def time_sets_beside(port, hash_size, command, arguments=()):
+    """Times a long command on a hash, and another client's SETs at the same owner until half a second after it."""
+    command_seconds = []
+    set_seconds = []
+    with Client(port) as client:
+        for key in TAGS[:3]:
+            fill(client, "HSET", key, hash_size)
+            encoded = encode(command, key, *arguments)
+            pipe, other_end = multiprocessing.Pipe()
+            with in_background(time_sets, port, f"{key}other", other_end):
+                other_end.close()
+                pipe.recv()
+                command_seconds.append(client.time(encoded))
+                time.sleep(0.5)
+                pipe.send("stop")
+                set_seconds.append(pipe.recv())
+            client.call("FLUSHALL")
+    return {"itself %.0f ms": max(command_seconds) * 1e3, "slowest SET %.0f ms": max(set_seconds) * 1e3}
 
 
-def long_hset(key):
-    # Short fields, because a command has at most 15 MiB.
-    return ["HSET", key, *(word for number in range(500_000) for word in (number, "x"))]
+def beside_hgetall(port):
+    return time_sets_beside(port, hash_size=250_000, command="HGETALL")
 
 
-LOADS = {
-    "hset": one("HSET"),
-    "rpush": one("RPUSH"),
-    "zadd": one("ZADD"),
+def beside_hset(port):
+    # The fields are short, because a command has at most 15 MiB.
+    fields = []
+    for number in range(500_000):
+        fields += [number, "x"]
+    return time_sets_beside(port, hash_size=0, command="HSET", arguments=fields)
+
+
+# Each case takes a port and returns its figures. The key of a figure is the format that prints it.
+CASES = {
+    "hset": partial(add_elements, "HSET"),
+    "rpush": partial(add_elements, "RPUSH"),
+    "zadd": partial(add_elements, "ZADD"),
     "sliding-log": sliding_log,
     "pipeline": pipeline,
-    "beside-hgetall": lambda port: beside(port, 250_000, lambda key: ["HGETALL", key]),
-    "beside-hset": lambda port: beside(port, 0, long_hset),
+    "beside-hgetall": beside_hgetall,
+    "beside-hset": beside_hset,
 }
 
 
-def compare(name, ports, rounds):
-    rows = [{who: LOADS[name](port) for who, port in ports.items()} for _ in range(rounds)]
-    for who in ports:
-        medians = (figure % statistics.median(row[who][figure] for row in rows) for figure in rows[0][who])
-        print(f"{name:<14}", f"{who:<8}", *medians, sep="   ", flush=True)
+def compare(name, contenders, rounds):
+    samples = {contender: [] for contender in contenders}
+    for _ in range(rounds):
+        for contender, servers in contenders.items():
+            samples[contender].append(CASES[name](servers.ports["a"]))
+    for contender in contenders:
+        columns = [f"{name:<14}", f"{contender:<8}"]
+        for figure in samples[contender][0]:
+            columns.append(figure % median(sample[figure] for sample in samples[contender]))
+        print("   ".join(columns), flush=True)
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("program", type=os.path.abspath)
+    parser = argument_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--only", choices=LOADS, nargs="+", default=LOADS)
+    parser.add_argument("--only", choices=CASES, nargs="+", default=list(CASES))
     arguments = parser.parse_args()
-    processes = []
-    with tempfile.TemporaryDirectory() as directory:
-        try:
-            ports = {"swimring": start_nodes(arguments.program, directory, processes), "redis": start_redis(directory, processes)}
-            for name in arguments.only:
-                compare(name, ports, arguments.rounds)
-        finally:
-            for process in processes:
-                process.kill()
-                process.wait()
+    with swimring_and_redis(arguments.program) as contenders:
+        for name in arguments.only:
+            compare(name, contenders, arguments.rounds)
 
 
 if __name__ == "__main__":
-    main()
+    run_benchmark(main)
