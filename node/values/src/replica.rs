@@ -477,7 +477,7 @@ impl<W> Replica<W> {
 
     /// Whether the node owns any keys.
     pub fn owns_keys(&self) -> bool {
-        self.surroundings.as_ref().is_some_and(|seen| seen.owned.count() > 0)
+        self.surroundings.as_ref().is_some_and(|seen| !seen.owned.is_empty())
     }
 }
 
