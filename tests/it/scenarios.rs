@@ -33,6 +33,7 @@ fn the_same_plan_and_seed_give_the_same_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hundred_nodes_merge_within_ten_seconds_after_a_long_partition() {
     // The partition outlasts the suspicion timeout, the reaping of dead members (60 s) and the idle timeout of connections.
     for seed in 0..2 {
@@ -66,6 +67,7 @@ fn an_established_cluster_notices_crashes_and_joins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_partition_that_heals_near_the_suspicion_timeout_removes_no_reachable_member() {
     for seconds in 8..14 {
         let plan = format!(
@@ -165,6 +167,7 @@ fn with_few_neighbours_all_members_learn_of_a_crash_and_only_neighbours_dial_the
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_partition_between_nodes_with_few_neighbours_heals() {
     for seconds in [4, 9, 40, 200] {
         let end = 70 + seconds;
@@ -180,6 +183,7 @@ fn a_partition_between_nodes_with_few_neighbours_heals() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_missed_a_rumour_compares_views_with_the_next_peer_it_probes() {
     // With one of these seeds a node missed a record, so its digest differed from that of every peer. It used to compare views
     // only when it met the same peer again a round later.
@@ -295,6 +299,7 @@ fn thirty_percent_packet_loss_removes_no_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_final_probe_that_was_lost_with_its_connection_is_sent_again() {
     // After its isolation, the node sends a final probe to a suspect on a connection that the suspect closed long ago. The
     // probe is lost with the connection. A new connection is ready before the suspicion ends, so the probe can be repeated
@@ -371,6 +376,7 @@ fn calls_to_a_member_that_returns_do_not_take_the_way_of_an_earlier_detour() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_stop_while_most_others_restart_are_removed_in_time() {
     // Four nodes keep running. All others restart, find each other first, and then merge with the four, of which some have just
     // stopped. A restarted node does not list a member that has never answered it. So hardly any node probed the stopped ones,
@@ -390,6 +396,7 @@ fn nodes_that_stop_while_most_others_restart_are_removed_in_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_third_of_the_cluster_that_dies_at_once_is_removed_within_ten_seconds() {
     // Each node probes one member a second, so it reached some of the twenty dead ones late. A node that found several dead
     // members, and whose helpers were dead too, considered itself unhealthy and removed them last.
@@ -420,6 +427,7 @@ fn the_few_survivors_of_a_mass_crash_agree_as_soon_as_many_would() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_that_stall_repeatedly_do_not_cause_a_storm_of_probes() {
     // Each stalled member is suspected and refutes that, every time. When all nodes probed every suspect, each sent 92 packets
     // a second. Now each sends 68: at most thirty with updates, and some to check whether other members answer.

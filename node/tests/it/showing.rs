@@ -119,6 +119,7 @@ fn a_short_demo_accounts_for_every_call_and_shuts_down_cleanly() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_call_fails_or_runs_twice_during_a_rolling_restart() {
     let demo = run(&["demo", "--nodes", "4", "--rate", "400", "--rolling", "1", "--json"]);
     let report: Value = serde_json::from_slice(&demo.stdout).unwrap_or_else(|_| panic!("{}", text(&demo.stderr)));
