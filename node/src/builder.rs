@@ -1,7 +1,7 @@
 //! The settings of a node, and the order in which its layers start.
 
 use std::fmt::{self, Debug, Formatter};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,8 @@ use crate::{Journal, LongStream, Method, Request, ServiceError, StartError, Stor
 
 /// The shortest idle timeout. QUIC takes zero for "never", and needs time for a few keep-alive packets.
 const IDLE_MIN: Duration = Duration::from_secs(1);
+/// Reserved for the node's own services, including those of later releases.
+const RESERVED_PREFIX: &str = "swimring.";
 
 /// Configures a node. [`start`](Self::start) starts it.
 ///
@@ -49,7 +51,7 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 pub struct Builder {
     host: HostSettings,
     values: ValuesSetup,
-    /// The last name of a service that was refused.
+    /// The last service name that was invalid or taken. `start` reports it.
     invalid_service: Option<String>,
 }
 
@@ -88,7 +90,7 @@ impl Builder {
 
     /// The IP address at which other nodes reach this node. Default: the one that it listens on. Required if that is
     /// `0.0.0.0` or `::`.
-    pub fn advertise(mut self, address: std::net::IpAddr) -> Self {
+    pub fn advertise(mut self, address: IpAddr) -> Self {
         self.host.advertise = Some(address);
         self
     }
@@ -169,7 +171,7 @@ impl Builder {
     }
 
     /// Registers a service, which runs the calls for keys that this node owns. `name` has 1 to 64 bytes and is unique
-    /// on the node. Names that begin with `swimring.` are those of the node itself.
+    /// on the node. Names that begin with `swimring.` are reserved.
     ///
     /// A call from another node runs in a task of its own. A call from this node runs within the caller's future.
     pub fn service<S>(self, name: &str, service: S) -> Self
@@ -212,7 +214,7 @@ impl Builder {
     }
 
     fn check_service_name(mut self, name: &str, is_taken: bool) -> Self {
-        if is_taken || name.starts_with(OWN_SERVICES) || name.is_empty() || name.len() > SERVICE_BYTES_MAX {
+        if is_taken || name.starts_with(RESERVED_PREFIX) || name.is_empty() || name.len() > SERVICE_BYTES_MAX {
             self.invalid_service = Some(name.into());
         }
         self
@@ -226,11 +228,11 @@ impl Builder {
         self
     }
 
-    /// Lets at most one side of a partition go on: that with more than half of the members, or with half of them and the oldest one.
-    /// Set it at all nodes. Default: both sides go on.
+    /// Lets at most one side of a partition serve: the side with more than half of the members, or with half of them and the oldest one.
+    /// Set it at all nodes. Default: both sides serve.
     ///
     /// A node that has reached no majority for 4 s gives up its keys, is not [ready](Swimring::is_ready), runs no timers, and refuses
-    /// calls as not executed. The other side takes over after that, so a crash takes about 2 s longer to get over. That side refuses
+    /// calls as not executed. The other side takes over after that, so recovery from a crash takes about 2 s longer. That side refuses
     /// the keys whose values [may be missing](crate::MapError::MayBeMissing), except to replace them.
     ///
     /// `expected_members` matters only for a new cluster, which begins once more than half of them are there. From then on, the
@@ -287,7 +289,7 @@ impl Builder {
 /// # Values
 impl Builder {
     /// Lets this node keep values of [maps](crate::Map) in its memory. [`limits`](Self::limits) must allow bodies of at least
-    /// 1 MiB. Default: it keeps none, so it should own no keys that have some.
+    /// 1 MiB. Default: no store. A node without one should not own keys that have values.
     pub fn store(mut self, store: Store) -> Self {
         self.values.store = Some(store);
         self
@@ -330,10 +332,10 @@ impl Builder {
         self
     }
 
-    /// Registers how two values of the map with this name are joined if they were written apart, on both sides of a partition. The
-    /// function gets the earlier value and the later one. Default: the later one wins.
+    /// Registers how two values of this map are merged if they were written on different sides of a partition. The function gets the
+    /// earlier value and the later one. Default: the later one wins.
     ///
-    /// Both contain what was written before they parted, so take unions and maxima rather than sums. The function must be quick and
+    /// Both contain what was written before the partition, so take unions and maxima rather than sums. The function must be quick and
     /// must not use the node: the store is locked meanwhile. If it panics, the later value wins.
     pub fn merge<V>(mut self, map: &str, function: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self
     where
@@ -394,13 +396,10 @@ impl Builder {
 
 impl Debug for Builder {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let identity = &self.host.identity;
-        let listen = &self.host.listen;
-        let seeds = &self.host.seeds;
-        let mut output = f.debug_struct("Builder");
-        output.field("identity", identity).field("listen", listen).field("seeds", seeds).finish_non_exhaustive()
+        f.debug_struct("Builder")
+            .field("identity", &self.host.identity)
+            .field("listen", &self.host.listen)
+            .field("seeds", &self.host.seeds)
+            .finish_non_exhaustive()
     }
 }
-
-/// How the names of the node's own services begin, also those of later releases.
-const OWN_SERVICES: &str = "swimring.";

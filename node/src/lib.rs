@@ -1,6 +1,12 @@
-//! Swimring: peer-to-peer cluster membership and sharding over QUIC.
+//! Swimring gives a cluster of servers membership, key ownership and request forwarding, with no leader and no central
+//! store. Link it into your Rust servers, or run it as a standalone node.
 //!
-//! [`Swimring`] is a node of the cluster that runs inside your server:
+//! - **Membership:** nodes join through any seed address, and detect failures with SWIM gossip over QUIC.
+//! - **Ownership:** a consistent-hash ring gives each key one owner.
+//! - **Handle or forward:** any node accepts a request. It handles the request if it owns the key, and otherwise
+//!   forwards it to the owner.
+//!
+//! Each of your servers starts a node and registers the same services:
 //!
 //! ```no_run
 //! use swimring::{CallRequest, Request, Swimring, handler};
@@ -14,14 +20,44 @@
 //!     .await?;
 //! node.ready().await?;
 //! let response = node.call(CallRequest::new("greet", "user:42", "hello")).await; // runs at the owner of user:42
+//! println!("{:?}", response.into_result());
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! A [`Map`] keeps values in the memory of the cluster, through deploys and crashes, and runs [`Method`]s on them.
-//! [`typed`] exchanges serde values instead of
-//! bytes, and `server::kv` is a key-value store, with the feature `runtime`. [`membership`], [`ring`],
-//! [`forwarder`] and [`proto`] make the protocol decisions, without sockets, clocks or threads.
+//! A room, a cart or a device can be a **value with methods**. It lives at the owner of its key, and any node can call
+//! and watch it. Values survive deploys and crashes, because they move with their keys and have copies.
+//! [`Swimring::map`] has an example.
+//!
+//! # Where to start
+//!
+//! | to | use |
+//! |---|---|
+//! | configure, start and stop a node | [`Builder`], [`Swimring`] |
+//! | handle calls | [`handler`] and [`Request`], or [`typed`] for serde values |
+//! | call the owner of a key | [`CallRequest`], [`CallResponse`] |
+//! | keep values in the cluster | [`Map`], [`Method`], [`Store`] |
+//! | follow members and ownership | [`View`], [`Event`] |
+//!
+//! Most other items on this page are arguments, results and errors of these.
+//!
+//! # Features
+//!
+//! | feature | includes | adds |
+//! |---|---|---|
+//! | `library` | | a node inside your application: membership, calls and maps |
+//! | `runtime` | `library` | the module `server`: the Redis port, the key-value store, the admin endpoint and the dashboard |
+//! | `front` | `runtime` | the module `front`: the front door, a proxy for HTTP applications |
+//! | `command` (default) | `front` | the `swimring` command |
+//! | `otlp` | `command` | export of traces to an OpenTelemetry collector |
+//! | `library-test-kit` | `library` | the module `test_kit`: whole clusters in virtual time, without Lua and axum |
+//! | `test-kit` | `library-test-kit`, `runtime` | the test kit for applications that use `server` |
+//!
+//! Most applications need only `default-features = false, features = ["library"]`.
+//!
+//! The crates `swimring-membership`, `swimring-ring` and `swimring-forwarder` make the protocol decisions, without
+//! sockets, clocks or threads. Their types need no further dependency: import them from `swimring::membership`,
+//! `swimring::ring` and `swimring::forwarder`.
 
 // On docs.rs, each item says which feature it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -34,51 +70,54 @@ pub mod compat;
 pub mod front;
 #[cfg(feature = "library")]
 mod node;
+#[doc(hidden)]
 pub mod proto;
 #[cfg(feature = "runtime")]
 pub mod server;
 #[cfg(feature = "library-test-kit")]
 pub mod test_kit;
 
-pub use swimring_forwarder as forwarder;
-pub use swimring_forwarder::{Limits, NotExecuted, Outcome, Unknown, Why};
-pub use swimring_membership as membership;
-pub use swimring_membership::{Event, Member, Name, NodeId, Preset, Settings};
-pub use swimring_proto::view::View;
-#[doc(hidden)]
-pub use swimring_redis::rdb;
-pub use swimring_ring as ring;
 #[cfg(feature = "library")]
+#[doc(inline)]
 pub use {
     self::builder::Builder,
     self::node::Swimring,
     swimring_proto::shutdown::Unfinished,
     swimring_runtime::bodies::LongStream,
     swimring_runtime::calls::CallResponse,
-    swimring_runtime::host::{
-        CALL_TIMEOUT, CALL_TIMEOUT_MAX, CALLS_AT_ONCE_MAX, CallRequest, Gathered, NameLost, NeverReady, OWNERS_MAX,
-        StartError, StreamRequest, is_seed,
-    },
+    swimring_runtime::host::{CallRequest, Gathered, NameLost, NeverReady, StartError, StreamRequest},
     swimring_runtime::losses::LostMember,
     swimring_runtime::publisher::RingChange,
     swimring_runtime::service::{Handler, Request, ServiceError, handler},
     swimring_runtime::telemetry::journal::Journal,
-    swimring_runtime::telemetry::{metrics, trace},
-    swimring_runtime::transport::stream_limits::{DUPLEX_MAX, LANES, LONG_STREAMS_MAX},
     swimring_runtime::transport::{certs, system},
-    swimring_runtime::{arcs, bodies as streaming, typed},
-    swimring_values::map::{
-        Copies, Encoding, KeyCursor, KeyPage, ListedKey, MAP_NAME_BYTES_MAX, Map, MapError, Method, Turn, Watch,
-    },
+swimring_runtime::{arcs, bodies as streaming, typed},
+    swimring_values::map::{Copies, Encoding, KeyCursor, KeyPage, ListedKey, Map, MapError, Method, Turn, Watch},
     swimring_values::replica::entries::{Eviction, StoreLimits},
     swimring_values::store::Store,
 };
+#[doc(inline)]
+pub use {
+    swimring_forwarder::{Limits, NotExecuted, Outcome, Unknown, Why},
+    swimring_membership::{Event, Member, Name, NodeId, Preset, Settings},
+    swimring_proto::view::View,
+};
 
+// Public and stable, but left out of the documentation because few programs need them.
 #[doc(hidden)]
-pub use self::compat::core;
+pub use {
+    self::compat::core, swimring_forwarder as forwarder, swimring_membership as membership, swimring_redis::rdb,
+    swimring_ring as ring,
+};
 #[cfg(feature = "library")]
 #[doc(hidden)]
-pub use self::compat::runtime;
+pub use {
+    self::compat::runtime,
+    swimring_runtime::host::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, CALLS_AT_ONCE_MAX, OWNERS_MAX, is_seed},
+    swimring_runtime::telemetry::{metrics, trace},
+    swimring_runtime::transport::stream_limits::{DUPLEX_MAX, LANES, LONG_STREAMS_MAX},
+    swimring_values::map::MAP_NAME_BYTES_MAX,
+};
 
 /// Compiles the examples in the README and the docs.
 #[cfg(all(doctest, feature = "runtime"))]

@@ -126,16 +126,16 @@ impl Swimring {
         self.host.call(request)
     }
 
-    /// Runs each call at the owner of its key, at most [`CALLS_AT_ONCE_MAX`](crate::CALLS_AT_ONCE_MAX) at a time. Returns one response for each
-    /// request, in the same order. The calls are independent: one that fails does not affect the others.
+    /// Runs each call at the owner of its key, at most 1,024 (`CALLS_AT_ONCE_MAX`) at a time. Returns one response for
+    /// each request, in the same order. The calls are independent: one that fails does not affect the others.
     ///
     /// Each timeout counts from now, so a call that waits for a free slot has less time left to run.
     pub async fn call_each(&self, requests: impl IntoIterator<Item = CallRequest>) -> Vec<CallResponse> {
         self.host.call_each(requests).await
     }
 
-    /// Runs the call at the first `count` owners of its key (the owner and its successors, at most [`OWNERS_MAX`](crate::OWNERS_MAX)) at
-    /// once. Returns when `quorum` of them have answered, when that has become impossible, or at the deadline.
+    /// Runs the call at the first `count` owners of its key at once: the owner and its successors, at most 16
+    /// (`OWNERS_MAX`). Returns when `quorum` of them have answered, when that has become impossible, or at the deadline.
     ///
     /// This node's view decides now which nodes are called. Each of them runs the call only if its own ring also
     /// lists it among the first `count` owners. When this returns early, calls that are still in flight continue;
@@ -155,7 +155,7 @@ impl Swimring {
     }
 
     /// Runs the call at every member that is present in this node's view and not draining, this node included,
-    /// whatever the key. At most [`CALLS_AT_ONCE_MAX`](crate::CALLS_AT_ONCE_MAX) calls are in flight at a time. Waits for all of them, and
+    /// whatever the key. At most 1,024 calls (`CALLS_AT_ONCE_MAX`) are in flight at a time. Waits for all of them, and
     /// returns one response for each member. The timeout counts from now.
     ///
     /// The service must be registered with [`Builder::service_everywhere`].
@@ -166,7 +166,7 @@ impl Swimring {
     /// Opens a stream of bytes in both directions, without a deadline. The other node accepts it only if it owns the key.
     ///
     /// # Errors
-    /// Why no stream was opened in time. [`Why::Overloaded`] if this node has [`LONG_STREAMS_MAX`](crate::LONG_STREAMS_MAX) (32,768) open
+    /// Why no stream was opened in time. [`Why::Overloaded`] if this node has 32,768 streams (`LONG_STREAMS_MAX`) open
     /// to that node, or 65,536 in all.
     pub async fn open_stream(&self, request: StreamRequest) -> Result<LongStream, Why> {
         self.host.open_stream(request).await
@@ -208,7 +208,7 @@ impl Swimring {
     /// ```
     ///
     /// # Panics
-    /// If the name is empty, longer than [`MAP_NAME_BYTES_MAX`](crate::MAP_NAME_BYTES_MAX) (64) bytes, or `kv`.
+    /// If the name is empty, longer than 64 bytes (`MAP_NAME_BYTES_MAX`), or `kv`.
     pub fn map<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned>(
         &self,
         name: impl Into<Cow<'static, str>>,
@@ -229,7 +229,7 @@ impl Swimring {
         self.host.members()
     }
 
-    /// The key's position on the ring.
+    /// The key hash, which decides where on the ring the key lies.
     pub fn hash(&self, key: &[u8]) -> KeyHash {
         self.host.hash(key)
     }
@@ -281,7 +281,7 @@ impl Swimring {
         self.host.has_majority()
     }
 
-    /// Lets this node and the members that it reaches go on although they are no majority. Returns false, and changes nothing, if
+    /// Lets this node and the members that it reaches serve although they are a minority. Returns false, and changes nothing, if
     /// the node has a majority.
     ///
     /// Use it only if the other members are gone for good. If they still run, both sides serve until they meet again.
@@ -322,7 +322,7 @@ impl Swimring {
         self.host.derive_key(purpose)
     }
 
-    /// Counts of what this node decided about calls from other nodes.
+    /// How many calls from other nodes this node has admitted and refused.
     pub fn admission_stats(&self) -> swimring_forwarder::AdmissionStats {
         self.host.admission_stats()
     }
@@ -355,7 +355,7 @@ impl Swimring {
     }
 
     /// Reads the identity directory now. The node also does this every minute. New connections use a renewed
-    /// certificate and the authorities that are now in `ca.pem`. Connections to members whose certificate is no
+    /// certificate and the CAs that are now in `ca.pem`. Connections to members whose certificate is no
     /// longer accepted are closed. Returns whether anything has changed.
     ///
     /// # Errors
@@ -365,8 +365,8 @@ impl Swimring {
         self.host.renew_identity().await
     }
 
-    /// Lets a function add to what this node says of itself when `swimring status` or the dashboard ask. It can add a
-    /// [`Finding`](crate::proto::report::Finding), for example. It must not block.
+    /// Registers a function that extends this node's report for `swimring status` and the dashboard, for example with a
+    /// `swimring::proto::report::Finding`. It must not block.
     pub fn on_report(&self, reporter: impl Fn(&Question, &mut Report) + Send + Sync + 'static) {
         self.host.on_report(reporter);
     }

@@ -14,8 +14,11 @@ pub mod redis;
 pub mod transfer;
 pub mod web;
 
+#[doc(inline)]
 pub use swimring_runtime::telemetry::client_places;
 #[doc(hidden)]
 pub use swimring_runtime::transport::client_tcp;
+#[doc(inline)]
 pub use swimring_runtime::transport::client_tls::{Acceptor, CertificateError, HandshakeError, ServerCertificate};
+#[doc(inline)]
 pub use swimring_values::kv;

@@ -20,7 +20,7 @@ pub struct CallRequest {
 
 impl CallRequest {
     /// A call of `service` for `key`. By default it is not [idempotent](Self::idempotent) and has a
-    /// [timeout](Self::timeout) of [`CALL_TIMEOUT`] (5 s).
+    /// [timeout](Self::timeout) of 5 s (`CALL_TIMEOUT`).
     ///
     /// The service name has at most 64 bytes, the key 1 to 1,024 bytes, and the body at most 16 MiB unless
     /// `Builder::limits` says otherwise. A call that breaks a limit ends as
@@ -37,8 +37,8 @@ impl CallRequest {
         self
     }
 
-    /// How long to wait for the outcome, retries included. Default: [`CALL_TIMEOUT`] (5 s). Longer values are cut to
-    /// [`CALL_TIMEOUT_MAX`] (5 min).
+    /// How long to wait for the outcome, retries included. Default: 5 s (`CALL_TIMEOUT`). Longer values are cut to
+    /// 5 min (`CALL_TIMEOUT_MAX`).
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = timeout.min(CALL_TIMEOUT_MAX);
