@@ -91,7 +91,7 @@ pub use {
     swimring_runtime::service::{Handler, Request, ServiceError, handler},
     swimring_runtime::telemetry::journal::Journal,
     swimring_runtime::transport::{certs, system},
-swimring_runtime::{arcs, bodies as streaming, typed},
+    swimring_runtime::{arcs, bodies as streaming, typed},
     swimring_values::map::{Copies, Encoding, KeyCursor, KeyPage, ListedKey, Map, MapError, Method, Turn, Watch},
     swimring_values::replica::entries::{Eviction, StoreLimits},
     swimring_values::store::Store,

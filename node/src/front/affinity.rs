@@ -8,11 +8,11 @@ use hyper::http::request::Parts;
 
 use super::Shared;
 use super::pins::{Pins, Session};
-use super::recent_sessions::{RecentSessions, Whereabouts};
+use super::recent_sessions::{Location, RecentSessions};
 use super::routing::Affinity;
 use crate::NodeId;
 
-/// What a node needs if the application has sessions.
+/// Session state, which exists only if the application has sessions.
 pub(super) struct Sessions {
     pub(super) pins: Pins,
     pub(super) recent: Arc<RecentSessions>,
@@ -26,22 +26,22 @@ impl Shared {
         };
         let session = pins.take(&mut head.headers);
         if let (Some(hash), Some(instance)) = (session.hash, session.pin) {
-            // Before the request runs, because the application may ask its own site meanwhile.
+            // Noted before the request runs, because the application may call its own site meanwhile.
             recent.note(hash, instance);
         }
         if let Some(key) = self.key_of(head) {
             return (key, session.staying());
         }
-        let whereabouts = match (session.pin, session.hash) {
-            (Some(instance), _) => Whereabouts::At(instance),
+        let location = match (session.pin, session.hash) {
+            (Some(instance), _) => Location::At(instance),
             (None, Some(hash)) => recent.find(&self.node, hash).boxed().await,
-            (None, None) => Whereabouts::Nowhere,
+            (None, None) => Location::Nowhere,
         };
-        match whereabouts {
-            Whereabouts::At(at) => (Affinity::Pin { at, session: session.hash }, session),
-            Whereabouts::Nowhere => (Affinity::None, session),
+        match location {
+            Location::At(at) => (Affinity::Pin { at, session: session.hash }, session),
+            Location::Nowhere => (Affinity::None, session),
             // A pin for the wrong instance would log the user out.
-            Whereabouts::Unknown => (Affinity::None, session.staying()),
+            Location::Unknown => (Affinity::None, session.staying()),
         }
     }
 
@@ -50,12 +50,14 @@ impl Shared {
         Some(Affinity::Key(self.node.hash(&key)))
     }
 
-    /// Pins the session of a request, or the one that its answer hands out, to the instance that has answered.
-    pub(super) fn pin(&self, answer: &mut HeaderMap, session: Session, instance: NodeId) {
+    /// Pins the session of a request, or the one that its response hands out, to the instance that has answered.
+    pub(super) fn pin(&self, response: &mut HeaderMap, session: Session, instance: NodeId) {
         let Some(Sessions { pins, recent }) = &self.sessions else { return };
-        let handed_out = pins.add(answer, session, instance);
-        let moved = session.hash.filter(|_| session.pin != Some(instance));
-        if let Some(hash) = handed_out.or(moved).filter(|hash| !session.stays(*hash)) {
+        let handed_out = pins.add(response, session, instance);
+        let moved = if session.pin == Some(instance) { None } else { session.hash };
+        if let Some(hash) = handed_out.or(moved)
+            && !session.stays(hash)
+        {
             recent.note(hash, instance);
         }
     }

@@ -1,4 +1,4 @@
-//! The application beside this node: whether it is well, how busy it is, and its end.
+//! The application beside this node: its health checks, its limit of requests, and draining it.
 
 use std::io::ErrorKind;
 use std::pin::Pin;
@@ -24,18 +24,19 @@ use crate::Swimring;
 
 /// The tag with which a member tells the others of its application. Its value is the [name](Health::name) of the health.
 pub(super) const TAG: &str = "swimring.app";
-/// How often a well application is checked, and an ill one.
-const CHECK_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(200));
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// How soon a failed check is repeated.
+const RECHECK_AFTER: Duration = Duration::from_millis(200);
 /// How long a check or a connection may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// After so many failed checks in a row, an application is ill. One may be a pause of its garbage collector.
+/// Failed checks in a row after which an application is no longer healthy. A single one may be a pause of its garbage collector.
 const FAILURES_MAX: u32 = 2;
 /// How long an application that fails its checks keeps its keys and sessions, if it accepts connections. Other instances lack their state.
 const GRACE: Duration = Duration::from_secs(30);
-/// How often a node that leaves looks whether the application has finished.
-const DRAIN_LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often a leaving node checks whether the application has finished.
+const DRAIN_POLL_EVERY: Duration = Duration::from_millis(20);
 
-/// How much of a limit WebSockets and event streams may fill. They keep their places, so an eighth is reserved for other requests.
+/// How much of a limit WebSockets and event streams may fill. They hold their permits for long, so an eighth is reserved for other requests.
 pub(super) fn lasting_share(max: usize) -> usize {
     (max - max.div_ceil(8)).max(1)
 }
@@ -43,38 +44,42 @@ pub(super) fn lasting_share(max: usize) -> usize {
 /// Whether an instance takes requests.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Health {
-    Well,
-    /// It fails its checks but accepts connections. It keeps its keys and sessions, and takes other requests if no instance is well.
+    Healthy,
+    /// It fails its checks but accepts connections. It keeps its keys and sessions, and takes other requests if no instance is healthy.
     Failing,
-    Ill,
+    Unhealthy,
     Leaving,
 }
 
 impl Health {
+    /// The value of the tag. Other releases read it, so the spelling stays.
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Well => "well",
+            Self::Healthy => "well",
             Self::Failing => "failing",
-            Self::Ill => "ill",
+            Self::Unhealthy => "ill",
             Self::Leaving => "leaving",
         }
     }
 
-    /// The name in reports, where a failing application counts as ill.
+    /// The name in reports, where a failing application counts as unhealthy.
     pub(super) fn reported_name(self) -> &'static str {
-        if self == Self::Failing { Self::Ill.name() } else { self.name() }
+        if self == Self::Failing { Self::Unhealthy.name() } else { self.name() }
     }
 
-    /// A name of a later release counts as ill.
+    /// Parses a [name](Self::name). An unknown one, from a later release, counts as unhealthy.
     pub(super) fn of(name: &str) -> Self {
-        [Self::Well, Self::Failing, Self::Leaving].into_iter().find(|health| health.name() == name).unwrap_or(Self::Ill)
+        [Self::Healthy, Self::Failing, Self::Leaving]
+            .into_iter()
+            .find(|health| health.name() == name)
+            .unwrap_or(Self::Unhealthy)
     }
 }
 
 /// Why a request cannot be given to an instance. It has not run there.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Unavailable {
-    /// It is ill or leaves, so its keys and sessions go elsewhere.
+    /// It is unhealthy or leaving, so its keys and sessions go elsewhere.
     Refuses,
     /// It is full, or cannot be reached just now. It keeps its keys and sessions.
     Busy,
@@ -85,23 +90,33 @@ enum Failure {
     /// The application takes no connections.
     Unreachable(String),
     /// It answers late, or with an error.
-    Unhealthy(String),
+    BadResponse(String),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Condition {
+    health: Health,
+    /// Why the application is not healthy. `None` also before its first check has ended.
+    problem: Option<String>,
+}
+
+impl Condition {
+    const UNCHECKED: Self = Self { health: Health::Unhealthy, problem: None };
 }
 
 #[derive(Debug)]
 pub(super) struct Application {
     pub(super) address: AppAddress,
     path: Option<HealthPath>,
-    /// With the reason why it is ill.
-    health: watch::Sender<(Health, String)>,
+    condition: watch::Sender<Condition>,
     /// The requests of this node's clients, and the connections of other nodes.
     running: AtomicUsize,
     pub(super) running_max: usize,
     /// When it last passed a check, or was the last resort.
     grace_began: Mutex<Option<Instant>>,
-    /// Whether no instance of the cluster is well.
+    /// Whether no instance of the cluster is healthy.
     is_last_resort: AtomicBool,
-    /// How long it may read nothing of a request.
+    /// How long a write to the application may make no progress.
     write_timeout: Duration,
 }
 
@@ -117,11 +132,10 @@ impl Drop for Admitted {
 
 impl Application {
     pub(super) fn new(address: AppAddress, settings: &FrontSettings) -> Self {
-        let health = watch::Sender::new((Health::Ill, String::new()));
         Self {
             address,
             path: settings.health.clone(),
-            health,
+            condition: watch::Sender::new(Condition::UNCHECKED),
             running: AtomicUsize::new(0),
             running_max: settings.requests_max,
             grace_began: Mutex::default(),
@@ -131,38 +145,43 @@ impl Application {
     }
 
     pub(super) fn health(&self) -> Health {
-        self.health.borrow().0
+        self.condition.borrow().health
     }
 
-    /// Why it is ill.
+    /// Why the application is not healthy.
     pub(super) fn problem(&self) -> Option<String> {
-        Some(self.health.borrow().1.clone()).filter(|problem| !problem.is_empty())
+        self.condition.borrow().problem.clone()
     }
 
     pub(super) fn running(&self) -> usize {
         self.running.load(Relaxed)
     }
 
-    /// Takes one more request, or connection of another node. `is_lasting`: it is for a WebSocket or an event stream.
+    /// Admits one more request, or connection of another node. `is_lasting` is set for a WebSocket or an event stream.
     pub(super) fn admit(self: &Arc<Self>, has_session: bool, is_lasting: bool) -> Result<Admitted, Unavailable> {
         let running_max = if is_lasting { lasting_share(self.running_max) } else { self.running_max };
         // Counted first, so that a drain that begins now waits for it.
         let before = self.running.fetch_add(1, Relaxed);
         let admitted = Admitted(Arc::clone(self));
-        let takes_it = match &*self.health.borrow() {
-            (Health::Well, _) => true,
-            (Health::Failing, _) => has_session || self.is_last_resort.load(Relaxed),
-            // The first check is not over, and the sessions of this instance may well be there.
-            (Health::Ill, why) if why.is_empty() => return Err(Unavailable::Busy),
-            // It may have restarted, with its sessions on disk.
-            (Health::Ill, _) => has_session && self.has_grace(),
-            (Health::Leaving, _) => false,
+        let accepts = {
+            let condition = self.condition.borrow();
+            match condition.health {
+                Health::Healthy => true,
+                Health::Failing => has_session || self.is_last_resort.load(Relaxed),
+                // The first check has not ended, and the instance may still have its sessions.
+                Health::Unhealthy if *condition == Condition::UNCHECKED => return Err(Unavailable::Busy),
+                // The application may have restarted, with its sessions on disk.
+                Health::Unhealthy => has_session && self.has_grace(),
+                Health::Leaving => false,
+            }
         };
-        match takes_it {
-            true if before < running_max => Ok(admitted),
-            true => Err(Unavailable::Busy),
-            false => Err(Unavailable::Refuses),
+        if !accepts {
+            return Err(Unavailable::Refuses);
         }
+        if before >= running_max {
+            return Err(Unavailable::Busy);
+        }
+        Ok(admitted)
     }
 
     fn has_grace(&self) -> bool {
@@ -173,20 +192,20 @@ impl Application {
         self.is_last_resort.store(is_last_resort, Relaxed);
     }
 
-    /// Opens a connection. If it is refused, the application is ill at once.
+    /// Opens a connection. If it is refused, the application is unhealthy at once.
     pub(super) async fn connect(&self) -> Result<ReadToEnd<Pin<Box<TimeoutStream<TcpStream>>>>, Unavailable> {
-        let limited = |stream| {
-            let mut stream = TimeoutStream::new(stream);
-            stream.set_write_timeout(Some(self.write_timeout));
-            ReadToEnd::new(Box::pin(stream))
-        };
-        self.open().await.map(limited).map_err(|problem| {
-            if problem.kind() != ErrorKind::ConnectionRefused {
-                return Unavailable::Busy;
+        match self.open().await {
+            Ok(stream) => {
+                let mut stream = TimeoutStream::new(stream);
+                stream.set_write_timeout(Some(self.write_timeout));
+                Ok(ReadToEnd::new(Box::pin(stream)))
             }
-            self.note(Err(Failure::Unreachable(format!("{} refuses connections", self.address))));
-            Unavailable::Refuses
-        })
+            Err(problem) if problem.kind() == ErrorKind::ConnectionRefused => {
+                self.note(Err(self.refused()));
+                Err(Unavailable::Refuses)
+            }
+            Err(_) => Err(Unavailable::Busy),
+        }
     }
 
     async fn open(&self) -> std::io::Result<TcpStream> {
@@ -195,20 +214,25 @@ impl Application {
         Ok(stream)
     }
 
+    /// Updates the health after a check.
     fn note(&self, checked: Result<(), Failure>) {
-        let is_last_resort = matches!(checked, Err(Failure::Unhealthy(_))) && self.is_last_resort.load(Relaxed);
+        let is_last_resort = matches!(checked, Err(Failure::BadResponse(_))) && self.is_last_resort.load(Relaxed);
         if checked.is_ok() || is_last_resort {
             *self.grace_began.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
-        // While another instance is well, keys that have moved away come back only once this one is well too.
-        let keeps_keys = is_last_resort || self.health() != Health::Ill && self.has_grace();
+        // While another instance is healthy, keys that have moved away come back only once this one is healthy too.
+        let keeps_keys = is_last_resort || self.health() != Health::Unhealthy && self.has_grace();
         let new = match checked {
-            Ok(()) => (Health::Well, String::new()),
-            Err(Failure::Unhealthy(problem)) if keeps_keys => (Health::Failing, problem),
-            Err(Failure::Unhealthy(problem) | Failure::Unreachable(problem)) => (Health::Ill, problem),
+            Ok(()) => Condition { health: Health::Healthy, problem: None },
+            Err(Failure::BadResponse(problem)) if keeps_keys => {
+                Condition { health: Health::Failing, problem: Some(problem) }
+            }
+            Err(Failure::BadResponse(problem) | Failure::Unreachable(problem)) => {
+                Condition { health: Health::Unhealthy, problem: Some(problem) }
+            }
         };
-        self.health.send_if_modified(|held| {
-            let changes = held.0 != Health::Leaving && *held != new;
+        self.condition.send_if_modified(|held| {
+            let changes = held.health != Health::Leaving && *held != new;
             if changes {
                 *held = new;
             }
@@ -224,10 +248,10 @@ impl Application {
                 let checked = timeout(TIMEOUT, self.check()).await;
                 let checked = checked.unwrap_or_else(|_| Err(self.too_slow()));
                 failures = if checked.is_ok() { 0 } else { failures + 1 };
-                if checked.is_ok() || failures >= FAILURES_MAX || self.health() == Health::Ill {
+                if checked.is_ok() || failures >= FAILURES_MAX || self.health() == Health::Unhealthy {
                     self.note(checked);
                 }
-                sleep(if failures == 0 { CHECK_EVERY.0 } else { CHECK_EVERY.1 }).await;
+                sleep(if failures == 0 { CHECK_EVERY } else { RECHECK_AFTER }).await;
             }
         };
         tokio::select! {
@@ -238,29 +262,16 @@ impl Application {
     }
 
     async fn publish(&self, node: &Swimring) {
-        let mut changes = self.health.subscribe();
+        let mut changes = self.condition.subscribe();
         let mut logged = None;
         changes.mark_changed();
         while changes.changed().await.is_ok() {
-            let (health, problem) = changes.borrow_and_update().clone();
+            let condition = changes.borrow_and_update().clone();
+            let health = condition.health;
             counts::note_health(health);
-            if (health != Health::Ill || !problem.is_empty()) && logged.replace(health) != Some(health) {
-                match health {
-                    Health::Well => {
-                        tracing::info!(event = "app_well", app = %self.address, "the application takes requests")
-                    }
-                    Health::Failing => tracing::info!(
-                        event = "app_ill",
-                        problem,
-                        "the application fails its checks: it keeps its keys and sessions for now, and gets other requests only if no instance is well"
-                    ),
-                    Health::Ill => tracing::info!(
-                        event = "app_ill",
-                        problem,
-                        "the application is ill: requests go to other instances"
-                    ),
-                    Health::Leaving => tracing::info!(event = "app_leaving", "the application gets no more requests"),
-                }
+            if condition != Condition::UNCHECKED && logged != Some(health) {
+                logged = Some(health);
+                self.log(&condition);
             }
             let set = node.update_profile(move |profile| {
                 for (_, value) in profile.tags.iter_mut().filter(|(key, _)| key == TAG) {
@@ -268,21 +279,44 @@ impl Application {
                 }
             });
             if let Err(problem) = set.await {
-                tracing::warn!(%problem, "cannot tell the other members how the application is");
+                tracing::warn!(%problem, "cannot tell the other members of the application's health");
             }
         }
     }
 
+    fn log(&self, condition: &Condition) {
+        let problem = condition.problem.as_deref();
+        match condition.health {
+            Health::Healthy => {
+                tracing::info!(event = "app_well", app = %self.address, "the application takes requests")
+            }
+            Health::Failing => tracing::info!(
+                event = "app_ill",
+                problem,
+                "the application fails its checks: it keeps its keys and sessions for now, and gets other requests only if no instance is healthy"
+            ),
+            Health::Unhealthy => tracing::info!(
+                event = "app_ill",
+                problem,
+                "the application is unhealthy: requests go to other instances"
+            ),
+            Health::Leaving => tracing::info!(event = "app_leaving", "the application gets no more requests"),
+        }
+    }
+
+    fn refused(&self) -> Failure {
+        Failure::Unreachable(format!("{} refuses connections", self.address))
+    }
+
     fn too_slow(&self) -> Failure {
-        Failure::Unhealthy(format!("{} does not answer within {TIMEOUT:?}", self.address))
+        Failure::BadResponse(format!("{} does not answer within {TIMEOUT:?}", self.address))
     }
 
     async fn check(&self) -> Result<(), Failure> {
         let stream = self.open().await.map_err(|problem| match problem.kind() {
             ErrorKind::ConnectionRefused => {
-                let why = format!("{} refuses connections", self.address);
-                self.note(Err(Failure::Unreachable(why.clone())));
-                Failure::Unreachable(why)
+                self.note(Err(self.refused()));
+                self.refused()
             }
             // The queue of a busy application's socket may be full.
             ErrorKind::TimedOut => self.too_slow(),
@@ -290,7 +324,7 @@ impl Application {
         })?;
         let Some(HealthPath(path)) = &self.path else { return Ok(()) };
         let failed = |problem: &dyn std::fmt::Display| {
-            Failure::Unhealthy(format!("GET {} at {} fails: {problem}", path.path(), self.address))
+            Failure::BadResponse(format!("GET {} at {} fails: {problem}", path.path(), self.address))
         };
         let request = Request::get(path.as_str())
             .header(HOST, self.address.0.as_str())
@@ -300,7 +334,8 @@ impl Application {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|problem| failed(&problem))?;
         let asking = async move { sender.send_request(request).await.map(|response| response.status()) };
-        match tokio::join!(asking, connection).0.map_err(|problem| failed(&problem))? {
+        let (status, _) = tokio::join!(asking, connection);
+        match status.map_err(|problem| failed(&problem))? {
             status if status.is_success() || status.is_redirection() => Ok(()),
             status => Err(failed(&status)),
         }
@@ -308,10 +343,10 @@ impl Application {
 
     /// Takes no more requests, and waits until those that run have ended. Returns how many have not.
     pub(super) async fn drain(&self, patience: Duration) -> usize {
-        self.health.send_replace((Health::Leaving, String::new()));
+        self.condition.send_replace(Condition { health: Health::Leaving, problem: None });
         let end = Instant::now() + patience;
         while self.running() > 0 && Instant::now() < end {
-            sleep(DRAIN_LOOK_EVERY).await;
+            sleep(DRAIN_POLL_EVERY).await;
         }
         self.running()
     }
@@ -321,7 +356,7 @@ impl Application {
 mod tests {
     use super::*;
 
-    fn well_application(settings: FrontSettings) -> Arc<Application> {
+    fn healthy_application(settings: FrontSettings) -> Arc<Application> {
         let application = Application::new("app.test:1".parse().unwrap(), &settings.bounded());
         application.note(Ok(()));
         Arc::new(application)
@@ -335,28 +370,29 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_failing_application_keeps_its_keys_and_sessions_until_its_grace_ends() {
-        let application = well_application(FrontSettings::default());
+        let application = healthy_application(FrontSettings::default());
         assert_eq!(fail_after(&application, GRACE / 2).await, Health::Failing);
-        assert!(application.admit(true, false).is_ok() && application.admit(false, false).is_err());
-        assert_eq!(fail_after(&application, GRACE / 2).await, Health::Ill);
+        assert!(application.admit(true, false).is_ok());
+        assert!(application.admit(false, false).is_err());
+        assert_eq!(fail_after(&application, GRACE / 2).await, Health::Unhealthy);
         assert_eq!(application.admit(true, false).err(), Some(Unavailable::Refuses));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_application_that_has_refused_a_connection_gets_its_keys_back_only_when_it_is_well() {
-        let application = well_application(FrontSettings::default());
+    async fn an_application_that_has_refused_a_connection_gets_its_keys_back_only_when_it_is_healthy() {
+        let application = healthy_application(FrontSettings::default());
         application.note(Err(Failure::Unreachable("refused".into())));
-        assert_eq!(fail_after(&application, Duration::ZERO).await, Health::Ill);
+        assert_eq!(fail_after(&application, Duration::ZERO).await, Health::Unhealthy);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_last_resort_takes_all_requests_and_its_grace_begins_when_another_instance_is_well() {
-        let application = well_application(FrontSettings::default());
+    async fn the_last_resort_takes_all_requests_and_its_grace_begins_when_another_instance_is_healthy() {
+        let application = healthy_application(FrontSettings::default());
         application.set_last_resort(true);
         assert_eq!(fail_after(&application, 10 * GRACE).await, Health::Failing);
         assert!(application.admit(false, false).is_ok());
         application.set_last_resort(false);
         assert_eq!(fail_after(&application, GRACE / 2).await, Health::Failing);
-        assert_eq!(fail_after(&application, GRACE / 2).await, Health::Ill);
+        assert_eq!(fail_after(&application, GRACE / 2).await, Health::Unhealthy);
     }
 }

@@ -1,4 +1,4 @@
-//! Bodies on their way through the door, piece by piece. One that was cut off never ends as if it were complete.
+//! Streams the bodies of requests and responses through the proxy. A body that was cut off never ends as if it were complete.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
-use hyper::{HeaderMap, Method, Request};
+use hyper::header::{CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING};
+use hyper::{HeaderMap, Method, Request, StatusCode};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::connections::Lease;
 use super::endings::Ending;
-use super::fields::{has_type, is_forbidden_trailer};
 use super::guarded::Running;
+use super::headers::{has_type, is_forbidden_trailer};
 use super::http2;
 use super::pages::Problem;
 use super::visit::Visit;
@@ -30,7 +30,7 @@ const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 const AHEAD_BYTES_MAX: usize = 64 << 10;
 /// The same for all requests of a node. Further bodies are passed on as they arrive.
 pub(super) const ALL_AHEAD_BYTES_MAX: usize = 64 << 20;
-/// The types of bodies that are no streams, even without a length.
+/// Content types that are never streams, even without a length.
 const FORMS: [&str; 2] = ["application/x-www-form-urlencoded", "multipart/form-data"];
 /// How long an HTTP/2 request without a length waits for its first byte. Some clients end an empty body in a frame of its own.
 const EMPTY_BODY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -43,16 +43,16 @@ pub(super) type Piece = Option<Result<Frame<Bytes>, Cut>>;
 #[error("the body was cut off")]
 pub(super) struct Cut;
 
-/// What has become of the body of a request.
+/// How the upload of a request's body is going. The request's task reads it while hyper sends the body.
 #[derive(Debug, Default)]
-pub(super) struct Uploaded {
+pub(super) struct UploadStatus {
     /// Set if the client has not sent all of it.
     pub(super) problem: OnceLock<Problem>,
     /// When the instance last took a piece.
     last: std::sync::Mutex<Option<Instant>>,
 }
 
-impl Uploaded {
+impl UploadStatus {
     pub(super) fn last_piece(&self) -> Option<Instant> {
         self.last.lock().ok().and_then(|last| *last)
     }
@@ -74,15 +74,16 @@ struct Uploading {
     ahead: Vec<u8>,
     /// What followed that data, if it was read too: trailers, an error or the end.
     after: Option<Piece>,
-    /// Reading the body would tell the client to send it.
+    /// With `Expect`: waits until the instance asks for the body. Reading it earlier would send `100 Continue` to the client.
     held_back: Option<Wait>,
+    /// Whether the body is a stream of messages, which has no timeout.
     may_pause: bool,
     is_http2: bool,
     /// How long the client may still be silent.
     patience: Duration,
     /// Runs while the client sends nothing.
     silence: Option<Pin<Box<Sleep>>>,
-    uploaded: Arc<Uploaded>,
+    uploaded: Arc<UploadStatus>,
 }
 
 impl Upload {
@@ -92,18 +93,9 @@ impl Upload {
         body: Incoming,
         may_pause: bool,
         is_http2: bool,
-    ) -> Arc<Uploaded> {
-        let held_back = request.headers().contains_key(hyper::header::EXPECT).then(|| {
-            let continues = Arc::new(Notify::new());
-            let wanted = Arc::clone(&continues);
-            hyper::ext::on_informational(request, move |answer| {
-                if answer.status() == hyper::StatusCode::CONTINUE {
-                    continues.notify_one();
-                }
-            });
-            Box::pin(async move { _ = timeout(CONTINUE_TIMEOUT, wanted.notified()).await }) as Wait
-        });
-        let uploaded = Arc::new(Uploaded::default());
+    ) -> Arc<UploadStatus> {
+        let held_back = request.headers().contains_key(EXPECT).then(|| wait_for_continue(request));
+        let uploaded = Arc::new(UploadStatus::default());
         request.body_mut().0 = Some(Box::new(Uploading {
             body,
             ahead: Vec::new(),
@@ -117,13 +109,11 @@ impl Upload {
         }));
         uploaded
     }
-}
 
-impl Upload {
     /// Reads the beginning of a body before an instance is chosen. A request whose whole body has arrived by then gets its length.
     ///
     /// Small bodies and forms are read completely, so that a slow client does not occupy a worker of the application. Other bodies may be
-    /// streams whose client waits for the answer. `budget` has a permit for each byte that the node may still read ahead.
+    /// streams whose client waits for the response. `budget` has a permit for each byte that the node may still read ahead.
     pub(super) async fn read_ahead(request: &mut Request<Self>, budget: &Semaphore) -> Result<(), Problem> {
         let is_form = FORMS.iter().any(|form| has_type(request.headers(), form));
         let Some(upload) = &mut request.body_mut().0 else {
@@ -150,6 +140,25 @@ impl Upload {
             set_length(request.headers_mut(), length);
         }
         Ok(())
+    }
+}
+
+/// Ends when the instance answers `request` with `100 Continue`, or after [`CONTINUE_TIMEOUT`].
+fn wait_for_continue(request: &mut Request<Upload>) -> Wait {
+    let continued = Arc::new(Notify::new());
+    let waiting = Arc::clone(&continued);
+    hyper::ext::on_informational(request, move |response| {
+        if response.status() == StatusCode::CONTINUE {
+            continued.notify_one();
+        }
+    });
+    Box::pin(async move { _ = timeout(CONTINUE_TIMEOUT, waiting.notified()).await })
+}
+
+fn remove_forbidden(trailers: &mut HeaderMap) {
+    let names: Vec<_> = trailers.keys().filter(|name| is_forbidden_trailer(name.as_str())).cloned().collect();
+    for name in names {
+        trailers.remove(name);
     }
 }
 
@@ -201,10 +210,7 @@ impl Uploading {
         let bytes = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
         self.patience = (self.patience + TIME_PER_BYTE * bytes as u32).min(BODY_TIMEOUT);
         if let Some(trailers) = piece.as_mut().and_then(Frame::trailers_mut) {
-            for name in &trailers.keys().filter(|name| is_forbidden_trailer(name.as_str())).cloned().collect::<Vec<_>>()
-            {
-                _ = trailers.remove(name);
-            }
+            remove_forbidden(trailers);
         }
         Poll::Ready(piece.map(Ok))
     }
@@ -226,48 +232,82 @@ impl Body for Upload {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(|upload| match &upload.after {
-            _ if !upload.ahead.is_empty() => false,
+        let Some(upload) = &self.0 else { return true };
+        if !upload.ahead.is_empty() {
+            return false;
+        }
+        match &upload.after {
             Some(piece) => piece.is_none(),
             None => upload.body.is_end_stream(),
-        })
+        }
     }
 }
 
-/// The body of an answer.
+/// The body of a response: the proxy's own bytes, or those of an instance.
 #[derive(Default)]
-pub(super) struct Answer {
+pub(super) struct ResponseBody {
     own: Option<Bytes>,
-    passed: Option<(Incoming, Lease)>,
+    relayed: Option<Relayed>,
     ending: Option<Box<Ending>>,
     pub(super) running: Option<Running>,
     pub(super) visit: Option<Visit>,
 }
 
-impl Answer {
-    /// One that the door has made.
+/// The body of an instance's response, with the connection that carries it.
+struct Relayed {
+    body: Incoming,
+    lease: Lease,
+}
+
+impl ResponseBody {
     pub(super) fn own(body: Bytes) -> Self {
         Self { own: Some(body).filter(|body| !body.is_empty()), ..Self::default() }
     }
 
-    /// That of an instance.
-    pub(super) fn passed(body: Incoming, lease: Lease, ending: Option<Box<Ending>>) -> Self {
+    pub(super) fn relayed(body: Incoming, lease: Lease, ending: Option<Box<Ending>>) -> Self {
         if body.is_end_stream() {
             lease.give_back();
             return Self::default();
         }
-        Self { passed: Some((body, lease)), ending, ..Self::default() }
+        Self { relayed: Some(Relayed { body, lease }), ending, ..Self::default() }
+    }
+
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Piece> {
+        let Some(Relayed { body, .. }) = &mut self.relayed else {
+            return Poll::Ready(self.own.take().map(|body| Ok(Frame::data(body))));
+        };
+        if let Some(ending) = &mut self.ending
+            && let Poll::Ready(end) = ending.poll(context)
+        {
+            self.relayed = None;
+            return Poll::Ready(end);
+        }
+        let Ok(mut piece) = ready!(Pin::new(&mut *body).poll_frame(context)).transpose() else {
+            self.relayed = None;
+            return Poll::Ready(self.ending.as_ref().map_or(Some(Err(Cut)), |ending| ending.broken()));
+        };
+        if let Some(ending) = &mut self.ending
+            && let Some(bytes) = piece.as_mut().and_then(Frame::data_mut)
+        {
+            ending.follow(bytes);
+        }
+        let is_last = piece.as_ref().is_none_or(Frame::is_trailers) || body.is_end_stream();
+        if is_last && let Some(relayed) = self.relayed.take() {
+            relayed.lease.give_back();
+        }
+        Poll::Ready(piece.map(Ok))
     }
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Cut;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Piece> {
-        let answer = self.get_mut();
-        let piece = answer.poll_piece(context);
-        if let (Some(visit), Poll::Ready(Some(Ok(frame)))) = (&mut answer.visit, &piece) {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Piece> {
+        let piece = self.poll_piece(context);
+        if let Some(visit) = &mut self.visit
+            && let Poll::Ready(Some(Ok(frame))) = &piece
+        {
             visit.note_sent(frame.data_ref().map_or(0, Bytes::len));
         }
         http2::note_waits_for_client(piece.is_ready());
@@ -275,36 +315,13 @@ impl Body for Answer {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.own.is_none() && self.passed.is_none()
+        self.own.is_none() && self.relayed.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.passed {
-            Some((body, _)) => body.size_hint(),
+        match &self.relayed {
+            Some(relayed) => relayed.body.size_hint(),
             None => SizeHint::with_exact(self.own.as_ref().map_or(0, Bytes::len) as u64),
         }
-    }
-}
-
-impl Answer {
-    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Piece> {
-        let Self { own, passed, ending, .. } = self;
-        let Some((body, _)) = passed else { return Poll::Ready(own.take().map(|body| Ok(Frame::data(body)))) };
-        if let Some(Poll::Ready(end)) = ending.as_mut().map(|ending| ending.poll(context)) {
-            *passed = None;
-            return Poll::Ready(end);
-        }
-        let Ok(mut piece) = ready!(Pin::new(&mut *body).poll_frame(context)).transpose() else {
-            *passed = None;
-            return Poll::Ready(ending.as_ref().map_or(Some(Err(Cut)), |ending| ending.broken()));
-        };
-        if let (Some(ending), Some(bytes)) = (ending, piece.as_mut().and_then(Frame::data_mut)) {
-            ending.follow(bytes);
-        }
-        let is_last = piece.as_ref().is_none_or(Frame::is_trailers) || body.is_end_stream();
-        if is_last && let Some((_, lease)) = passed.take() {
-            lease.give_back();
-        }
-        Poll::Ready(piece.map(Ok))
     }
 }

@@ -14,7 +14,7 @@ const IPV6_NETWORK: u128 = !0 << 64;
 #[derive(Debug)]
 pub(super) struct ClientLimit {
     max: Option<usize>,
-    /// They speak for many clients.
+    /// The trusted proxies, each of which carries many clients.
     exempt: Vec<Network>,
     /// Has only the clients that hold a permit.
     counts: Mutex<HashMap<IpAddr, usize>>,
@@ -76,7 +76,8 @@ mod tests {
         let limit = ClientLimit::new(Some(1), &FrontSettings::default());
         let admit = |address: &str| limit.admit(address.parse().unwrap());
         let permits = ["2001:db8::1", "2001:db8:0:1::1", "192.0.2.1", "192.0.2.2"].map(|client| admit(client).unwrap());
-        assert!(admit("2001:db8::2").is_err() && admit("192.0.2.1").is_err());
+        assert!(admit("2001:db8::2").is_err());
+        assert!(admit("192.0.2.1").is_err());
         drop(permits);
         assert!(limit.counts().is_empty());
     }

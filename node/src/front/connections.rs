@@ -1,4 +1,4 @@
-//! The HTTP connections of this node to one instance of the application, near or behind another node.
+//! This node's pool of HTTP connections to one instance of the application, which is beside this node or another one.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,13 +21,14 @@ use super::logins::{Login, Logins};
 use super::tunnel;
 use crate::{Swimring, membership};
 
-/// How long a connection may be idle. If the application closed it just as a `POST` is sent, nobody could say whether that has run. So this is
+/// How long a connection may be idle. If the application closed it just as a `POST` is sent, the proxy could not say whether that has run. So this is
 /// less than any usual server waits: Gunicorn 2 s, Node.js and Apache 5 s.
 pub(super) const IDLE_MAX: Duration = Duration::from_millis(750);
-/// The largest head of an answer, and the most that is read from a connection at once.
+/// The largest response head, and the most that is read from a connection at once.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
-/// The HTTP/2 windows of an answer and of its connection. h2 derives from the latter how many small frames may wait.
-const HTTP2_WINDOWS: (u32, u32) = (128 << 10, 64 << 20);
+const HTTP2_STREAM_WINDOW: u32 = 128 << 10;
+/// Large, because h2 derives from it how many small frames may wait.
+const HTTP2_CONNECTION_WINDOW: u32 = 64 << 20;
 /// How long a client's own connection may take to finish its previous request.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -47,11 +48,11 @@ impl Sender {
         }
     }
 
-    /// Whether it can send such a request now.
-    fn is_ready_for(&self, wanted: Wanted) -> bool {
+    /// Whether the connection is of this kind, and can send a request now.
+    fn is_ready_for(&self, kind: ConnectionKind) -> bool {
         match self {
-            Self::Http1(sender) => wanted != Wanted::Http2 && sender.is_ready(),
-            Self::Http2(sender, _) => wanted == Wanted::Http2 && sender.is_ready(),
+            Self::Http1(sender) => kind != ConnectionKind::Http2 && sender.is_ready(),
+            Self::Http2(sender, _) => kind == ConnectionKind::Http2 && sender.is_ready(),
         }
     }
 }
@@ -68,19 +69,31 @@ impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
 
 /// What a request needs of its connection.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Wanted {
+pub(super) enum ConnectionKind {
     Any,
-    /// A new one, for which the instance has to say that it takes requests.
+    /// A new connection, so that the instance's node confirms that it takes requests.
     New,
-    /// One for a WebSocket or an event stream. The instance has to say that it has room for that.
+    /// For a WebSocket or an event stream. The instance's node has to confirm that it has room for one.
     Lasting,
     Http2,
 }
 
+#[derive(Debug)]
+struct IdleConnection {
+    sender: Sender,
+    since: Instant,
+}
+
+impl IdleConnection {
+    fn has_expired(&self, now: Instant) -> bool {
+        now >= self.since + IDLE_MAX
+    }
+}
+
 #[derive(Debug, Default)]
 struct Idle {
-    /// The connections for any client, with the time since when they are idle. The last one is the latest.
-    shared: Vec<(Sender, Instant)>,
+    /// The connections that any client may use, the most recently used last.
+    shared: Vec<IdleConnection>,
     logins: Vec<Weak<Login>>,
 }
 
@@ -105,8 +118,8 @@ pub(super) struct Lease {
     login: Option<Arc<Login>>,
     /// Whether the connection may serve another request.
     pub(super) is_reusable: bool,
-    /// The place of a WebSocket or an event stream among those of this node.
-    pub(super) place: Option<OwnedSemaphorePermit>,
+    /// Held by a WebSocket or an event stream.
+    pub(super) lasting_permit: Option<OwnedSemaphorePermit>,
     _admitted: Option<Admitted>,
 }
 
@@ -131,11 +144,14 @@ impl Instance {
     pub(super) async fn lease(
         self: &Arc<Self>,
         node: &Swimring,
-        wanted: Wanted,
+        kind: ConnectionKind,
         has_session: bool,
         logins: Option<&Logins>,
     ) -> Result<Lease, Unavailable> {
-        let admitted = self.near.as_ref().map(|near| near.admit(has_session, wanted == Wanted::Lasting)).transpose()?;
+        let admitted = match &self.near {
+            Some(application) => Some(application.admit(has_session, kind == ConnectionKind::Lasting)?),
+            None => None,
+        };
         self.running.fetch_add(1, Relaxed);
         let login = logins.map(|logins| logins.at(self));
         let mut lease = Lease {
@@ -143,33 +159,35 @@ impl Instance {
             sender: None,
             login,
             is_reusable: true,
-            place: None,
+            lasting_permit: None,
             _admitted: admitted,
         };
-        lease.sender = match (&lease.login, wanted) {
-            (_, Wanted::New) | (None, Wanted::Lasting) => None,
-            (Some(login), _) => Box::pin(take_own(login, wanted)).await,
-            (None, _) => self.take_shared(wanted),
+        lease.sender = match (&lease.login, kind) {
+            (_, ConnectionKind::New) | (None, ConnectionKind::Lasting) => None,
+            (Some(login), _) => Box::pin(take_own(login, kind)).await,
+            (None, _) => self.take_shared(kind),
         };
         if lease.sender.is_none() {
-            lease.sender = Some(Box::pin(self.open(node, wanted, has_session)).await?);
+            lease.sender = Some(Box::pin(self.open(node, kind, has_session)).await?);
         }
         Ok(lease)
     }
 
-    fn take_shared(&self, wanted: Wanted) -> Option<Sender> {
+    fn take_shared(&self, kind: ConnectionKind) -> Option<Sender> {
         let mut idle = self.idle();
         let now = Instant::now();
-        let at =
-            idle.shared.iter().rposition(|(sender, since)| sender.is_ready_for(wanted) && now < *since + IDLE_MAX)?;
-        Some(idle.shared.remove(at).0)
+        let at = idle
+            .shared
+            .iter()
+            .rposition(|connection| connection.sender.is_ready_for(kind) && !connection.has_expired(now))?;
+        Some(idle.shared.remove(at).sender)
     }
 
-    async fn open(&self, node: &Swimring, wanted: Wanted, has_session: bool) -> Result<Sender, Unavailable> {
-        let is_lasting = wanted == Wanted::Lasting;
+    async fn open(&self, node: &Swimring, kind: ConnectionKind, has_session: bool) -> Result<Sender, Unavailable> {
+        let is_lasting = kind == ConnectionKind::Lasting;
         let sender = match &self.near {
-            Some(application) => handshake(application.connect().await?, wanted).await,
-            None => handshake(tunnel::open(node, self.process.node, has_session, is_lasting).await?, wanted).await,
+            Some(application) => handshake(application.connect().await?, kind).await,
+            None => handshake(tunnel::open(node, self.process.node, has_session, is_lasting).await?, kind).await,
         };
         sender.map_err(|_| Unavailable::Busy)
     }
@@ -183,9 +201,10 @@ impl Instance {
     pub(super) fn close_idle(&self, all: bool) {
         let mut idle = self.idle();
         let now = Instant::now();
-        idle.shared.retain(|(sender, since)| !all && !sender.is_closed() && now < *since + IDLE_MAX);
+        idle.shared.retain(|connection| !connection.sender.is_closed() && !connection.has_expired(now));
         idle.logins.retain(|login| login.strong_count() > 0);
         if all {
+            idle.shared.clear();
             for login in idle.logins.iter().filter_map(Weak::upgrade) {
                 login.replace(None);
             }
@@ -199,22 +218,25 @@ impl Instance {
 }
 
 /// Takes a client's own connection. No other one would do, so this waits until it is ready.
-async fn take_own(login: &Login, wanted: Wanted) -> Option<Sender> {
+async fn take_own(login: &Login, kind: ConnectionKind) -> Option<Sender> {
     let mut sender = login.replace(None)?;
     if let Sender::Http1(sender) = &mut sender {
         timeout(READY_TIMEOUT, sender.ready()).await.ok()?.ok()?;
     }
-    sender.is_ready_for(wanted).then_some(sender)
+    sender.is_ready_for(kind).then_some(sender)
 }
 
 /// Starts the task of a connection. Its errors reach the request that it carries.
-async fn handshake(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, wanted: Wanted) -> hyper::Result<Sender> {
-    if wanted == Wanted::Http2 {
+async fn handshake(
+    io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    kind: ConnectionKind,
+) -> hyper::Result<Sender> {
+    if kind == ConnectionKind::Http2 {
         let tasks = Tasks::default();
         let mut builder = http2::Builder::new(tasks.clone());
         builder
-            .initial_stream_window_size(HTTP2_WINDOWS.0)
-            .initial_connection_window_size(HTTP2_WINDOWS.1)
+            .initial_stream_window_size(HTTP2_STREAM_WINDOW)
+            .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
             .max_send_buf_size(BUFFER_BYTES_MAX);
         let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
         tasks.execute(connection);
@@ -228,7 +250,7 @@ async fn handshake(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, wan
 }
 
 impl Lease {
-    /// Sends the request. The error has it if nothing of it was written.
+    /// Sends the request. If none of it was written, the error returns the request.
     pub(super) async fn send(
         &mut self,
         request: Request<Upload>,
@@ -239,12 +261,15 @@ impl Lease {
         }
     }
 
-    /// Ends the lease after a complete answer, so that the next request can have the connection.
+    /// Ends the lease after a complete response, so that the next request can have the connection.
     pub(super) fn give_back(mut self) {
-        let Some(sender) = self.sender.take().filter(|_| self.is_reusable) else { return };
+        let Some(sender) = self.sender.take() else { return };
+        if !self.is_reusable {
+            return;
+        }
         match &self.login {
             Some(login) => _ = login.replace(Some(sender)),
-            None => self.instance.idle().shared.push((sender, Instant::now())),
+            None => self.instance.idle().shared.push(IdleConnection { sender, since: Instant::now() }),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What operators see of the door: its metrics, and its part in the node's report.
+//! What operators see of the proxy: its metrics, and its part in the node's report.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,13 +17,34 @@ const RETRIES: &str = "swimring_front_retries_total";
 const TURNED_AWAY: &str = "swimring_front_connections_refused_total";
 const APP_WELL: &str = "swimring_app_well";
 
-/// The values of the label `outcome`.
-const OUTCOMES: [&str; 4] = ["answered", "refused", "not_executed", "unknown"];
+/// The requests with one outcome. A metric cannot be read back, so the report has a count of its own.
+struct OutcomeCount {
+    metric: Counter,
+    total: AtomicU64,
+}
+
+impl OutcomeCount {
+    fn new(outcome: &'static str) -> Self {
+        Self { metric: counter!(REQUESTS, "outcome" => outcome), total: AtomicU64::new(0) }
+    }
+
+    fn increment(&self) {
+        self.metric.increment(1);
+        self.total.fetch_add(1, Relaxed);
+    }
+
+    fn total(&self) -> u64 {
+        self.total.load(Relaxed)
+    }
+}
 
 pub(super) struct Counts {
-    outcomes: [(Counter, AtomicU64); 4],
-    /// To other instances, and to the near one.
-    routed: [Counter; 2],
+    answered: OutcomeCount,
+    refused: OutcomeCount,
+    not_executed: OutcomeCount,
+    unknown: OutcomeCount,
+    routed_far: Counter,
+    routed_near: Counter,
     retries: Counter,
     turned_away: Counter,
 }
@@ -42,8 +63,12 @@ impl Counts {
         describe_counter!(TURNED_AWAY, "connections that the front door has refused because too many were open");
         describe_gauge!(APP_WELL, "whether the application beside this node takes requests");
         Self {
-            outcomes: OUTCOMES.map(|outcome| (counter!(REQUESTS, "outcome" => outcome), AtomicU64::new(0))),
-            routed: ["far", "near"].map(|route| counter!(ROUTED, "route" => route)),
+            answered: OutcomeCount::new("answered"),
+            refused: OutcomeCount::new("refused"),
+            not_executed: OutcomeCount::new("not_executed"),
+            unknown: OutcomeCount::new("unknown"),
+            routed_far: counter!(ROUTED, "route" => "far"),
+            routed_near: counter!(ROUTED, "route" => "near"),
             retries: counter!(RETRIES),
             turned_away: counter!(TURNED_AWAY),
         }
@@ -51,17 +76,17 @@ impl Counts {
 
     /// Counts a request. `None`: an instance has answered it.
     pub(super) fn note_outcome(&self, problem: Option<Problem>) {
-        let (metric, count) = &self.outcomes[match problem {
-            None => 0,
-            Some(problem) if problem.is_of_client() => 1,
-            Some(problem) => 2 + usize::from(problem.may_have_run()),
-        }];
-        metric.increment(1);
-        count.fetch_add(1, Relaxed);
+        match problem {
+            None => self.answered.increment(),
+            Some(problem) if problem.is_client_fault() => self.refused.increment(),
+            Some(problem) if problem.may_have_run() => self.unknown.increment(),
+            Some(_) => self.not_executed.increment(),
+        }
     }
 
     pub(super) fn note_route(&self, is_near: bool) {
-        self.routed[usize::from(is_near)].increment(1);
+        let routed = if is_near { &self.routed_near } else { &self.routed_far };
+        routed.increment(1);
     }
 
     pub(super) fn note_retry(&self) {
@@ -74,13 +99,11 @@ impl Counts {
 }
 
 pub(super) fn note_health(health: Health) {
-    gauge!(APP_WELL).set(u8::from(health == Health::Well));
+    gauge!(APP_WELL).set(u8::from(health == Health::Healthy));
 }
 
 impl Shared {
     pub(super) fn report(&self, question: &Question, report: &mut Report) {
-        let [answered, refused, not_executed, unknown] =
-            self.counts.outcomes.each_ref().map(|(_, count)| count.load(Relaxed));
         let front = report.front.insert(FrontReport::default());
         if let Some(application) = self.application.as_deref() {
             front.app = Some(application.health().reported_name().into());
@@ -88,11 +111,13 @@ impl Shared {
             front.running = application.running();
             front.running_max = Some(application.running_max);
         }
-        front.answered = answered;
-        front.refused = refused;
-        front.not_executed = not_executed;
-        front.unknown = unknown;
-        if let Some((key, about)) = question.key.as_ref().zip(report.key.as_mut()) {
+        front.answered = self.counts.answered.total();
+        front.refused = self.counts.refused.total();
+        front.not_executed = self.counts.not_executed.total();
+        front.unknown = self.counts.unknown.total();
+        if let Some(key) = &question.key
+            && let Some(about) = &mut report.key
+        {
             about.front = self.explain(key);
         }
     }
@@ -103,9 +128,9 @@ impl Shared {
         let pins = self.sessions.as_ref().map(|sessions| &sessions.pins);
         // The pin may follow the name of its cookie or header.
         if let Some((pinned, _)) = key.split(['=', ':', ' ']).find_map(|word| pins?.decode(word.as_bytes())) {
-            let health = instances.routes.members.get(&pinned).map(|standing| standing.health);
+            let health = instances.routes.members.get(&pinned).map(|status| status.health);
             return Some(match instances.name_of(pinned) {
-                Some(name) if matches!(health, Some(Health::Well | Health::Failing)) => {
+                Some(name) if matches!(health, Some(Health::Healthy | Health::Failing)) => {
                     format!("it is a pin: its requests go to the application at {name}")
                 }
                 Some(name) => format!(
@@ -114,15 +139,17 @@ impl Shared {
                 None => "it is a pin for an instance that is gone: its requests go to another one".into(),
             });
         }
-        self.settings.keys.first()?;
+        if self.settings.keys.is_empty() {
+            return None;
+        }
         let hash = self.node.hash(key.as_bytes());
         let Some((route, _)) = instances.choose(Affinity::Key(hash), &[]) else {
-            return Some("requests with this key get 503: no owner has an application that is well".into());
+            return Some("requests with this key get 503: no owner has a healthy application".into());
         };
         let why = if instances.view.ring().owner(hash) == Ok(route.to) {
             ""
         } else {
-            ", because the owner has none that is well"
+            ", because the owner has no healthy one"
         };
         Some(format!("requests with this key go to the application at {}{why}", instances.name_of(route.to)?))
     }

@@ -1,6 +1,6 @@
-//! Keeps the answer of an application that closes its connection before it has read the whole request, for example after a 413.
+//! Keeps the response of an application that closes its connection before it has read the whole request, for example after a 413.
 //!
-//! The next write then fails, and hyper would report that error instead of the answer that has arrived.
+//! The next write then fails, and hyper would report that error instead of the response that has arrived.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -23,7 +23,7 @@ impl<S> ReadToEnd<S> {
     fn discard_if_closed(&mut self, problem: io::Error, bytes: usize) -> io::Result<usize> {
         match problem.kind() {
             ErrorKind::ConnectionReset => self.reset = Some(problem),
-            // The latter is the end of a long stream.
+            // `UnexpectedEof` is the end of a long stream.
             ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof => {}
             _ => return Err(problem),
         }
@@ -40,7 +40,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadToEnd<S> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let has_ended = buffer.filled().len() == before;
-        Poll::Ready(self.reset.take_if(|_| has_ended).map_or(Ok(()), Err))
+        if has_ended && let Some(reset) = self.reset.take() {
+            return Poll::Ready(Err(reset));
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -92,6 +95,7 @@ mod tests {
         connection.write_all(&vec![0; 16 << 20]).await.unwrap();
         let mut answer = Vec::new();
         let end = connection.read_to_end(&mut answer).await.unwrap_err();
-        assert_eq!((&answer[..], end.kind()), (&b"too large"[..], ErrorKind::ConnectionReset));
+        assert_eq!(answer, b"too large");
+        assert_eq!(end.kind(), ErrorKind::ConnectionReset);
     }
 }

@@ -1,4 +1,4 @@
-//! How an answer without a length ends when its key moves, its instance leaves or the node stops.
+//! How a response without a length ends when its key moves, its instance leaves or the node stops.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::body::Frame;
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::HeaderValue;
 use tokio::time::{Sleep, sleep};
 
 use super::bodies::{Cut, Piece, Wait};
 
-/// What an answer consists of, which decides where it can end.
+/// What a response consists of, which decides where it can end.
 pub(super) enum Content {
     Events(Events),
     Grpc(Messages),
@@ -20,7 +20,7 @@ pub(super) enum Content {
 }
 
 pub(super) struct Ending {
-    /// Ready when the answer has to end at its next boundary. Then `None`.
+    /// Ready when the response has to end at its next boundary. Then `None`.
     due: Option<Wait>,
     /// How long it may take to reach that boundary.
     patience: Duration,
@@ -29,7 +29,7 @@ pub(super) struct Ending {
 }
 
 impl Ending {
-    /// The answer ends at most `drain` after `asked`.
+    /// The response ends at most `drain` after `asked`.
     pub(super) fn new(
         asked: impl Future<Output = ()> + Send + Sync + 'static,
         drain: Duration,
@@ -46,7 +46,7 @@ impl Ending {
         Box::new(Self { due: Some(due), patience: drain - grace, timer: None, content })
     }
 
-    /// The last piece of the answer, once it has to end.
+    /// The last piece of the response, once it has to end.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Piece> {
         if let Some(due) = &mut self.due {
             ready!(due.as_mut().poll(context));
@@ -67,17 +67,18 @@ impl Ending {
         })
     }
 
-    /// The last piece of an answer that breaks off. gRPC clients take a reset for `INTERNAL`, and connect again only after `UNAVAILABLE`.
+    /// The last piece of a response that breaks off. gRPC clients take a reset for `INTERNAL`, and connect again only after `UNAVAILABLE`.
     pub(super) fn broken(&self) -> Piece {
         if !matches!(self.content, Content::Grpc(_)) {
             return Some(Err(Cut));
         }
-        let trailers = [("grpc-status", "14"), ("grpc-message", "The instance no longer serves this call.")];
-        let trailers = trailers.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
-        Some(Ok(Frame::trailers(HeaderMap::from_iter(trailers))))
+        let mut trailers = HeaderMap::new();
+        trailers.insert("grpc-status", HeaderValue::from_static("14"));
+        trailers.insert("grpc-message", HeaderValue::from_static("The instance no longer serves this call."));
+        Some(Ok(Frame::trailers(trailers)))
     }
 
-    /// Follows the next bytes of the answer. Removes those behind the last gRPC message.
+    /// Follows the next bytes of the response. Removes those behind the last gRPC message.
     pub(super) fn follow(&mut self, bytes: &mut Bytes) {
         match &mut self.content {
             Content::Events(events) => events.follow(bytes),
@@ -113,9 +114,9 @@ impl Events {
 /// Where gRPC messages begin and end. Each has a prefix of one flag and a length of four bytes.
 #[derive(Default)]
 pub(super) struct Messages {
-    /// What has arrived of a prefix.
+    /// The part of the current message's prefix that has arrived.
     prefix: Vec<u8>,
-    /// The bytes of its message that have not.
+    /// How many bytes of the message are still to come.
     left: usize,
 }
 
@@ -124,7 +125,7 @@ impl Messages {
         self.prefix.is_empty() && self.left == 0
     }
 
-    /// Follows bytes, and returns how many. With `stops`, only up to the end of the present message.
+    /// Advances over `bytes`, and returns how many it has consumed. With `stops`, it stops at the end of the current message.
     fn follow(&mut self, bytes: &[u8], stops: bool) -> usize {
         let mut at = 0;
         while at < bytes.len() && !(stops && self.is_between()) {

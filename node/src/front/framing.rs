@@ -3,7 +3,7 @@
 //!
 //! hyper parses the requests. It accepts some of these, and does not show their bytes afterwards.
 
-/// The longest head of a request, in bytes.
+/// The longest request head, in bytes.
 pub const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How much of a line is kept. The lines that say where a body ends are shorter.
 const KEPT_BYTES: usize = 64;
@@ -16,7 +16,7 @@ pub enum Flaw {
     LongHead,
     /// A line ends without a carriage return.
     BareLineFeed,
-    /// Its fields do not say in exactly one way where its body ends.
+    /// Its headers do not say in exactly one way where its body ends.
     UnclearLength,
 }
 
@@ -24,7 +24,7 @@ pub enum Flaw {
 enum Part {
     #[default]
     RequestLine,
-    Fields,
+    Headers,
     /// So many bytes of the body are left.
     Body(u64),
     ChunkSize,
@@ -37,12 +37,13 @@ enum Part {
 #[derive(Debug, Default)]
 pub struct Framing {
     part: Part,
-    /// The beginning of the present line, its length, and its last byte.
+    /// The first [`KEPT_BYTES`] of the current line.
     line: Vec<u8>,
+    /// The full length of the current line.
     line_bytes: usize,
-    last: u8,
+    last_byte: u8,
     head_bytes: usize,
-    /// What the fields so far say of the body.
+    /// How the body begins, according to the headers so far.
     body: Option<Part>,
     /// How many requests have ended.
     requests: u64,
@@ -55,9 +56,9 @@ impl Framing {
         self.flaw.map(|flaw| (self.requests, flaw))
     }
 
-    /// Whether a head has arrived in part.
+    /// Whether a request head has arrived in part.
     pub fn is_within_head(&self) -> bool {
-        self.flaw.is_none() && self.head_bytes > 0 && matches!(self.part, Part::RequestLine | Part::Fields)
+        self.flaw.is_none() && self.head_bytes > 0 && matches!(self.part, Part::RequestLine | Part::Headers)
     }
 
     /// Follows the next bytes of the connection.
@@ -87,8 +88,8 @@ impl Framing {
         let (text, taken) = end.map_or((bytes, bytes.len()), |end| (&bytes[..end], end + 1));
         self.line.extend_from_slice(&text[..text.len().min(KEPT_BYTES - self.line.len())]);
         self.line_bytes += text.len();
-        self.last = text.last().copied().unwrap_or(self.last);
-        if matches!(self.part, Part::RequestLine | Part::Fields) {
+        self.last_byte = text.last().copied().unwrap_or(self.last_byte);
+        if matches!(self.part, Part::RequestLine | Part::Headers) {
             self.head_bytes += taken;
         }
         if self.head_bytes > HEAD_BYTES_MAX {
@@ -97,52 +98,55 @@ impl Framing {
             self.flaw = self.end_line().err();
             self.line.clear();
             self.line_bytes = 0;
-            self.last = 0;
+            self.last_byte = 0;
         }
         taken
     }
 
     fn end_line(&mut self) -> Result<(), Flaw> {
-        if self.last != b'\r' {
+        if self.last_byte != b'\r' {
             return Err(Flaw::BareLineFeed);
         }
-        match (self.part, self.line_bytes == 1) {
+        let is_empty = self.line_bytes == 1;
+        match self.part {
             // Some clients send an empty line after a body.
-            (Part::RequestLine, true) => self.head_bytes = 0,
-            // HTTP/2 begins like this. Its frames are no heads, and they never end.
-            (Part::RequestLine, false) if self.requests == 0 && self.line == b"PRI * HTTP/2.0\r" => {
+            Part::RequestLine if is_empty => self.head_bytes = 0,
+            // The preface of HTTP/2. The rest of the connection is skipped like an endless body.
+            Part::RequestLine if self.requests == 0 && self.line == b"PRI * HTTP/2.0\r" => {
                 self.part = Part::Body(u64::MAX);
             }
-            (Part::RequestLine, false) => self.part = Part::Fields,
-            (Part::Fields, false) => self.read_field()?,
-            (Part::Fields, true) => match self.body.take() {
+            Part::RequestLine => self.part = Part::Headers,
+            Part::Headers if is_empty => match self.body.take() {
                 None | Some(Part::Body(0)) => self.end_request(),
                 Some(body) => self.part = body,
             },
-            (Part::ChunkSize, _) => {
+            Part::Headers => self.read_header()?,
+            Part::ChunkSize => {
                 let digits =
                     self.line.split(|byte| !byte.is_ascii_hexdigit()).next().filter(|digits| digits.len() < KEPT_BYTES);
                 let size = digits.and_then(|digits| number(digits, 16)).ok_or(Flaw::UnclearLength)?;
                 self.part = if size == 0 { Part::Trailers } else { Part::Chunk(size.saturating_add(2)) };
             }
-            (Part::Trailers, true) => self.end_request(),
+            Part::Trailers if is_empty => self.end_request(),
             _ => {}
         }
         Ok(())
     }
 
-    fn read_field(&mut self) -> Result<(), Flaw> {
+    fn read_header(&mut self) -> Result<(), Flaw> {
         let value = |name: &[u8]| {
             let (held, value) = self.line.split_at_checked(name.len())?;
             held.eq_ignore_ascii_case(name).then(|| value.trim_ascii())
         };
-        let said = match (value(b"content-length:"), value(b"transfer-encoding:")) {
-            (Some(length), _) => number(length, 10).map(Part::Body),
-            (_, Some(coding)) => coding.eq_ignore_ascii_case(b"chunked").then_some(Part::ChunkSize),
-            (None, None) => return Ok(()),
+        let body = if let Some(length) = value(b"content-length:") {
+            number(length, 10).map(Part::Body)
+        } else if let Some(coding) = value(b"transfer-encoding:") {
+            coding.eq_ignore_ascii_case(b"chunked").then_some(Part::ChunkSize)
+        } else {
+            return Ok(());
         };
-        let is_clear = said.is_some() && self.line_bytes <= KEPT_BYTES && self.body.is_none();
-        self.body = said;
+        let is_clear = body.is_some() && self.line_bytes <= KEPT_BYTES && self.body.is_none();
+        self.body = body;
         if is_clear { Ok(()) } else { Err(Flaw::UnclearLength) }
     }
 
@@ -154,7 +158,12 @@ impl Framing {
 }
 
 fn number(digits: &[u8], radix: u32) -> Option<u64> {
-    u64::from_str_radix(std::str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?, radix).ok()
+    let digits = std::str::from_utf8(digits).ok()?;
+    // Rust accepts a sign, HTTP does not.
+    if digits.starts_with('+') {
+        return None;
+    }
+    u64::from_str_radix(digits, radix).ok()
 }
 
 #[cfg(test)]
@@ -169,7 +178,7 @@ mod tests {
     fn a_flaw_is_found_in_its_request_however_the_bytes_arrive() {
         let long = format!("x: {}\r\n", "x".repeat(HEAD_BYTES_MAX));
         let padded = format!("Content-Length: {}5\r\n", "0".repeat(60));
-        for (fields, flaw) in [
+        for (headers, flaw) in [
             ("Host: a\r\n", None),
             ("Host: a\n", Some(Flaw::BareLineFeed)),
             (&*long, Some(Flaw::LongHead)),
@@ -180,17 +189,14 @@ mod tests {
             ("Content-Length: +1\r\n", Some(Flaw::UnclearLength)),
             ("Transfer-Encoding: gzip, chunked\r\n", Some(Flaw::UnclearLength)),
         ] {
-            let all = format!("{GOOD}POST / HTTP/1.1\r\n{fields}\r\n");
+            let all = format!("{GOOD}POST / HTTP/1.1\r\n{headers}\r\n");
             for size in [1, 2, 7, all.len()] {
                 let mut framing = Framing::default();
                 for bytes in all.as_bytes().chunks(size) {
                     framing.follow(bytes);
                 }
-                assert_eq!(
-                    (framing.flaw(), framing.is_within_head()),
-                    (flaw.map(|flaw| (3, flaw)), false),
-                    "{fields:.40}"
-                );
+                assert_eq!(framing.flaw(), flaw.map(|flaw| (3, flaw)), "{headers:.40}");
+                assert!(!framing.is_within_head(), "{headers:.40}");
             }
         }
     }

@@ -1,5 +1,5 @@
-//! The connection of a client, as hyper reads it. It follows the framing of requests, ends heads that take too long, and closes so that the
-//! client gets the last answer.
+//! Wraps the socket of a client for hyper. It checks the framing of requests, times out slow request heads, and closes the socket so
+//! that the client gets the last response.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -21,67 +21,78 @@ use super::framing::{Flaw, Framing};
 use super::logins::Logins;
 use super::visit::Visit;
 
-/// How long a client may take for the head of a request, from its first byte on.
+/// How long a client may take for a request head, from its first byte on.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const TOO_SLOW: &[u8] = b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\nx-swimring-outcome: not_executed\r\ncontent-length: 0\r\n\r\n";
-/// How long a client may go on sending after the last answer. A connection that is closed with unread bytes is reset, and the client may
-/// lose that answer.
+/// How long a client may go on sending after the last response. A connection that is closed with unread bytes is reset, and the client may
+/// lose that response.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// What the requests of a connection share with it.
+/// The state that the socket of a client shares with its requests.
 #[derive(Debug)]
-pub(super) struct Progress {
-    /// The place of the connection among those of all clients. A WebSocket keeps it.
-    _place: OwnedSemaphorePermit,
-    /// The same among the connections of its client.
+pub(super) struct ConnectionState {
+    /// Counts against the limit of all connections. A WebSocket keeps it.
+    _permit: OwnedSemaphorePermit,
+    /// Counts against the limit of this client's connections.
     pub(super) client_permit: OnceLock<ClientPermit>,
     /// The request that has made this connection a WebSocket. It ends with the connection.
     pub(super) upgrade: OnceLock<Visit>,
+    /// The number of the first request with a flaw, and that flaw.
     flaw: OnceLock<(u64, Flaw)>,
     /// Whether the bytes are no longer HTTP/1.
     is_other_protocol: AtomicBool,
-    /// How many requests have begun, and how many of them are not answered completely.
-    pub(super) begun: AtomicU64,
-    pub(super) running: AtomicUsize,
-    /// Whether the end of the connection marks the end of an answer, as with HTTP/1.0.
-    ends_answer: AtomicBool,
+    begun: AtomicU64,
+    /// How many requests are not answered completely.
+    running: AtomicUsize,
+    /// Whether the end of the connection marks the end of a response, as with HTTP/1.0.
+    is_close_delimited: AtomicBool,
     pub(super) logins: Logins,
 }
 
 /// A request runs until this is dropped.
 #[derive(Debug)]
-pub(super) struct Running(Arc<Progress>);
+pub(super) struct Running(Arc<ConnectionState>);
 
-impl Progress {
-    pub(super) fn new(place: OwnedSemaphorePermit) -> Arc<Self> {
-        let (flaw, is_other_protocol, begun, running, ends_answer, logins) = Default::default();
-        let (client_permit, upgrade) = Default::default();
+impl ConnectionState {
+    pub(super) fn new(permit: OwnedSemaphorePermit) -> Arc<Self> {
         Arc::new(Self {
-            _place: place,
-            client_permit,
-            upgrade,
-            flaw,
-            is_other_protocol,
-            begun,
-            running,
-            ends_answer,
-            logins,
+            _permit: permit,
+            client_permit: OnceLock::new(),
+            upgrade: OnceLock::new(),
+            flaw: OnceLock::new(),
+            is_other_protocol: AtomicBool::new(false),
+            begun: AtomicU64::new(0),
+            running: AtomicUsize::new(0),
+            is_close_delimited: AtomicBool::new(false),
+            logins: Logins::default(),
         })
     }
 
-    /// Counts the next request. Also says what is wrong with its framing.
-    pub(super) fn begin(self: &Arc<Self>) -> (Running, Option<Flaw>) {
+    /// Counts the next request. Also returns the flaw in its framing, or in that of an earlier request.
+    pub(super) fn begin_request(self: &Arc<Self>) -> (Running, Option<Flaw>) {
         let number = self.begun.fetch_add(1, Relaxed);
         self.running.fetch_add(1, Relaxed);
-        (Running(Arc::clone(self)), self.flaw.get().filter(|(first, _)| *first <= number).map(|(_, flaw)| *flaw))
+        let flaw = match self.flaw.get() {
+            Some(&(first_flawed, flaw)) if first_flawed <= number => Some(flaw),
+            _ => None,
+        };
+        (Running(Arc::clone(self)), flaw)
+    }
+
+    pub(super) fn requests_begun(&self) -> u64 {
+        self.begun.load(Relaxed)
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.running.load(Relaxed) > 0
     }
 
     pub(super) fn note_other_protocol(&self) {
         self.is_other_protocol.store(true, Relaxed);
     }
 
-    pub(super) fn note_close_delimited_answer(&self) {
-        self.ends_answer.store(true, Relaxed);
+    pub(super) fn note_close_delimited_response(&self) {
+        self.is_close_delimited.store(true, Relaxed);
     }
 }
 
@@ -114,43 +125,50 @@ impl<S: Socket> Socket for Pin<Box<TimeoutStream<S>>> {
     }
 }
 
+/// Runs while a request head is incomplete.
+struct HeadTimer {
+    /// How many requests had begun when the timer started. The next head gets a new timer.
+    begun: u64,
+    sleep: Pin<Box<Sleep>>,
+}
+
 pub(super) struct Guarded<S> {
     stream: S,
     framing: Framing,
-    progress: Arc<Progress>,
-    /// Runs while a head is incomplete. With the number of requests that had begun before.
-    head_timer: Option<(u64, Pin<Box<Sleep>>)>,
+    state: Arc<ConnectionState>,
+    head_timer: Option<HeadTimer>,
     lingering: Option<Pin<Box<Sleep>>>,
     /// Whether closing the socket resets the connection.
     resets: bool,
 }
 
 impl<S: Socket> Guarded<S> {
-    pub(super) fn new(stream: S, progress: Arc<Progress>) -> Self {
-        Self { stream, framing: Framing::default(), progress, head_timer: None, lingering: None, resets: false }
+    pub(super) fn new(stream: S, state: Arc<ConnectionState>) -> Self {
+        Self { stream, framing: Framing::default(), state, head_timer: None, lingering: None, resets: false }
     }
 
-    /// Once a close-delimited answer begins, any end but a shutdown resets the connection. The client would take a regular end for the
-    /// end of the answer. This also holds if the process is killed.
+    /// Once a close-delimited response begins, any end but a shutdown resets the connection, even if the process is killed. The client
+    /// would take a regular end for the end of the response.
     fn prepare_write(&mut self) -> io::Result<()> {
-        if !self.resets && self.progress.ends_answer.load(Relaxed) {
+        if !self.resets && self.state.is_close_delimited.load(Relaxed) {
             set_socket_linger(self.stream.tcp(), Some(Duration::ZERO))?;
             self.resets = true;
         }
         Ok(())
     }
 
-    /// Whether the client has taken too long for a head that the node waits for.
+    /// Ready once the client has taken too long for a request head that the node waits for.
     fn poll_too_slow(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let begun = self.progress.begun.load(Relaxed);
+        let begun = self.state.requests_begun();
         // After a flaw, the end of a head cannot be found any more.
         let is_waiting = self.framing.is_within_head() || self.framing.flaw().is_some();
-        if !is_waiting || self.progress.running.load(Relaxed) > 0 {
+        if !is_waiting || self.state.is_busy() {
             self.head_timer = None;
             return Poll::Pending;
         }
-        self.head_timer.take_if(|(before, _)| *before != begun);
-        self.head_timer.get_or_insert_with(|| (begun, Box::pin(sleep(HEAD_TIMEOUT)))).1.as_mut().poll(context)
+        self.head_timer.take_if(|timer| timer.begun != begun);
+        let timer = self.head_timer.get_or_insert_with(|| HeadTimer { begun, sleep: Box::pin(sleep(HEAD_TIMEOUT)) });
+        timer.sleep.as_mut().poll(context)
     }
 }
 
@@ -162,18 +180,18 @@ impl<S: Socket> AsyncRead for Guarded<S> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
-        if self.progress.is_other_protocol.load(Relaxed) {
+        if self.state.is_other_protocol.load(Relaxed) {
             return read;
         }
         if read.is_pending() {
             ready!(self.poll_too_slow(context));
-            // No answer is being written, so this fits into the buffer of the socket.
+            // No response is being written, so this fits into the buffer of the socket.
             _ = Pin::new(&mut self.stream).poll_write(context, TOO_SLOW);
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         self.framing.follow(&buffer.filled()[before..]);
         if let Some(flaw) = self.framing.flaw() {
-            self.progress.flaw.get_or_init(|| flaw);
+            self.state.flaw.get_or_init(|| flaw);
         }
         read
     }
@@ -212,8 +230,8 @@ impl<S: Socket> AsyncWrite for Guarded<S> {
         let mut discarded = [0; 8 << 10];
         while self.lingering.get_or_insert_with(|| Box::pin(sleep(LINGER))).as_mut().poll(context).is_pending() {
             let mut buffer = ReadBuf::new(&mut discarded);
-            if ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer)).is_err() || buffer.filled().is_empty()
-            {
+            let read = ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer));
+            if read.is_err() || buffer.filled().is_empty() {
                 break;
             }
         }

@@ -16,7 +16,7 @@ const STREAMS_MAX: u32 = 100;
 const STREAM_WINDOW: u32 = 1 << 20;
 /// Most requests that a client may cancel before the proxy has begun them. Beyond that, the connection counts as an attack and is closed.
 const EARLY_RESETS_MAX: usize = 5 * STREAMS_MAX as usize;
-/// How long a client may accept nothing of an answer. The answer occupies its instance meanwhile.
+/// How long a client may accept nothing of a response. The response occupies its instance meanwhile.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 tokio::task_local! {
@@ -24,7 +24,7 @@ tokio::task_local! {
     static WAITING_SINCE: Cell<Option<Instant>>;
 }
 
-/// Makes a server with the settings for HTTP/2.
+/// A server for HTTP/1 and HTTP/2, with the limits for HTTP/2 set.
 pub(super) fn server() -> auto::Builder<StreamTasks> {
     let mut builder = auto::Builder::new(StreamTasks);
     builder
@@ -68,7 +68,7 @@ async fn stalled() {
     }
 }
 
-/// Notes whether the answer of the current task waits for its client, or for its instance. Does nothing for HTTP/1, where a client that
+/// Notes whether the response of the current task waits for its client, or for its instance. Does nothing for HTTP/1, where a client that
 /// stalls blocks its socket.
 pub(super) fn note_waits_for_client(waits: bool) {
     _ = WAITING_SINCE.try_with(|since| since.set(waits.then(Instant::now)));

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::Shared;
 use super::application::{Application, Health, TAG};
 use super::connections::{IDLE_MAX, Instance};
-use super::routing::{Affinity, Route, Routes, Standing};
+use super::routing::{Affinity, MemberStatus, Route, Routes};
 use crate::membership::{Phase, State};
 use crate::{NodeId, Swimring, View};
 
@@ -22,7 +22,7 @@ pub(super) struct Instances {
 }
 
 impl Instances {
-    /// Those of the node's present view. They keep the connections that they had `before`.
+    /// The instances in the node's current view. They keep the connections that they had `before`.
     pub(super) fn of(node: &Swimring, near: Option<&Arc<Application>>, before: Option<&Self>) -> Self {
         let view = node.view();
         let mut members = BTreeMap::new();
@@ -30,36 +30,39 @@ impl Instances {
         for member in view.members().filter(|member| member.state.is_present()) {
             let Some((_, health)) = member.record.profile().tags.iter().find(|(key, _)| key == TAG) else { continue };
             let process = member.record.instance();
-            let is_cordoned = member.record.phase() == Phase::Draining;
-            members.insert(
-                process.node,
-                Standing { health: Health::of(health), is_cordoned, is_suspect: member.state == State::Suspect },
-            );
-            let known =
-                before.and_then(|before| before.all.get(&process.node)).filter(|known| known.process == process);
-            let new = || Arc::new(Instance::new(process, near.filter(|_| process.node == node.id()).cloned()));
-            all.insert(process.node, known.map_or_else(new, Arc::clone));
+            let status = MemberStatus {
+                health: Health::of(health),
+                is_cordoned: member.record.phase() == Phase::Draining,
+                is_suspect: member.state == State::Suspect,
+            };
+            members.insert(process.node, status);
+            let instance = match before.and_then(|before| before.all.get(&process.node)) {
+                Some(known) if known.process == process => Arc::clone(known),
+                _ if process.node == node.id() => Arc::new(Instance::new(process, near.cloned())),
+                _ => Arc::new(Instance::new(process, None)),
+            };
+            all.insert(process.node, instance);
         }
         Self { view, routes: Routes { me: node.id(), members }, all, turn: AtomicU64::new(0) }
     }
 
-    pub(super) fn choose(&self, affinity: Affinity, passed: &[NodeId]) -> Option<(Route, &Arc<Instance>)> {
+    pub(super) fn choose(&self, affinity: Affinity, tried: &[NodeId]) -> Option<(Route, &Arc<Instance>)> {
         let load = |id: NodeId| {
             // Any order that differs from one choice to the next will do.
             let shuffled = (id.to_u128() as u64).wrapping_mul(2 * self.turn.fetch_add(1, Relaxed) + 1);
             (self.all.get(&id).map_or(0, |instance| instance.running()), shuffled)
         };
-        let route = self.routes.choose(self.view.ring(), affinity, passed, load)?;
+        let route = self.routes.choose(self.view.ring(), affinity, tried, load)?;
         Some((route, self.all.get(&route.to)?))
     }
 
-    pub(super) fn is_well(&self, id: NodeId) -> bool {
-        self.routes.members.get(&id).is_some_and(|standing| standing.health == Health::Well)
+    pub(super) fn is_healthy(&self, id: NodeId) -> bool {
+        self.routes.members.get(&id).is_some_and(|status| status.health == Health::Healthy)
     }
 
     /// Whether clients keep their own connections to an instance. Like sessions, their logins outlast failed checks.
     pub(super) fn keeps_logins(&self, id: NodeId) -> bool {
-        self.routes.members.get(&id).is_some_and(|standing| matches!(standing.health, Health::Well | Health::Failing))
+        self.routes.members.get(&id).is_some_and(|status| matches!(status.health, Health::Healthy | Health::Failing))
     }
 
     /// The name of the member beside an instance.
@@ -71,7 +74,7 @@ impl Instances {
     pub(super) fn close_idle(&self, all: bool) {
         for (id, instance) in &self.all {
             instance.close_idle(all || !self.keeps_logins(*id));
-            if !self.is_well(*id) {
+            if !self.is_healthy(*id) {
                 instance.close_shared();
             }
         }
@@ -89,7 +92,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             Ok(()) = changes.changed() => {
                 let next = Instances::of(&shared.node, shared.application.as_ref(), Some(&shared.instances()));
                 if let Some(application) = &shared.application {
-                    application.set_last_resort(next.view.has_joined() && !next.routes.has_well());
+                    application.set_last_resort(next.view.has_joined() && !next.routes.has_healthy());
                 }
                 shared.instances.send_replace(Arc::new(next));
             }
@@ -104,7 +107,7 @@ impl Shared {
         Arc::clone(&self.instances.borrow())
     }
 
-    /// Waits until a stream has to end: its key has moved, its instance leaves, or this door closes.
+    /// Waits until a stream has to end: its key has moved, its instance leaves, or this proxy closes.
     pub(super) fn ending(&self, affinity: Affinity, at: NodeId) -> impl Future<Output = ()> + Send + Sync + use<> {
         let mut instances = self.instances.subscribe();
         let closing = self.closing.clone();

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -17,18 +17,21 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_io_timeout::TimeoutStream;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::fields::Client;
 use super::framing::HEAD_BYTES_MAX;
-use super::guarded::{Guarded, Progress, Socket};
+use super::guarded::{ConnectionState, Guarded, Socket};
+use super::headers::Client;
+use super::proxy::ClientConnection;
 use super::{Shared, http2, proxy, proxy_protocol};
 use crate::server::{Acceptor, HandshakeError, ServerCertificate, client_places, client_tcp};
 
 /// Most connections of clients, WebSockets included. An idle one takes about 20 KiB.
 const CONNECTIONS_MAX: usize = 32_768;
-/// A connection is closed once no request has begun or run for this long, or up to 30 s longer. Balancers in front usually close theirs after 60 s.
+/// A connection is closed once no request has begun or run for this long, or up to 30 s longer. Load balancers in front usually close
+/// theirs after 60 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// How long a client may read nothing of what is sent to it.
+/// How long a write to a client may make no progress.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an idle connection stays open when the node stops. Its client may be about to send a request.
 const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,7 +47,7 @@ const NEEDS_PROXY_HEADER: &[u8] =
 const NEEDS_TLS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 22\r\n\r\nthis port needs HTTPS\n";
 
-/// Where a [`Door`](super::Door) takes requests.
+/// A socket on which a [`Door`](super::Door) accepts clients.
 pub struct FrontListener {
     socket: TcpListener,
     tls: Option<Arc<Acceptor>>,
@@ -67,34 +70,33 @@ impl FrontListener {
         Self { socket, tls: Some(Arc::new(Acceptor::new(certificate, &[b"h2", b"http/1.1"]))) }
     }
 
-    async fn accept(self, shared: &Arc<Shared>, places: &Arc<Semaphore>) {
+    async fn accept(self, shared: &Arc<Shared>, permits: &Arc<Semaphore>) {
         loop {
             let Ok((stream, address)) = self.socket.accept().await else {
                 sleep(RETRY_AFTER).await;
                 continue;
             };
-            let Ok(place) = Arc::clone(places).try_acquire_owned() else {
+            let Ok(permit) = Arc::clone(permits).try_acquire_owned() else {
                 shared.counts.note_turned_away();
                 turn_away(stream, self.tls.is_some(), TOO_MANY);
                 continue;
             };
             let address = address.ip().to_canonical();
-            let progress = Progress::new(place);
-            if !admit_client(shared, address, &progress) {
+            let state = ConnectionState::new(permit);
+            if !admit_client(shared, address, &state) {
                 turn_away(stream, self.tls.is_some(), TOO_MANY_OF_CLIENT);
                 continue;
             }
             client_tcp::prepare(&stream);
-            shared.clients.spawn(begin(Arc::clone(shared), (stream, address), self.tls.clone(), progress));
+            shared.clients.spawn(serve_connection(Arc::clone(shared), stream, address, self.tls.clone(), state));
         }
     }
 }
 
 pub(super) async fn serve(shared: Arc<Shared>, listeners: Vec<FrontListener>, closing: CancellationToken) {
-    let places = client_places::open("front", CONNECTIONS_MAX);
-    closing
-        .run_until_cancelled(join_all(listeners.into_iter().map(|listener| listener.accept(&shared, &places))))
-        .await;
+    let permits = client_places::open("front", CONNECTIONS_MAX);
+    let accepting = join_all(listeners.into_iter().map(|listener| listener.accept(&shared, &permits)));
+    closing.run_until_cancelled(accepting).await;
     shared.leaving.cancel();
     shared.closing.cancel();
     shared.clients.close();
@@ -113,8 +115,8 @@ async fn closed(shared: &Shared) {
     sleep(LAST_REQUEST_TIMEOUT).await;
 }
 
-/// Counts a connection against the limit of its client. Returns false if that is reached.
-fn admit_client(shared: &Shared, address: IpAddr, connection: &Progress) -> bool {
+/// Counts a connection against the limit of its client. Returns false if the client is at its limit.
+fn admit_client(shared: &Shared, address: IpAddr, connection: &ConnectionState) -> bool {
     let Ok(permit) = shared.client_connections.admit(address) else {
         shared.counts.note_turned_away();
         return false;
@@ -125,16 +127,16 @@ fn admit_client(shared: &Shared, address: IpAddr, connection: &Progress) -> bool
     true
 }
 
-/// Closes a new connection at once. Its buffer has room for the answer, which a client with TLS could not read.
-fn turn_away(stream: TcpStream, has_tls: bool, answer: &[u8]) {
+/// Closes a new connection at once. The socket's buffer has room for `response`. A TLS client could not read it, and gets none.
+fn turn_away(stream: TcpStream, has_tls: bool, response: &[u8]) {
     if !has_tls && let Ok(mut stream) = stream.into_std() {
         // An error means that the client has gone.
-        _ = std::io::Write::write(&mut stream, answer);
+        _ = std::io::Write::write(&mut stream, response);
     }
 }
 
-/// Waits for a byte, and says whether one has arrived in time.
-async fn speaks(shared: &Shared, stream: &TcpStream) -> bool {
+/// Returns whether the client sends a byte before the connection counts as idle or the node stops.
+async fn await_first_byte(shared: &Shared, stream: &TcpStream) -> bool {
     let mut first = [0];
     tokio::select! {
         peeked = stream.peek(&mut first) => matches!(peeked, Ok(1)),
@@ -143,16 +145,17 @@ async fn speaks(shared: &Shared, stream: &TcpStream) -> bool {
     }
 }
 
-/// Serves a connection from its first byte on. Until then it takes no buffers.
-async fn begin(
+/// Reads the PROXY header and shakes hands for TLS, where configured, and then serves HTTP. No buffers are allocated before the first byte.
+async fn serve_connection(
     shared: Arc<Shared>,
-    (mut stream, mut address): (TcpStream, IpAddr),
+    mut stream: TcpStream,
+    mut address: IpAddr,
     tls: Option<Arc<Acceptor>>,
-    progress: Arc<Progress>,
+    state: Arc<ConnectionState>,
 ) {
     let mut is_trusted = shared.settings.trusts(address);
     if is_trusted && shared.settings.proxy_protocol {
-        if !speaks(&shared, &stream).await {
+        if !await_first_byte(&shared, &stream).await {
             return;
         }
         let client = match Box::pin(proxy_protocol::read_client(&mut stream)).await {
@@ -165,19 +168,19 @@ async fn begin(
         // A TCP load balancer passes on the headers of its client, so they count only if that client is trusted too.
         is_trusted = client.is_some_and(|client| shared.settings.trusts(client));
         address = client.unwrap_or(address);
-        if !admit_client(&shared, address, &progress) {
+        if !admit_client(&shared, address, &state) {
             return turn_away(stream, tls.is_some(), TOO_MANY_OF_CLIENT);
         }
     }
-    if !speaks(&shared, &stream).await {
+    if !await_first_byte(&shared, &stream).await {
         return;
     }
     let client = Client::new(address, tls.is_some(), is_trusted);
-    let Some(tls) = tls else { return Box::pin(converse(shared, stream, client, progress)).await };
+    let Some(tls) = tls else { return Box::pin(serve_http(shared, stream, client, state)).await };
     match Box::pin(tls.accept(stream)).await {
-        Ok(stream) => Box::pin(converse(shared, stream, client, progress)).await,
+        Ok(stream) => Box::pin(serve_http(shared, stream, client, state)).await,
         Err(HandshakeError::Plain(stream)) => {
-            let mut stream = Box::new(Guarded::new(stream, progress));
+            let mut stream = Box::new(Guarded::new(stream, state));
             _ = stream.write_all(NEEDS_TLS).await;
             _ = stream.shutdown().await;
         }
@@ -186,28 +189,28 @@ async fn begin(
     }
 }
 
-async fn converse(shared: Arc<Shared>, stream: impl Socket + Send + 'static, client: Client, progress: Arc<Progress>) {
+async fn serve_http(
+    shared: Arc<Shared>,
+    stream: impl Socket + Send + 'static,
+    client: Client,
+    state: Arc<ConnectionState>,
+) {
     let mut builder = http2::server();
-    // Longer than a head may be, so that the door explains what is wrong with one that is a little too long.
+    // Larger than the longest request head, so that the proxy can explain what is wrong with one that is a little too long.
     builder.http1().max_buf_size(2 * HEAD_BYTES_MAX).header_read_timeout(None).preserve_header_case(true);
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(WRITE_TIMEOUT));
-    let stream = TokioIo::new(Guarded::new(Box::pin(stream), Arc::clone(&progress)));
-    let for_requests = Arc::clone(&shared);
-    let connection = Arc::new((client, Arc::clone(&progress)));
-    let service = service_fn(move |request| {
-        proxy::answer(Arc::clone(&for_requests), Arc::clone(&connection), request).map(Ok::<_, Infallible>)
-    });
+    let stream = TokioIo::new(Guarded::new(Box::pin(stream), Arc::clone(&state)));
+    let service = {
+        let shared = Arc::clone(&shared);
+        let connection = Arc::new(ClientConnection { client, state: Arc::clone(&state) });
+        service_fn(move |request| {
+            proxy::answer(Arc::clone(&shared), Arc::clone(&connection), request).map(Ok::<_, Infallible>)
+        })
+    };
     let mut serving = pin!(builder.serve_connection_with_upgrades(stream, service));
     // In a task of its own, so that no request has to poll these timers.
-    let to_watch = Arc::clone(&shared);
-    let watched = Arc::clone(&progress);
-    let mut ends = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
-        tokio::select! {
-            () = unused(&watched) => {}
-            () = closed(&to_watch) => {}
-        }
-    }));
+    let mut ends = AbortOnDropHandle::new(tokio::spawn(idle_or_closed(shared, Arc::clone(&state))));
     // An error concerns only this client, which has seen it.
     tokio::select! {
         biased;
@@ -216,16 +219,28 @@ async fn converse(shared: Arc<Shared>, stream: impl Socket + Send + 'static, cli
     }
     tokio::select! {
         _ = serving => {}
-        () = unused(&progress) => {}
+        () = idle(&state) => {}
     }
 }
 
-/// Waits until no request has begun or run for a while.
-async fn unused(progress: &Progress) {
-    let mut quiet = Duration::ZERO;
-    while quiet < IDLE_TIMEOUT {
-        let before = (progress.begun.load(Relaxed), progress.running.load(Relaxed));
+async fn idle_or_closed(shared: Arc<Shared>, state: Arc<ConnectionState>) {
+    tokio::select! {
+        () = idle(&state) => {}
+        () = closed(&shared) => {}
+    }
+}
+
+/// Waits until no request has begun or run for [`IDLE_TIMEOUT`].
+async fn idle(state: &ConnectionState) {
+    let mut idle_for = Duration::ZERO;
+    while idle_for < IDLE_TIMEOUT {
+        let begun_before = state.requests_begun();
+        let was_busy = state.is_busy();
         sleep(WRITE_TIMEOUT).await;
-        quiet = if before == (progress.begun.load(Relaxed), 0) { quiet + WRITE_TIMEOUT } else { Duration::ZERO };
+        if was_busy || state.requests_begun() != begun_before {
+            idle_for = Duration::ZERO;
+        } else {
+            idle_for += WRITE_TIMEOUT;
+        }
     }
 }

@@ -44,18 +44,21 @@ impl Logins {
         let mut logins = self.lock();
         logins.retain(|login| login.instance.strong_count() > 0);
         let known = logins.iter().position(|login| login.instance.as_ptr() == Arc::as_ptr(instance));
-        let login = known.map(|index| logins.remove(index)).unwrap_or_else(|| {
-            let login = Arc::new(Login { instance: Arc::downgrade(instance), idle: Mutex::default() });
-            instance.add_login(&login);
-            login
-        });
+        let login = match known {
+            Some(index) => logins.remove(index),
+            None => {
+                let login = Arc::new(Login { instance: Arc::downgrade(instance), idle: Mutex::default() });
+                instance.add_login(&login);
+                login
+            }
+        };
         logins.push(Arc::clone(&login));
         login
     }
 }
 
 impl Login {
-    /// Exchanges the idle connection.
+    /// Stores the idle connection, and returns the previous one.
     pub(super) fn replace(&self, sender: Option<Sender>) -> Option<Sender> {
         std::mem::replace(&mut self.idle.lock().unwrap_or_else(PoisonError::into_inner), sender)
     }
@@ -70,14 +73,14 @@ fn logs_in(headers: &HeaderMap) -> bool {
     all_credentials.any(|credentials| SCHEMES.iter().any(|scheme| has_scheme(credentials.trim_ascii(), scheme)))
 }
 
-/// Whether an answer asks for the next step of a login. Its challenge then has a token after the scheme, and no user is logged in yet.
-pub(super) fn continues_login<B>(answer: &Response<B>) -> bool {
+/// Whether a response asks for the next step of a login. Its challenge then has a token after the scheme, and no user is logged in yet.
+pub(super) fn continues_login<B>(response: &Response<B>) -> bool {
     let has_token = |challenge: &str| {
         let scheme = challenge.trim().split_once(' ').map(|(scheme, _token)| scheme);
         scheme.is_some_and(|scheme| SCHEMES.iter().any(|known| known.eq_ignore_ascii_case(scheme)))
     };
-    let values = answer.headers().get_all(WWW_AUTHENTICATE).into_iter().filter_map(|value| value.to_str().ok());
-    answer.status() == StatusCode::UNAUTHORIZED && values.flat_map(|value| value.split(',')).any(has_token)
+    let values = response.headers().get_all(WWW_AUTHENTICATE).into_iter().filter_map(|value| value.to_str().ok());
+    response.status() == StatusCode::UNAUTHORIZED && values.flat_map(|value| value.split(',')).any(has_token)
 }
 
 #[cfg(test)]
@@ -93,8 +96,8 @@ mod tests {
             (401, "Negotiate, Basic realm=x", false),
             (200, "Negotiate oYGh", false),
         ] {
-            let answer = Response::builder().status(status).header(WWW_AUTHENTICATE, challenge).body(()).unwrap();
-            assert_eq!(continues_login(&answer), expected, "{challenge}");
+            let response = Response::builder().status(status).header(WWW_AUTHENTICATE, challenge).body(()).unwrap();
+            assert_eq!(continues_login(&response), expected, "{challenge}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The front door: any node takes HTTP requests and WebSockets, and brings them to the right instance of an application.
+//! The front door: any node takes HTTP requests and WebSockets, and proxies them to the right instance of an application.
 //!
 //! ```no_run
 //! use swimring::Swimring;
@@ -11,7 +11,8 @@
 //! settings.keys = vec!["path:2".parse()?];
 //! let (builder, front) = Front::attach(Swimring::builder("a"), settings);
 //! let node = builder.start().await?;
-//! let (door, closing) = (front.start(&node), CancellationToken::new());
+//! let door = front.start(&node);
+//! let closing = CancellationToken::new();
 //! let listener = FrontListener::plain(tokio::net::TcpListener::bind("0.0.0.0:80").await?);
 //! let serving = tokio::spawn(door.clone().serve(vec![listener], closing.clone()));
 //! // To stop:
@@ -23,8 +24,8 @@
 //! # }
 //! ```
 //!
-//! The node that a client reaches speaks HTTP with the instance. The node beside that instance only passes bytes on. This module uses
-//! nothing but the public functions of the library.
+//! The node that a client reaches speaks HTTP with the instance. The node beside that instance only relays bytes. This module uses
+//! only the public API of the library.
 
 use std::sync::Arc;
 
@@ -54,10 +55,10 @@ mod connections;
 mod counts;
 mod early_answers;
 mod endings;
-mod fields;
 #[doc(hidden)]
 pub mod framing;
 mod guarded;
+mod headers;
 mod http2;
 mod instances;
 mod listener;
@@ -89,13 +90,14 @@ pub struct Front {
 }
 
 impl Front {
-    /// Lets the node offer the application beside it to the other members, if `settings` name one. That takes the tag `swimring.app`.
+    /// Registers the front door's services with the node. If `settings` name an application, the node announces it to the other members
+    /// in the tag `swimring.app`.
     pub fn attach(mut builder: Builder, settings: FrontSettings) -> (Builder, Self) {
         let settings = settings.bounded();
         let application = settings.app.clone().map(|address| Arc::new(Application::new(address, &settings)));
-        if let Some(application) = application.clone() {
+        if let Some(application) = &application {
             builder = builder.tag(application::TAG, application.health().name());
-            builder = tunnel::offer(builder, &application);
+            builder = tunnel::offer(builder, application);
         }
         let recent_sessions = settings.has_sessions().then(RecentSessions::new);
         if let Some(recent) = &recent_sessions {
@@ -104,7 +106,7 @@ impl Front {
         (builder, Self { settings, application, recent_sessions })
     }
 
-    /// Begins to watch the application and the members, until the node ends.
+    /// Starts to check the application's health and to follow the members, until the node ends.
     pub fn start(self, node: &Swimring) -> Door {
         let Self { settings, application, recent_sessions } = self;
         let pins = Pins::new(&settings, node.derive_key("swimring front door pins"));
@@ -113,7 +115,7 @@ impl Front {
             sessions: recent_sessions.map(|recent| Sessions { pins, recent }),
             client_connections: ClientLimit::new(settings.client_connections_max, &settings),
             client_requests: ClientLimit::new(settings.client_requests_max, &settings),
-            via: fields::Via::new(node.hash(&node.id().to_bytes()).0),
+            via: headers::Via::new(node.hash(&node.id().to_bytes()).0),
             node: node.clone(),
             counts: Counts::new(),
             waiting: Semaphore::new(WAITING_MAX),
@@ -126,7 +128,7 @@ impl Front {
             application,
         });
         if let Some(application) = &shared.application {
-            _ = tokio::spawn(Arc::clone(application).watch(node.clone()));
+            tokio::spawn(Arc::clone(application).watch(node.clone()));
         }
         tokio::spawn(instances::follow(Arc::clone(&shared)));
         let reporting = Arc::downgrade(&shared);
@@ -139,7 +141,7 @@ impl Front {
     }
 }
 
-/// The front door of a running node. Clones are the same door.
+/// The front door of a running node. Clones are handles to the same proxy.
 #[derive(Clone)]
 pub struct Door(Arc<Shared>);
 
@@ -149,25 +151,27 @@ impl std::fmt::Debug for Door {
     }
 }
 
+/// The state of one node's proxy, which all its connections and requests share.
 struct Shared {
     node: Swimring,
     settings: FrontSettings,
-    /// The one beside this node.
+    /// The application beside this node.
     application: Option<Arc<Application>>,
     instances: watch::Sender<Arc<Instances>>,
     sessions: Option<Sessions>,
     client_connections: Arc<ClientLimit>,
     client_requests: Arc<ClientLimit>,
-    via: fields::Via,
+    via: headers::Via,
     counts: Counts,
-    /// For the requests that wait for an instance.
+    /// A permit for each request that may wait for an instance.
     waiting: Semaphore,
     /// A permit for each byte of request bodies that may still be read before an instance is chosen.
     ahead_bytes: Semaphore,
-    /// For WebSockets and event streams. They leave some client connections, and some streams to each member, to other requests.
+    /// A permit for each WebSocket or event stream. The limit reserves some client connections and long streams for other requests.
     lasting: Arc<Semaphore>,
-    /// Cancelled when clients should open their next connection elsewhere, and when this node takes no more.
+    /// Cancelled when clients should open their next connection elsewhere.
     leaving: CancellationToken,
+    /// Cancelled when this node accepts no more connections.
     closing: CancellationToken,
     /// The connections of clients, WebSockets included.
     clients: TaskTracker,
@@ -185,8 +189,8 @@ impl Door {
         self.0.leaving.cancel();
     }
 
-    /// Lets new requests go to other instances, and waits until the application beside this node has finished those that it has, at most for
-    /// [`FrontSettings::drain`]. It may end then. Returns how many were still running.
+    /// Sends new requests to other instances, and waits for the running requests of the application beside this node, at most for
+    /// [`FrontSettings::drain`]. The application may stop afterwards. Returns how many requests were still running.
     pub async fn drain(&self) -> usize {
         self.dismiss_clients();
         match &self.0.application {

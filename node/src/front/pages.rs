@@ -3,13 +3,13 @@
 use hyper::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{HeaderMap, Response, StatusCode};
 
-use super::bodies::Answer;
-use super::fields::Protocol;
+use super::bodies::ResponseBody;
 use super::framing::Flaw;
+use super::headers::Protocol;
 
 const OUTCOME: HeaderName = HeaderName::from_static("x-swimring-outcome");
 
-/// Why the door answers itself.
+/// Why the proxy sends an error of its own.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Problem {
     Flawed(Flaw),
@@ -20,11 +20,19 @@ pub(super) enum Problem {
     ClientLimit,
     NoInstance,
     Busy,
-    /// After these, the request may have run.
+    // After the following ones, the request may have run.
     BrokenBody,
     SlowBody,
     NoAnswer,
     LateAnswer,
+}
+
+struct Description {
+    status: StatusCode,
+    /// A word for programs.
+    kind: &'static str,
+    /// A sentence for people.
+    sentence: &'static str,
 }
 
 impl Problem {
@@ -33,19 +41,18 @@ impl Problem {
     }
 
     /// Whether the request is at fault. The rest of its connection cannot be trusted then.
-    pub(super) fn is_of_client(self) -> bool {
-        self.described().0.is_client_error() || self == Self::Method
+    pub(super) fn is_client_fault(self) -> bool {
+        self.describe().status.is_client_error() || self == Self::Method
     }
 
     /// A word for programs.
     pub(super) fn kind(self) -> &'static str {
-        self.described().1
+        self.describe().kind
     }
 
-    /// The status, a word for programs, and a sentence for people.
-    fn described(self) -> (StatusCode, &'static str, &'static str) {
+    fn describe(self) -> Description {
         let bad = StatusCode::BAD_REQUEST;
-        match self {
+        let (status, kind, sentence) = match self {
             Self::Flawed(Flaw::LongHead) => (
                 StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
                 "head_too_long",
@@ -78,42 +85,44 @@ impl Problem {
             Self::LateAnswer => {
                 (StatusCode::GATEWAY_TIMEOUT, "answer_too_late", "The application has not answered in time.")
             }
-        }
+        };
+        Description { status, kind, sentence }
     }
 
-    /// The answer. It repeats nothing that the client has sent.
-    pub(super) fn answer(self, form: Form) -> Response<Answer> {
-        let (status, kind, sentence) = self.described();
+    /// The error response. It repeats nothing that the client has sent.
+    pub(super) fn response(self, format: ErrorFormat) -> Response<ResponseBody> {
+        let Description { status, kind, sentence } = self.describe();
         let is_transient = matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS);
-        let (outcome, advice) = match self.may_have_run() {
-            true => ("unknown", "Your request may have been carried out. Check that before you send it again."),
-            false if is_transient => {
-                ("not_executed", "Your request was not carried out. Please try again in a moment.")
-            }
-            false => ("not_executed", "Your request was not carried out."),
+        let outcome = if self.may_have_run() { "unknown" } else { "not_executed" };
+        let advice = if self.may_have_run() {
+            "Your request may have been carried out. Check that before you send it again."
+        } else if is_transient {
+            "Your request was not carried out. Please try again in a moment."
+        } else {
+            "Your request was not carried out."
         };
         let code = status.as_u16();
         let title = status.canonical_reason().unwrap_or_default();
-        let (content_type, body) = match form {
-            Form::Page => {
+        let (content_type, body) = match format {
+            ErrorFormat::Page => {
                 let page = include_str!("page.html").replace("{title}", &format!("{code} {title}"));
                 ("text/html; charset=utf-8", page.replace("{sentence}", sentence).replace("{advice}", advice))
             }
-            Form::Json => {
+            ErrorFormat::Json => {
                 let problem = serde_json::json!({ "status": code, "title": title, "detail": sentence, "kind": kind, "outcome": outcome });
                 ("application/problem+json", format!("{problem}\n"))
             }
-            Form::Grpc => ("application/grpc", String::new()),
+            ErrorFormat::Grpc => ("application/grpc", String::new()),
         };
-        let mut response = Response::new(Answer::own(body.into()));
+        let mut response = Response::new(ResponseBody::own(body.into()));
         let mut set = |name, value| _ = response.headers_mut().insert(name, HeaderValue::from_static(value));
-        for (name, value) in [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "no-store"), (OUTCOME, outcome)] {
-            set(name, value);
-        }
+        set(CONTENT_TYPE, content_type);
+        set(CACHE_CONTROL, "no-store");
+        set(OUTCOME, outcome);
         if is_transient {
             set(RETRY_AFTER, "1");
         }
-        if form == Form::Grpc {
+        if format == ErrorFormat::Grpc {
             // UNKNOWN and UNAVAILABLE. Clients would take a 502 for the latter, which they may repeat.
             set(HeaderName::from_static("grpc-status"), if self.may_have_run() { "2" } else { "14" });
             set(HeaderName::from_static("grpc-message"), sentence);
@@ -124,16 +133,16 @@ impl Problem {
     }
 }
 
-/// What a client can read.
+/// The format of error responses that a client can read.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Form {
+pub(super) enum ErrorFormat {
     Page,
     /// As in RFC 9457.
     Json,
     Grpc,
 }
 
-impl Form {
+impl ErrorFormat {
     pub(super) fn of(protocol: Protocol, headers: &HeaderMap) -> Self {
         let is_html =
             |accepted: &HeaderValue| accepted.as_bytes().windows(9).any(|part| part.eq_ignore_ascii_case(b"text/html"));

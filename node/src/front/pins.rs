@@ -6,7 +6,7 @@ use hyper::HeaderMap;
 use hyper::header::{CACHE_CONTROL, COOKIE, HeaderName, HeaderValue, SET_COOKIE};
 use swimring_ring::KeyHash;
 
-use super::fields::is_https;
+use super::headers::is_https;
 use super::settings::{CookieName, FrontSettings};
 use crate::NodeId;
 
@@ -15,7 +15,7 @@ const PIN_BYTES: usize = 65;
 /// How long a browser keeps the pin of a moved session, in seconds. Requests do not say how long their session cookie lasts.
 const MOVED_MAX_AGE: u32 = 30 * 86_400;
 
-/// What a request says of its session.
+/// The session of a request, as its cookies or its session header name it.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Session {
     /// The keyed hash of the application's session ID.
@@ -34,12 +34,12 @@ impl Session {
         Self { is_staying: true, ..self }
     }
 
-    /// Whether this is the hash of the request's session, and that does not move.
+    /// Whether `hash` is this session's, and the session stays with its instance.
     pub(super) fn stays(self, hash: KeyHash) -> bool {
         self.is_staying && self.hash == Some(hash)
     }
 
-    /// The instance to pin a session ID to that `instance` has set.
+    /// Where to pin the session with this `hash`, whose ID `instance` has set.
     fn instance_for(self, hash: KeyHash, instance: NodeId) -> Option<NodeId> {
         if self.stays(hash) { self.pin } else { Some(instance) }
     }
@@ -126,12 +126,12 @@ impl Pins {
         Session { hash, pin, is_in_cookie: true, is_https: is_https(headers), is_staying: false }
     }
 
-    /// Adds pins to the answer of `instance` to a request with `session`. Returns the hash of a session that the answer hands out.
+    /// Adds pins to the response of `instance` to a request with `session`. Returns the hash of a session that the response hands out.
     pub(super) fn add(&self, headers: &mut HeaderMap, session: Session, instance: NodeId) -> Option<KeyHash> {
         let in_cookie = self.cookies.as_ref().and_then(|names| {
             let handed_out = self.add_to_cookies(names, headers, session, instance);
-            let goes_on = session.is_in_cookie && (handed_out.is_none() || handed_out == session.hash);
-            if goes_on && !session.is_staying && session.pin != Some(instance) && !is_for_shared_caches(headers) {
+            let continues = session.is_in_cookie && (handed_out.is_none() || handed_out == session.hash);
+            if continues && !session.is_staying && session.pin != Some(instance) && !is_for_shared_caches(headers) {
                 self.add_moved(names, headers, session, instance);
             }
             handed_out
@@ -169,8 +169,9 @@ impl Pins {
         for cookie in set_cookies.filter_map(|cookie| value_of(cookie.as_bytes(), &names.session)) {
             let end = cookie.iter().position(|byte| *byte == b';').unwrap_or(cookie.len());
             let (session_id, attributes) = cookie.split_at(end);
-            let set = *hash.insert(self.hash(session_id.trim_ascii()));
-            let Some(instance) = session.instance_for(set, instance) else { continue };
+            let session_hash = self.hash(session_id.trim_ascii());
+            hash = Some(session_hash);
+            let Some(instance) = session.instance_for(session_hash, instance) else { continue };
             let pin = format!("{}={}", names.pin, self.encode(instance));
             pins.push(HeaderValue::from_bytes(&[pin.as_bytes(), attributes].concat()).expect("both parts are valid"));
         }
@@ -192,7 +193,7 @@ impl Pins {
     }
 }
 
-/// Whether a cache may give an answer, with its cookies, to other users.
+/// Whether a cache may give a response, with its cookies, to other users.
 fn is_for_shared_caches(headers: &HeaderMap) -> bool {
     let values = headers.get_all(CACHE_CONTROL).into_iter().filter_map(|value| value.to_str().ok());
     let mut names = values.flat_map(|value| value.split([',', '='])).map(str::trim);
@@ -262,7 +263,8 @@ mod tests {
             (&["a=1;b=2"], None, &["a=1;b=2"]),
         ] {
             let mut request = headers("cookie", cookies);
-            assert_eq!((pins().take(&mut request).pin, request), (expected, headers("cookie", left)));
+            assert_eq!(pins().take(&mut request).pin, expected);
+            assert_eq!(request, headers("cookie", left));
         }
     }
 
@@ -278,7 +280,8 @@ mod tests {
         let (moved, _attributes) = set[0].split_once(';').unwrap();
         for (session, expected) in [("sid=1", SECOND), ("sid=2", FIRST)] {
             let mut request = headers("cookie", &[&format!("{old}; {session}; {moved}")]);
-            assert_eq!((pins().take(&mut request).pin, request), (Some(expected), headers("cookie", &[session])));
+            assert_eq!(pins().take(&mut request).pin, Some(expected));
+            assert_eq!(request, headers("cookie", &[session]));
         }
     }
 
@@ -301,11 +304,14 @@ mod tests {
             let hash = pins().add(&mut message, Session::default(), FIRST);
             assert_eq!(message["x-session"], format!("{FIRST_PIN}.{session_id}"));
             let session = pins().take(&mut message);
-            assert_eq!((session.pin, session.hash, message), (Some(FIRST), hash, headers("x-session", &[session_id])));
+            assert_eq!(session.pin, Some(FIRST));
+            assert_eq!(session.hash, hash);
+            assert_eq!(message, headers("x-session", &[session_id]));
         }
         for other in ["", "1", &format!("{}.1", FIRST_PIN.replace("ab-", "ac-"))] {
             let mut request = headers("x-session", &[other]);
-            assert_eq!((pins().take(&mut request).pin, request), (None, headers("x-session", &[other])));
+            assert_eq!(pins().take(&mut request).pin, None);
+            assert_eq!(request, headers("x-session", &[other]));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The way of one request: finds its instance, tries another where that is safe, and passes the answer on.
+//! Proxies one request: finds its instance, retries where that is safe, and relays the response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::application::Unavailable;
-use super::bodies::{Answer, Upload, Uploaded};
-use super::connections::{Lease, Wanted};
+use super::bodies::{ResponseBody, Upload, UploadStatus};
+use super::connections::{ConnectionKind, Lease};
 use super::endings::{Content, Ending, Events, Messages};
-use super::fields::{self, Client, Protocol};
-use super::guarded::Progress;
+use super::guarded::ConnectionState;
+use super::headers::{self, Client, Protocol};
 use super::logins::{Logins, continues_login};
-use super::pages::{Form, Problem};
+use super::pages::{ErrorFormat, Problem};
 use super::routing::Affinity;
 use super::visit::Visit;
 use super::{Shared, websocket};
@@ -28,74 +28,105 @@ use crate::{NodeId, trace};
 
 /// How long a request waits while no instance takes it. One may be starting.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How long it waits for the instance with its key or session. That is enough to find out that a node has died.
+/// How long a request waits for the instance with its key or session. That is enough to detect that a node has died.
 const BOUND_PATIENCE: Duration = Duration::from_secs(10);
-/// The pause before it tries again.
+/// The pause between two searches for an instance.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The same for WebSockets and event streams, thousands of which may wait for a full instance.
 const LASTING_RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Where a request has been, and for how long it has looked for an instance.
+/// What all requests of one client connection share.
+pub(super) struct ClientConnection {
+    pub(super) client: Client,
+    pub(super) state: Arc<ConnectionState>,
+}
+
+/// The facts about a request that decide where and how it is sent.
+#[derive(Copy, Clone)]
+struct Delivery<'a> {
+    affinity: Affinity,
+    protocol: Protocol,
+    /// Whether the client speaks HTTP/2.
+    is_http2: bool,
+    /// Set if the request has to use connections that belong to its client.
+    logins: Option<&'a Logins>,
+}
+
+/// The response of an instance, with the connection that carries its body.
+struct Upstream {
+    response: Response<Incoming>,
+    lease: Lease,
+}
+
+/// The search for an instance that takes one request.
 struct Search<'a> {
     affinity: Affinity,
-    wanted: Wanted,
+    kind: ConnectionKind,
     /// Set if the request has to use connections that belong to its client.
     logins: Option<&'a Logins>,
     since: Instant,
-    passed: SmallVec<[NodeId; 2]>,
+    /// The instances that were unavailable in this round.
+    tried: SmallVec<[NodeId; 2]>,
 }
 
 /// Answers a request of a client.
 pub(super) async fn answer(
     shared: Arc<Shared>,
-    connection: Arc<(Client, Arc<Progress>)>,
+    connection: Arc<ClientConnection>,
     request: Request<Incoming>,
-) -> Response<Answer> {
-    let (client, progress) = &*connection;
+) -> Response<ResponseBody> {
+    let ClientConnection { client, state } = &*connection;
     let (mut head, body) = request.into_parts();
-    let (running, flaw) = progress.begin();
+    let (running, flaw) = state.begin_request();
     let version = head.version;
     let is_http1 = version < Version::HTTP_2;
     if !is_http1 {
-        progress.note_other_protocol();
+        state.note_other_protocol();
     }
-    let protocol = Protocol::of(&head, !body.is_end_stream());
-    let form = Form::of(protocol, &head.headers);
+    let has_body = !body.is_end_stream();
+    let protocol = Protocol::of(&head, has_body);
+    let format = ErrorFormat::of(protocol, &head.headers);
     let is_get = head.method == Method::GET;
-    let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| protocol == Protocol::WebSocket);
+    let upgrade = head.extensions.remove::<OnUpgrade>();
+    let websocket = if protocol == Protocol::WebSocket { upgrade } else { None };
     let mut span = begin_span(&mut head.headers);
     let mut visit = Visit::begin(&shared, client, &head);
-    let answered = async {
-        flaw.filter(|_| is_http1).map_or(Ok(()), |flaw| Err(Problem::Flawed(flaw)))?;
-        fields::prepare_request(&mut head, (protocol, !body.is_end_stream()), client)?;
+
+    let proxied = async {
+        if is_http1 && let Some(flaw) = flaw {
+            return Err(Problem::Flawed(flaw));
+        }
+        headers::prepare_request(&mut head, protocol, has_body, client)?;
         visit.admit(&shared)?;
         let (affinity, session) = shared.take_affinity(&mut head).await;
-        let logins = progress.logins.applies_to(&head.headers, is_http1).then_some(&progress.logins);
-        let request = Request::from_parts(head, Upload::default());
-        let (mut response, lease) = forward(&shared, request, (body, !is_http1), (affinity, protocol), logins).await?;
-        shared.pin(response.headers_mut(), session, lease.instance.process.node);
-        visit.note_instance(&shared, lease.instance.process.node);
+        let logins = state.logins.applies_to(&head.headers, is_http1).then_some(&state.logins);
+        let delivery = Delivery { affinity, protocol, is_http2: !is_http1, logins };
+        let mut upstream = forward(&shared, Request::from_parts(head, Upload::default()), body, delivery).await?;
+        let instance = upstream.lease.instance.process.node;
+        shared.pin(upstream.response.headers_mut(), session, instance);
+        visit.note_instance(&shared, instance);
         if let Some(span) = &mut span {
-            span.describe("swimring.instance", || lease.instance.process.node.to_string());
+            span.describe("swimring.instance", || instance.to_string());
         }
-        pass_on(&shared, (response, lease), (affinity, is_get), upgrade)
-    };
-    let answered = answered.await;
-    let problem = answered.as_ref().err().copied();
+        relay(&shared, upstream, affinity, is_get, websocket)
+    }
+    .await;
+
+    let problem = proxied.as_ref().err().copied();
     shared.counts.note_outcome(problem);
-    let mut response = answered.unwrap_or_else(|problem| problem.answer(form));
+    let mut response = proxied.unwrap_or_else(|problem| problem.response(format));
     if let Some(span) = &mut span {
         span.describe("http.response.status_code", || response.status().as_str().into());
     }
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        progress.note_other_protocol();
-    } else if is_http1 && (problem.is_some_and(Problem::is_of_client) || shared.leaving.is_cancelled()) {
+        state.note_other_protocol();
+    } else if is_http1 && (problem.is_some_and(Problem::is_client_fault) || shared.leaving.is_cancelled()) {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     if version == Version::HTTP_10 && response.body().size_hint().exact().is_none() {
-        progress.note_close_delimited_answer();
+        state.note_close_delimited_response();
     }
-    visit.end_with(&mut response, problem, progress);
+    visit.end_with(&mut response, problem, state);
     response.body_mut().running = Some(running);
     response
 }
@@ -115,37 +146,40 @@ fn begin_span(headers: &mut hyper::HeaderMap) -> Option<trace::CallSpan> {
 async fn forward(
     shared: &Shared,
     mut request: Request<Upload>,
-    (body, is_http2): (Incoming, bool),
-    (affinity, protocol): (Affinity, Protocol),
-    logins: Option<&Logins>,
-) -> Result<(Response<Incoming>, Lease), Problem> {
+    body: Incoming,
+    delivery: Delivery<'_>,
+) -> Result<Upstream, Problem> {
+    let Delivery { affinity, protocol, is_http2, logins } = delivery;
     let is_grpc = protocol == Protocol::Grpc;
     let uploaded = (!body.is_end_stream()).then(|| Upload::attach(&mut request, body, is_grpc, is_http2));
     if !is_grpc {
         Upload::read_ahead(&mut request, &shared.ahead_bytes).await?;
     }
-    // A request that may run twice is sent once more if its instance fails, but only if it has no body: that is not kept.
-    let mut spare = (uploaded.is_none() && request.method().is_idempotent()).then(|| copy_head(&request));
-    let wanted = wanted_for(&request, protocol);
-    let place = (wanted == Wanted::Lasting).then(|| Arc::clone(&shared.lasting).try_acquire_owned());
-    let place = place.transpose().map_err(|_| Problem::Busy)?;
+    // An idempotent request is sent once more if its instance fails, but only if it has no body, because bodies are not kept.
+    let may_repeat = uploaded.is_none() && request.method().is_idempotent() && !is_grpc;
+    let mut spare = may_repeat.then(|| copy_head(&request));
+    let kind = connection_kind(&request, protocol);
+    let lasting_permit = match kind {
+        ConnectionKind::Lasting => Some(Arc::clone(&shared.lasting).try_acquire_owned().map_err(|_| Problem::Busy)?),
+        _ => None,
+    };
     let affinity = match (affinity, logins.and_then(Logins::latest)) {
         (Affinity::None, Some(logged_in_at)) => Affinity::Pin { at: logged_in_at, session: None },
         _ => affinity,
     };
-    let mut search = Search { affinity, wanted, logins, since: Instant::now(), passed: SmallVec::new() };
+    let mut search = Search { affinity, kind, logins, since: Instant::now(), tried: SmallVec::new() };
     let mut may_have_run = false;
     loop {
         let mut lease =
             search.next(shared).await.map_err(|problem| if may_have_run { Problem::NoAnswer } else { problem })?;
         let mut failed = match in_time(shared, uploaded.as_deref(), lease.send(request)).await? {
             Ok(response) => {
-                lease.place = place;
+                lease.lasting_permit = lasting_permit;
                 // The streams of an HTTP/2 connection may belong to several users, so a login there ends with its request.
                 if is_http2 && logins.is_some() {
                     lease.is_reusable = continues_login(&response);
                 }
-                return Ok((response, lease));
+                return Ok(Upstream { response, lease });
             }
             Err(failed) => failed,
         };
@@ -155,11 +189,10 @@ async fn forward(
             }
             Some(unsent) => unsent,
             None => {
-                let Some(again) = spare.take().filter(|_| !is_grpc) else {
+                let Some(again) = spare.take() else {
                     tracing::debug!(problem = %failed.error(), instance = %lease.instance.process.node, "an instance has not answered");
-                    return Err(uploaded
-                        .and_then(|uploaded| uploaded.problem.get().copied())
-                        .unwrap_or(Problem::NoAnswer));
+                    let body_problem = uploaded.and_then(|uploaded| uploaded.problem.get().copied());
+                    return Err(body_problem.unwrap_or(Problem::NoAnswer));
                 };
                 may_have_run = true;
                 search.since = Instant::now();
@@ -167,21 +200,21 @@ async fn forward(
             }
         };
         shared.counts.note_retry();
-        // The other connections to that instance may be as broken.
+        // The other connections to that instance may be broken too.
         lease.instance.close_shared();
-        if search.wanted == Wanted::Any {
-            search.wanted = Wanted::New;
+        if search.kind == ConnectionKind::Any {
+            search.kind = ConnectionKind::New;
         }
     }
 }
 
-fn wanted_for(request: &Request<Upload>, protocol: Protocol) -> Wanted {
+fn connection_kind(request: &Request<Upload>, protocol: Protocol) -> ConnectionKind {
     let is_event_stream =
-        || request.method() == Method::GET && fields::has_element(request.headers(), &ACCEPT, "text/event-stream");
+        || request.method() == Method::GET && headers::has_element(request.headers(), &ACCEPT, "text/event-stream");
     match protocol {
-        Protocol::Grpc => Wanted::Http2,
-        Protocol::Http if !is_event_stream() => Wanted::Any,
-        Protocol::Http | Protocol::WebSocket => Wanted::Lasting,
+        Protocol::Grpc => ConnectionKind::Http2,
+        Protocol::Http if !is_event_stream() => ConnectionKind::Any,
+        Protocol::Http | Protocol::WebSocket => ConnectionKind::Lasting,
     }
 }
 
@@ -191,26 +224,26 @@ fn copy_head(request: &Request<Upload>) -> Request<Upload> {
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
     *copy.headers_mut() = request.headers().clone();
-    // They have the letter case of the header names.
+    // The extensions hold the letter case of the header names.
     *copy.extensions_mut() = request.extensions().clone();
     copy
 }
 
-/// Waits for an answer. The time counts from the last piece of the request.
+/// Waits for a response. The timeout restarts with each piece of the request's body.
 async fn in_time<T>(
     shared: &Shared,
-    uploaded: Option<&Uploaded>,
-    answer: impl Future<Output = T>,
+    uploaded: Option<&UploadStatus>,
+    response: impl Future<Output = T>,
 ) -> Result<T, Problem> {
-    let mut answer = std::pin::pin!(answer);
+    let mut response = std::pin::pin!(response);
     let mut since = Instant::now();
     loop {
-        match timeout_at(since + shared.settings.answer_timeout, &mut answer).await {
-            Ok(answer) => return Ok(answer),
-            Err(_) => {
-                since =
-                    uploaded.and_then(Uploaded::last_piece).filter(|last| *last > since).ok_or(Problem::LateAnswer)?
-            }
+        if let Ok(response) = timeout_at(since + shared.settings.answer_timeout, &mut response).await {
+            return Ok(response);
+        }
+        match uploaded.and_then(UploadStatus::last_piece) {
+            Some(last) if last > since => since = last,
+            _ => return Err(Problem::LateAnswer),
         }
     }
 }
@@ -221,15 +254,15 @@ impl Search<'_> {
         let mut problem = Problem::NoInstance;
         loop {
             let instances = shared.instances();
-            // A node that is still joining does not know where sessions are, and others would not know its pins.
+            // A node that is still joining does not know where sessions are, and the members would not know its pins.
             let knows_members = instances.view.has_joined() || shared.sessions.is_none();
             let may_route = knows_members && shared.node.has_majority();
             let mut patience = PATIENCE;
-            if let Some((route, instance)) = instances.choose(self.affinity, &self.passed).filter(|_| may_route) {
+            if may_route && let Some((route, instance)) = instances.choose(self.affinity, &self.tried) {
                 let may_reuse =
-                    instances.is_well(route.to) || self.logins.is_some() && instances.keeps_logins(route.to);
-                let wanted = if self.wanted == Wanted::Any && !may_reuse { Wanted::New } else { self.wanted };
-                let why = match instance.lease(&shared.node, wanted, route.is_bound, self.logins).await {
+                    instances.is_healthy(route.to) || self.logins.is_some() && instances.keeps_logins(route.to);
+                let kind = if self.kind == ConnectionKind::Any && !may_reuse { ConnectionKind::New } else { self.kind };
+                let why = match instance.lease(&shared.node, kind, route.is_bound, self.logins).await {
                     Ok(lease) => return Ok(lease),
                     Err(why) => why,
                 };
@@ -238,61 +271,66 @@ impl Search<'_> {
                     patience = BOUND_PATIENCE;
                 }
                 if (why == Unavailable::Refuses || !route.is_bound) && self.since.elapsed() < BOUND_PATIENCE {
-                    self.passed.push(route.to);
+                    self.tried.push(route.to);
                     continue;
                 }
             }
             if self.since.elapsed() >= patience {
                 return Err(problem);
             }
-            self.passed.clear();
+            self.tried.clear();
             let _waiting = shared.waiting.try_acquire().map_err(|_| problem)?;
-            let pause = if self.wanted == Wanted::Lasting { LASTING_RETRY_AFTER } else { RETRY_AFTER };
+            let pause = if self.kind == ConnectionKind::Lasting { LASTING_RETRY_AFTER } else { RETRY_AFTER };
             Box::pin(sleep(pause)).await;
         }
     }
 }
 
-/// Makes the answer of an instance the answer to the client. `upgrade`: the connection of a client that has asked for a WebSocket.
-fn pass_on(
+/// Turns the response of an instance into the response to the client. `websocket` is set if the client has asked for one.
+fn relay(
     shared: &Shared,
-    (response, lease): (Response<Incoming>, Lease),
-    (affinity, is_get): (Affinity, bool),
-    upgrade: Option<OnUpgrade>,
-) -> Result<Response<Answer>, Problem> {
+    upstream: Upstream,
+    affinity: Affinity,
+    is_get: bool,
+    websocket: Option<OnUpgrade>,
+) -> Result<Response<ResponseBody>, Problem> {
+    let Upstream { response, lease } = upstream;
     let (mut head, body) = response.into_parts();
     let at = lease.instance.process.node;
     let drain = shared.settings.drain;
-    let is_websocket = fields::has_element(&head.headers, &hyper::header::UPGRADE, "websocket");
-    fields::prepare_answer(&mut head.headers, &shared.via)?;
+    let is_websocket = headers::has_element(&head.headers, &hyper::header::UPGRADE, "websocket");
+    headers::prepare_response(&mut head.headers, &shared.via)?;
     shared.counts.note_route(lease.instance.is_near());
     let content = body.size_hint().exact().is_none().then(|| content_of(&head, is_get));
     // The client's connection does not end because the application speaks HTTP/1.0.
     head.version = Version::HTTP_11;
     if head.status == StatusCode::SWITCHING_PROTOCOLS {
-        let (client, application) =
-            upgrade.filter(|_| is_websocket).zip(head.extensions.remove::<OnUpgrade>()).ok_or(Problem::NoAnswer)?;
-        fields::add_upgrade(&mut head.headers);
+        if !is_websocket {
+            return Err(Problem::NoAnswer);
+        }
+        let client = websocket.ok_or(Problem::NoAnswer)?;
+        let application = head.extensions.remove::<OnUpgrade>().ok_or(Problem::NoAnswer)?;
+        headers::add_upgrade(&mut head.headers);
         let ending = shared.ending(affinity, at);
         shared.clients.spawn(async move {
             let _running = lease;
             if let (Ok(client), Ok(application)) = tokio::join!(client, application) {
-                websocket::pass_on(TokioIo::new(client), TokioIo::new(application), ending, drain).await;
+                websocket::relay(TokioIo::new(client), TokioIo::new(application), ending, drain).await;
             }
         });
-        return Ok(Response::from_parts(head, Answer::default()));
+        return Ok(Response::from_parts(head, ResponseBody::default()));
     }
     let ending = content.map(|content| Ending::new(shared.ending(affinity, at), drain, content));
-    Ok(Response::from_parts(head, Answer::passed(body, lease, ending)))
+    Ok(Response::from_parts(head, ResponseBody::relayed(body, lease, ending)))
 }
 
 fn content_of(head: &response::Parts, is_get: bool) -> Content {
-    if head.version == Version::HTTP_2 && fields::has_type(&head.headers, "application/grpc") {
+    if head.version == Version::HTTP_2 && headers::has_type(&head.headers, "application/grpc") {
         return Content::Grpc(Messages::default());
     }
-    // In a compressed stream, the door cannot see where events end. It must not end in the middle, either. Nor must the answer to a
-    // `POST`: its client does not connect again, and would take a part for the whole.
-    if is_get && fields::has_type(&head.headers, "text/event-stream") && !head.headers.contains_key(CONTENT_ENCODING) {
+    // Only these event streams may end early. In a compressed stream, the proxy cannot see where events end. The client of a `POST`
+    // does not reconnect, and would take a part of the response for the whole.
+    if is_get && headers::has_type(&head.headers, "text/event-stream") && !head.headers.contains_key(CONTENT_ENCODING) {
         return Content::Events(Events::default());
     }
     Content::Other

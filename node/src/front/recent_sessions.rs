@@ -1,4 +1,4 @@
-//! Finds the instance of a session that arrives without its pin, as it does when a page asks its own site with the visitor's cookies.
+//! Finds the instance of a session that arrives without its pin, as it does when a page calls its own site with the visitor's cookies.
 //!
 //! Each node remembers the sessions of its latest requests in memory, and the other nodes ask it.
 
@@ -20,14 +20,14 @@ const GENERATION_MAX: usize = 16_384;
 const FRESH_FOR: Duration = Duration::from_secs(10);
 /// How long a request waits for the other nodes.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
-/// Most lookups at once. Strangers can make up sessions, and each costs a call to every member.
+/// Most lookups at once. Clients can make up sessions, and each costs a call to every member.
 const LOOKUPS_MAX: usize = 64;
-/// How long a lookup waits for its turn.
-const TURN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a lookup waits for a permit.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where a session was last seen.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Whereabouts {
+pub(super) enum Location {
     At(NodeId),
     /// No member has seen it.
     Nowhere,
@@ -35,7 +35,7 @@ pub(super) enum Whereabouts {
     Unknown,
 }
 
-/// The instance of a session, and how long ago a node has seen it there.
+/// The instance of a session, and how long ago a node has seen it there. Nodes exchange it as this pair.
 type Sighting = (NodeId, Duration);
 
 #[derive(Debug, Default)]
@@ -77,11 +77,11 @@ impl RecentSessions {
     }
 
     /// The instance at which any node has last seen the session.
-    pub(super) async fn find(&self, node: &Swimring, session: KeyHash) -> Whereabouts {
+    pub(super) async fn find(&self, node: &Swimring, session: KeyHash) -> Location {
         let mut sightings = Vec::from_iter(self.recall(session));
         let is_fresh = sightings.iter().any(|(_, age)| *age < FRESH_FOR);
         let mut have_all_answered = false;
-        if !is_fresh && let Ok(Ok(_permit)) = timeout(TURN_TIMEOUT, self.lookups.acquire()).await {
+        if !is_fresh && let Ok(Ok(_permit)) = timeout(PERMIT_TIMEOUT, self.lookups.acquire()).await {
             let lookup = CallRequest::with_value(SERVICE, "session", &session.0).expect("a number can be encoded");
             let responses = node.call_members(lookup.timeout(LOOKUP_TIMEOUT).idempotent()).await;
             have_all_answered = !responses.iter().any(|(_, response)| matches!(response.outcome, Outcome::Unknown(_)));
@@ -90,9 +90,9 @@ impl RecentSessions {
             sightings.extend(answers.flatten());
         }
         match sightings.into_iter().min_by_key(|(_, age)| *age) {
-            Some((instance, _)) => Whereabouts::At(instance),
-            None if have_all_answered => Whereabouts::Nowhere,
-            None => Whereabouts::Unknown,
+            Some((instance, _)) => Location::At(instance),
+            None if have_all_answered => Location::Nowhere,
+            None => Location::Unknown,
         }
     }
 }

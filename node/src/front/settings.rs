@@ -20,16 +20,16 @@ const DURATION_MAX: Duration = Duration::from_secs(365 * 86_400);
 pub struct FrontSettings {
     /// The application beside this node. Default: none, so all requests go to other nodes.
     pub app: Option<AppAddress>,
-    /// The application is well while it answers `GET` for this path with 2xx or 3xx. Default: while it accepts connections.
+    /// The application is healthy while it answers `GET` for this path with 2xx or 3xx. Default: while it accepts connections.
     pub health: Option<HealthPath>,
-    /// Where requests have their key. The first rule that finds one counts. Default: nowhere.
+    /// Where requests have their key. The first rule that finds one counts. Default: none.
     pub keys: Vec<KeyRule>,
     /// The cookie of the application's sessions. A request without a key goes to the instance that has set it. Default: none.
     pub session_cookie: Option<CookieName>,
     /// The header in which the application hands out sessions, and its clients send them back. Clients get its value with a pin in front,
     /// which the application never sees. Default: none.
     pub session_header: Option<SessionHeader>,
-    /// The proxies whose `Forwarded` and `X-Forwarded-*` fields are passed on. Default: none.
+    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are passed on. Default: none.
     pub trusted_proxies: Vec<Network>,
     /// Whether each connection from `trusted_proxies` begins with a header of the PROXY protocol, version 1 or 2. The address in it then
     /// counts as that of the connection. Default: no.
@@ -45,9 +45,9 @@ pub struct FrontSettings {
     /// How long requests may go on once their instance or this node leaves, or their key has moved. A shorter time cuts off long requests, a
     /// longer one slows deploys. Default: 30 s.
     pub drain: Duration,
-    /// How long an instance may take to begin its answer, once it has the whole request. Default: 5 min, for long polls.
+    /// How long an instance may take to begin its response, once it has the whole request. Default: 5 min, for long polls.
     pub answer_timeout: Duration,
-    /// With so many requests and WebSockets, the application beside this node is full. WebSockets and event streams are refused once seven
+    /// Most requests and WebSockets at once at the application beside this node. WebSockets and event streams are refused once seven
     /// eighths are in use. Default: 16,384.
     pub requests_max: usize,
 }
@@ -138,7 +138,7 @@ impl FromStr for CookieName {
     type Err = InvalidSetting;
 
     fn from_str(text: &str) -> Result<Self, InvalidSetting> {
-        // The names of cookies and of fields have the same letters.
+        // The names of cookies and of headers allow the same characters.
         let name = HeaderName::from_bytes(text.trim().as_bytes()).map(|_| Self(text.trim().into()));
         name.map_err(|_| InvalidSetting("give the name of the cookie alone, such as connect.sid"))
     }
@@ -212,7 +212,7 @@ impl FromStr for KeyRule {
         let source = match &*kind.trim().to_ascii_lowercase() {
             "header" => name.parse().ok().map(Source::Header),
             "path" => name.parse::<usize>().ok().and_then(|number| number.checked_sub(1)).map(Source::Segment),
-            "query" => (!name.is_empty()).then(|| Source::Query(name.into())),
+            "query" if !name.is_empty() => Some(Source::Query(name.into())),
             "cookie" => {
                 return Err(InvalidSetting(
                     "a cookie cannot be a key: the instance that makes it does not know which one owns its value, so most sessions would be \
@@ -230,7 +230,7 @@ impl FromStr for KeyRule {
 impl KeyRule {
     /// The key of a request. Different ways to escape it give the same key.
     pub(super) fn find<'a>(&self, uri: &'a Uri, headers: &'a HeaderMap) -> Option<Cow<'a, [u8]>> {
-        let form = |text: &str| percent_decode(text.replace('+', " ").as_bytes()).collect::<Vec<u8>>();
+        let decode_form = |text: &str| percent_decode(text.replace('+', " ").as_bytes()).collect::<Vec<u8>>();
         let key: Cow<'a, [u8]> = match &self.0 {
             Source::Header(name) => headers.get(name)?.as_bytes().into(),
             Source::Segment(at) => {
@@ -238,7 +238,8 @@ impl KeyRule {
             }
             Source::Query(name) => {
                 let mut pairs = uri.query()?.split('&').filter_map(|pair| pair.split_once('='));
-                form(pairs.find(|(held, _)| form(held) == name.as_bytes())?.1).into()
+                let (_, value) = pairs.find(|(held, _)| decode_form(held) == name.as_bytes())?;
+                decode_form(value).into()
             }
         };
         Some(key).filter(|key| !key.is_empty())
@@ -267,11 +268,9 @@ mod tests {
                 "{uri}"
             );
         }
-        assert!(
-            ["path:0", "path", "query:", "header:a b", "cookie:sid", ""]
-                .iter()
-                .all(|rule| rule.parse::<KeyRule>().is_err())
-        );
+        for invalid in ["path:0", "path", "query:", "header:a b", "cookie:sid", ""] {
+            assert!(invalid.parse::<KeyRule>().is_err(), "{invalid}");
+        }
     }
 
     #[test]
@@ -279,10 +278,8 @@ mod tests {
         for text in ["localhost:3000", " HTTP://LocalHost:3000/ "] {
             assert_eq!(text.parse::<AppAddress>().unwrap().to_string(), "localhost:3000");
         }
-        assert!(
-            ["3000", ":3000", "a", "https://a:1", "a:1/path", "u@a:1"]
-                .iter()
-                .all(|text| text.parse::<AppAddress>().is_err())
-        );
+        for invalid in ["3000", ":3000", "a", "https://a:1", "a:1/path", "u@a:1"] {
+            assert!(invalid.parse::<AppAddress>().is_err(), "{invalid}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! A connection to the application beside another node: a long stream whose bytes that node passes on.
+//! A connection to the application beside another node: a long stream whose bytes that node relays.
 //!
 //! That node first sends one byte, which says whether it has connected to the application.
 
@@ -26,12 +26,15 @@ const CONNECTED: u8 = 0;
 const REFUSES: u8 = 1;
 const BUSY: u8 = 2;
 
-/// How long the other node may take to accept the stream, and then to connect.
-const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
-/// The least and the most that is read from the application at once. An idle WebSocket keeps the least.
-const READ_BYTES: (usize, usize) = (4 << 10, 64 << 10);
+/// How long the other node may take to accept the stream.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the other node may then take to connect to its application.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The buffer for reads from the application adapts between these sizes. An idle WebSocket keeps the smallest.
+const READ_BYTES_MIN: usize = 4 << 10;
+const READ_BYTES_MAX: usize = 64 << 10;
 
-/// Connects to the application beside a member. `is_lasting`: for a WebSocket or an event stream.
+/// Connects to the application beside a member. `is_lasting` is set for a WebSocket or an event stream.
 pub(super) async fn open(
     node: &Swimring,
     member: NodeId,
@@ -39,18 +42,19 @@ pub(super) async fn open(
     is_lasting: bool,
 ) -> Result<ReadToEnd<StreamIo>, Unavailable> {
     let key = if has_session { HAS_SESSION } else { "any" };
-    // The door decides when its requests end. A stream also ends when one of the two nodes does.
-    let request = |service| StreamRequest::new(service, key).at(member).timeout(TIMEOUTS.0).idle_timeout(Duration::MAX);
+    // The proxy decides when its requests end. A stream also ends when one of the two nodes does.
+    let request =
+        |service| StreamRequest::new(service, key).at(member).timeout(ACCEPT_TIMEOUT).idle_timeout(Duration::MAX);
     let mut stream = node.open_stream(request(if is_lasting { LASTING_SERVICE } else { SERVICE })).await;
     if is_lasting && matches!(stream, Err(Why::Refused(Refusal::NoService))) {
         stream = node.open_stream(request(SERVICE)).await;
     }
-    let stream = stream.map_err(|why| match why {
-        Why::Gone | Why::Refused(Refusal::NoService) => Unavailable::Refuses,
-        _ => Unavailable::Busy,
-    });
-    let mut io = stream?.into_io();
-    match tokio::time::timeout(TIMEOUTS.1, io.read_u8()).await {
+    let mut io = match stream {
+        Ok(stream) => stream.into_io(),
+        Err(Why::Gone | Why::Refused(Refusal::NoService)) => return Err(Unavailable::Refuses),
+        Err(_) => return Err(Unavailable::Busy),
+    };
+    match tokio::time::timeout(CONNECT_TIMEOUT, io.read_u8()).await {
         Ok(Ok(CONNECTED)) => Ok(ReadToEnd::new(io)),
         Ok(Ok(REFUSES)) => Err(Unavailable::Refuses),
         _ => Err(Unavailable::Busy),
@@ -67,38 +71,48 @@ pub(super) fn offer(mut builder: Builder, application: &Arc<Application>) -> Bui
     builder
 }
 
-/// Passes bytes between another node and the application, until that node ends the stream.
+/// Relays bytes between another node and the application, until that node ends the stream.
 async fn serve(application: Arc<Application>, stream: LongStream, is_lasting: bool) {
     let LongStream { key, mut reader, mut writer, .. } = stream;
-    let admitted = application.admit(key == HAS_SESSION, is_lasting);
-    let connected = async { Ok::<_, Unavailable>((admitted?, application.connect().await?)) }.await;
-    let verdict =
-        connected.as_ref().map_or_else(|why| if *why == Unavailable::Refuses { REFUSES } else { BUSY }, |_| CONNECTED);
-    let (Ok(()), Ok((_admitted, connection))) = (writer.write(vec![verdict]).await, connected) else { return };
+    let connected = match application.admit(key == HAS_SESSION, is_lasting) {
+        Ok(admitted) => application.connect().await.map(|connection| (admitted, connection)),
+        Err(why) => Err(why),
+    };
+    let verdict = match connected {
+        Ok(_) => CONNECTED,
+        Err(Unavailable::Refuses) => REFUSES,
+        Err(Unavailable::Busy) => BUSY,
+    };
+    if writer.write(vec![verdict]).await.is_err() {
+        return;
+    }
+    let Ok((_admitted, connection)) = connected else { return };
     let (mut from_app, mut to_app) = tokio::io::split(connection);
     let requests = async {
-        let mut is_read = true;
+        let mut app_reads = true;
         while let Some(Ok(bytes)) = reader.read().await {
             // An application that has stopped reading may still have answered.
-            is_read = is_read && to_app.write_all(&bytes).await.is_ok();
+            if app_reads {
+                app_reads = to_app.write_all(&bytes).await.is_ok();
+            }
         }
     };
-    let answers = async move {
+    let responses = async move {
         let mut buffer = BytesMut::new();
-        let mut room = READ_BYTES.0;
+        let mut room = READ_BYTES_MIN;
         loop {
             buffer.reserve(room);
-            // After an error, the writer is dropped. The other node then sees that the answer was cut off.
+            // After an error, the writer is dropped. The other node then sees that the response was cut off.
             let count = from_app.read_buf(&mut buffer).await.ok()?;
             if count == 0 {
                 return writer.finish().await.ok();
             }
-            room = (2 * count).clamp(READ_BYTES.0, READ_BYTES.1);
+            room = (2 * count).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             writer.write(buffer.split().freeze()).await.ok()?;
         }
     };
     tokio::select! {
         () = requests => {}
-        _ = answers => {}
+        _ = responses => {}
     }
 }

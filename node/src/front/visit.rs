@@ -1,4 +1,4 @@
-//! One request from its head to the end of its answer: it counts against its client's limit, and gets a line in the access log.
+//! One request from its arrival to the end of its response: it counts against its client's limit, and gets a line in the access log.
 
 use std::net::IpAddr;
 
@@ -8,15 +8,15 @@ use hyper::{Response, StatusCode, Version};
 use percent_encoding::{CONTROLS, percent_encode};
 use tokio::time::Instant;
 
-use super::bodies::Answer;
+use super::bodies::ResponseBody;
 use super::client_limits::ClientPermit;
-use super::fields::Client;
-use super::guarded::Progress;
+use super::guarded::ConnectionState;
+use super::headers::Client;
 use super::pages::Problem;
 use super::{ACCESS_LOG_TARGET, Shared};
 use crate::NodeId;
 
-/// The most bytes that the log takes of one text of a client.
+/// Longer values from a client are truncated in the log.
 const TEXT_BYTES_MAX: usize = 512;
 
 /// The request has ended when this is dropped.
@@ -27,7 +27,7 @@ pub(super) struct Visit {
     line: Option<Box<LogLine>>,
 }
 
-/// It has no query, cookie or credentials.
+/// A line of the access log. It never has a query, a cookie or credentials.
 #[derive(Debug)]
 struct LogLine {
     began: Instant,
@@ -37,14 +37,14 @@ struct LogLine {
     version: Version,
     user_agent: String,
     instance: Option<String>,
-    /// `None` if the client has gone before the answer.
+    /// `None` if the client has gone before the response.
     status: Option<StatusCode>,
     problem: Option<Problem>,
     body_bytes: u64,
 }
 
 impl Visit {
-    /// `head` is still as the client has sent it.
+    /// `head` must still be as the client has sent it.
     pub(super) fn begin(shared: &Shared, client: &Client, head: &Parts) -> Self {
         let line = shared.settings.access_log.then(|| Box::new(LogLine::new(head)));
         Self { client: client.origin(&head.headers, &shared.settings), _permit: None, line }
@@ -62,16 +62,21 @@ impl Visit {
         }
     }
 
-    /// Lets the request last as long as the body of its answer, or as its WebSocket.
-    pub(super) fn end_with(mut self, answer: &mut Response<Answer>, problem: Option<Problem>, connection: &Progress) {
+    /// Lets the request last as long as the body of its response, or as its WebSocket.
+    pub(super) fn end_with(
+        mut self,
+        response: &mut Response<ResponseBody>,
+        problem: Option<Problem>,
+        connection: &ConnectionState,
+    ) {
         if let Some(line) = &mut self.line {
-            line.status = Some(answer.status());
+            line.status = Some(response.status());
             line.problem = problem;
         }
-        if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             connection.upgrade.get_or_init(|| self);
         } else {
-            answer.body_mut().visit = Some(self);
+            response.body_mut().visit = Some(self);
         }
     }
 
@@ -125,7 +130,7 @@ impl LogLine {
     }
 }
 
-/// Shortens a text of a client, and percent-encodes all but printable ASCII.
+/// Truncates a value from a client, and percent-encodes all but printable ASCII.
 fn printable(text: &[u8]) -> String {
     percent_encode(&text[..text.len().min(TEXT_BYTES_MAX)], CONTROLS).to_string()
 }

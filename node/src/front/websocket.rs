@@ -1,4 +1,4 @@
-//! Passes the bytes of a WebSocket on, and closes it in good order when it has to move.
+//! Relays the bytes of a WebSocket, and closes it gracefully when it has to move.
 
 use std::time::Duration;
 
@@ -14,26 +14,26 @@ const BUFFER_BYTES: usize = 8 << 10;
 /// Where the frames of the application begin and end (RFC 6455, section 5.2). Their content stays unread.
 #[derive(Debug, Default)]
 struct Frames {
-    /// What has arrived of the head of a frame.
-    head: Vec<u8>,
-    /// The bytes of its content that have not.
+    /// The part of the current frame's header that has arrived.
+    header: Vec<u8>,
+    /// How many bytes of its payload are still to come.
     left: u64,
     has_closed: bool,
 }
 
 impl Frames {
     fn is_between(&self) -> bool {
-        self.head.is_empty() && self.left == 0
+        self.header.is_empty() && self.left == 0
     }
 
-    /// Follows bytes, and returns how many. With `stops`, only up to the end of the present frame.
+    /// Advances over `bytes`, and returns how many it has consumed. With `stops`, it stops at the end of the current frame.
     fn follow(&mut self, bytes: &[u8], stops: bool) -> usize {
         let mut at = 0;
         while at < bytes.len() && !(stops && self.is_between()) {
             let skipped = self.left.min((bytes.len() - at) as u64);
             if skipped == 0 {
-                self.head.push(bytes[at]);
-                self.end_head();
+                self.header.push(bytes[at]);
+                self.parse_header();
             }
             self.left -= skipped;
             at += skipped.max(1) as usize;
@@ -41,8 +41,9 @@ impl Frames {
         at
     }
 
-    fn end_head(&mut self) {
-        let [first, second, rest @ ..] = &self.head[..] else { return };
+    /// Does nothing until the header is complete.
+    fn parse_header(&mut self) {
+        let [first, second, rest @ ..] = &self.header[..] else { return };
         let length = match (second & 0x7f, rest) {
             (126, [_, _]) | (127, [_, _, _, _, _, _, _, _]) => {
                 rest.iter().fold(0, |length, byte| length << 8 | u64::from(*byte))
@@ -53,13 +54,13 @@ impl Frames {
         self.has_closed |= first & 0x0f == 8;
         // A server does not mask its frames. If it does, the key counts as content.
         self.left = length.saturating_add(if second & 0x80 == 0 { 0 } else { 4 });
-        self.head.clear();
+        self.header.clear();
     }
 }
 
-/// Runs until one end has closed. After `ending`, the client gets a close frame as soon as the present frame is complete, or is cut off
-/// after `drain`. Its answer to that frame tells the application.
-pub(super) async fn pass_on(
+/// Runs until one end has closed. After `ending`, the client gets a close frame as soon as the current frame is complete, or is cut off
+/// after `drain`. The client's reply to that frame tells the application.
+pub(super) async fn relay(
     client: impl AsyncRead + AsyncWrite,
     application: impl AsyncRead + AsyncWrite,
     ending: impl Future<Output = ()>,
@@ -76,7 +77,8 @@ pub(super) async fn pass_on(
                 count = from_app.read(&mut buffer) => count.ok().filter(|count| *count > 0)?,
                 () = has_to_end.cancelled(), if frames.is_between() => break,
             };
-            to_client.write_all(&buffer[..frames.follow(&buffer[..count], has_to_end.is_cancelled())]).await.ok()?;
+            let count = frames.follow(&buffer[..count], has_to_end.is_cancelled());
+            to_client.write_all(&buffer[..count]).await.ok()?;
             to_client.flush().await.ok()?;
         }
         if !frames.has_closed {
@@ -101,7 +103,8 @@ pub(super) async fn pass_on(
         () = upwards => {}
         () = overdue => {}
     }
-    drop((from_app, to_app));
+    drop(from_app);
+    drop(to_app);
     _ = timeout(CLOSE_TIMEOUT, to_client.shutdown()).await;
 }
 
@@ -121,7 +124,8 @@ mod tests {
         for size in [1, 3, 100_000] {
             let mut followed = Frames::default();
             for frame in &frames {
-                assert!(!followed.has_closed && followed.follow(&frame[..1], false) == 1);
+                assert!(!followed.has_closed);
+                assert_eq!(followed.follow(&frame[..1], false), 1);
                 let rest = [&frame[1..], &CLOSE].concat();
                 assert_eq!(rest.chunks(size).map(|bytes| followed.follow(bytes, true)).sum::<usize>(), frame.len() - 1);
             }

@@ -1,4 +1,4 @@
-//! The heads of requests and answers: what a proxy has to check, remove and add (RFC 9110, section 7.6).
+//! The headers of requests and responses: what a proxy has to check, remove and add (RFC 9110, section 7.6).
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,6 +8,7 @@ use hyper::header::{
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Method, Uri, Version};
+use smallvec::SmallVec;
 
 use super::pages::Problem;
 use super::settings::FrontSettings;
@@ -15,10 +16,10 @@ use super::settings::FrontSettings;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-/// Names the proxies that a request has passed (RFC 8586). With `Via` in a request, nginx and others would not compress the answer.
+/// Names the proxies that a request has passed (RFC 8586). With `Via` in a request, nginx and others would not compress the response.
 const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 const CDN_ID: &str = "swimring";
-/// How often a request may pass a front door. An application that asks its own site often copies the headers of its request.
+/// How often a request may pass a front door. An application that calls its own site often copies the headers of its request.
 const PASSES_MAX: usize = 8;
 
 /// Headers that servers and frameworks believe if they come from their proxy. A `*` stands for any ending.
@@ -34,12 +35,12 @@ const PROXY_HEADERS: [&str; 26] = [
     "cf-connecting-ip",
     "fastly-client-ip",
     "remote-addr",
-    // Who it is.
+    // The identity of the client.
     "remote-user",
     "ssl-client-*",
     "x-ssl-*",
     "x-client-cert",
-    // The URL that it has asked for.
+    // The URL that the client has asked for.
     "script-name",
     "x-script-name",
     "path-info",
@@ -50,12 +51,12 @@ const PROXY_HEADERS: [&str; 26] = [
     "x-scheme",
     "x-url-scheme",
     "front-end-https",
-    // That the proxy sends files for the application.
+    // Whether the proxy sends files for the application.
     "x-sendfile-type",
     "x-accel-mapping",
 ];
 
-/// What the requests of a connection say of their client.
+/// The client of a connection, as the forwarding headers of its requests describe it.
 #[derive(Debug)]
 pub(super) struct Client {
     ip: IpAddr,
@@ -63,7 +64,7 @@ pub(super) struct Client {
     scheme: &'static str,
     /// The beginning of its element of `Forwarded`.
     forwarded: String,
-    /// Whether it is a proxy whose fields count.
+    /// Whether it is a proxy whose forwarding headers are believed.
     is_trusted: bool,
 }
 
@@ -103,7 +104,7 @@ pub(super) fn is_https(headers: &HeaderMap) -> bool {
     has_element(headers, &FORWARDED_PROTO, "https")
 }
 
-/// How this node names itself in the `Via` of answers. The name tells strangers nothing.
+/// How this node names itself in the `Via` of responses. The name reveals nothing about the node.
 pub(super) struct Via(HeaderValue);
 
 impl Via {
@@ -112,7 +113,7 @@ impl Via {
     }
 }
 
-/// The elements of a field that is a list.
+/// The elements of a header that is a comma-separated list.
 fn elements<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
     headers
         .get_all(name)
@@ -125,7 +126,7 @@ pub(super) fn has_element(headers: &HeaderMap, name: &HeaderName, wanted: &str) 
     elements(headers, name).any(|element| element.eq_ignore_ascii_case(wanted.as_bytes()))
 }
 
-/// Whether the type of the body begins like this.
+/// Whether the `Content-Type` begins with `wanted`.
 pub(super) fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
     let held = headers.get(header::CONTENT_TYPE).and_then(|held| held.as_bytes().get(..wanted.len()));
     held.is_some_and(|held| held.eq_ignore_ascii_case(wanted.as_bytes()))
@@ -136,7 +137,7 @@ pub(super) fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
 pub(super) enum Protocol {
     Http,
     WebSocket,
-    /// It needs HTTP/2.
+    /// Needs an HTTP/2 connection to the instance.
     Grpc,
 }
 
@@ -156,28 +157,34 @@ impl Protocol {
     }
 }
 
-/// Removes the fields that concern one connection only, and those for which `is_unwanted` holds.
-fn remove_own(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+/// Removes the hop-by-hop headers, and those for which `is_unwanted` holds.
+fn remove_hop_by_hop(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     let connection: Vec<&[u8]> =
         elements(headers, &CONNECTION).filter(|name| !name.eq_ignore_ascii_case(b"keep-alive")).collect();
-    let goes = |name: &&HeaderName| {
-        let name = name.as_str();
-        matches!(
-            name,
-            "connection"
-                | "keep-alive"
-                | "te"
-                | "transfer-encoding"
-                | "upgrade"
-                | "proxy-connection"
-                | "proxy-authenticate"
-                | "proxy-authorization"
-        ) || is_unwanted(name)
+    let is_removed = |name: &str| {
+        is_hop_by_hop(name)
+            || is_unwanted(name)
             || connection.iter().any(|named| named.eq_ignore_ascii_case(name.as_bytes()))
     };
-    for name in headers.keys().filter(goes).cloned().collect::<smallvec::SmallVec<[_; 4]>>() {
+    let names: SmallVec<[HeaderName; 4]> = headers.keys().filter(|name| is_removed(name.as_str())).cloned().collect();
+    for name in names {
         headers.remove(name);
     }
+}
+
+/// Whether a header concerns one connection only, even if `Connection` does not name it.
+fn is_hop_by_hop(name: &str) -> bool {
+    matches!(
+        name,
+        "connection"
+            | "keep-alive"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+            | "proxy-connection"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+    )
 }
 
 /// Whether a server may read a header's name as `pattern`. CGI, WSGI and PHP turn `-`, `.` and other signs into `_`.
@@ -189,7 +196,7 @@ fn reads_as(name: &str, pattern: &str) -> bool {
 }
 
 /// Whether only a trusted proxy may send a header.
-fn is_of_proxies(name: &str) -> bool {
+fn is_proxy_header(name: &str) -> bool {
     PROXY_HEADERS.iter().any(|pattern| reads_as(name, pattern))
 }
 
@@ -201,29 +208,33 @@ fn is_reserved(name: &str) -> bool {
 
 /// Whether a trailer of a request has to be removed. Some servers add trailers to the headers.
 pub(super) fn is_forbidden_trailer(name: &str) -> bool {
-    is_reserved(name) || is_of_proxies(name)
+    is_reserved(name) || is_proxy_header(name)
 }
 
 /// The one host that a request is for.
 fn host_of(head: &Parts) -> Result<HeaderValue, Problem> {
-    let mut fields = head.headers.get_all(HOST).into_iter();
-    let field = fields.next();
-    let second = fields.next();
-    let is_valid =
-        |host: &HeaderValue| !host.as_bytes().contains(&b'@') && Authority::try_from(host.as_bytes()).is_ok();
-    let host = match (head.uri.authority(), field) {
-        _ if second.is_some() || field.is_none() && head.version == Version::HTTP_11 => None,
-        (Some(authority), _) => HeaderValue::from_str(authority.as_str()).ok(),
-        (None, Some(field)) => Some(field.clone()),
-        (None, None) => Some(HeaderValue::from_static("localhost")).filter(|_| head.version == Version::HTTP_10),
+    let mut values = head.headers.get_all(HOST).into_iter();
+    let header = values.next();
+    let is_repeated = values.next().is_some();
+    let is_missing = header.is_none() && head.version == Version::HTTP_11;
+    if is_repeated || is_missing {
+        return Err(Problem::Host);
+    }
+    let host = match (head.uri.authority(), header) {
+        (Some(authority), _) => HeaderValue::from_str(authority.as_str()).map_err(|_| Problem::Host)?,
+        (None, Some(header)) => header.clone(),
+        (None, None) if head.version == Version::HTTP_10 => HeaderValue::from_static("localhost"),
+        (None, None) => return Err(Problem::Host),
     };
-    host.filter(is_valid).ok_or(Problem::Host)
+    let is_valid = !host.as_bytes().contains(&b'@') && Authority::try_from(host.as_bytes()).is_ok();
+    if is_valid { Ok(host) } else { Err(Problem::Host) }
 }
 
-/// Makes the head that the instance gets. `has_body`: a body follows.
+/// Checks the client's request head, and rewrites it for the instance.
 pub(super) fn prepare_request(
     head: &mut Parts,
-    (protocol, has_body): (Protocol, bool),
+    protocol: Protocol,
+    has_body: bool,
     client: &Client,
 ) -> Result<(), Problem> {
     if head.method == Method::CONNECT {
@@ -240,8 +251,8 @@ pub(super) fn prepare_request(
         return Err(Problem::Loop);
     }
     let takes_trailers = has_element(headers, &TE, "trailers");
-    // First, so that a client cannot name the fields below for removal.
-    remove_own(headers, |name| is_reserved(name) || !client.is_trusted && is_of_proxies(name));
+    // First, so that a client cannot name the headers below for removal.
+    remove_hop_by_hop(headers, |name| is_reserved(name) || !client.is_trusted && is_proxy_header(name));
     headers.reserve(8);
     if head.version == Version::HTTP_2 {
         append(headers, COOKIE, "; ", None);
@@ -278,22 +289,17 @@ pub(super) fn prepare_request(
     Ok(())
 }
 
-/// Joins all values of a field, and a new one, into one line. Many applications read only one.
+/// Joins all values of a header, and a new one, into one line. Many applications read only one line.
 fn append(headers: &mut HeaderMap, name: HeaderName, separator: &str, new: Option<HeaderValue>) {
-    let held: Vec<&[u8]> = headers.get_all(&name).into_iter().map(HeaderValue::as_bytes).collect();
-    let joined = match held.is_empty() {
-        true => new,
-        false => HeaderValue::from_bytes(
-            &held
-                .into_iter()
-                .chain(new.as_ref().map(HeaderValue::as_bytes))
-                .collect::<Vec<_>>()
-                .join(separator.as_bytes()),
-        )
-        .ok(),
+    let mut values: Vec<&[u8]> = headers.get_all(&name).into_iter().map(HeaderValue::as_bytes).collect();
+    let joined = if values.is_empty() {
+        new
+    } else {
+        values.extend(new.as_ref().map(HeaderValue::as_bytes));
+        HeaderValue::from_bytes(&values.join(separator.as_bytes())).ok()
     };
     if let Some(joined) = joined {
-        _ = headers.insert(&name, joined);
+        headers.insert(&name, joined);
     }
 }
 
@@ -302,8 +308,8 @@ pub(super) fn add_upgrade(headers: &mut HeaderMap) {
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
 }
 
-/// Makes the fields that the client gets of an answer.
-pub(super) fn prepare_answer(headers: &mut HeaderMap, via: &Via) -> Result<(), Problem> {
+/// Rewrites the headers of an instance's response for the client.
+pub(super) fn prepare_response(headers: &mut HeaderMap, via: &Via) -> Result<(), Problem> {
     if headers.contains_key(TRANSFER_ENCODING) {
         // hyper decodes chunks only. The client would get any other coding without its name.
         if !elements(headers, &TRANSFER_ENCODING).all(|coding| coding.eq_ignore_ascii_case(b"chunked")) {
@@ -311,8 +317,8 @@ pub(super) fn prepare_answer(headers: &mut HeaderMap, via: &Via) -> Result<(), P
         }
         headers.remove(header::CONTENT_LENGTH);
     }
-    // The application may pass on what another door has told it. That says nothing of this request.
-    remove_own(headers, |name| name == "x-swimring-outcome");
+    // The application may have copied this header from another front door's response, so it says nothing about this request.
+    remove_hop_by_hop(headers, |name| name == "x-swimring-outcome");
     headers.append(VIA, via.0.clone());
     Ok(())
 }
