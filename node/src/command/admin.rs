@@ -1,7 +1,7 @@
 //! Commands that ask a running node, and how they print its response.
 
 use std::io::{Read, Write};
-use std::path::Path;
+
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -14,25 +14,22 @@ use swimring::server::http::VALUE_BYTES_MAX;
 use swimring::server::kv::Keys;
 use swimring::server::readiness::{Health, HealthReport};
 
-use super::client::{self, Answer};
-use super::{At, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, record_output_error};
+use super::client::{self, FullResponse};
+use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, record_output_error};
 
 /// How long a node may take to leave: `--linger` alone may take an hour.
-const LEAVING: Duration = Duration::from_secs(3_660);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3_660);
 
 /// A request to the admin endpoint.
 pub(super) enum Request {
     Members,
     Ring,
     Lookup(String),
-    /// The key, the value, and after how many seconds it expires.
-    Put(String, String, Option<u64>),
+    Put { key: String, value: String, ttl_s: Option<u64> },
     Get(String),
     Del(String),
     Health,
-    Cordon {
-        force: bool,
-    },
+    Cordon { force: bool },
     Uncordon,
     Weigh(u16),
     Log(String),
@@ -41,47 +38,53 @@ pub(super) enum Request {
     GiveUp,
     ResetMajority,
     Keys,
-    Leave {
-        wait: bool,
-    },
+    Leave { wait: bool },
 }
 
-pub(super) fn run(at: &At, request: &Request) -> Result<ExitCode, Failure> {
-    let token = at.admin_token.as_deref().map(read_token).transpose().map_err(Failure::with(WRONG_USAGE))?;
+pub(super) fn run(options: &AdminArgs, request: &Request) -> Result<ExitCode, Failure> {
+    let token = options.token()?;
     let value = match request {
-        Request::Put(_, value, _) => value_of(value).map_err(Failure::with(WRONG_USAGE))?,
+        Request::Put { value, .. } => value_of(value).map_err(Failure::with(WRONG_USAGE))?,
         _ => Bytes::new(),
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(Failure::with(INTERNAL_ERROR))?;
-    let address = at.address()?;
-    let answer = runtime.block_on(ask(&address, token.as_deref(), request, value));
+    let runtime = super::client_runtime()?;
+    let address = options.address()?;
+    let response = runtime.block_on(ask(&address, token.as_deref(), request, value));
     // A put or delete that was sent may have taken effect, even without a response.
-    let changes = matches!(request, Request::Put(..) | Request::Del(_));
+    let changes = matches!(request, Request::Put { .. } | Request::Del(_));
     let code = |problem: &anyhow::Error| {
         if changes && problem.is::<client::Unanswered>() { PROBLEM_FOUND } else { REFUSED }
     };
-    let answer = answer.map_err(|problem| Failure(code(&problem), format!("no answer from {address}: {problem:#}")))?;
-    Ok(show(at, request, &answer))
+    let response =
+        response.map_err(|problem| Failure(code(&problem), format!("no answer from {address}: {problem:#}")))?;
+    Ok(show(options, request, &response))
 }
 
-/// Reads the token. The error does not contain the path, because an operator may have passed the token itself, and
-/// errors end up in logs.
-pub(super) fn read_token(path: &Path) -> anyhow::Result<String> {
-    let read = std::fs::read_to_string(path);
-    let token =
-        read.context("cannot read the file that --admin-token names (it takes a path, not the token itself)")?;
-    Ok(token.trim().to_owned())
+impl AdminArgs {
+    /// Reads the token, if the user has named a file. The error does not contain the path, because an operator may have passed the
+    /// token itself, and errors end up in logs.
+    pub(super) fn token(&self) -> Result<Option<String>, Failure> {
+        let Some(path) = &self.admin_token else { return Ok(None) };
+        let token = std::fs::read_to_string(path)
+            .context("cannot read the file that --admin-token names (it takes a path, not the token itself)")
+            .map_err(Failure::with(WRONG_USAGE))?;
+        Ok(Some(token.trim().to_owned()))
+    }
 }
 
-async fn ask(admin: &AdminAddress, token: Option<&str>, request: &Request, body: Bytes) -> anyhow::Result<Answer> {
+async fn ask(
+    admin: &AdminAddress,
+    token: Option<&str>,
+    request: &Request,
+    body: Bytes,
+) -> anyhow::Result<FullResponse> {
     let encoded = |key: &str| utf8_percent_encode(key, NON_ALPHANUMERIC).to_string();
     let (method, path) = match request {
         Request::Members => (Method::GET, "/members".to_owned()),
         Request::Ring => (Method::GET, "/ring".to_owned()),
         Request::Health => (Method::GET, "/health".to_owned()),
         Request::Lookup(key) => (Method::GET, format!("/lookup?key={}", encoded(key))),
-        Request::Put(key, ..) => (Method::PUT, format!("/kv/{}", encoded(key))),
+        Request::Put { key, .. } => (Method::PUT, format!("/kv/{}", encoded(key))),
         Request::Get(key) => (Method::GET, format!("/kv/{}", encoded(key))),
         Request::Del(key) => (Method::DELETE, format!("/kv/{}", encoded(key))),
         Request::Cordon { force } => (Method::POST, format!("/cordon?force={force}")),
@@ -92,42 +95,40 @@ async fn ask(admin: &AdminAddress, token: Option<&str>, request: &Request, body:
         Request::Resume => (Method::POST, "/data/resume".to_owned()),
         Request::GiveUp => (Method::POST, "/data/give-up".to_owned()),
         Request::ResetMajority => (Method::POST, "/majority/reset".to_owned()),
-        Request::Keys => (Method::GET, "/keys".to_owned()),
+        Request::Keys => return ask_for_keys(admin, token).await,
         Request::Leave { wait } => (Method::POST, format!("/leave?wait={wait}")),
     };
-    if matches!(request, Request::Keys) {
-        return ask_for_keys(admin, token).await;
-    }
-    if let Request::Put(.., Some(seconds)) = request {
+
+    if let Request::Put { ttl_s: Some(seconds), .. } = request {
         let put = hyper::Request::builder().method(method).uri(path).header("x-ttl-s", *seconds);
-        return client::send_request(admin, token, put, body, client::PATIENCE).await;
+        return client::send_request(admin, token, put, body, client::TIMEOUT).await;
     }
-    let mut patience = client::PATIENCE;
+    let mut timeout = client::TIMEOUT;
     if matches!(request, Request::Leave { wait: true }) {
         // Check first that the node answers: the wait for it to leave takes up to an hour.
-        client::ask(admin, token, Method::GET, "/health", Bytes::new(), patience).await?;
-        patience = LEAVING;
+        client::ask(admin, token, Method::GET, "/health", Bytes::new(), timeout).await?;
+        timeout = LEAVE_TIMEOUT;
     }
-    client::ask(admin, token, method, &path, body, patience).await
+    client::ask(admin, token, method, &path, body, timeout).await
 }
 
-/// Asks for the keys of a node until it has told all.
-async fn ask_for_keys(admin: &AdminAddress, token: Option<&str>) -> anyhow::Result<Answer> {
+/// Fetches all pages of a node's keys, and joins them into one response.
+async fn ask_for_keys(admin: &AdminAddress, token: Option<&str>) -> anyhow::Result<FullResponse> {
     let mut all = Keys::default();
     let mut from = Some(0);
     while let Some(next) = from {
         let path = format!("/keys?from={next}");
-        let answer = client::ask(admin, token, Method::GET, &path, Bytes::new(), client::PATIENCE).await?;
-        if answer.status != StatusCode::OK {
-            return Ok(answer);
+        let response = client::ask(admin, token, Method::GET, &path, Bytes::new(), client::TIMEOUT).await?;
+        if response.status != StatusCode::OK {
+            return Ok(response);
         }
-        let more: Keys = serde_json::from_slice(&answer.body).context("cannot parse the node's response")?;
+        let more: Keys = serde_json::from_slice(&response.body).context("cannot parse the node's response")?;
         all.keys.extend(more.keys);
         from = more.next;
     }
     all.keys.sort_unstable();
     let body = serde_json::to_vec(&serde_json::json!({ "keys": all.keys }))?.into();
-    Ok(Answer { status: StatusCode::OK, headers: hyper::HeaderMap::new(), body })
+    Ok(FullResponse { status: StatusCode::OK, headers: hyper::HeaderMap::new(), body })
 }
 
 fn value_of(value: &str) -> anyhow::Result<Bytes> {
@@ -140,31 +141,31 @@ fn value_of(value: &str) -> anyhow::Result<Bytes> {
     Ok(bytes.into())
 }
 
-fn show(at: &At, request: &Request, answer: &Answer) -> ExitCode {
+fn show(options: &AdminArgs, request: &Request, response: &FullResponse) -> ExitCode {
     match request {
-        Request::Put(..) | Request::Get(_) | Request::Del(_) => {
-            return show_value(at, request, answer);
+        Request::Put { .. } | Request::Get(_) | Request::Del(_) => {
+            return show_value(options, request, response);
         }
-        _ if answer.status == StatusCode::NO_CONTENT => {
-            if at.json {
+        _ if response.status == StatusCode::NO_CONTENT => {
+            if options.json {
                 outln!("{}", done(request));
             }
             return ExitCode::SUCCESS;
         }
-        _ if answer.status != StatusCode::OK => return failed(answer),
-        _ if at.json => {
-            outln!("{}", String::from_utf8_lossy(&answer.body));
-            return verdict(request, answer);
+        _ if response.status != StatusCode::OK => return failed(response),
+        _ if options.json => {
+            outln!("{}", String::from_utf8_lossy(&response.body));
+            return verdict(request, response);
         }
         _ => {}
     }
     let shown = match request {
-        Request::Members => serde_json::from_slice(&answer.body).map(|members| show_members(&members)),
-        Request::Ring => serde_json::from_slice(&answer.body).map(|ring| show_ring(&ring)),
-        Request::Lookup(_) => serde_json::from_slice(&answer.body).map(|lookup| show_lookup(&lookup)),
-        Request::Health => serde_json::from_slice(&answer.body).map(|health| show_health(&health)),
-        Request::Data => serde_json::from_slice(&answer.body).map(|data| show_data(&data)),
-        Request::Keys => serde_json::from_slice(&answer.body).map(|Keys { keys, .. }| {
+        Request::Members => serde_json::from_slice(&response.body).map(|members| show_members(&members)),
+        Request::Ring => serde_json::from_slice(&response.body).map(|ring| show_ring(&ring)),
+        Request::Lookup(_) => serde_json::from_slice(&response.body).map(|lookup| show_lookup(&lookup)),
+        Request::Health => serde_json::from_slice(&response.body).map(|health| show_health(&health)),
+        Request::Data => serde_json::from_slice(&response.body).map(|data| show_data(&data)),
+        Request::Keys => serde_json::from_slice(&response.body).map(|Keys { keys, .. }| {
             for key in &keys {
                 outln!("{key}");
             }
@@ -172,7 +173,7 @@ fn show(at: &At, request: &Request, answer: &Answer) -> ExitCode {
         _ => Ok(()),
     };
     match shown {
-        Ok(()) => verdict(request, answer),
+        Ok(()) => verdict(request, response),
         Err(problem) => {
             errln!("swimring: cannot parse the node's response: {problem}");
             ExitCode::from(INTERNAL_ERROR)
@@ -196,22 +197,24 @@ fn done(request: &Request) -> serde_json::Value {
 }
 
 /// The exit code for a successful response: whether the node is ready, or the key has an owner.
-fn verdict(request: &Request, answer: &Answer) -> ExitCode {
+fn verdict(request: &Request, response: &FullResponse) -> ExitCode {
     let wrong = match request {
-        Request::Health => serde_json::from_slice::<Health>(&answer.body).is_ok_and(|health| !health.ready),
-        Request::Lookup(_) => serde_json::from_slice::<Lookup>(&answer.body).is_ok_and(|lookup| lookup.owner.is_none()),
+        Request::Health => serde_json::from_slice::<Health>(&response.body).is_ok_and(|health| !health.ready),
+        Request::Lookup(_) => {
+            serde_json::from_slice::<Lookup>(&response.body).is_ok_and(|lookup| lookup.owner.is_none())
+        }
         _ => false,
     };
     if wrong { ExitCode::from(PROBLEM_FOUND) } else { ExitCode::SUCCESS }
 }
 
-fn failed(answer: &Answer) -> ExitCode {
-    if answer.status == StatusCode::NOT_FOUND && answer.body.is_empty() {
+fn failed(response: &FullResponse) -> ExitCode {
+    if response.status == StatusCode::NOT_FOUND && response.body.is_empty() {
         errln!("swimring: {}", client::UNKNOWN_COMMAND);
     } else {
-        errln!("swimring: {}: {}", answer.status, String::from_utf8_lossy(&answer.body).trim_end());
+        errln!("swimring: {}: {}", response.status, String::from_utf8_lossy(&response.body).trim_end());
     }
-    ExitCode::from(match answer.status {
+    ExitCode::from(match response.status {
         StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE => WRONG_USAGE,
         // The call ran and failed, or it may have run.
         StatusCode::INTERNAL_SERVER_ERROR | StatusCode::GATEWAY_TIMEOUT => PROBLEM_FOUND,
@@ -219,32 +222,32 @@ fn failed(answer: &Answer) -> ExitCode {
     })
 }
 
-fn show_value(at: &At, request: &Request, answer: &Answer) -> ExitCode {
-    match answer.status {
-        StatusCode::OK | StatusCode::NO_CONTENT if at.json => {
-            let value = matches!(request, Request::Get(_)).then_some(&answer.body);
-            outln!("{}", line(answer, value));
+fn show_value(options: &AdminArgs, request: &Request, response: &FullResponse) -> ExitCode {
+    match response.status {
+        StatusCode::OK | StatusCode::NO_CONTENT if options.json => {
+            let value = matches!(request, Request::Get(_)).then_some(&response.body);
+            outln!("{}", value_json(response, value));
             ExitCode::SUCCESS
         }
         StatusCode::OK => {
-            record_output_error(std::io::stdout().write_all(&answer.body).and_then(|()| std::io::stdout().flush()));
+            record_output_error(std::io::stdout().write_all(&response.body).and_then(|()| std::io::stdout().flush()));
             ExitCode::SUCCESS
         }
         StatusCode::NO_CONTENT => ExitCode::SUCCESS,
         StatusCode::NOT_FOUND => {
-            if at.json {
-                outln!("{}", line(answer, None));
+            if options.json {
+                outln!("{}", value_json(response, None));
             }
             errln!("swimring: nothing is stored under this key");
             ExitCode::from(PROBLEM_FOUND)
         }
-        _ => failed(answer),
+        _ => failed(response),
     }
 }
 
 /// The JSON output for a value: text as a string, other bytes as an array of numbers.
-fn line(answer: &Answer, value: Option<&Bytes>) -> serde_json::Value {
-    let header = |name| answer.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+fn value_json(response: &FullResponse, value: Option<&Bytes>) -> serde_json::Value {
+    let header = |name| response.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     serde_json::json!({
         "owner": header("x-swimring-owner"),
         "hops": header("x-swimring-hops").parse::<u8>().unwrap_or_default(),
@@ -264,12 +267,20 @@ fn width<'a>(texts: impl Iterator<Item = &'a str>, usual: usize) -> usize {
 fn show_members(members: &Members) {
     let all = || members.members.iter();
     let names = width(all().map(|m| &*m.name), 20);
-    let places = width(all().map(|m| &*m.gossip), 22);
+    let addresses = width(all().map(|m| &*m.gossip), 22);
     outln!("cluster {} as {} sees it, view {}", members.cluster, members.own, members.view);
-    outln!("{:<names$} {:<8} {:<9} {:>8} {:>7} {:<places$} ZONE", "NAME", "STATE", "PHASE", "INC", "SHARE", "GOSSIP");
+    outln!(
+        "{:<names$} {:<8} {:<9} {:>8} {:>7} {:<addresses$} ZONE",
+        "NAME",
+        "STATE",
+        "PHASE",
+        "INC",
+        "SHARE",
+        "GOSSIP"
+    );
     for m in all() {
         outln!(
-            "{:<names$} {:<8} {:<9} {:>8} {:>6.2}% {:<places$} {}",
+            "{:<names$} {:<8} {:<9} {:>8} {:>6.2}% {:<addresses$} {}",
             m.name,
             m.state,
             // A member that is gone owns no keys, whatever phase it reported last.
@@ -301,7 +312,8 @@ fn show_lookup(lookup: &Lookup) {
     }
 }
 
-fn show_data(DataAnswer { stored: data, saving, .. }: &DataAnswer) {
+fn show_data(report: &DataAnswer) {
+    let DataAnswer { stored: data, saving, .. } = report;
     if saving.as_ref().is_some_and(|saving| saving.is_loading) {
         return outln!("the node has not taken its saved values yet; `swimring status` says what it waits for");
     }

@@ -13,16 +13,16 @@ use hyper::{HeaderMap, Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use swimring::server::admin::AdminAddress;
 
-/// The response to a request.
-pub(crate) struct Answer {
+/// A response of the admin endpoint, with its whole body.
+pub(crate) struct FullResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
 /// How long a node may take to answer. A process that is stopped (SIGSTOP) never does.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
-/// What a node means that does not know the path of a request.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// The error for a path that the node does not know.
 pub(super) const UNKNOWN_COMMAND: &str = "the node runs an earlier release, which does not know this command";
 
 /// The request was sent, and may have been carried out, but there was no complete response.
@@ -34,29 +34,29 @@ pub(crate) enum Unanswered {
     CutOff(#[from] hyper::Error),
 }
 
-/// Sends a request to an admin endpoint, and waits for the response for at most `patience`.
+/// Sends a request to an admin endpoint, and waits for the response for at most `timeout`.
 pub(crate) async fn ask(
     address: &AdminAddress,
     token: Option<&str>,
     method: Method,
     path: &str,
     body: Bytes,
-    patience: Duration,
-) -> anyhow::Result<Answer> {
+    timeout: Duration,
+) -> anyhow::Result<FullResponse> {
     let request = Request::builder().method(method).uri(path);
-    send_request(address, token, request, body, patience).await
+    send_request(address, token, request, body, timeout).await
 }
 
-/// Does what [`ask`] does, for a request with headers of its own.
+/// Like [`ask`], for a request with headers of its own.
 pub(crate) async fn send_request(
     address: &AdminAddress,
     token: Option<&str>,
     request: Builder,
     body: Bytes,
-    patience: Duration,
-) -> anyhow::Result<Answer> {
+    timeout: Duration,
+) -> anyhow::Result<FullResponse> {
     let asking = ask_and_wait(address, token, request, body);
-    tokio::time::timeout(patience, asking).await.map_err(|_| Unanswered::Silent(patience))?
+    tokio::time::timeout(timeout, asking).await.map_err(|_| Unanswered::Silent(timeout))?
 }
 
 async fn ask_and_wait(
@@ -64,7 +64,7 @@ async fn ask_and_wait(
     token: Option<&str>,
     request: Builder,
     body: Bytes,
-) -> anyhow::Result<Answer> {
+) -> anyhow::Result<FullResponse> {
     let host = match address {
         AdminAddress::Socket(_) => "localhost".to_owned(),
         AdminAddress::Tcp(address) => address.to_string(),
@@ -114,11 +114,11 @@ fn explain_port(problem: io::Error) -> anyhow::Error {
 async fn send(
     stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
     request: Request<Full<Bytes>>,
-) -> anyhow::Result<Answer> {
+) -> anyhow::Result<FullResponse> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     let response = sender.send_request(request).await.map_err(Unanswered::CutOff)?;
     let (parts, body) = response.into_parts();
     let body = body.collect().await.map_err(Unanswered::CutOff)?.to_bytes();
-    Ok(Answer { status: parts.status, headers: parts.headers, body })
+    Ok(FullResponse { status: parts.status, headers: parts.headers, body })
 }

@@ -18,24 +18,32 @@ use swimring::proto::diagnosis::{Severity, duration};
 use swimring::server::admin::AdminAddress;
 use swimring::server::overview::{ClusterEvent, Events, Explanation, MemberOverview, Overview, Plan};
 
-use super::admin::{read_token, readable};
-use super::client::{self, Answer};
-use super::{At, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE};
+use super::admin::readable;
+use super::client::{self, FullResponse};
+use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE};
 
 /// How often `top` and `--watch` ask again.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
 /// How often `events --follow` and `check --wait` ask again.
 const FOLLOW_EVERY: Duration = Duration::from_secs(1);
-/// Moves to the first column and row, and clears the screen behind it.
+/// Moves the cursor to the first column and row, and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
+/// Most members in a table.
+const MEMBERS_MAX: usize = 40;
+/// Most problems of one kind that are shown.
+const ALIKE_MAX: usize = 4;
+/// Most reasons against a restart that are shown.
+const REASONS_MAX: usize = 10;
+/// The widest line.
+const COLUMNS: usize = 100;
 
 /// What an operator wants to know.
 pub(super) enum Inquiry {
     Status {
         watch: bool,
     },
-    /// How many seconds to wait until the next member may be restarted.
     Check {
+        /// How many seconds to wait until the next member may be restarted.
         wait: u64,
     },
     Views,
@@ -75,27 +83,20 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
 }
 
 /// The admin endpoint that is asked.
-struct Endpoint<'a> {
-    at: &'a At,
+struct Endpoint {
+    /// Whether the output is JSON.
+    json: bool,
     address: AdminAddress,
     token: Option<String>,
 }
 
-pub(super) fn run(at: &At, inquiry: &Inquiry) -> Result<ExitCode, Failure> {
-    let token = at.admin_token.as_deref().map(read_token).transpose().map_err(Failure::with(WRONG_USAGE))?;
-    let endpoint = Endpoint { at, address: at.address()?, token };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(Failure::with(INTERNAL_ERROR))?.block_on(async {
+pub(super) fn run(options: &AdminArgs, inquiry: &Inquiry) -> Result<ExitCode, Failure> {
+    let token = options.token()?;
+    let endpoint = Endpoint { json: options.json, address: options.address()?, token };
+    super::client_runtime()?.block_on(async {
         match inquiry {
             Inquiry::Status { watch: false } => endpoint.status().await,
-            Inquiry::Status { watch: true } => loop {
-                clear();
-                let code = endpoint.status().await?;
-                if super::is_output_closed() {
-                    return Ok(code);
-                }
-                tokio::time::sleep(WATCH_EVERY).await;
-            },
+            Inquiry::Status { watch: true } => endpoint.watch_status().await,
             Inquiry::Check { wait } => endpoint.check(Duration::from_secs(*wait)).await,
             Inquiry::Views => endpoint.views().await,
             Inquiry::Explain(key) => endpoint.explain(key).await,
@@ -113,12 +114,13 @@ fn clear() {
     }
 }
 
-/// A text in a colour, on a terminal whose user wants colours.
+/// Colours a text, unless the output is no terminal or `NO_COLOR` is set.
 fn coloured(text: &str, colour: u8) -> String {
     let is_plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     if is_plain || !std::io::stdout().is_terminal() { text.into() } else { format!("\x1b[{colour}m{text}\x1b[0m") }
 }
 
+const DEFAULT_COLOUR: u8 = 0;
 const RED: u8 = 31;
 const GREEN: u8 = 32;
 const YELLOW: u8 = 33;
@@ -132,18 +134,18 @@ fn encoded(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-impl Endpoint<'_> {
-    async fn ask(&self, method: Method, path: &str) -> Result<Answer, Failure> {
-        let asking = client::ask(&self.address, self.token.as_deref(), method, path, Bytes::new(), client::PATIENCE);
-        let answer = asking.await;
-        let answer =
-            answer.map_err(|problem| Failure(REFUSED, format!("no answer from {}: {problem:#}", self.address)))?;
-        match answer.status {
-            StatusCode::OK => Ok(answer),
+impl Endpoint {
+    async fn ask(&self, method: Method, path: &str) -> Result<FullResponse, Failure> {
+        let asking = client::ask(&self.address, self.token.as_deref(), method, path, Bytes::new(), client::TIMEOUT);
+        let response = asking.await;
+        let response =
+            response.map_err(|problem| Failure(REFUSED, format!("no answer from {}: {problem:#}", self.address)))?;
+        match response.status {
+            StatusCode::OK => Ok(response),
             StatusCode::NOT_FOUND => Err(Failure(REFUSED, client::UNKNOWN_COMMAND.into())),
             status => {
                 let code = if status == StatusCode::BAD_REQUEST { WRONG_USAGE } else { REFUSED };
-                Err(Failure(code, plain(String::from_utf8_lossy(&answer.body).trim_end())))
+                Err(Failure(code, plain(String::from_utf8_lossy(&response.body).trim_end())))
             }
         }
     }
@@ -153,111 +155,66 @@ impl Endpoint<'_> {
         Ok((parse(&body)?, body))
     }
 
-    /// Prints the answer as it came, if JSON is wanted.
-    fn print_json(&self, body: &Bytes) -> bool {
-        if self.at.json {
-            outln!("{}", String::from_utf8_lossy(body));
-        }
-        self.at.json
-    }
-
     async fn status(&self) -> Result<ExitCode, Failure> {
         let (overview, body): (Overview, _) = self.get("/cluster").await?;
-        let is_well = overview.problems.iter().all(|problem| problem.severity == Severity::Note);
-        if !self.print_json(&body) {
-            outln!("{}", coloured(&plain(&overview.summary), if is_well { GREEN } else { RED }));
-            let mut is_summary = !is_well;
-            for alike in overview.problems.chunk_by(|one, next| one.kind == next.kind) {
-                for problem in alike.iter().take(ALIKE_MAX) {
-                    if !std::mem::take(&mut is_summary) {
-                        let colour = if problem.severity == Severity::Note { 0 } else { YELLOW };
-                        outln!("{}", coloured(&plain(&problem.text), colour));
-                    }
-                    show_wrapped("  > ", &problem.advice);
-                }
-                if alike.len() > ALIKE_MAX {
-                    outln!("and {} more problems like these, which --json lists", alike.len() - ALIKE_MAX);
-                }
-            }
+        let is_healthy = overview.problems.iter().all(|problem| problem.severity == Severity::Note);
+        if self.json {
+            show_json(&body);
+        } else {
+            show_problems(&overview, is_healthy);
             outln!("");
             outln!("cluster {}, as {} sees it at {}", overview.cluster, overview.own, overview.at);
             show_members(&overview.members, &parse(&body)?, &BTreeMap::new());
-            show_doors(&overview.members, &front::Rates::new());
+            show_proxies(&overview.members, &front::Rates::new());
         }
-        Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
+        Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
+    }
+
+    async fn watch_status(&self) -> Result<ExitCode, Failure> {
+        loop {
+            clear();
+            let code = self.status().await?;
+            if super::is_output_closed() {
+                return Ok(code);
+            }
+            tokio::time::sleep(WATCH_EVERY).await;
+        }
     }
 
     async fn check(&self, wait: Duration) -> Result<ExitCode, Failure> {
         let began = Instant::now();
-        loop {
-            let answer = self.get::<Overview>("/cluster").await;
-            // A node that is just being restarted does not answer for a moment.
-            let (reasons, failure) = match answer {
-                Ok((overview, _)) => (overview.restart_blockers, None),
-                Err(failure) => (vec![failure.1.clone()], Some(failure)),
-            };
-            if !reasons.is_empty() && began.elapsed() < wait {
-                tokio::time::sleep(FOLLOW_EVERY).await;
-                continue;
+        let reasons = loop {
+            let reasons = self.get::<Overview>("/cluster").await.map(|(overview, _)| overview.restart_blockers);
+            // Errors are retried too, because a node that is being restarted does not answer for a moment.
+            if reasons.as_ref().is_ok_and(Vec::is_empty) || began.elapsed() >= wait {
+                break reasons?;
             }
-            if let Some(failure) = failure {
-                return Err(failure);
-            }
-            if self.at.json {
-                outln!("{}", serde_json::json!({ "may_restart": reasons.is_empty(), "reasons": reasons }));
-            } else if reasons.is_empty() {
-                outln!("{}", coloured("the next member may be restarted", GREEN));
-            } else {
-                outln!("{}", coloured("do not restart a member now:", RED));
-                for reason in reasons.iter().take(REASONS_MAX) {
-                    outln!("  {}", plain(reason));
-                }
-                if reasons.len() > REASONS_MAX {
-                    outln!("  and {} more reasons, which --json lists", reasons.len() - REASONS_MAX);
-                }
-            }
-            return Ok(if reasons.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) });
+            tokio::time::sleep(FOLLOW_EVERY).await;
+        };
+        if self.json {
+            outln!("{}", serde_json::json!({ "may_restart": reasons.is_empty(), "reasons": reasons }));
+        } else {
+            show_restart_blockers(&reasons);
         }
+        Ok(if reasons.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
     }
 
     async fn views(&self) -> Result<ExitCode, Failure> {
         let (overview, body): (Overview, _) = self.get("/cluster").await?;
-        if !self.print_json(&body) {
-            match &*overview.views {
-                [all] => {
-                    let silent =
-                        overview.members.iter().filter(|member| member.line.state == "alive" && !member.answered);
-                    match (all.members.len(), silent.count()) {
-                        (1, 0) => outln!("{} is the only member that it knows", all.members[0]),
-                        (members, 0) => outln!("all {members} members agree"),
-                        (members, silent) => outln!("the {members} members that answer agree; {silent} do not answer"),
-                    }
-                }
-                groups => {
-                    for group in groups {
-                        outln!("{}", group.members.join(", "));
-                        for difference in &group.differences {
-                            let said = |state: &Option<String>| state.clone().unwrap_or_else(|| "no member".into());
-                            let theirs = said(&difference.state);
-                            let here = said(&difference.here);
-                            outln!("  {} is {theirs}; {} believes: {here}", difference.name, overview.own);
-                        }
-                    }
-                }
-            }
-            for member in &overview.members {
-                let suspects = member.report.as_ref().map(|report| &report.suspects).filter(|all| !all.is_empty());
-                if let Some(all) = suspects {
-                    outln!("{} suspects {}", member.line.name, all.join(", "));
-                }
-            }
+        if self.json {
+            show_json(&body);
+        } else {
+            show_views(&overview);
+            show_suspects(&overview.members);
         }
         Ok(if overview.views.len() == 1 { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
     }
 
     async fn explain(&self, key: &str) -> Result<ExitCode, Failure> {
         let (explained, body): (Explanation, _) = self.get(&format!("/explain?key={}", encoded(key))).await?;
-        if !self.print_json(&body) {
+        if self.json {
+            show_json(&body);
+        } else {
             for line in &explained.text {
                 outln!("{}", plain(line));
             }
@@ -271,7 +228,9 @@ impl Endpoint<'_> {
         };
         let query = [query("without", without), query("add", add)].concat().join("&");
         let (plan, body): (Plan, _) = self.get(&format!("/ring/plan?{query}")).await?;
-        if !self.print_json(&body) {
+        if self.json {
+            show_json(&body);
+        } else {
             outln!("{:.1} % of all keys would move", plan.moved * 100.0);
             outln!("{:<20} {:>8} {:>8}", "NAME", "NOW", "THEN");
             for owner in &plan.owners {
@@ -286,14 +245,18 @@ impl Endpoint<'_> {
         loop {
             let (events, body): (Events, _) = self.get(&path).await?;
             if !follow {
-                if !self.print_json(&body) {
-                    events.events.iter().for_each(show_event);
+                if self.json {
+                    show_json(&body);
+                } else {
+                    for event in &events.events {
+                        show_event(event);
+                    }
                 }
                 return Ok(ExitCode::SUCCESS);
             }
             for event in &events.events {
                 match serde_json::to_string(event) {
-                    Ok(line) if self.at.json => outln!("{line}"),
+                    Ok(line) if self.json => outln!("{line}"),
                     _ => show_event(event),
                 }
             }
@@ -310,15 +273,17 @@ impl Endpoint<'_> {
         loop {
             let (overview, body): (Overview, _) = self.get("/cluster").await?;
             let now = Instant::now();
-            if !self.print_json(&body) {
+            if self.json {
+                show_json(&body);
+            } else {
                 let rates = before.as_ref().map(|(at, before)| rates(before, &overview, now - *at)).unwrap_or_default();
                 clear();
                 outln!("{}", plain(&overview.summary));
                 show_members(&overview.members, &parse(&body)?, &rates);
                 let requests = before.as_ref().map(|(at, before)| {
-                    front::rates(&front::doors(&before.members), &front::doors(&overview.members), now - *at)
+                    front::rates(&front::proxies(&before.members), &front::proxies(&overview.members), now - *at)
                 });
-                show_doors(&overview.members, &requests.unwrap_or_default());
+                show_proxies(&overview.members, &requests.unwrap_or_default());
             }
             if super::is_output_closed() {
                 return Ok(ExitCode::SUCCESS);
@@ -332,13 +297,11 @@ impl Endpoint<'_> {
     async fn bundle(&self) -> Result<ExitCode, Failure> {
         let mut parts = serde_json::Map::new();
         for name in ["cluster", "events", "ring", "members", "health", "data"] {
-            let part = self.ask(Method::GET, &format!("/{name}")).await;
-            let part =
-                part.and_then(|answer| serde_json::from_slice(&answer.body).map_err(Failure::with(INTERNAL_ERROR)));
-            parts.insert(
-                name.into(),
-                part.unwrap_or_else(|Failure(_, problem)| serde_json::json!({ "missing": problem })),
-            );
+            let response = self.ask(Method::GET, &format!("/{name}")).await;
+            let part = response
+                .and_then(|response| serde_json::from_slice(&response.body).map_err(Failure::with(INTERNAL_ERROR)));
+            let part = part.unwrap_or_else(|Failure(_, problem)| serde_json::json!({ "missing": problem }));
+            parts.insert(name.into(), part);
         }
         let metrics = self.ask(Method::GET, "/metrics").await?;
         parts.insert("metrics".into(), String::from_utf8_lossy(&metrics.body).into());
@@ -350,7 +313,74 @@ impl Endpoint<'_> {
     }
 }
 
-/// How many calls each member has made in a second.
+/// Prints the node's response unchanged.
+fn show_json(body: &Bytes) {
+    outln!("{}", String::from_utf8_lossy(body));
+}
+
+fn show_problems(overview: &Overview, is_healthy: bool) {
+    outln!("{}", coloured(&plain(&overview.summary), if is_healthy { GREEN } else { RED }));
+    // The summary of an unhealthy cluster is the text of its first problem.
+    let mut is_in_summary = !is_healthy;
+    for alike in overview.problems.chunk_by(|one, next| one.kind == next.kind) {
+        for problem in alike.iter().take(ALIKE_MAX) {
+            if !is_in_summary {
+                let colour = if problem.severity == Severity::Note { DEFAULT_COLOUR } else { YELLOW };
+                outln!("{}", coloured(&plain(&problem.text), colour));
+            }
+            is_in_summary = false;
+            show_wrapped("  > ", &problem.advice);
+        }
+        if alike.len() > ALIKE_MAX {
+            outln!("and {} more problems like these, which --json lists", alike.len() - ALIKE_MAX);
+        }
+    }
+}
+
+fn show_restart_blockers(reasons: &[String]) {
+    if reasons.is_empty() {
+        return outln!("{}", coloured("the next member may be restarted", GREEN));
+    }
+    outln!("{}", coloured("do not restart a member now:", RED));
+    for reason in reasons.iter().take(REASONS_MAX) {
+        outln!("  {}", plain(reason));
+    }
+    if reasons.len() > REASONS_MAX {
+        outln!("  and {} more reasons, which --json lists", reasons.len() - REASONS_MAX);
+    }
+}
+
+fn show_views(overview: &Overview) {
+    if let [all] = &*overview.views {
+        let silent = overview.members.iter().filter(|member| member.line.state == "alive" && !member.answered);
+        match (all.members.len(), silent.count()) {
+            (1, 0) => outln!("{} is the only member that it knows", all.members[0]),
+            (members, 0) => outln!("all {members} members agree"),
+            (members, silent) => outln!("the {members} members that answer agree; {silent} do not answer"),
+        }
+        return;
+    }
+    for group in &overview.views {
+        outln!("{}", group.members.join(", "));
+        for difference in &group.differences {
+            let theirs = difference.state.as_deref().unwrap_or("no member");
+            let here = difference.here.as_deref().unwrap_or("no member");
+            outln!("  {} is {theirs}; {} believes: {here}", difference.name, overview.own);
+        }
+    }
+}
+
+fn show_suspects(members: &[MemberOverview]) {
+    for member in members {
+        if let Some(report) = &member.report
+            && !report.suspects.is_empty()
+        {
+            outln!("{} suspects {}", member.line.name, report.suspects.join(", "));
+        }
+    }
+}
+
+/// The calls per second of each member.
 fn rates(before: &Overview, now: &Overview, passed: Duration) -> BTreeMap<String, f64> {
     let calls = |overview: &Overview| -> BTreeMap<String, u64> {
         let members = overview.members.iter();
@@ -364,15 +394,15 @@ fn rates(before: &Overview, now: &Overview, passed: Duration) -> BTreeMap<String
     calls(now).into_iter().filter_map(grown).collect()
 }
 
-/// The members that fit on one screen: all, or those that are not well, make the most calls, or see most of them fail.
+/// The members that fit on one screen: all, or those that are unhealthy, make the most calls, or see most of them fail.
 fn pick<'a>(members: &'a [MemberOverview], rates: &BTreeMap<String, f64>) -> Vec<&'a MemberOverview> {
     let mut picked: Vec<&MemberOverview> = members.iter().collect();
     if members.len() > MEMBERS_MAX {
         picked.sort_by_key(|member| {
-            let is_well = member.answered && member.line.state == "alive" && member.line.phase == "ready";
+            let is_healthy = member.answered && member.line.state == "alive" && member.line.phase == "ready";
             let failed = member.report.as_ref().map_or(0, |report| report.calls.failed + report.calls.unknown);
             let rate = rates.get(&member.line.name).map_or(0, |rate| *rate as u64);
-            (is_well, Reverse(rate), Reverse(failed))
+            (is_healthy, Reverse(rate), Reverse(failed))
         });
         picked.truncate(MEMBERS_MAX);
     }
@@ -423,8 +453,8 @@ fn show_members(members: &[MemberOverview], releases: &Releases, rates: &BTreeMa
     }
 }
 
-fn show_doors(members: &[MemberOverview], rates: &front::Rates) {
-    for line in &front::table(front::doors(members), rates) {
+fn show_proxies(members: &[MemberOverview], rates: &front::Rates) {
+    for line in &front::table(front::proxies(members), rates) {
         outln!("{line}");
     }
 }
@@ -437,13 +467,6 @@ fn short_time(micros: u64) -> String {
         _ => format!("{} s", micros / 1_000_000),
     }
 }
-
-/// Most members in a table, most problems of one kind, and most reasons against a restart.
-const MEMBERS_MAX: usize = 40;
-const ALIKE_MAX: usize = 4;
-const REASONS_MAX: usize = 10;
-/// The widest line.
-const COLUMNS: usize = 100;
 
 /// Prints a text in lines of at most [`COLUMNS`] letters, the first after `start`, and all others below the text.
 fn show_wrapped(start: &str, text: &str) {

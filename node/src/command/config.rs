@@ -32,8 +32,15 @@ struct Field {
     values: Vec<String>,
 }
 
+/// A mistake in the file.
+#[derive(Debug)]
+struct Mistake {
+    line: usize,
+    problem: String,
+}
+
 /// The file that the command line or the environment names, if a node is to be started.
-pub(super) fn wanted() -> Option<PathBuf> {
+pub(super) fn requested_path() -> Option<PathBuf> {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     if arguments.first().is_none_or(|first| first != NODE) {
         return None;
@@ -57,18 +64,18 @@ pub(super) fn wanted() -> Option<PathBuf> {
 pub(super) fn apply(command: Command, path: &Path) -> Result<Command, String> {
     let file = path.display();
     let text = read(path).map_err(|problem| format!("{file}: {problem}"))?;
-    let fields = parse(&text).map_err(|(line, problem)| format!("{file}, line {line}: {problem}"))?;
+    let fields = parse(&text).map_err(|Mistake { line, problem }| format!("{file}, line {line}: {problem}"))?;
     let node = command.find_subcommand(NODE).expect("there is such a command").clone();
     for Field { name, line, values } in &fields {
         check(&node, name, values).map_err(|problem| format!("{file}, line {line}: {problem}"))?;
     }
-    Ok(command.mut_subcommand(NODE, |node| {
-        fields.into_iter().fold(node, |node, field| {
-            let id = argument_of(&field.name);
-            // The program runs with one file, so this is bounded.
+    Ok(command.mut_subcommand(NODE, |mut node| {
+        for field in fields {
+            // The program runs with one file, so the leak is bounded.
             let values: Vec<&'static str> = field.values.into_iter().map(|value| &*value.leak()).collect();
-            node.mut_arg(id, |argument| argument.required(false).default_values(values))
-        })
+            node = node.mut_arg(argument_of(&field.name), |argument| argument.required(false).default_values(values));
+        }
+        node
     }))
 }
 
@@ -122,7 +129,7 @@ fn decode(bytes: &[u8]) -> Option<String> {
     let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();
         let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+        if rest.is_empty() { String::from_utf16(&units).ok() } else { None }
     };
     match bytes {
         [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
@@ -131,28 +138,30 @@ fn decode(bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// The fields of a file, or the line of the first mistake and what it is.
-fn parse(text: &str) -> Result<Vec<Field>, (usize, String)> {
+/// The fields of a file, or its first mistake.
+fn parse(text: &str) -> Result<Vec<Field>, Mistake> {
     let line_at = |position: usize| text[..position.min(text.len())].matches('\n').count() + 1;
-    let table = DeTable::parse(text)
-        .map_err(|problem| (problem.span().map_or(1, |span| line_at(span.start)), problem.message().to_owned()))?;
+    let table = DeTable::parse(text).map_err(|problem| Mistake {
+        line: problem.span().map_or(1, |span| line_at(span.start)),
+        problem: problem.message().to_owned(),
+    })?;
     let fields = table.get_ref().iter().map(|(name, value)| {
         let line = line_at(name.span().start);
         let name = name.get_ref().replace('_', "-").to_lowercase();
-        let values = values(&name, value.get_ref()).map_err(|problem| (line, problem))?;
+        let values = values(&name, value.get_ref()).map_err(|problem| Mistake { line, problem })?;
         Ok(Field { name, line, values })
     });
     fields.collect()
 }
 
 fn values(name: &str, value: &DeValue<'_>) -> Result<Vec<String>, String> {
-    if let (TAG, Some(tags)) = (name, value.as_table()) {
-        let tag = |(key, value): (_, &toml::Spanned<DeValue<'_>>)| -> Result<String, String> {
-            let key: &toml::Spanned<_> = key;
-            let key: &std::borrow::Cow<'_, str> = toml::Spanned::get_ref(key);
-            Ok(format!("{key}={}", single(name, value.get_ref())?))
-        };
-        return tags.iter().map(tag).collect();
+    if name == TAG
+        && let Some(tags) = value.as_table()
+    {
+        return tags
+            .iter()
+            .map(|(key, value)| Ok(format!("{}={}", key.get_ref(), single(name, value.get_ref())?)))
+            .collect();
     }
     match value.as_array() {
         Some(all) => all.iter().map(|value| single(name, value.get_ref())).collect(),
@@ -193,15 +202,17 @@ pub(super) fn show(command: Command, path: Option<&Path>) -> Result<ExitCode, Fa
     let command = command.mut_subcommand(NODE, |node| node.mut_args(|option| option.required(false)));
     let matches = command.clone().try_get_matches_from(["swimring", NODE]);
     let matches = matches.map_err(|problem| Failure(WRONG_USAGE, problem.render().to_string()))?;
-    let (Some(node), Some(matches)) = (command.find_subcommand(NODE), matches.subcommand_matches(NODE)) else {
-        return Ok(ExitCode::SUCCESS);
-    };
+    let node = command.find_subcommand(NODE).expect("there is such a command");
+    let matches = matches.subcommand_matches(NODE).expect("that command was parsed");
     for option in node.get_arguments() {
         let id = option.get_id().as_str();
         let name = if id == TAGS { TAG } else { option.get_long().unwrap_or(id) };
         let is_shown =
             (!option.is_hide_set() || id == TAGS) && id != "tags" && !["help", "version", "config"].contains(&id);
-        let Some(values) = raw_values(matches, id).filter(|_| is_shown) else { continue };
+        if !is_shown {
+            continue;
+        }
+        let Some(values) = raw_values(matches, id) else { continue };
         // The user may have put a key where its path belongs.
         let is_secret = SECRETS.contains(&id) || values.iter().any(|value| value.contains("PRIVATE KEY"));
         let value = if is_secret { "(not shown)".into() } else { values.join(", ") };
@@ -270,8 +281,9 @@ mod tests {
             ("\n\nlinger = 1.5\n", 3, "a whole number"),
             ("weight = \n", 1, ""),
         ] {
-            let (at, found) = parse(text).unwrap_err();
-            assert!(at == line && found.contains(problem), "{text}: {at} {found}");
+            let mistake = parse(text).unwrap_err();
+            assert_eq!(mistake.line, line, "{text}");
+            assert!(mistake.problem.contains(problem), "{text}: {mistake:?}");
         }
     }
 }

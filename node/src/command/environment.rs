@@ -13,8 +13,6 @@ use super::config;
 const PREFIX: &str = "SWIMRING_";
 /// The variable of `--seed`.
 pub(super) const SEED: &str = "SWIMRING_SEED";
-/// The separator of seeds, besides white space.
-const COMMA: char = ',';
 
 /// Words that other programs use in their variables, and the Swimring variable that means the same.
 const SYNONYMS: [(&str, &str); 17] = [
@@ -58,14 +56,17 @@ impl Display for UnusedVariable {
     /// Does not show the value, which may be a secret.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "the variable {} has no effect: no option reads it", self.name)?;
-        self.suggestion.iter().try_for_each(|suggestion| write!(f, "; did you mean {suggestion}?"))
+        if let Some(suggestion) = &self.suggestion {
+            write!(f, "; did you mean {suggestion}?")?;
+        }
+        Ok(())
     }
 }
 
 /// Parses the command line and the environment. Also returns the variables that have no effect.
 pub(super) fn parse<C: Parser>() -> Result<(C, Vec<UnusedVariable>), clap::Error> {
     let mut command = hide_values(C::command());
-    if let Some(path) = config::wanted() {
+    if let Some(path) = config::requested_path() {
         let applied = config::apply(command.clone(), &path);
         command = applied.map_err(|problem| clap::Error::raw(ErrorKind::ValueValidation, problem + "\n"))?;
     }
@@ -74,12 +75,17 @@ pub(super) fn parse<C: Parser>() -> Result<(C, Vec<UnusedVariable>), clap::Error
         Err(help) if help.kind() == ErrorKind::DisplayHelp => command.clone().try_get_matches(),
         matches => matches,
     }?;
-    let set = std::env::vars_os().filter_map(|(name, value)| {
-        Some((name.into_string().ok()?, value.to_string_lossy().into_owned())).filter(|(_, value)| !is_blank(value))
-    });
-    let unused = unused(&command, &matches, &set.collect());
+    let unused = unused(&command, &matches, &set_variables());
     let asked = C::from_arg_matches(&matches).map_err(|problem| problem.format(&mut command))?;
     Ok((asked, unused))
+}
+
+/// The environment, without blank values.
+fn set_variables() -> BTreeMap<String, String> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
+        .filter(|(_, value)| !is_blank(value))
+        .collect()
 }
 
 fn is_blank(value: &str) -> bool {
@@ -186,7 +192,7 @@ fn distance(one: &str, other: &str) -> usize {
 
 /// Splits a list of seeds at commas, spaces and line breaks.
 pub(super) fn seeds_in(list: &str) -> impl Iterator<Item = &str> {
-    list.split(|letter: char| letter == COMMA || letter.is_whitespace()).filter(|seed| !seed.is_empty())
+    list.split(|letter: char| letter == ',' || letter.is_whitespace()).filter(|seed| !seed.is_empty())
 }
 
 #[cfg(test)]
@@ -204,7 +210,7 @@ mod tests {
     }
 
     /// The warnings for these variables when this subcommand runs.
-    fn said(subcommand: &str, set: &[(&str, &str)]) -> Vec<(String, Option<String>, bool)> {
+    fn warnings(subcommand: &str, set: &[(&str, &str)]) -> Vec<(String, Option<String>, bool)> {
         let matches = command().get_matches_from(["swimring", subcommand]);
         let set = set.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
         let unused = unused(&command(), &matches, &set).into_iter();
@@ -228,19 +234,19 @@ mod tests {
             ("SWIMRING_TOKEN", "SWIMRING_ADMIN_TOKEN"),
         ] {
             let expected = (name.to_owned(), Some(suggestion.to_owned()), suggestion == SEED);
-            assert_eq!(said("node", &[(name, "x")]), [expected]);
+            assert_eq!(warnings("node", &[(name, "x")]), [expected]);
         }
-        assert_eq!(said("node", &[("SWIMRING_COLOUR", "x")]), [("SWIMRING_COLOUR".into(), None, false)]);
+        assert_eq!(warnings("node", &[("SWIMRING_COLOUR", "x")]), [("SWIMRING_COLOUR".into(), None, false)]);
     }
 
     #[test]
     fn variables_of_other_subcommands_are_ignored_unless_a_node_misses_its_seeds() {
         assert_eq!(
-            said("node", &[("SWIMRING_SEED", "a:1"), ("SWIMRING_ADMIN", "a.sock"), ("SWIMRING_NODES", "5")]),
+            warnings("node", &[("SWIMRING_SEED", "a:1"), ("SWIMRING_ADMIN", "a.sock"), ("SWIMRING_NODES", "5")]),
             []
         );
-        assert_eq!(said("members", &[("SWIMRING_SEED", "a:1"), ("PATH", "/bin")]), []);
-        let seeds = said("node", &[("SWIMRING_NODES", "a:7946 b:7946")]);
+        assert_eq!(warnings("members", &[("SWIMRING_SEED", "a:1"), ("PATH", "/bin")]), []);
+        let seeds = warnings("node", &[("SWIMRING_NODES", "a:7946 b:7946")]);
         assert_eq!(seeds, [("SWIMRING_NODES".into(), Some("SWIMRING_SEED".into()), true)]);
     }
 
@@ -253,7 +259,7 @@ mod tests {
             ("SWIMRING_PORT", "udp://10.0.0.1:7946"),
             ("SWIMRING_PORT_7946_UDP_ADDR", "10.0.0.1"),
         ];
-        assert_eq!(said("node", &links), []);
-        assert_eq!(said("node", &links[3..]).len(), 2, "without that service, they are reported");
+        assert_eq!(warnings("node", &links), []);
+        assert_eq!(warnings("node", &links[3..]).len(), 2, "without that service, they are reported");
     }
 }

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 use swimring::server::admin::AdminAddress;
 
-use super::{At, Failure, WRONG_USAGE};
+use super::{AdminArgs, Failure, WRONG_USAGE};
 
 /// Where services have their sockets, each in a directory that root has made for it.
 const SERVICE_DIRECTORIES: [&str; 3] = ["/run", "/var/run", "/var/lib"];
 /// Where Linux lists the sockets of all processes.
 const SOCKETS: &str = "/proc/net/unix";
 
-impl At {
+impl AdminArgs {
     /// The admin endpoint that the user has named, or that of the only node that this user runs here.
     pub(super) fn address(&self) -> Result<AdminAddress, Failure> {
         if let Some(address) = &self.admin {
@@ -43,7 +43,7 @@ fn sockets() -> Vec<PathBuf> {
     // Other systems have no such list.
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").and_then(|path| std::fs::read_dir(path).ok());
     let in_runtime = runtime.into_iter().flatten().flatten().map(|file| file.path());
-    let mut found: Vec<PathBuf> = listening.chain(in_runtime).filter(|path| is_ours(path)).collect();
+    let mut found: Vec<PathBuf> = listening.chain(in_runtime).filter(|path| is_node_socket(path)).collect();
     found.sort();
     found.dedup();
     found
@@ -58,7 +58,7 @@ fn socket_of(line: &str) -> Option<&str> {
     (flags == "00010000").then_some(path)
 }
 
-fn is_ours(path: &Path) -> bool {
+fn is_node_socket(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let is_named = name.starts_with("swimring-") && name.ends_with(".sock");
     // Connecting shows whether the process lives and whether this user may ask it.
@@ -70,7 +70,7 @@ fn is_trusted(path: &Path, user: u32) -> bool {
     let directory = path.parent().unwrap_or(path);
     let is_named = directory.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"swimring"));
     let is_of_service =
-        is_named && SERVICE_DIRECTORIES.iter().any(|place| directory.parent() == Some(Path::new(place)));
+        is_named && SERVICE_DIRECTORIES.iter().any(|parent| directory.parent() == Some(Path::new(parent)));
     is_of_service || std::fs::symlink_metadata(path).is_ok_and(|socket| socket.uid() == user)
 }
 
@@ -83,7 +83,8 @@ mod tests {
         let path = std::env::temp_dir().join(format!("swimring-{}.sock", std::process::id()));
         let _listener = std::os::unix::net::UnixListener::bind(&path).expect("the socket can be made");
         let own = rustix::process::geteuid().as_raw();
-        assert!(is_trusted(&path, own) && !is_trusted(&path, own + 1));
+        assert!(is_trusted(&path, own));
+        assert!(!is_trusted(&path, own + 1));
         std::fs::remove_file(&path).expect("the socket is there");
         assert!(is_trusted(Path::new("/run/swimring/swimring-node.sock"), own + 1));
         for path in ["/run/user/1000/swimring-a-b.sock", "/tmp/swimring/swimring-a-b.sock", "/run/swimring-a-b.sock"] {

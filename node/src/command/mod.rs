@@ -17,6 +17,7 @@ macro_rules! errln {
 }
 
 mod admin;
+mod certs;
 mod client;
 mod cluster;
 mod config;
@@ -30,7 +31,7 @@ mod values;
 
 use std::fmt::Display;
 use std::io::{self, Write};
-use std::net::IpAddr;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::OnceLock;
@@ -39,21 +40,23 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
-use swimring::Name;
-use swimring::certs::{self, CertsError};
+
 use swimring::server::admin::AdminAddress;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use self::admin::Request;
+use self::certs::Certs;
 use self::cluster::Inquiry;
+use self::environment::UnusedVariable;
 use self::values::{seconds, whole};
 
 /// The command worked, but found a problem: a check failed, or a key has no owner.
 const PROBLEM_FOUND: u8 = 1;
-/// Wrong usage.
+/// The arguments, the environment or the configuration file are invalid.
 const WRONG_USAGE: u8 = 2;
 /// The node is unreachable, or refused the request.
 const REFUSED: u8 = 3;
-/// Internal error.
+/// A bug, or a failure of the operating system.
 const INTERNAL_ERROR: u8 = 4;
 
 /// The exit code and the message of a failed command.
@@ -70,7 +73,7 @@ impl Failure {
 /// The first error while writing to standard output.
 static OUTPUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 
-/// Whether nobody reads standard output any more.
+/// Whether the reader of standard output has closed it.
 static OUTPUT_CLOSED: AtomicBool = AtomicBool::new(false);
 
 /// Records an error while writing to standard output. A closed pipe (`| head`) is not an error.
@@ -89,7 +92,10 @@ fn is_output_closed() -> bool {
 
 /// Fails if the output could not be written.
 fn check_output(code: ExitCode) -> Result<ExitCode, Failure> {
-    OUTPUT_ERROR.get().map_or(Ok(code), |problem| Err(Failure(INTERNAL_ERROR, format!("standard output: {problem}"))))
+    match OUTPUT_ERROR.get() {
+        Some(problem) => Err(Failure(INTERNAL_ERROR, format!("standard output: {problem}"))),
+        None => Ok(code),
+    }
 }
 
 /// Prints the error, if there is one, and returns the exit code.
@@ -123,6 +129,11 @@ fn write_with_timeout(write: impl FnOnce() + Send + 'static) {
         drop(running);
     });
     _ = ended.recv_timeout(OUTPUT_TIMEOUT);
+}
+
+/// A runtime for commands that only send requests to a node.
+fn client_runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::with(INTERNAL_ERROR))
 }
 
 /// Signals within this time count as one: some supervisors signal both a process and its group.
@@ -177,43 +188,43 @@ enum Command {
     Config(Config),
     /// Run a test cluster on this machine: load it, kill a node, and report what callers saw
     Demo(demo::DemoArgs),
-    /// Show the state of the whole cluster on one screen; the first line says whether all is well
+    /// Show the state of the whole cluster on one screen; the first line says whether it is healthy
     Status {
         /// Show it again every two seconds
         #[arg(long, env = "SWIMRING_WATCH", value_parser = clap::builder::FalseyValueParser::new())]
         watch: bool,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Tell whether the next member may be restarted, for deploy scripts
     Check {
-        /// Ask again for so many seconds, until it may be
+        /// Keep asking for up to this many seconds, until a restart is safe
         #[arg(long, env = "SWIMRING_WAIT_SECONDS", value_name = "SECONDS", default_value_t = 0, value_parser = seconds(0..=u64::MAX))]
         wait: u64,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Show which members disagree about the cluster, and about what
-    Views(At),
+    Views(AdminArgs),
     /// Show calls, latency and values of all members, again every two seconds
-    Top(At),
-    /// Show what has happened in the cluster in the last day
+    Top(AdminArgs),
+    /// Show the cluster's events of the last day
     Events {
-        /// Also show what happens from now on
+        /// Keep printing new events
         #[arg(long, env = "SWIMRING_FOLLOW", value_parser = clap::builder::FalseyValueParser::new())]
         follow: bool,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Show who owns a key, who has copies of its value, and whether all members agree
     Explain {
         /// Key to explain
         key: String,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// List the members that a node knows
-    Members(At),
+    Members(AdminArgs),
     /// Show how many arcs of the ring each node owns, or what would change with other members
     Ring {
         /// Show the shares without this member; can be repeated, or hold several, separated by commas
@@ -223,14 +234,14 @@ enum Command {
         #[arg(long, value_name = "NAME:WEIGHT", value_delimiter = ',')]
         add: Vec<String>,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Show which node owns a key
     Lookup {
         /// Key to look up
         key: String,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Store a value
     Put {
@@ -242,24 +253,24 @@ enum Command {
         #[arg(long, env = "SWIMRING_TTL", value_name = "SECONDS", value_parser = seconds(1..=u64::MAX))]
         ttl: Option<u64>,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Print a value
     Get {
         /// Key of the value
         key: String,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Delete a value
     Del {
         /// Key of the value
         key: String,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Show whether a node is ready, and what is missing if it is not
-    Health(At),
+    Health(AdminArgs),
     /// Repair a cluster that runs with --majority
     #[command(subcommand)]
     Majority(MajorityCommand),
@@ -269,17 +280,17 @@ enum Command {
         #[arg(long, env = "SWIMRING_FORCE", value_parser = clap::builder::FalseyValueParser::new())]
         force: bool,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Make a cordoned node take keys again
-    Uncordon(At),
+    Uncordon(AdminArgs),
     /// Change a node's share of the keys relative to other nodes, from 0 (none) to 1024, until it restarts
     Weigh {
         /// New weight
         #[arg(value_parser = whole::<u16>(0..=1_024))]
         weight: u16,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Show how many values a node keeps, how much memory they take, and what still moves or lacks copies; or export or import all
     /// values
@@ -288,19 +299,19 @@ enum Command {
         #[command(subcommand)]
         command: Option<DataCommand>,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// List the keys whose values a node owns, percent-encoded
-    Keys(At),
+    Keys(AdminArgs),
     /// Change what a running node logs, until it restarts
     Log {
         /// Level or filter, as for `swimring node --log`
         level: String,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Print everything that a bug report needs: members, events, metrics; no keys, values or secrets
-    Bundle(At),
+    Bundle(AdminArgs),
     /// Print completions for a shell
     Completions {
         /// The shell
@@ -311,19 +322,19 @@ enum Command {
         /// The command
         command: Option<String>,
     },
-    /// Make a node leave the cluster and end
+    /// Make a node leave the cluster gracefully, and exit
     Leave {
         /// Wait until the node has left
         #[arg(long, env = "SWIMRING_WAIT", value_parser = clap::builder::FalseyValueParser::new())]
         wait: bool,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
 }
 
 /// The options of commands that ask a running node.
 #[derive(Args)]
-struct At {
+struct AdminArgs {
     /// Admin endpoint of the node: the path of its Unix socket, or 127.0.0.1:PORT; by default, that of the only node on this
     /// machine
     #[arg(long, env = "SWIMRING_ADMIN")]
@@ -351,78 +362,6 @@ enum Config {
     },
 }
 
-#[derive(Subcommand)]
-enum Certs {
-    /// Create the certificate authority and the secret of a new cluster
-    Ca {
-        /// Name of the cluster
-        #[arg(long, env = "SWIMRING_CLUSTER")]
-        cluster: Name,
-        /// Directory to create
-        #[arg(long, env = "SWIMRING_OUT")]
-        out: PathBuf,
-    },
-    /// Create the identity directory of a node
-    Issue {
-        /// Directory of the certificate authority
-        #[arg(long, env = "SWIMRING_CA")]
-        ca: PathBuf,
-        /// Name of the node
-        #[arg(long, env = "SWIMRING_NAME")]
-        name: Name,
-        /// Directory to create
-        #[arg(long, env = "SWIMRING_OUT")]
-        out: PathBuf,
-        /// Additional DNS name or IP address for the certificate; can be repeated
-        #[arg(long = "host", env = "SWIMRING_HOST", value_delimiter = ',', value_parser = host)]
-        hosts: Vec<String>,
-        /// Validity of the certificate in days, from 1 to 36500
-        #[arg(long, env = "SWIMRING_DAYS", default_value_t = 365, allow_negative_numbers = true, value_parser = days)]
-        days: i64,
-    },
-    /// Renew the certificate of a node; a running node uses the new one within a minute
-    Renew {
-        /// Directory of the certificate authority
-        #[arg(long, env = "SWIMRING_CA")]
-        ca: PathBuf,
-        /// Identity directory of the node
-        #[arg(long, env = "SWIMRING_IDENTITY")]
-        identity: PathBuf,
-        /// Validity of the certificate in days, from 1 to 36500
-        #[arg(long, env = "SWIMRING_DAYS", default_value_t = 365, allow_negative_numbers = true, value_parser = days)]
-        days: i64,
-    },
-    /// Show what the certificates in a file are for
-    Show {
-        /// PEM file with one or more certificates
-        file: PathBuf,
-    },
-}
-
-/// The longest validity of a certificate, in days.
-const DAYS_MAX: i64 = 36_500;
-
-/// A negative number creates an expired certificate, for tests. 0 is refused, because some users expect it to mean
-/// "no expiry".
-fn days(text: &str) -> Result<i64, String> {
-    match text.trim().parse() {
-        Ok(0) => Err("a certificate for 0 days expires at once".into()),
-        Ok(days) if (-DAYS_MAX..=DAYS_MAX).contains(&days) => Ok(days),
-        _ => Err(format!("a certificate is valid for 1 to {DAYS_MAX} days")),
-    }
-}
-
-/// Accepts an empty value, because an environment variable may be empty. `certs_command` drops it.
-fn host(text: &str) -> Result<String, String> {
-    let text = text.trim();
-    let is_name = text.chars().all(|character| character.is_ascii_alphanumeric() || "-._*".contains(character));
-    if is_name || text.parse::<IpAddr>().is_ok() {
-        Ok(text.into())
-    } else {
-        Err("a host is a DNS name or an IP address, without a port".into())
-    }
-}
-
 pub(crate) fn main() -> ExitCode {
     let (cli, unused) = match environment::parse::<Cli>() {
         Ok(asked) => asked,
@@ -434,73 +373,77 @@ pub(crate) fn main() -> ExitCode {
             errln!("swimring: {unused}");
         }
     }
-    let (at, request) = match cli.command {
-        Command::Certs(certs) => {
-            let done = certs_command(&certs).map(|()| ExitCode::SUCCESS);
-            return exit(done.map_err(Failure::with(REFUSED)).and_then(check_output));
+    exit(run(cli.command, &unused))
+}
+
+fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure> {
+    let code = match command {
+        // These two succeed even if their output cannot be written.
+        Command::Node(args) => return node::run(*args, unused),
+        Command::Config(Config::Check { file }) => return config::check_file(Cli::command(), &file),
+
+        Command::Certs(command) => certs::run(&command).map(|()| ExitCode::SUCCESS).map_err(Failure::with(REFUSED)),
+        Command::Config(Config::Show { config }) => config::show(Cli::command(), config.as_deref()),
+        Command::Demo(args) => demo::run(&args),
+        Command::Completions { shell } => Ok(completions(shell)),
+        Command::Man { command } => manual(command.as_deref()),
+
+        Command::Status { watch, options } => cluster::run(&options, &Inquiry::Status { watch }),
+        Command::Check { wait, options } => cluster::run(&options, &Inquiry::Check { wait }),
+        Command::Views(options) => cluster::run(&options, &Inquiry::Views),
+        Command::Top(options) => cluster::run(&options, &Inquiry::Top),
+        Command::Events { follow, options } => cluster::run(&options, &Inquiry::Events { follow }),
+        Command::Explain { key, options } => cluster::run(&options, &Inquiry::Explain(key)),
+        Command::Bundle(options) => cluster::run(&options, &Inquiry::Bundle),
+        Command::Ring { without, add, options } if !without.is_empty() || !add.is_empty() => {
+            cluster::run(&options, &Inquiry::Plan { without, add })
         }
-        Command::Node(args) => return exit(node::run(*args, &unused)),
-        Command::Demo(args) => return exit(demo::run(&args).and_then(check_output)),
-        Command::Config(Config::Check { file }) => return exit(config::check_file(Cli::command(), &file)),
-        Command::Config(Config::Show { config }) => {
-            return exit(config::show(Cli::command(), config.as_deref()).and_then(check_output));
-        }
-        Command::Completions { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "swimring", &mut script);
-            record_output_error(io::stdout().write_all(&script));
-            return exit(check_output(ExitCode::SUCCESS));
-        }
-        Command::Man { command } => return exit(manual(command.as_deref()).and_then(check_output)),
-        Command::Status { watch, at } => return inquire(&at, &Inquiry::Status { watch }),
-        Command::Check { wait, at } => return inquire(&at, &Inquiry::Check { wait }),
-        Command::Views(at) => return inquire(&at, &Inquiry::Views),
-        Command::Top(at) => return inquire(&at, &Inquiry::Top),
-        Command::Events { follow, at } => return inquire(&at, &Inquiry::Events { follow }),
-        Command::Explain { key, at } => return inquire(&at, &Inquiry::Explain(key)),
-        Command::Bundle(at) => return inquire(&at, &Inquiry::Bundle),
-        Command::Ring { without, add, at } if !without.is_empty() || !add.is_empty() => {
-            return inquire(&at, &Inquiry::Plan { without, add });
-        }
-        Command::Members(at) => (at, admin::Request::Members),
-        Command::Ring { at, .. } => (at, admin::Request::Ring),
-        Command::Lookup { key, at } => (at, admin::Request::Lookup(key)),
-        Command::Put { key, value, ttl, at } => (at, admin::Request::Put(key, value, ttl)),
-        Command::Get { key, at } => (at, admin::Request::Get(key)),
-        Command::Del { key, at } => (at, admin::Request::Del(key)),
-        Command::Health(at) => (at, admin::Request::Health),
-        Command::Cordon { force, at } => (at, admin::Request::Cordon { force }),
-        Command::Uncordon(at) => (at, admin::Request::Uncordon),
-        Command::Weigh { weight, at } => (at, admin::Request::Weigh(weight)),
-        Command::Log { level, at } => (at, admin::Request::Log(level)),
-        Command::Data { command: Some(DataCommand::Resume(at)), .. } => (at, admin::Request::Resume),
-        Command::Data { command: Some(DataCommand::GiveUp(at)), .. } => (at, admin::Request::GiveUp),
-        Command::Data { command: Some(DataCommand::Transfer(asked)), .. } => {
-            return exit(transfer::run(&asked).and_then(check_output));
-        }
-        Command::Data { at, .. } => (at, admin::Request::Data),
-        Command::Majority(MajorityCommand::Reset(at)) => (at, admin::Request::ResetMajority),
-        Command::Keys(at) => (at, admin::Request::Keys),
-        Command::Leave { wait, at } => (at, admin::Request::Leave { wait }),
+
+        Command::Ring { options, .. } => admin::run(&options, &Request::Ring),
+        Command::Members(options) => admin::run(&options, &Request::Members),
+        Command::Lookup { key, options } => admin::run(&options, &Request::Lookup(key)),
+        Command::Put { key, value, ttl, options } => admin::run(&options, &Request::Put { key, value, ttl_s: ttl }),
+        Command::Get { key, options } => admin::run(&options, &Request::Get(key)),
+        Command::Del { key, options } => admin::run(&options, &Request::Del(key)),
+        Command::Keys(options) => admin::run(&options, &Request::Keys),
+        Command::Health(options) => admin::run(&options, &Request::Health),
+        Command::Cordon { force, options } => admin::run(&options, &Request::Cordon { force }),
+        Command::Uncordon(options) => admin::run(&options, &Request::Uncordon),
+        Command::Weigh { weight, options } => admin::run(&options, &Request::Weigh(weight)),
+        Command::Log { level, options } => admin::run(&options, &Request::Log(level)),
+        Command::Majority(MajorityCommand::Reset(options)) => admin::run(&options, &Request::ResetMajority),
+        Command::Leave { wait, options } => admin::run(&options, &Request::Leave { wait }),
+
+        Command::Data { command: None, options } => admin::run(&options, &Request::Data),
+        Command::Data { command: Some(DataCommand::Resume(options)), .. } => admin::run(&options, &Request::Resume),
+        Command::Data { command: Some(DataCommand::GiveUp(options)), .. } => admin::run(&options, &Request::GiveUp),
+        Command::Data { command: Some(DataCommand::Transfer(command)), .. } => transfer::run(&command),
     };
-    exit(admin::run(&at, &request).and_then(check_output))
+    check_output(code?)
 }
 
 #[derive(Subcommand)]
 enum DataCommand {
     #[command(flatten)]
     Transfer(transfer::Transfer),
-    /// Let a cluster that starts from saved values go on without the nodes that it waits for; values that only they have are missing
+    /// Let a cluster that starts from saved values continue without the nodes that it waits for; values that only they have are missing
     /// until they start
-    Resume(At),
-    /// Take the values that only dead members have for lost, at all nodes; what was written under their keys meanwhile then replaces them
-    GiveUp(At),
+    Resume(AdminArgs),
+    /// Declare the values lost that only dead members have, at all nodes; values that were written under their keys meanwhile replace them
+    GiveUp(AdminArgs),
 }
 
 #[derive(Subcommand)]
 enum MajorityCommand {
-    /// Let a node, and the members that it reaches, go on although they are no majority; only if the others are gone for good
-    Reset(At),
+    /// Let a node, and the members that it reaches, serve although they are a minority; only if the other members are gone for good
+    Reset(AdminArgs),
+}
+
+fn completions(shell: Shell) -> ExitCode {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "swimring", &mut script);
+    record_output_error(io::stdout().write_all(&script));
+    ExitCode::SUCCESS
 }
 
 /// Prints a manual page.
@@ -516,33 +459,4 @@ fn manual(command: Option<&str>) -> Result<ExitCode, Failure> {
     };
     record_output_error(clap_mangen::Man::new(page).render(&mut io::stdout()));
     Ok(ExitCode::SUCCESS)
-}
-
-fn inquire(at: &At, inquiry: &Inquiry) -> ExitCode {
-    exit(cluster::run(at, inquiry).and_then(check_output))
-}
-
-fn certs_command(command: &Certs) -> Result<(), CertsError> {
-    match command {
-        Certs::Ca { cluster, out } => {
-            certs::make_authority(cluster, out)?;
-            errln!(
-                "created the authority of cluster {cluster} in {}: keep ca.key and cluster.key secret",
-                out.display()
-            );
-        }
-        Certs::Issue { ca, name, out, hosts, days } => {
-            let hosts: Vec<String> = hosts.iter().filter(|host| !host.is_empty()).cloned().collect();
-            certs::issue(ca, name, &hosts, *days, out)?;
-            let validity = certs::validity_of(&out.join("node.pem"))?;
-            errln!("created the identity of node {name} in {}, {validity}", out.display());
-        }
-        Certs::Renew { ca, identity, days } => {
-            certs::renew(ca, *days, identity)?;
-            let validity = certs::validity_of(&identity.join("node.pem"))?;
-            errln!("renewed the certificate in {}: {validity}", identity.display());
-        }
-        Certs::Show { file } => outln!("{}", certs::describe(file)?),
-    }
-    Ok(())
 }

@@ -1,19 +1,21 @@
 //! `swimring node`: runs one node of a cluster, with the key-value service.
 
+mod advertise;
 mod alone;
 mod args;
 mod front;
 mod journal;
 mod listeners;
+mod logging;
 mod memory;
 mod passed_listeners;
-mod place;
+
 mod supervisor;
 #[cfg(feature = "otlp")]
 mod traces;
 
 use std::io::{ErrorKind, IsTerminal};
-use std::net::IpAddr;
+
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -23,39 +25,33 @@ use ::metrics::{counter, describe_counter};
 use anyhow::Context;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use swimring::front::{Door, Front};
+use swimring::front::Front;
 use swimring::membership::State;
-use swimring::server::admin::{ChangeLog, Render};
+use swimring::server::admin::Render;
 use swimring::server::kv::{self, Store};
 use swimring::server::readiness::Departure;
 use swimring::system::{OperatingSystem, System};
 use swimring::{Builder, Journal, Member, Preset, StartError, Swimring, handler, metrics};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder};
-use tracing_subscriber::filter::LevelFilter;
-use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{Layer, reload};
+use tracing_appender::non_blocking::ErrorCounter;
 
+use self::advertise::Advertised;
 pub(super) use self::args::NodeArgs;
-use self::args::{LogFormat, PresetArg};
-use self::journal::JournalLayer;
-use self::listeners::{Doors, Listeners, announce};
+use self::args::PresetArg;
+use self::listeners::{ClientServers, Listeners, RunningNode};
+use self::logging::Logging;
 use self::passed_listeners::PassedListeners;
-use self::place::{advertised_ports, follow_name, resolve};
 use super::environment::UnusedVariable;
 use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, write_with_timeout};
 
-/// The most log lines that wait to be written. Further lines are dropped and counted: a thread that waited for the
-/// reader of the log would make this node look dead.
-const LOG_LINES_MAX: usize = 4_096;
 /// How often the metrics recorder aggregates its samples.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 const LOG_LINES_DROPPED: &str = "swimring_log_lines_dropped_total";
-/// How long each step may take in which a node stops: clients go, the node leaves the cluster, the last responses are read.
+/// How long each step of a shutdown may take: clients disconnect, the node leaves the cluster, the last responses are read.
 const GRACE: Duration = Duration::from_secs(5);
-/// How often a node that leaves checks whether others have its values, and how often it logs how many are left.
-const HAND_OVER_LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often a leaving node checks whether other nodes have its values.
+const HAND_OVER_POLL_EVERY: Duration = Duration::from_millis(20);
+/// How often a leaving node logs how many values are left.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// How often the node checks whether it still has a terminal.
 const TERMINAL_EVERY: Duration = Duration::from_secs(5);
@@ -63,24 +59,7 @@ const TERMINAL_EVERY: Duration = Duration::from_secs(5);
 /// `unused`: environment variables that were probably meant for this node, but have no effect.
 pub(super) fn run(args: NodeArgs, unused: &[UnusedVariable]) -> Result<ExitCode, Failure> {
     let passed = PassedListeners::take().map_err(Failure::with(REFUSED))?;
-    let (writer, written) =
-        NonBlockingBuilder::default().buffered_lines_limit(LOG_LINES_MAX).lossy(true).finish(std::io::stderr());
-    let dropped = writer.error_counter();
-    let is_plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    let layer =
-        tracing_subscriber::fmt::layer().with_ansi(std::io::stderr().is_terminal() && !is_plain).with_writer(writer);
-    let has_access_log = args.front.access_log;
-    let (filter, handle) = reload::Layer::new(front::log_filter(args.log.clone(), has_access_log));
-    let journal = Journal::default();
-    let journaled = tracing_subscriber::registry().with(JournalLayer(journal.clone()).with_filter(LevelFilter::INFO));
-    match args.log_format {
-        LogFormat::Text => journaled.with(layer.with_target(false).with_filter(filter)).init(),
-        LogFormat::Json => journaled.with(layer.json().with_filter(filter)).init(),
-    }
-    let change_log: Arc<ChangeLog> = Arc::new(move |level: &str| {
-        let filter = front::log_filter(args::log(level)?, has_access_log);
-        handle.reload(filter).map_err(|problem| problem.to_string())
-    });
+    let (logging, log_writer) = logging::install(&args);
     for unused in unused {
         tracing::warn!("{unused}");
     }
@@ -88,15 +67,15 @@ pub(super) fn run(args: NodeArgs, unused: &[UnusedVariable]) -> Result<ExitCode,
     let _traces = traces::export().map_err(Failure::with(REFUSED))?;
     raise_file_limit();
     let runtime = runtime().map_err(Failure::with(INTERNAL_ERROR))?;
-    let ended = runtime.block_on(serve(args, passed, unused, (dropped, journal, change_log)));
+    let ended = runtime.block_on(serve(args, passed, unused, logging));
     // Do not wait for a DNS lookup that is still running.
     runtime.shutdown_background();
-    write_with_timeout(move || drop(written));
+    write_with_timeout(move || drop(log_writer));
     ended.map(|()| ExitCode::SUCCESS)
 }
 
-/// The node shares its machine with an application, so it takes half of the processors, unless `TOKIO_WORKER_THREADS` says otherwise.
-/// With more workers than free processors, they wake each other and send fewer calls in a packet: a command then costs 40 % more.
+/// The node shares its machine with an application, so it takes half of the CPUs, unless `TOKIO_WORKER_THREADS` says otherwise.
+/// With more workers than free CPUs, they wake each other and send fewer calls in a packet: a command then costs 40 % more.
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
@@ -131,30 +110,25 @@ async fn serve(
     args: NodeArgs,
     passed: PassedListeners,
     unused: &[UnusedVariable],
-    (dropped, journal, change_log): (ErrorCounter, Journal, Arc<ChangeLog>),
+    logging: Logging,
 ) -> Result<(), Failure> {
     // Listen for signals first, so that the node also ends cleanly while it is still starting.
     let mut end_signals = EndSignals::listen()?;
     let hangups = signal(SignalKind::hangup()).map_err(Failure::with(INTERNAL_ERROR))?;
-    // Above a limit for the size of files, a write then fails, instead of ending the process.
+    // With a handler for SIGXFSZ, a write above the file size limit fails instead of ending the process.
     let _too_large =
         signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())).map_err(Failure::with(INTERNAL_ERROR))?;
-    let render = install_metrics(dropped).map_err(Failure::with(INTERNAL_ERROR))?;
-    let limits = memory::store_limits(&args, OperatingSystem.memory_limit());
-    let store = Store::new(limits, args.copies).evicting(args.eviction).expecting(args.expect);
-    let store = args.save.iter().fold(store, Store::saved_in);
+    let render = install_metrics(logging.dropped).map_err(Failure::with(INTERNAL_ERROR))?;
+    let store = store(&args);
     let state = args.state.clone().unwrap_or_else(|| args.identity.join("state"));
-    let (address, port) = match &args.advertise {
-        Some(place) => tokio::select! {
-            found = resolve(place, args.listen) => {
-                let (address, port) = found.map_err(Failure::with(REFUSED))?;
-                (Some(address), port)
-            }
+    let advertised = match &args.advertise {
+        Some(host) => tokio::select! {
+            found = advertise::resolve(host, args.listen) => Some(found.map_err(Failure::with(REFUSED))?),
             () = end_signals.received(1) => return Ok(()),
         },
-        None => (None, None),
+        None => None,
     };
-    let ports = advertised_ports(port, &args).map_err(|wrong| Failure(WRONG_USAGE, wrong.into()))?;
+    let advertised = Advertised::new(advertised, &args).map_err(Failure::with(WRONG_USAGE))?;
     // The admin socket may be in the state directory. Without an identity directory, create nothing: `start` reports
     // the error.
     if args.state.is_some() || args.identity.is_dir() {
@@ -167,20 +141,18 @@ async fn serve(
         tracing::warn!(%address, "other machines can reach the --http address, and read and change all keys without a password: let a \
             firewall or a proxy protect it, or listen on 127.0.0.1");
     }
-    let (builder, front) =
-        Front::attach(builder(&args, store.clone(), (&state, journal), (address, ports)), args.front.settings());
+    let builder = builder(&args, store.clone(), &state, logging.journal, advertised);
+    let (builder, front) = Front::attach(builder, args.front.settings());
     let builder = with_majority(builder, &args);
     let node = builder.start().await.map_err(start_failure)?;
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
     alone::warn_if_unintended(&args, unused);
-    if let Some(place) = args.advertise.clone() {
-        tokio::spawn(follow_name(node.clone(), place, args.listen));
+    if let Some(host) = args.advertise.clone() {
+        tokio::spawn(advertise::follow(node.clone(), host, args.listen));
     }
-    let departure = Departure::default();
-    let doors = Doors::new(door);
-    let ends = (&departure, &doors);
-    if let Err(problem) = announce(&args, (&node, store.clone()), listeners, &state, ends, (&render, change_log)).await
-    {
+    let running = RunningNode { node, store, departure: Departure::default(), servers: ClientServers::new(door) };
+    let RunningNode { node, departure, .. } = &running;
+    if let Err(problem) = listeners.serve(&args, &running, &state, &render, logging.change).await {
         node.leave(GRACE).await;
         return Err(Failure::with(REFUSED)(problem));
     }
@@ -188,12 +160,12 @@ async fn serve(
     // How many more signals end the process at once. After `swimring leave`, the first signal only repeats the
     // request.
     let signals_left = tokio::select! {
-        failure = wait_for_failure(&node) => {
+        failure = wait_for_failure(node) => {
             node.close().await;
             return Err(failure);
         }
         () = end_signals.received(1) => 1,
-        () = wait_for_hangup(&node, hangups) => 1,
+        () = wait_for_hangup(node, hangups) => 1,
         () = departure.wanted.cancelled() => 2,
         () = stdin_closed(args.until_stdin_closes) => {
             node.close().await;
@@ -201,8 +173,17 @@ async fn serve(
         }
     };
     tokio::select! {
-        left = leave(&node, &store, ends, &args) => left,
+        left = leave(&running, &args) => left,
         () = end_signals.received(signals_left) => Err(Failure(PROBLEM_FOUND, "a second signal ended the node before it had left the cluster".into())),
+    }
+}
+
+fn store(args: &NodeArgs) -> Store {
+    let limits = memory::store_limits(args, OperatingSystem.memory_limit());
+    let store = Store::new(limits, args.copies).evicting(args.eviction).expecting(args.expect);
+    match &args.save {
+        Some(directory) => store.saved_in(directory),
+        None => store,
     }
 }
 
@@ -259,18 +240,17 @@ async fn wait_for_failure(node: &Swimring) -> Failure {
     }
 }
 
-/// Keeps serving for `--linger`, while the application finishes its requests, and while the values move to other nodes. Then sends the clients away, and leaves the cluster.
-async fn leave(
-    node: &Swimring,
-    store: &Store,
-    (departure, doors): (&Departure, &Doors),
-    args: &NodeArgs,
-) -> Result<(), Failure> {
+/// Keeps serving for `--linger`, while the application finishes its requests, and while the values move to other nodes. Then
+/// disconnects the clients, and leaves the cluster.
+async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
+    let RunningNode { node, store, departure, servers } = running;
     departure.begun.cancel();
     let lingering = async {
-        doors.front.iter().for_each(Door::dismiss_clients);
+        if let Some(door) = &servers.front {
+            door.dismiss_clients();
+        }
         tokio::time::sleep(Duration::from_secs(args.linger)).await;
-        if let Some(door) = &doors.front {
+        if let Some(door) = &servers.front {
             front::drain(door, args.front.app.is_some()).await;
         }
     };
@@ -282,21 +262,22 @@ async fn leave(
         () = lingering => {}
     }
     let is_handed_over = hand_over(node, store).await;
-    if !doors.close(GRACE).await {
+    if !servers.close(GRACE).await {
         tracing::warn!("some clients have not taken their answers in time");
     }
     if is_handed_over || args.save.is_none() {
         node.leave(GRACE).await;
     } else {
-        // The others then consider it dead, and count on its files.
+        // The other members then consider this node dead, and count on its files.
         node.close().await;
     }
     departure.over.cancel();
     departure.servers.close();
     let _ = tokio::time::timeout(GRACE, departure.servers.wait()).await;
-    store
-        .save_problem()
-        .map_or(Ok(()), |problem| Err(Failure(PROBLEM_FOUND, format!("the last changes are not saved: {problem}"))))
+    match store.save_problem() {
+        Some(problem) => Err(Failure(PROBLEM_FOUND, format!("the last changes are not saved: {problem}"))),
+        None => Ok(()),
+    }
 }
 
 /// Gives up the keys, and waits until other nodes have the values. That may take a while, as long as there is progress. Returns false
@@ -310,22 +291,22 @@ async fn hand_over(node: &Swimring, store: &Store) -> bool {
     }
     node.cordon(true).await;
     let mut left = usize::MAX;
-    let mut since = Instant::now();
-    let mut reported = since;
-    while since.elapsed() < GRACE {
-        let now = store.leftovers();
-        if now == 0 {
+    let mut last_progress = Instant::now();
+    let mut reported = last_progress;
+    while last_progress.elapsed() < GRACE {
+        let leftovers = store.leftovers();
+        if leftovers == 0 {
             return true;
         }
-        if now < left {
-            left = now;
-            since = Instant::now();
+        if leftovers < left {
+            left = leftovers;
+            last_progress = Instant::now();
         }
         if reported.elapsed() > REPORT_EVERY {
             tracing::info!(left, "handing values over to other nodes");
             reported = Instant::now();
         }
-        tokio::time::sleep(HAND_OVER_LOOK_EVERY).await;
+        tokio::time::sleep(HAND_OVER_POLL_EVERY).await;
     }
     tracing::warn!(
         left,
@@ -334,14 +315,14 @@ async fn hand_over(node: &Swimring, store: &Store) -> bool {
     false
 }
 
-/// The upper ends of the steps in which latencies of calls are counted.
-const CALL_SECONDS_STEPS: [f64; 13] =
+/// The upper bounds of the buckets in the histogram of call latencies.
+const CALL_SECONDS_BUCKETS: [f64; 13] =
     [0.0001, 0.000_25, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 5.0];
 
 /// Installs the metrics recorder, and returns a function that renders the metrics.
 fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
     let times = Matcher::Full(metrics::CALL_SECONDS.into());
-    let builder = PrometheusBuilder::new().set_buckets_for_metric(times, &CALL_SECONDS_STEPS)?;
+    let builder = PrometheusBuilder::new().set_buckets_for_metric(times, &CALL_SECONDS_BUCKETS)?;
     let handle = builder.install_recorder()?;
     describe_counter!(LOG_LINES_DROPPED, "log lines that were dropped because nobody read them in time");
     let upkeep = handle.clone();
@@ -360,12 +341,7 @@ fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
     }))
 }
 
-fn builder(
-    args: &NodeArgs,
-    store: Store,
-    (state, journal): (&Path, Journal),
-    (address, ports): (Option<IpAddr>, Option<(u16, u16)>),
-) -> Builder {
+fn builder(args: &NodeArgs, store: Store, state: &Path, journal: Journal, advertised: Advertised) -> Builder {
     let preset = match args.preset {
         PresetArg::Lan => Preset::Lan,
         PresetArg::Wan => Preset::Wan,
@@ -385,11 +361,11 @@ fn builder(
     if let Some(address) = args.listen_calls {
         builder = builder.listen_calls(address);
     }
-    if let Some(address) = address {
+    if let Some(address) = advertised.address {
         builder = builder.advertise(address);
     }
-    if let Some((gossip, calls)) = ports {
-        builder = builder.advertise_ports(gossip, calls);
+    if let Some(ports) = advertised.ports {
+        builder = builder.advertise_ports(ports.gossip, ports.calls);
     }
     if let Some(zone) = &args.zone {
         builder = builder.zone(zone);

@@ -11,17 +11,20 @@ const HIDDEN_PREFIX_MIN: usize = 12;
 const SECRET_MIN: usize = 16;
 
 /// Removes all secrets from an error that were passed on the command line or in the environment.
-pub(super) fn redact(text: String) -> String {
+pub(super) fn redact(mut text: String) -> String {
     let variables = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"SWIMRING_"));
     let arguments = std::env::args_os().skip(1);
-    let given = variables.map(|(_, value)| value).chain(arguments).filter_map(|given| given.into_string().ok());
-    given.fold(text, |text, given| {
-        let value: &str = match given.split_once('=') {
+    for given in variables.map(|(_, value)| value).chain(arguments) {
+        let Some(given) = given.to_str() else { continue };
+        let value = match given.split_once('=') {
             Some((option, value)) if option.starts_with("--") => value,
-            _ => &given,
+            _ => given,
         };
-        if is_secret(value) { hide(text, value) } else { text }
-    })
+        if is_secret(value) {
+            text = hide(text, value);
+        }
+    }
+    text
 }
 
 /// Whether a value looks like a key or a token: long, with letters and digits mixed at random. The path of an
@@ -46,12 +49,13 @@ fn is_secret(value: &str) -> bool {
 
 /// Replaces `secret` in the text, even if the error quotes it or cuts it short.
 fn hide(mut text: String, secret: &str) -> String {
-    let forms = [secret.trim().to_owned(), secret.trim().escape_debug().to_string()];
+    let plain = secret.trim();
+    let escaped = plain.escape_debug().to_string();
     // Longest first: the plain and the escaped form of a PEM key start with the same line.
-    for end in (HIDDEN_PREFIX_MIN..=forms[1].len().min(text.len())).rev() {
-        for said in forms.iter().filter_map(|form| form.get(..end)) {
-            if text.contains(said) {
-                text = text.replace(said, HIDDEN);
+    for end in (HIDDEN_PREFIX_MIN..=escaped.len().min(text.len())).rev() {
+        for prefix in [plain, &escaped].into_iter().filter_map(|form| form.get(..end)) {
+            if text.contains(prefix) {
+                text = text.replace(prefix, HIDDEN);
             }
         }
     }
@@ -88,12 +92,12 @@ mod tests {
     #[test]
     fn a_secret_is_hidden_even_if_it_was_quoted_or_cut_short() {
         let secret = "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEI\n-----END PRIVATE KEY-----";
-        for said in [
+        for error in [
             format!("{secret}/ca.pem: no such file"),
             format!("{secret:?} is not a name"),
             format!("{:?} is not a name", &secret[..50]),
         ] {
-            let hidden = hide(said, secret);
+            let hidden = hide(error, secret);
             assert!(hidden.contains(HIDDEN) && !hidden.contains("MC4C"), "{hidden}");
         }
         assert_eq!(hide("a.sock: refused".into(), secret), "a.sock: refused");

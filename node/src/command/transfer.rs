@@ -12,8 +12,7 @@ use swimring::membership::codec;
 use swimring::server::admin::AdminAddress;
 use swimring::server::transfer::PATIENCE;
 
-use super::admin::read_token;
-use super::{At, Failure, INTERNAL_ERROR, REFUSED, WRONG_USAGE, client};
+use super::{AdminArgs, Failure, INTERNAL_ERROR, REFUSED, client};
 
 mod destination;
 mod export;
@@ -25,11 +24,11 @@ pub(super) enum Transfer {
     Export {
         /// File to write, or `-` for standard output; it replaces an existing one once it is complete
         file: PathBuf,
-        /// Do it even if members are dead or cut off, so that the file lacks the values that only they have
+        /// Export even if members are dead or cut off; the file then lacks the values that only they have
         #[arg(long, env = "SWIMRING_ALLOW_DEAD", value_parser = FalseyValueParser::new())]
         allow_dead: bool,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
     /// Store the values of an RDB file from Redis, Valkey or Swimring in the cluster
     Import {
@@ -39,19 +38,20 @@ pub(super) enum Transfer {
         #[arg(long, env = "SWIMRING_REPLACE", value_parser = FalseyValueParser::new())]
         replace: bool,
         #[command(flatten)]
-        at: At,
+        options: AdminArgs,
     },
 }
 
 pub(super) fn run(transfer: &Transfer) -> Result<ExitCode, Failure> {
-    let (Transfer::Export { at, .. } | Transfer::Import { at, .. }) = transfer;
-    let token = at.admin_token.as_deref().map(read_token).transpose().map_err(Failure::with(WRONG_USAGE))?;
-    let node = Endpoint { address: at.address()?, token };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(Failure::with(INTERNAL_ERROR))?;
+    let (Transfer::Export { options, .. } | Transfer::Import { options, .. }) = transfer;
+    let token = options.token()?;
+    let node = Endpoint { address: options.address()?, token };
+    let runtime = super::client_runtime()?;
     match transfer {
-        Transfer::Export { file, allow_dead, .. } => runtime.block_on(export::run(&node, file, *allow_dead, at.json)),
-        Transfer::Import { file, replace, .. } => runtime.block_on(import::run(&node, file, *replace, at.json)),
+        Transfer::Export { file, allow_dead, .. } => {
+            runtime.block_on(export::run(&node, file, *allow_dead, options.json))
+        }
+        Transfer::Import { file, replace, .. } => runtime.block_on(import::run(&node, file, *replace, options.json)),
     }
 }
 
@@ -71,13 +71,14 @@ impl Endpoint {
         let mut body = Vec::new();
         codec::encode(question, &mut body);
         // The node gives up first, and says why.
-        let answer = client::ask(address, token.as_deref(), Method::POST, path, body.into(), 2 * PATIENCE).await;
-        let answer = answer.map_err(|problem| Failure(REFUSED, format!("no answer from {address}: {problem:#}")))?;
-        match answer.status {
-            StatusCode::OK => codec::decode_long(&answer.body)
+        let response = client::ask(address, token.as_deref(), Method::POST, path, body.into(), 2 * PATIENCE).await;
+        let response =
+            response.map_err(|problem| Failure(REFUSED, format!("no answer from {address}: {problem:#}")))?;
+        match response.status {
+            StatusCode::OK => codec::decode_long(&response.body)
                 .map_err(|problem| Failure(INTERNAL_ERROR, format!("cannot parse the node's response: {problem}"))),
             StatusCode::NOT_FOUND => Err(Failure(REFUSED, client::UNKNOWN_COMMAND.into())),
-            _ => Err(Failure(REFUSED, String::from_utf8_lossy(&answer.body).trim_end().into())),
+            _ => Err(Failure(REFUSED, String::from_utf8_lossy(&response.body).trim_end().into())),
         }
     }
 }

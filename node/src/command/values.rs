@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 /// A size without a unit is at least this large. Less was surely meant in another unit.
 const PLAIN_SIZE_MIN: f64 = 1_048_576.0;
-/// A limit with more digits is that of the machine.
+/// An upper limit with more digits is only that of the type, so errors leave it out.
 const LIMIT_DIGITS_MAX: usize = 9;
 /// Floats are exact up to here.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
@@ -22,10 +22,9 @@ where
 }
 
 fn described<T: Display>(range: &RangeInclusive<T>) -> String {
-    match (range.start().to_string(), range.end().to_string()) {
-        (start, end) if end.len() > LIMIT_DIGITS_MAX => format!("from {start} on"),
-        (start, end) => format!("from {start} to {end}"),
-    }
+    let start = range.start();
+    let end = range.end().to_string();
+    if end.len() > LIMIT_DIGITS_MAX { format!("from {start} on") } else { format!("from {start} to {end}") }
 }
 
 fn exact(text: &str) -> Option<u64> {
@@ -33,7 +32,7 @@ fn exact(text: &str) -> Option<u64> {
     text.parse().ok().or_else(|| decimal(text).filter(|number| number.fract() == 0.0).map(|number| number as u64))
 }
 
-/// Reads a number with a point or an exponent. Names of numbers, such as `inf`, are none.
+/// Reads a number with a point or an exponent. Refuses words such as `inf`.
 fn decimal(text: &str) -> Option<f64> {
     let is_number = text.starts_with(|first: char| first.is_ascii_digit());
     text.parse().ok().filter(|number| is_number && *number <= EXACT_MAX)
@@ -56,7 +55,7 @@ pub(super) fn size(text: &str) -> Result<usize, String> {
     if power == 0 && number > 0.0 && number < PLAIN_SIZE_MIN {
         return Err(format!("{number} bytes hold no values: add the unit, such as {number}MiB"));
     }
-    let bytes = number * f64::from(1 << (10 * power.min(2))) * f64::from(1 << (10 * (power.max(2) - 2)));
+    let bytes = number * (1_u64 << (10 * power)) as f64;
     if bytes <= EXACT_MAX { Ok(bytes as usize) } else { Err("this is more than any machine has".into()) }
 }
 
@@ -71,6 +70,9 @@ pub(super) fn seconds(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64
 fn sum_of_times(text: &str) -> Option<u64> {
     let mut sum = 0_u64;
     let mut rest = text.trim();
+    if rest.is_empty() {
+        return None;
+    }
     while !rest.is_empty() {
         let digits = rest.find(|letter: char| !letter.is_ascii_digit())?;
         let (number, after) = rest.split_at(digits);
@@ -85,7 +87,7 @@ fn sum_of_times(text: &str) -> Option<u64> {
         sum = sum.checked_add(number.parse::<u64>().ok()?.checked_mul(length)?)?;
         rest = &after[unit..];
     }
-    Some(sum).filter(|_| !text.trim().is_empty())
+    Some(sum)
 }
 
 #[cfg(test)]

@@ -12,16 +12,22 @@ use super::{MEMBERS_MAX, plain};
 /// The titles of the numbers that [`outcomes`] returns.
 const OUTCOMES: [&str; 4] = ["ANSWERED", "REFUSED", "NOT-EXECUTED", "UNKNOWN"];
 
-/// The name of a member, and its report about its front door and its application.
-pub(super) type Door<'a> = (&'a str, &'a FrontReport);
+/// A member's report about its front door and its application.
+#[derive(Copy, Clone)]
+pub(super) struct Proxy<'a> {
+    name: &'a str,
+    front: &'a FrontReport,
+}
 
 /// Requests a second, by member and outcome.
 pub(super) type Rates = BTreeMap<String, [f64; 4]>;
 
 /// The members that report a front door or an application.
-pub(super) fn doors(members: &[MemberOverview]) -> Vec<Door<'_>> {
-    let doors = members.iter().map(|member| Some((member.line.name.as_str(), member.report.as_ref()?.front.as_ref()?)));
-    doors.flatten().collect()
+pub(super) fn proxies(members: &[MemberOverview]) -> Vec<Proxy<'_>> {
+    members
+        .iter()
+        .filter_map(|member| Some(Proxy { name: &member.line.name, front: member.report.as_ref()?.front.as_ref()? }))
+        .collect()
 }
 
 fn outcomes(front: &FrontReport) -> [u64; 4] {
@@ -29,9 +35,9 @@ fn outcomes(front: &FrontReport) -> [u64; 4] {
 }
 
 /// The rates of the members that are in both lists.
-pub(super) fn rates(before: &[Door<'_>], now: &[Door<'_>], passed: Duration) -> Rates {
-    let before: BTreeMap<&str, &FrontReport> = before.iter().copied().collect();
-    let grown = |&(name, front): &Door<'_>| {
+pub(super) fn rates(before: &[Proxy<'_>], now: &[Proxy<'_>], passed: Duration) -> Rates {
+    let before: BTreeMap<&str, &FrontReport> = before.iter().map(|proxy| (proxy.name, proxy.front)).collect();
+    let grown = |&Proxy { name, front }: &Proxy<'_>| {
         let earlier = outcomes(before.get(name)?);
         let later = outcomes(front);
         // The counts of a member that has restarted are lower than before.
@@ -42,19 +48,19 @@ pub(super) fn rates(before: &[Door<'_>], now: &[Door<'_>], passed: Duration) -> 
 }
 
 /// The lines of the table, after an empty one. Without `rates`, it counts the requests since each member's start.
-pub(super) fn table(mut doors: Vec<Door<'_>>, rates: &Rates) -> Vec<String> {
-    if doors.is_empty() {
+pub(super) fn table(mut proxies: Vec<Proxy<'_>>, rates: &Rates) -> Vec<String> {
+    if proxies.is_empty() {
         return Vec::new();
     }
-    let left_out = doors.len().saturating_sub(MEMBERS_MAX);
+    let left_out = proxies.len().saturating_sub(MEMBERS_MAX);
     if left_out > 0 {
-        doors.sort_by_key(|(_, front)| {
-            let is_well = front.app.as_deref().is_none_or(|app| app == "well");
-            (is_well, Reverse(front.not_executed.saturating_add(front.unknown)), Reverse(front.answered))
+        proxies.sort_by_key(|Proxy { front, .. }| {
+            let is_healthy = front.app.as_deref().is_none_or(|app| app == "well");
+            (is_healthy, Reverse(front.not_executed.saturating_add(front.unknown)), Reverse(front.answered))
         });
-        doors.truncate(MEMBERS_MAX);
+        proxies.truncate(MEMBERS_MAX);
     }
-    let names = doors.iter().map(|(name, _)| name.len()).max().unwrap_or(0).clamp(4, 18);
+    let names = proxies.iter().map(|proxy| proxy.name.len()).max().unwrap_or(0).clamp(4, 18);
     let line = |name: &str, app: &str, running: &str, [answered, refused, not_executed, unknown]: [String; 4]| {
         format!("{name:<names$} {app:<8} {running:>8} {answered:>12} {refused:>10} {not_executed:>14} {unknown:>10}")
     };
@@ -64,7 +70,7 @@ pub(super) fn table(mut doors: Vec<Door<'_>>, rates: &Rates) -> Vec<String> {
         "applications, and requests at each member's front door".to_owned(),
         line("NAME", "APP", "RUNNING", OUTCOMES.map(|title| format!("{title}{unit}"))),
     ];
-    for (name, front) in doors {
+    for Proxy { name, front } in proxies {
         let numbers = match rates.get(name) {
             Some(rates) => rates.map(|rate| format!("{rate:.1}")),
             None if rates.is_empty() => outcomes(front).map(|count| count.to_string()),
@@ -91,12 +97,16 @@ mod tests {
         front
     }
 
+    fn proxy<'a>(name: &'a str, front: &'a FrontReport) -> Proxy<'a> {
+        Proxy { name, front }
+    }
+
     fn words(line: &str) -> Vec<&str> {
         line.split_whitespace().collect()
     }
 
     #[test]
-    fn a_cluster_without_doors_gets_no_table() {
+    fn a_cluster_without_proxies_gets_no_table() {
         assert!(table(Vec::new(), &Rates::new()).is_empty());
     }
 
@@ -104,27 +114,27 @@ mod tests {
     fn counts_become_rates_with_the_second_answer() {
         let before = report("well", 10);
         let now = report("ill", 15);
-        assert_eq!(words(&table(vec![("a", &now)], &Rates::new())[3]), ["a", "ill", "0", "15", "0", "0", "3"]);
-        let doors = vec![("a", &now), ("new", &now), ("restarted", &before)];
-        let rates = rates(&[("a", &before), ("restarted", &now)], &doors, Duration::from_secs(2));
-        let lines = table(doors, &rates);
+        assert_eq!(words(&table(vec![proxy("a", &now)], &Rates::new())[3]), ["a", "ill", "0", "15", "0", "0", "3"]);
+        let proxies = vec![proxy("a", &now), proxy("new", &now), proxy("restarted", &before)];
+        let rates = rates(&[proxy("a", &before), proxy("restarted", &now)], &proxies, Duration::from_secs(2));
+        let lines = table(proxies, &rates);
         assert_eq!(words(&lines[3]), ["a", "ill", "0", "2.5", "0.0", "0.0", "0.0"]);
         assert_eq!(words(&lines[4]), ["new", "ill", "0", "-", "-", "-", "-"]);
         assert_eq!(words(&lines[5]), ["restarted", "well", "0", "0.0", "0.0", "0.0", "0.0"]);
     }
 
     #[test]
-    fn a_large_cluster_shows_its_ill_applications_first() {
-        let well = report("well", 9);
-        let ill = report("ill", 0);
-        let mut doors = vec![("a", &well); MEMBERS_MAX];
-        doors.push(("z", &ill));
-        assert_eq!(words(&table(doors, &Rates::new())[3])[..2], ["z", "ill"]);
+    fn a_large_cluster_shows_its_unhealthy_applications_first() {
+        let healthy = report("well", 9);
+        let unhealthy = report("ill", 0);
+        let mut proxies = vec![proxy("a", &healthy); MEMBERS_MAX];
+        proxies.push(proxy("z", &unhealthy));
+        assert_eq!(words(&table(proxies, &Rates::new())[3])[..2], ["z", "ill"]);
     }
 
     #[test]
     fn a_member_cannot_send_control_characters_to_the_terminal() {
-        let lines = table(vec![("a", &report("\x1b[2J", 0))], &Rates::new());
+        let lines = table(vec![proxy("a", &report("\x1b[2J", 0))], &Rates::new());
         assert!(!lines.concat().contains('\x1b'));
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Cluster {
 /// One node process.
 pub(super) struct Child {
     pub(super) name: String,
-    admin: AdminOf,
+    admin: AdminClient,
     gossip: String,
     http: String,
     process: Process,
@@ -46,7 +46,7 @@ pub(super) struct Child {
 
 /// The admin endpoint of a process.
 #[derive(Clone)]
-pub(super) struct AdminOf(AdminAddress);
+pub(super) struct AdminClient(AdminAddress);
 
 /// The first line that a process prints.
 #[derive(Deserialize)]
@@ -122,7 +122,8 @@ impl Cluster {
                     members.members.iter().filter(|member| member.phase == "ready" && member.state == "alive").count();
                 views.push((ready, members.view));
             }
-            if views.iter().all(|view| *view == views[0]) && views[0].0 == count {
+            let (_, first_view) = &views[0];
+            if views.iter().all(|(ready, view)| *ready == count && view == first_view) {
                 return Ok(());
             }
             if begun.elapsed() > READY_MAX {
@@ -182,7 +183,7 @@ impl Child {
         let line = line.with_context(|| format!("{name} ended before it listened"))?;
         let listening: Listening =
             serde_json::from_str(&line).with_context(|| format!("{name} printed {line:?} instead of its addresses"))?;
-        let admin = AdminOf(listening.admin.parse().map_err(|problem: String| anyhow!(problem))?);
+        let admin = AdminClient(listening.admin.parse().map_err(|problem: String| anyhow!(problem))?);
         Ok(Self { name, admin, gossip: listening.gossip, http: listening.http, process })
     }
 
@@ -190,7 +191,7 @@ impl Child {
         Entry { name: self.name.clone(), http: self.http.clone() }
     }
 
-    pub(super) fn clone_admin(&self) -> AdminOf {
+    pub(super) fn clone_admin(&self) -> AdminClient {
         self.admin.clone()
     }
 
@@ -227,10 +228,10 @@ impl Child {
     }
 }
 
-impl AdminOf {
+impl AdminClient {
     async fn get<T: for<'a> Deserialize<'a>>(&self, path: &str) -> anyhow::Result<T> {
-        let answer = client::ask(&self.0, None, Method::GET, path, Bytes::new(), client::PATIENCE).await?;
-        Ok(serde_json::from_slice(&answer.body)?)
+        let response = client::ask(&self.0, None, Method::GET, path, Bytes::new(), client::TIMEOUT).await?;
+        Ok(serde_json::from_slice(&response.body)?)
     }
 
     /// The state of member `name` in the view of this process.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -23,9 +23,9 @@ const WORKERS_MAX: u64 = 128;
 /// Keys of each worker.
 const KEYS: usize = 32;
 /// The most different error texts that are kept.
-const SAID_MAX: usize = 32;
+const ERRORS_MAX: usize = 32;
 /// How long a worker waits for the node that it has asked.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node that accepts calls over HTTP.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,7 +64,13 @@ pub(super) struct Tally {
     /// The latency of every answered call, in microseconds.
     pub(super) latency_us: Vec<u32>,
     /// The errors of failed calls and descriptions of wrong values, with their number.
-    pub(super) said: BTreeMap<String, u64>,
+    pub(super) errors: BTreeMap<String, u64>,
+}
+
+#[derive(Copy, Clone, Default)]
+pub(super) struct CallCounts {
+    pub(super) answered: u64,
+    pub(super) failed: u64,
 }
 
 impl Tally {
@@ -76,15 +82,15 @@ impl Tally {
         self.executed_error + self.not_executed + self.unknown
     }
 
-    fn wrong(&mut self, said: String) {
+    fn wrong(&mut self, error: String) {
         self.wrong_value += 1;
-        self.note(said);
+        self.note(error);
     }
 
-    /// Counts an error text. After [`SAID_MAX`] different ones, new texts are dropped.
-    fn note(&mut self, said: String) {
-        if self.said.len() < SAID_MAX || self.said.contains_key(&said) {
-            *self.said.entry(said).or_default() += 1;
+    /// Counts an error text. After [`ERRORS_MAX`] different ones, new texts are dropped.
+    fn note(&mut self, error: String) {
+        if self.errors.len() < ERRORS_MAX || self.errors.contains_key(&error) {
+            *self.errors.entry(error).or_default() += 1;
         }
     }
 }
@@ -101,11 +107,11 @@ impl Load {
     }
 
     pub(super) fn replace_entries(&self, entries: Vec<Entry>) {
-        *self.entries.lock().expect("nothing panics while it holds the lock") = entries;
+        *lock(&self.entries) = entries;
     }
 
     pub(super) fn mark_dead(&self, name: &str) {
-        self.dead.lock().expect("nothing panics while it holds the lock").push(name.to_owned());
+        lock(&self.dead).push(name.to_owned());
     }
 
     /// A process is about to leave, or has joined: keys may move away and back.
@@ -119,27 +125,30 @@ impl Load {
     }
 
     fn is_dead(&self, name: &str) -> bool {
-        self.dead.lock().expect("nothing panics while it holds the lock").iter().any(|dead| dead == name)
+        lock(&self.dead).iter().any(|dead| dead == name)
     }
 
-    /// How many calls were made, and how many of them failed.
-    pub(super) fn progress(&self) -> (u64, u64) {
-        let tally = self.tally.lock().expect("nothing panics while it holds the lock");
-        (tally.calls(), tally.failed())
+    pub(super) fn progress(&self) -> CallCounts {
+        let tally = lock(&self.tally);
+        CallCounts { answered: tally.ok, failed: tally.failed() }
     }
 
     pub(super) fn tally(&self) -> Tally {
-        self.tally.lock().expect("nothing panics while it holds the lock").clone()
+        lock(&self.tally).clone()
     }
 
     fn count(&self, change: impl FnOnce(&mut Tally)) {
-        change(&mut self.tally.lock().expect("nothing panics while it holds the lock"));
+        change(&mut lock(&self.tally));
     }
 
     fn entry(&self, draws: &mut Rng) -> Entry {
-        let entries = self.entries.lock().expect("nothing panics while it holds the lock");
+        let entries = lock(&self.entries);
         entries[draws.index(entries.len())].clone()
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("nothing panics while it holds the lock")
 }
 
 /// Starts the load for `span`.
@@ -156,7 +165,11 @@ pub(super) fn start(load: &Arc<Load>, rate: u64, span: Duration) -> JoinHandle<(
 }
 
 /// The owner of a key, and the epoch in which it was the owner.
-type OwnerEpoch = (String, u64);
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct OwnerEpoch {
+    node: String,
+    epoch: u64,
+}
 
 /// What a worker knows about one of its keys.
 #[derive(Clone, Debug, Default)]
@@ -180,7 +193,7 @@ impl KeyHistory {
     /// Describes the last acknowledged put, for an error message.
     fn last(&self) -> String {
         match &self.acknowledged {
-            Some((value, (node, _))) => format!("{value} was put last, at {node}"),
+            Some((value, owner)) => format!("{value} was put last, at {}", owner.node),
             None => "its value had moved away".to_owned(),
         }
     }
@@ -206,16 +219,16 @@ async fn worker(load: Arc<Load>, number: u64, workers: u64, rate: u64, span: Dur
         let entry = load.entry(&mut draws);
         let asked = Instant::now();
         let epoch = load.epoch.load(Ordering::SeqCst);
-        let answer = ask(&client, &entry, &format!("w{number}-{key}"), put).await;
+        let response = ask(&client, &entry, &format!("w{number}-{key}"), put).await;
         let latency = asked.elapsed();
         let known = known.entry(key).or_default();
         known.puts += u64::from(put.is_some());
-        match answer {
-            Some(answer) => {
+        match response {
+            Some(response) => {
                 // A put counts for the epoch in which it was sent, a read for the one in which it was answered.
                 let epoch = if put.is_some() { epoch } else { load.epoch.load(Ordering::SeqCst) };
-                let held = (answer.header("x-swimring-owner").to_owned(), epoch);
-                load.count(|tally| check_answer(tally, known, put, &answer, held, latency));
+                let owner = OwnerEpoch { node: response.header("x-swimring-owner").to_owned(), epoch };
+                load.count(|tally| check_answer(tally, known, put, &response, owner, latency));
             }
             // There was no response, so a put may have taken effect. A node that was just killed is not expected to
             // answer.
@@ -236,8 +249,8 @@ async fn worker(load: Arc<Load>, number: u64, workers: u64, rate: u64, span: Dur
 pub(super) async fn write_values(entries: &[Entry], count: usize) -> anyhow::Result<usize> {
     let client = client();
     for value in 0..count {
-        let answer = ask(&client, &entries[0], &format!("before-{value}"), Some(value as u64)).await;
-        let status = answer.context("a process did not answer")?.status;
+        let response = ask(&client, &entries[0], &format!("before-{value}"), Some(value as u64)).await;
+        let status = response.context("a process did not answer")?.status;
         anyhow::ensure!(status == StatusCode::NO_CONTENT, "a process refused a value: {status}");
     }
     Ok(count)
@@ -248,30 +261,28 @@ pub(super) async fn count_values(entries: &[Entry], count: usize) -> usize {
     let client = client();
     let mut kept = 0;
     for value in 0..count {
-        let answer = ask(&client, &entries[value % entries.len()], &format!("before-{value}"), None).await;
-        kept += usize::from(answer.is_some_and(|answer| answer.body == value.to_string()));
+        let response = ask(&client, &entries[value % entries.len()], &format!("before-{value}"), None).await;
+        kept += usize::from(response.is_some_and(|response| response.body == value.to_string()));
     }
     kept
 }
 
-/// Reads keys through one node until it closes the connection or turns callers away. Returns how many calls were
-/// answered before, and how many failed.
-pub(super) async fn read_until_closed(entry: Entry) -> (u64, u64) {
+/// Reads keys through one node until it closes the connection or turns callers away. Counts the calls until then.
+pub(super) async fn read_until_closed(entry: Entry) -> CallCounts {
     let client = client();
-    let mut answered = 0;
-    let mut failed = 0;
+    let mut calls = CallCounts::default();
     loop {
-        let key = format!("k{answered}");
-        let Some(answer) = ask(&client, &entry, &key, None).await else {
-            return (answered, failed);
+        let key = format!("k{}", calls.answered);
+        let Some(response) = ask(&client, &entry, &key, None).await else {
+            return calls;
         };
-        match answer.status {
-            StatusCode::OK | StatusCode::NOT_FOUND => answered += 1,
+        match response.status {
+            StatusCode::OK | StatusCode::NOT_FOUND => calls.answered += 1,
             // The node says that it is leaving.
-            StatusCode::SERVICE_UNAVAILABLE if answer.body.windows(LEAVING.len()).any(|part| part == LEAVING) => {
-                return (answered, failed);
+            StatusCode::SERVICE_UNAVAILABLE if response.body.windows(LEAVING.len()).any(|part| part == LEAVING) => {
+                return calls;
             }
-            _ => failed += 1,
+            _ => calls.failed += 1,
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
@@ -286,13 +297,13 @@ fn client() -> Client<HttpConnector, Full<Bytes>> {
     Client::builder(TokioExecutor::new()).build(connector)
 }
 
-struct Answer {
+struct FullResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl Answer {
+impl FullResponse {
     fn header(&self, name: &str) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
@@ -303,7 +314,7 @@ async fn ask(
     entry: &Entry,
     key: &str,
     put: Option<u64>,
-) -> Option<Answer> {
+) -> Option<FullResponse> {
     let uri = format!("http://{}/kv/{key}", entry.http);
     let request = match put {
         Some(value) => Request::put(uri).body(Full::new(Bytes::from(value.to_string()))),
@@ -312,9 +323,9 @@ async fn ask(
     let response = async {
         let response = client.request(request.ok()?).await.ok()?;
         let (parts, body) = response.into_parts();
-        Some(Answer { status: parts.status, headers: parts.headers, body: body.collect().await.ok()?.to_bytes() })
+        Some(FullResponse { status: parts.status, headers: parts.headers, body: body.collect().await.ok()?.to_bytes() })
     };
-    tokio::time::timeout(PATIENCE, response).await.ok().flatten()
+    tokio::time::timeout(TIMEOUT, response).await.ok().flatten()
 }
 
 /// Counts a response, and checks it against what the worker knows.
@@ -322,16 +333,16 @@ fn check_answer(
     tally: &mut Tally,
     known: &mut KeyHistory,
     put: Option<u64>,
-    answer: &Answer,
-    held: OwnerEpoch,
+    response: &FullResponse,
+    owner: OwnerEpoch,
     latency: Duration,
 ) {
-    let hops: u64 = answer.header("x-swimring-hops").parse().unwrap_or(0);
+    let hops: u64 = response.header("x-swimring-hops").parse().unwrap_or(0);
     tally.hops_max = tally.hops_max.max(hops);
     tally.forwarded += u64::from(hops > 0);
-    tally.wrong_owner += u64::from(!answer.header("x-swimring-misrouted").is_empty());
+    tally.wrong_owner += u64::from(!response.header("x-swimring-misrouted").is_empty());
     tally.latency_us.push(u32::try_from(latency.as_micros()).unwrap_or(u32::MAX));
-    match answer.status {
+    match response.status {
         StatusCode::NO_CONTENT | StatusCode::OK | StatusCode::NOT_FOUND => tally.ok += 1,
         StatusCode::INTERNAL_SERVER_ERROR => tally.executed_error += 1,
         StatusCode::GATEWAY_TIMEOUT => {
@@ -340,40 +351,40 @@ fn check_answer(
         }
         _ => tally.not_executed += 1,
     }
-    if !matches!(answer.status, StatusCode::NO_CONTENT | StatusCode::OK | StatusCode::NOT_FOUND) {
-        tally.note(String::from_utf8_lossy(&answer.body).trim().to_owned());
+    if !matches!(response.status, StatusCode::NO_CONTENT | StatusCode::OK | StatusCode::NOT_FOUND) {
+        tally.note(String::from_utf8_lossy(&response.body).trim().to_owned());
     }
-    match (put, answer.status) {
+    match (put, response.status) {
         (Some(value), StatusCode::NO_CONTENT) => {
-            known.by_node.insert(held.0.clone(), value);
-            known.acknowledged = Some((value, held));
+            known.by_node.insert(owner.node.clone(), value);
+            known.acknowledged = Some((value, owner));
             known.possible.clear();
         }
         (None, StatusCode::OK) => {
-            let read = std::str::from_utf8(&answer.body).ok().and_then(|text| text.parse::<u64>().ok());
+            let read = std::str::from_utf8(&response.body).ok().and_then(|text| text.parse::<u64>().ok());
             match read {
                 Some(read) if known.expects(read) => {}
                 // While views differ, a node may still answer for a key that has moved, with the last value that it
                 // got itself.
-                Some(read) if known.by_node.get(&held.0) == Some(&read) => tally.replaced_elsewhere += 1,
+                Some(read) if known.by_node.get(&owner.node) == Some(&read) => tally.replaced_elsewhere += 1,
                 _ => tally.wrong(format!(
                     "{} answered with {}, but {}",
-                    held.0,
-                    String::from_utf8_lossy(&answer.body),
+                    owner.node,
+                    String::from_utf8_lossy(&response.body),
                     known.last()
                 )),
             }
-            let writes: u64 = answer.header("x-swimring-writes").parse().unwrap_or(0);
+            let writes: u64 = response.header("x-swimring-writes").parse().unwrap_or(0);
             tally.ran_twice += u64::from(writes > known.puts);
         }
         (None, StatusCode::NOT_FOUND) => {
             if let Some((_, put_at)) = &known.acknowledged {
-                let moved = *put_at != held || !answer.header("x-swimring-moved").is_empty();
+                let moved = *put_at != owner || !response.header("x-swimring-moved").is_empty();
                 if moved {
                     tally.absent_after_move += 1;
                     known.acknowledged = None;
                 } else {
-                    tally.wrong(format!("{} answered with nothing, but {}", held.0, known.last()));
+                    tally.wrong(format!("{} answered with nothing, but {}", owner.node, known.last()));
                 }
             }
         }
@@ -389,22 +400,25 @@ mod tests {
 
     /// The results of a worker's calls for one key.
     #[derive(Default)]
-    struct Key(Tally, KeyHistory);
+    struct Key {
+        tally: Tally,
+        history: KeyHistory,
+    }
 
     impl Key {
         fn put(&mut self, value: u64, node: &str) {
-            self.answer(Some(value), StatusCode::NO_CONTENT, node, "", &[]);
+            self.response(Some(value), StatusCode::NO_CONTENT, node, "", &[]);
         }
 
         fn read(&mut self, body: &'static str, node: &str) {
-            self.answer(None, StatusCode::OK, node, body, &[]);
+            self.response(None, StatusCode::OK, node, body, &[]);
         }
 
         fn miss(&mut self, node: &str, marks: &[&'static str]) {
-            self.answer(None, StatusCode::NOT_FOUND, node, "", marks);
+            self.response(None, StatusCode::NOT_FOUND, node, "", marks);
         }
 
-        fn answer(
+        fn response(
             &mut self,
             put: Option<u64>,
             status: StatusCode,
@@ -413,8 +427,16 @@ mod tests {
             marks: &[&'static str],
         ) {
             let headers = marks.iter().map(|mark| (HeaderName::from_static(mark), HeaderValue::from_static("1")));
-            let answer = Answer { status, headers: headers.collect(), body: Bytes::from_static(body.as_bytes()) };
-            check_answer(&mut self.0, &mut self.1, put, &answer, (node.to_owned(), 0), Duration::ZERO);
+            let response =
+                FullResponse { status, headers: headers.collect(), body: Bytes::from_static(body.as_bytes()) };
+            check_answer(
+                &mut self.tally,
+                &mut self.history,
+                put,
+                &response,
+                OwnerEpoch { node: node.to_owned(), epoch: 0 },
+                Duration::ZERO,
+            );
         }
     }
 
@@ -424,11 +446,11 @@ mod tests {
         key.put(1, "a");
         key.put(2, "a");
         key.read("2", "a");
-        assert_eq!(key.0.wrong_value, 0);
+        assert_eq!(key.tally.wrong_value, 0);
         key.read("1", "a");
-        assert_eq!(key.0.wrong_value, 1, "this node has replaced that value itself");
+        assert_eq!(key.tally.wrong_value, 1, "this node has replaced that value itself");
         key.read("1", "b");
-        assert_eq!(key.0.wrong_value, 2, "that node never got a value");
+        assert_eq!(key.tally.wrong_value, 2, "that node never got a value");
     }
 
     #[test]
@@ -439,7 +461,8 @@ mod tests {
         key.read("1", "new");
         key.miss("new", &[]);
         key.read("2", "old");
-        assert_eq!((key.0.wrong_value, key.0.replaced_elsewhere), (0, 2));
+        assert_eq!(key.tally.wrong_value, 0);
+        assert_eq!(key.tally.replaced_elsewhere, 2);
     }
 
     #[test]
@@ -447,9 +470,10 @@ mod tests {
         let mut key = Key::default();
         key.put(1, "a");
         key.miss("a", &["x-swimring-moved"]);
-        assert_eq!((key.0.wrong_value, key.0.absent_after_move), (0, 1));
+        assert_eq!(key.tally.wrong_value, 0);
+        assert_eq!(key.tally.absent_after_move, 1);
         key.put(2, "a");
         key.miss("a", &[]);
-        assert_eq!(key.0.wrong_value, 1);
+        assert_eq!(key.tally.wrong_value, 1);
     }
 }

@@ -139,7 +139,7 @@ async fn kill(cluster: &mut Cluster, load: &Load, draws: &mut Rng, screen: &Scre
 }
 
 async fn wait_until_noticed(
-    admin: children::AdminOf,
+    admin: children::AdminClient,
     survivor: String,
     victim: String,
     at: Instant,
@@ -160,12 +160,12 @@ async fn leave(cluster: &mut Cluster, load: &Load, draws: &mut Rng, screen: &Scr
     load.replace_entries(cluster.live());
     // Let the calls through this process finish before it leaves.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let (_, before) = load.progress();
+    let before = load.progress().failed;
     screen.say(&format!("{} leaves in an orderly way", child.name));
     let at = Instant::now();
     child.leave().await?;
     tokio::time::sleep(Duration::from_millis(500)).await;
-    let errors = load.progress().1 - before;
+    let errors = load.progress().failed - before;
     screen.say(&format!("  it was gone after {} ms; {errors} calls failed", at.elapsed().as_millis()));
     Ok(Left { node: child.name, errors })
 }

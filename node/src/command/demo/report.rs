@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use tokio::task::JoinHandle;
 
-use super::load::{Load, Tally};
+use super::load::{CallCounts, Load, Tally};
 
 /// The process that was killed.
 #[derive(Serialize)]
@@ -103,7 +103,7 @@ impl Report {
             left,
             joined,
             values,
-            said: tally.said,
+            said: tally.errors,
         }
     }
 
@@ -120,7 +120,7 @@ impl Report {
         wrong((self.values.written - self.values.kept) as u64, "values lost that were written before");
         wrong(self.wrong_owner, "calls that ran at a node whose own view named another owner");
         wrong(self.ran_twice, "reads of a key that was written more often than it was put");
-        wrong(self.left.errors, "calls that failed while a process left in an orderly way");
+        wrong(self.left.errors, "calls that failed while a process left gracefully");
         wrong(self.hops_max.saturating_sub(2), "hops too many");
         let unnoticed = self.killed.noticed_ms.iter().filter(|ms| ms.is_none_or(|ms| ms > 10_000)).count();
         wrong(unnoticed as u64, "survivors that did not notice the kill within 10 s");
@@ -161,17 +161,7 @@ impl Report {
         row("errors while a process left", format!("{} ({})", self.left.errors, self.left.node));
         row("a new process took keys", format!("{} after {} ms", self.joined.node, self.joined.ready_ms));
         outln!("");
-        let problems = self.problems();
-        if problems.is_empty() {
-            outln!("Everything held.");
-        }
-        for problem in &problems {
-            outln!("WRONG: {problem}");
-        }
-        for (said, count) in &self.said {
-            outln!("  {count} times: {said}");
-        }
-        suggest_release_build();
+        print_verdict(&self.problems(), &self.said);
     }
 
     fn share(&self) -> f64 {
@@ -179,8 +169,17 @@ impl Report {
     }
 }
 
-/// Says that the latencies of a development build are not those of a release.
-pub(super) fn suggest_release_build() {
+/// Ends a report with what went wrong, and with the errors that callers saw.
+pub(super) fn print_verdict(problems: &[String], errors: &BTreeMap<String, u64>) {
+    if problems.is_empty() {
+        outln!("Everything held.");
+    }
+    for problem in problems {
+        outln!("WRONG: {problem}");
+    }
+    for (error, count) in errors {
+        outln!("  {count} times: {error}");
+    }
     if cfg!(debug_assertions) {
         outln!("This is a development build. With `--release` it is several times as fast.");
     }
@@ -191,6 +190,7 @@ pub(super) fn suggest_release_build() {
 pub(super) struct Screen {
     begun: Instant,
     live: bool,
+    /// The length of the line that is updated, which the next output has to overwrite.
     line: Arc<Mutex<usize>>,
 }
 
@@ -216,7 +216,8 @@ impl Screen {
             let every = if screen.live { Duration::from_millis(250) } else { Duration::from_secs(5) };
             loop {
                 tokio::time::sleep(every).await;
-                let (calls, failed) = load.progress();
+                let CallCounts { answered, failed } = load.progress();
+                let calls = answered + failed;
                 let left = span.saturating_sub(begun.elapsed()).as_secs();
                 let text = format!("{calls} calls, {failed} failed, {left} s to go");
                 if screen.live { screen.show(&text) } else { screen.say(&text) }

@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use super::DemoArgs;
 use super::children::Cluster;
-use super::load::{self, Load, Tally};
-use super::report::{Screen, suggest_release_build};
+use super::load::{self, CallCounts, Load, Tally};
+use super::report::{Screen, print_verdict};
 
 /// How long callers and processes have to connect first. No call may fail in this time, but calls may take longer.
 const WARM_UP: Duration = Duration::from_secs(3);
@@ -41,7 +41,7 @@ struct Span {
 }
 
 impl Span {
-    fn between(before: &Tally, after: &Tally, took: Duration, (own_calls, own_failed): (u64, u64)) -> Self {
+    fn between(before: &Tally, after: &Tally, took: Duration, through_leavers: CallCounts) -> Self {
         let mut latencies = after.latency_us[before.latency_us.len()..].to_vec();
         latencies.sort_unstable();
         let quantile = |of: usize| latencies.get(latencies.len() * of / 100).copied().unwrap_or(0);
@@ -54,8 +54,8 @@ impl Span {
             wrong_owner: after.wrong_owner - before.wrong_owner,
             p50_us: quantile(50),
             p99_us: quantile(99),
-            own_calls,
-            own_failed,
+            own_calls: through_leavers.answered,
+            own_failed: through_leavers.failed,
         }
     }
 
@@ -124,17 +124,7 @@ impl Report {
         outln!("  added to the p99 by the worst round: {:.1} ms", f64::from(self.added_p99_us) / 1e3);
         outln!("  reads while two nodes owned the key: {}", self.replaced_elsewhere);
         outln!("");
-        let problems = self.problems();
-        if problems.is_empty() {
-            outln!("Everything held.");
-        }
-        for problem in &problems {
-            outln!("WRONG: {problem}");
-        }
-        for (said, count) in &self.said {
-            outln!("  {count} times: {said}");
-        }
-        suggest_release_build();
+        print_verdict(&self.problems(), &self.said);
     }
 }
 
@@ -153,13 +143,14 @@ pub(super) async fn run_rounds(args: &DemoArgs, rounds: u16) -> anyhow::Result<R
     let mut spans = Vec::new();
     for number in 1..=rounds {
         let begun = Instant::now();
-        let mut own = (0, 0);
+        let mut through_leavers = CallCounts::default();
         for index in 0..nodes {
-            let (answered, failed) = restart(&mut cluster, &load, index).await?;
-            own = (own.0 + answered, own.1 + failed);
+            let calls = restart(&mut cluster, &load, index).await?;
+            through_leavers.answered += calls.answered;
+            through_leavers.failed += calls.failed;
         }
         let after = load.tally();
-        let span = Span::between(&before, &after, begun.elapsed(), own);
+        let span = Span::between(&before, &after, begun.elapsed(), through_leavers);
         screen.say(&format!("round {number}: {}", span.describe()));
         spans.push(span);
         before = after;
@@ -176,7 +167,7 @@ pub(super) async fn run_rounds(args: &DemoArgs, rounds: u16) -> anyhow::Result<R
         quiet,
         rounds: spans,
         replaced_elsewhere: before.replaced_elsewhere,
-        said: before.said,
+        said: before.errors,
     })
 }
 
@@ -185,22 +176,22 @@ async fn watch(load: &Load, before: &mut Tally, span: Duration) -> Span {
     let begun = Instant::now();
     tokio::time::sleep(span).await;
     let after = load.tally();
-    let seen = Span::between(before, &after, begun.elapsed(), (0, 0));
+    let seen = Span::between(before, &after, begun.elapsed(), CallCounts::default());
     *before = after;
     seen
 }
 
-/// Lets one process leave, and starts it again. Returns how many calls through it were answered, and how many failed.
-async fn restart(cluster: &mut Cluster, load: &Load, index: usize) -> anyhow::Result<(u64, u64)> {
+/// Lets one process leave, and starts it again. Counts the calls through it while it leaves.
+async fn restart(cluster: &mut Cluster, load: &Load, index: usize) -> anyhow::Result<CallCounts> {
     let mut child = cluster.remove(index);
     load.replace_entries(cluster.live());
     tokio::time::sleep(SWITCH_TIME).await;
     load.mark_moves();
-    let own = tokio::spawn(load::read_until_closed(child.entry()));
+    let reading = tokio::spawn(load::read_until_closed(child.entry()));
     child.leave().await?;
-    let own = own.await?;
+    let calls = reading.await?;
     load.mark_moves();
     cluster.restart(index, child.name.clone()).await?;
     load.replace_entries(cluster.live());
-    Ok(own)
+    Ok(calls)
 }

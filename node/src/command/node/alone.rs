@@ -8,7 +8,7 @@ pub(super) fn warn_if_unintended(args: &NodeArgs, unused: &[UnusedVariable]) {
     if args.seeds().next().is_some() {
         return;
     }
-    let hints = hints(args, unused, std::env::var_os(SEED).is_some());
+    let hints = hints(args, unused);
     if !hints.is_empty() {
         let why = hints.join("; ");
         tracing::warn!(
@@ -19,11 +19,17 @@ pub(super) fn warn_if_unintended(args: &NodeArgs, unused: &[UnusedVariable]) {
     }
 }
 
-/// `has_variable`: whether `SWIMRING_SEED` is set. It holds no seed then.
-fn hints(args: &NodeArgs, unused: &[UnusedVariable], has_variable: bool) -> Vec<String> {
-    let expected = (args.expect > 1).then(|| format!("it should see {} members (--expect)", args.expect));
-    let is_empty = has_variable.then(|| format!("{SEED} is empty"));
-    let misnamed = unused.iter().filter(|unused| unused.looks_like_seeds());
-    let misnamed = misnamed.map(|unused| format!("{} seems to hold seeds, and has no effect", unused.name));
-    expected.into_iter().chain(is_empty).chain(misnamed).collect()
+fn hints(args: &NodeArgs, unused: &[UnusedVariable]) -> Vec<String> {
+    let mut hints = Vec::new();
+    if args.expect > 1 {
+        hints.push(format!("it should see {} members (--expect)", args.expect));
+    }
+    // The node has no seed, so a variable that is set holds none.
+    if std::env::var_os(SEED).is_some() {
+        hints.push(format!("{SEED} is empty"));
+    }
+    for variable in unused.iter().filter(|variable| variable.looks_like_seeds()) {
+        hints.push(format!("{} seems to hold seeds, and has no effect", variable.name));
+    }
+    hints
 }

@@ -44,10 +44,10 @@ pub(in crate::command) struct NodeArgs {
     #[arg(long = "seed", env = "SWIMRING_SEED", value_name = "HOST:PORT", value_parser = seeds)]
     seeds: Vec<Seeds>,
     /// Number of members that the cluster should have; `swimring health` reports when the node sees fewer. With --save and no
-    /// saved values, the node waits for so many
+    /// saved values, the node waits for this many
     #[arg(long, env = "SWIMRING_EXPECT", default_value_t = 1, value_parser = whole::<usize>(0..=usize::MAX))]
     pub(super) expect: usize,
-    /// Serve only while this node reaches a majority of the members, so that at most one side of a partition goes on. Set it at all
+    /// Serve only while this node reaches a majority of the members, so that at most one side of a partition serves. Set it at all
     /// nodes. A new cluster begins once more than half of --expect are there
     #[arg(long, env = "SWIMRING_MAJORITY", value_parser = clap::builder::FalseyValueParser::new())]
     pub(super) majority: bool,
@@ -68,7 +68,7 @@ pub(in crate::command) struct NodeArgs {
     #[arg(long, env = "SWIMRING_TLS_KEY", value_name = "FILE", allow_hyphen_values = true)]
     pub(super) tls_key: Option<PathBuf>,
     /// Password for Redis clients; required unless --redis and --redis-tls are loopback addresses. Better set
-    /// SWIMRING_REDIS_PASSWORD: others can see the options of a process
+    /// SWIMRING_REDIS_PASSWORD: other users can see the options of a process
     #[arg(long, env = "SWIMRING_REDIS_PASSWORD", hide_env_values = true, value_name = "PASSWORD", value_parser = password)]
     pub(super) redis_password: Option<String>,
     /// Most entries of the key-value store on this node; by default, 1000000, or fewer to fit into the memory limit of its cgroup
@@ -78,7 +78,7 @@ pub(in crate::command) struct NodeArgs {
     /// to fit into the memory limit of its cgroup
     #[arg(long, env = "SWIMRING_MAX_MEMORY", value_name = "SIZE", value_parser = size)]
     pub(super) max_memory: Option<usize>,
-    /// What a full node does with a new value, as in Redis: refuse it (`noeviction`, for sessions), or remove others (for caches)
+    /// What a full node does with a new value, as in Redis: refuse it (`noeviction`, for sessions), or evict other values (for caches)
     #[arg(long, env = "SWIMRING_EVICTION", default_value = "noeviction", value_name = "POLICY", ignore_case = true, value_parser = eviction())]
     pub(super) eviction: Eviction,
     /// Directory to save the values in, so that they survive a stop of all nodes; by default, they are in memory only
@@ -155,13 +155,13 @@ fn tag(text: &str) -> Result<(String, String), String> {
     Ok((key.into(), value.into()))
 }
 
-/// Only a password of line breaks is refused. The server ignores those at the end, with which secrets are often stored.
+/// Refuses an empty password. Line breaks at the end do not count: secrets are often stored with them, and the server ignores them.
 fn password(text: &str) -> Result<String, String> {
     let is_empty = text.trim_end_matches(['\r', '\n']).is_empty();
     if is_empty { Err("the password is empty".into()) } else { Ok(text.into()) }
 }
 
-/// Parses an address. Kubernetes writes those of IPv6 without brackets, so `$(POD_IP):7946` has none.
+/// Parses an address. Kubernetes writes IPv6 addresses without brackets, so `$(POD_IP):7946` has none.
 pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
     let text = text.trim();
     let without_brackets = || {
@@ -213,11 +213,12 @@ mod tests {
         for text in ["info", " INFO ", "info,", ",info", "swimring=debug , info,"] {
             assert_eq!(log(text).unwrap().default_level(), Some(LevelFilter::INFO), "{text}");
         }
-        assert!(log("verbose").is_err() && log("swimring=loud").is_err());
+        assert!(log("verbose").is_err());
+        assert!(log("swimring=loud").is_err());
     }
 
     #[test]
-    fn an_address_of_ipv6_needs_no_brackets() {
+    fn an_ipv6_address_needs_no_brackets() {
         for (text, expected) in [
             ("10.0.0.7:7946", "10.0.0.7:7946"),
             (" [fd00::7]:7946 ", "[fd00::7]:7946"),

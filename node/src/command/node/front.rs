@@ -20,19 +20,19 @@ pub(super) struct FrontArgs {
     /// Address of the HTTP application beside this node; the front doors of all nodes send it requests
     #[arg(long, env = "SWIMRING_APP", value_name = "HOST:PORT")]
     pub(super) app: Option<AppAddress>,
-    /// Path that the application answers with 2xx or 3xx while it is well; by default, it is well while it accepts connections
+    /// Path that the application answers with 2xx or 3xx while it is healthy; by default, it is healthy while it accepts connections
     #[arg(long, env = "SWIMRING_APP_HEALTH", value_name = "PATH")]
     app_health: Option<HealthPath>,
     /// Most requests and WebSockets that the application beside this node gets at once; an eighth is reserved for requests
     #[arg(long, env = "SWIMRING_APP_MAX_REQUESTS", default_value_t = FrontSettings::default().requests_max, value_name = "N", value_parser = whole::<usize>(1..=usize::MAX))]
     app_max_requests: usize,
-    /// Seconds that an application may take to begin its answer
+    /// Seconds that an application may take to begin its response
     #[arg(long, env = "SWIMRING_APP_TIMEOUT", default_value_t = FrontSettings::default().answer_timeout.as_secs(), value_name = "SECONDS", value_parser = seconds(1..=86_400))]
     app_timeout: u64,
-    /// Address to take HTTP requests and WebSockets on, for the applications of all nodes; by default, none
+    /// Address to accept HTTP requests and WebSockets on, for the applications of all nodes; by default, none
     #[arg(long, env = "SWIMRING_FRONT", value_name = "IP:PORT", value_parser = address)]
     pub(super) front: Option<SocketAddr>,
-    /// The same with HTTPS; needs --tls-cert and --tls-key
+    /// Like --front, with HTTPS; needs --tls-cert and --tls-key
     #[arg(long, env = "SWIMRING_FRONT_TLS", value_name = "IP:PORT", value_parser = address)]
     pub(super) front_tls: Option<SocketAddr>,
     /// Name of the application's session cookie; later requests of a session go to the instance that has set it
@@ -46,7 +46,7 @@ pub(super) struct FrontArgs {
     /// several, the first that a request has counts, and a key wins over a session
     #[arg(long, env = "SWIMRING_KEY", value_name = "WHERE", value_delimiter = ',')]
     key: Vec<KeyRule>,
-    /// Address or network of a proxy in front of this node, whose X-Forwarded-For and similar fields count; can be repeated
+    /// Address or network of a proxy in front of this node, whose X-Forwarded-For and similar headers are trusted; can be repeated
     #[arg(long, env = "SWIMRING_TRUST_PROXY", value_name = "IP[/BITS]", value_delimiter = ',')]
     trust_proxy: Vec<Network>,
     /// Expect a header of the PROXY protocol, version 1 or 2, on each connection from --trust-proxy, and take the client's address from it
@@ -61,7 +61,7 @@ pub(super) struct FrontArgs {
     /// Write a line to the log for each request at the front door, without its query, cookies or credentials
     #[arg(long, env = "SWIMRING_ACCESS_LOG", value_parser = FalseyValueParser::new())]
     pub(super) access_log: bool,
-    /// Seconds that requests may go on once this node leaves, or their key has moved
+    /// Seconds that requests may continue once this node leaves, or their key has moved
     #[arg(long, env = "SWIMRING_DRAIN", default_value_t = FrontSettings::default().drain.as_secs(), value_name = "SECONDS", value_parser = seconds(0..=3_600))]
     drain: u64,
 }
@@ -85,7 +85,7 @@ impl FrontArgs {
         settings
     }
 
-    /// Checks the options. `has_listener`: this node takes requests.
+    /// Checks the options. `has_listener` says whether this node accepts clients at a front door.
     pub(super) fn check(&self, has_listener: bool) -> Result<(), String> {
         let options = [
             ("--session-cookie", self.session_cookie.is_some()),
@@ -96,7 +96,7 @@ impl FrontArgs {
             ("--client-max-requests", self.client_max_requests.is_some()),
             ("--access-log", self.access_log),
         ];
-        // A node with only an application may share its options with the doors.
+        // A node with only an application may share its options with the nodes that have listeners.
         if !has_listener
             && self.app.is_none()
             && let Some((option, _)) = options.iter().find(|(_, is_given)| *is_given)
@@ -126,7 +126,7 @@ pub(super) fn log_filter(filter: Targets, has_access_log: bool) -> Targets {
     if has_access_log { filter.with_target(ACCESS_LOG_TARGET, Level::INFO) } else { filter }
 }
 
-/// Waits until the application has finished its requests, and says so.
+/// Waits until the application has finished its requests, and logs the result.
 pub(super) async fn drain(door: &Door, has_app: bool) {
     match door.drain().await {
         0 if has_app => tracing::info!(event = "app_drained", "the application has finished its requests, and may end"),

@@ -21,7 +21,7 @@ impl<S: Subscriber> Layer<S> for JournalLayer {
         if entry.event.is_empty() && !is_warning {
             return;
         }
-        // A death is reported as such.
+        // `status` reports a dead member by itself, so the event is no further problem.
         entry.is_problem = is_warning && !entry.event.is_empty() && entry.event != "down";
         if !fields.is_empty() {
             _ = write!(entry.text, " ({})", fields.join(", "));
@@ -42,7 +42,7 @@ impl Line {
         match name {
             "message" => self.entry.text = value,
             "event" => self.entry.event = value,
-            // For those who read the log.
+            // Details that only the log needs.
             "attempts" | "wait" | "wait_ms" => {}
             _ => {
                 if ["name", "member", "seed", "address"].contains(&name) && self.entry.about.is_none() {

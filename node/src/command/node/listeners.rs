@@ -1,5 +1,5 @@
-//! The node's TCP and Unix listeners: HTTP, metrics and the admin endpoint. The library owns the sockets for gossip
-//! and calls.
+//! The node's TCP and Unix listeners: HTTP, metrics, the Redis port, the front door and the admin endpoint. The library owns the
+//! sockets for gossip and calls.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::args::{LogFormat, NodeArgs};
-use super::passed_listeners::Service;
+use super::passed_listeners::{Assigned, Service};
 
 /// The longest path of a Unix socket, in bytes, that all systems accept.
 const SOCKET_PATH_BYTES_MAX: usize = 100;
@@ -48,34 +48,55 @@ pub(super) struct Listeners {
     admin: Option<AdminListener>,
 }
 
+/// The parts of a node that its servers use, and that a shutdown has to stop.
+pub(super) struct RunningNode {
+    pub(super) node: Swimring,
+    pub(super) store: Store,
+    pub(super) departure: Departure,
+    pub(super) servers: ClientServers,
+}
+
 /// The services that listen on TCP.
 pub(super) fn services(args: &NodeArgs) -> [Service; 6] {
     [
-        ("http", args.http),
-        ("metrics", args.metrics),
-        ("redis", args.redis),
-        ("redis-tls", args.redis_tls),
-        ("front", args.front.front),
-        ("front-tls", args.front.front_tls),
+        Service { name: "http", address: args.http },
+        Service { name: "metrics", address: args.metrics },
+        Service { name: "redis", address: args.redis },
+        Service { name: "redis-tls", address: args.redis_tls },
+        Service { name: "front", address: args.front.front },
+        Service { name: "front-tls", address: args.front.front_tls },
     ]
 }
 
+/// Takes the listeners that the service manager has passed for a service. If there are none, opens the address of its option.
+async fn open_service(service: Service, passed: &mut Vec<Assigned>) -> anyhow::Result<Vec<TcpListener>> {
+    let name = service.name;
+    let mut listeners = Vec::new();
+    for assigned in passed.extract_if(.., |assigned| assigned.service == name) {
+        listeners.push(TcpListener::from_std(assigned.listener).context(name)?);
+    }
+    if listeners.is_empty()
+        && let Some(address) = service.address
+    {
+        listeners.push(bind(address).await.with_context(|| format!("--{name}: cannot listen on {address} (TCP)"))?);
+    }
+    Ok(listeners)
+}
+
 impl Listeners {
-    /// Opens those that the service manager has not `passed`.
-    pub(super) async fn open(args: &NodeArgs, mut passed: Vec<(&str, std::net::TcpListener)>) -> anyhow::Result<Self> {
-        let mut all: [Vec<TcpListener>; 6] = Default::default();
-        for (listeners, (service, option)) in all.iter_mut().zip(services(args)) {
-            for (_, listener) in passed.extract_if(.., |(assigned, _)| *assigned == service) {
-                listeners.push(TcpListener::from_std(listener).context(service)?);
-            }
-            if let Some(address) = option.filter(|_| listeners.is_empty()) {
-                let bound = bind(address).await;
-                listeners.push(bound.with_context(|| format!("--{service}: cannot listen on {address} (TCP)"))?);
-            }
-        }
-        let [http, metrics, redis, redis_tls, front, front_tls] = all;
-        let files = args.tls_cert.as_ref().zip(args.tls_key.as_ref());
-        let certificate = files.map(|(chain, key)| ServerCertificate::watch(chain, key)).transpose()?;
+    /// Opens the listeners that the service manager has not `passed`.
+    pub(super) async fn open(args: &NodeArgs, mut passed: Vec<Assigned>) -> anyhow::Result<Self> {
+        let [http, metrics, redis, redis_tls, front, front_tls] = services(args);
+        let http = open_service(http, &mut passed).await?;
+        let metrics = open_service(metrics, &mut passed).await?;
+        let redis = open_service(redis, &mut passed).await?;
+        let redis_tls = open_service(redis_tls, &mut passed).await?;
+        let front = open_service(front, &mut passed).await?;
+        let front_tls = open_service(front_tls, &mut passed).await?;
+        let certificate = match (&args.tls_cert, &args.tls_key) {
+            (Some(chain), Some(key)) => Some(ServerCertificate::watch(chain, key)?),
+            _ => None,
+        };
         let admin = match &args.admin {
             Some(address) => Some(listen_admin(address).await?),
             None => None,
@@ -121,33 +142,79 @@ impl Listeners {
         !self.front.is_empty() || !self.front_tls.is_empty()
     }
 
-    /// Takes the listeners of the front door.
     fn take_front(&mut self) -> Vec<FrontListener> {
-        let tls = self.front_tls.drain(..).zip(self.certificate.iter().cycle());
-        let tls = tls.map(|(socket, certificate)| FrontListener::tls(socket, certificate));
-        self.front.drain(..).map(FrontListener::plain).chain(tls).collect()
+        let mut listeners: Vec<_> = self.front.drain(..).map(FrontListener::plain).collect();
+        if let Some(certificate) = &self.certificate {
+            listeners.extend(self.front_tls.drain(..).map(|socket| FrontListener::tls(socket, certificate)));
+        }
+        listeners
     }
 
-    /// The addresses of those for clients.
+    fn take_redis(&mut self) -> Vec<RedisListener> {
+        let mut listeners: Vec<_> = self.redis.drain(..).map(RedisListener::plain).collect();
+        if let Some(certificate) = &self.certificate {
+            listeners.extend(self.redis_tls.drain(..).map(|socket| RedisListener::tls(socket, certificate)));
+        }
+        listeners
+    }
+
     fn addresses(&self) -> std::io::Result<Addresses> {
-        let all = [&self.http, &self.metrics, &self.redis, &self.redis_tls, &self.front, &self.front_tls];
-        let [http, metrics, redis, redis_tls, front, front_tls] =
-            all.map(|listeners| listeners.iter().map(TcpListener::local_addr).collect::<std::io::Result<_>>());
+        let of = |listeners: &[TcpListener]| -> std::io::Result<Vec<SocketAddr>> {
+            listeners.iter().map(TcpListener::local_addr).collect()
+        };
         Ok(Addresses {
-            http: http?,
-            metrics: metrics?,
-            redis: redis?,
-            redis_tls: redis_tls?,
-            front: front?,
-            front_tls: front_tls?,
+            http: of(&self.http)?,
+            metrics: of(&self.metrics)?,
+            redis: of(&self.redis)?,
+            redis_tls: of(&self.redis_tls)?,
+            front: of(&self.front)?,
+            front_tls: of(&self.front_tls)?,
         })
     }
 
-    /// Takes the listeners for Redis clients.
-    fn take_redis(&mut self) -> Vec<RedisListener> {
-        let tls = self.redis_tls.drain(..).zip(self.certificate.iter().cycle());
-        let tls = tls.map(|(socket, certificate)| RedisListener::tls(socket, certificate));
-        self.redis.drain(..).map(RedisListener::plain).chain(tls).collect()
+    /// Starts a server on each listener, and prints all addresses.
+    pub(super) async fn serve(
+        mut self,
+        args: &NodeArgs,
+        running: &RunningNode,
+        state: &Path,
+        render: &Arc<Render>,
+        change_log: Arc<ChangeLog>,
+    ) -> anyhow::Result<()> {
+        let RunningNode { node, store, departure, servers } = running;
+        let readiness = || readiness::router(node.clone(), departure.clone());
+        let addresses = self.addresses()?;
+        let for_redis = self.take_redis();
+        let for_front = self.take_front();
+        if let Some(door) = servers.front.clone() {
+            servers.front_task.spawn(door.serve(for_front, servers.closing.clone()));
+        }
+        for listener in self.http {
+            let router = local_host::guard(http::router(node.clone()), listener.local_addr()?).merge(readiness());
+            servers.tasks.spawn(serve_web(listener, router, departure, servers.closing.clone()));
+        }
+        if !for_redis.is_empty() {
+            let settings = RedisSettings { password: args.redis_password.clone() };
+            servers.tasks.spawn(redis::serve_all(for_redis, node.clone(), settings, servers.closing.clone()));
+        }
+        for listener in self.metrics {
+            let overviews = Overviews::new(node.clone(), args.expect);
+            let router = metrics_router(Arc::clone(render)).merge(overviews.router()).merge(dashboard::router());
+            let router = local_host::guard(router, listener.local_addr()?).merge(readiness());
+            departure.servers.spawn(serve_web(listener, router, departure, departure.over.clone()));
+        }
+        let listener = match self.admin {
+            Some(listener) => listener,
+            None => listen_admin(&default_admin(node, state)).await?,
+        };
+        let token = state.join("admin.token");
+        let admin = Admin::new(node.clone(), args.expect, departure.clone())
+            .metrics(Arc::clone(render))
+            .store(store.clone())
+            .log(change_log);
+        let admin_address = admin.serve(listener, &token).with_context(|| token.display().to_string())?;
+        print_addresses(args.log_format, node, &addresses, &admin_address, &token);
+        Ok(())
     }
 }
 
@@ -171,7 +238,6 @@ async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
     }
 }
 
-/// Whether this machine has IPv6.
 async fn has_ipv6() -> bool {
     TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).await.is_ok()
 }
@@ -181,28 +247,30 @@ async fn listen_admin(address: &AdminAddress) -> anyhow::Result<AdminListener> {
     bound.with_context(|| format!("cannot open the admin endpoint at {address} (choose another address with --admin)"))
 }
 
-/// What serves applications. It ends before the node leaves, because a node that leaves makes no more calls.
+/// The servers for applications. They stop before the node leaves, because a leaving node makes no more calls.
 #[derive(Default)]
-pub(super) struct Doors {
+pub(super) struct ClientServers {
     closing: CancellationToken,
-    servers: TaskTracker,
+    /// The key-value service and the Redis port.
+    tasks: TaskTracker,
     /// Set if the node has a front door or an application.
     pub(super) front: Option<Door>,
-    /// That door has a time limit of its own.
-    front_server: TaskTracker,
+    /// Tracked separately, because the proxy has a time limit of its own.
+    front_task: TaskTracker,
 }
 
-impl Doors {
+impl ClientServers {
     pub(super) fn new(front: Option<Door>) -> Self {
         Self { front, ..Self::default() }
     }
 
-    /// Takes no more connections, and waits until those that there are have ended. Returns false if that takes longer than `grace`.
+    /// Stops accepting connections, and waits until the open ones have ended. Returns false if that takes longer than `grace`.
     pub(super) async fn close(&self, grace: Duration) -> bool {
         self.closing.cancel();
-        self.servers.close();
-        self.front_server.close();
-        tokio::join!(tokio::time::timeout(grace, self.servers.wait()), self.front_server.wait()).0.is_ok()
+        self.tasks.close();
+        self.front_task.close();
+        let (in_time, ()) = tokio::join!(tokio::time::timeout(grace, self.tasks.wait()), self.front_task.wait());
+        in_time.is_ok()
     }
 }
 
@@ -215,59 +283,17 @@ fn serve_web(
 ) -> impl Future<Output = ()> + Send + use<> {
     let listener = listener.tap_io(|stream| client_tcp::prepare(stream));
     let begun = departure.begun.clone();
-    let router = router.layer(map_response(move |mut answer: Response| {
+    let router = router.layer(map_response(move |mut response: Response| {
         if begun.is_cancelled() {
             // A client that keeps its connection open would use this node until it ends.
-            answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        std::future::ready(answer)
+        std::future::ready(response)
     }));
     web::serve(listener, router, WebLimits::default(), ending)
 }
 
-/// Starts serving HTTP, metrics and the admin endpoint, and prints all addresses.
-pub(super) async fn announce(
-    args: &NodeArgs,
-    (node, store): (&Swimring, Store),
-    mut listeners: Listeners,
-    state: &Path,
-    (departure, doors): (&Departure, &Doors),
-    (render, change_log): (&Arc<Render>, Arc<ChangeLog>),
-) -> anyhow::Result<()> {
-    let readiness = || readiness::router(node.clone(), departure.clone());
-    let addresses = listeners.addresses()?;
-    let for_redis = listeners.take_redis();
-    let for_front = listeners.take_front();
-    if let Some(door) = doors.front.clone() {
-        doors.front_server.spawn(door.serve(for_front, doors.closing.clone()));
-    }
-    for listener in listeners.http {
-        let router = local_host::guard(http::router(node.clone()), listener.local_addr()?).merge(readiness());
-        doors.servers.spawn(serve_web(listener, router, departure, doors.closing.clone()));
-    }
-    if !for_redis.is_empty() {
-        let settings = RedisSettings { password: args.redis_password.clone() };
-        doors.servers.spawn(redis::serve_all(for_redis, node.clone(), settings, doors.closing.clone()));
-    }
-    for listener in listeners.metrics {
-        let overviews = Overviews::new(node.clone(), args.expect);
-        let open = metrics_router(Arc::clone(render)).merge(overviews.router()).merge(dashboard::router());
-        let open = local_host::guard(open, listener.local_addr()?);
-        departure.servers.spawn(serve_web(listener, open.merge(readiness()), departure, departure.over.clone()));
-    }
-    let listener = match listeners.admin {
-        Some(listener) => listener,
-        None => listen_admin(&default_admin(node, state)).await?,
-    };
-    let token = state.join("admin.token");
-    let admin = Admin::new(node.clone(), args.expect, departure.clone()).metrics(Arc::clone(render)).store(store);
-    let admin = admin.log(change_log);
-    let admin = admin.serve(listener, &token).with_context(|| token.display().to_string())?;
-    print_addresses(args.log_format, node, &addresses, (&admin, &token));
-    Ok(())
-}
-
-fn print_addresses(format: LogFormat, node: &Swimring, addresses: &Addresses, (admin, token): (&AdminAddress, &Path)) {
+fn print_addresses(format: LogFormat, node: &Swimring, addresses: &Addresses, admin: &AdminAddress, token: &Path) {
     let gossip = node.gossip_address();
     let calls = node.calls_address();
     let Addresses { http, metrics, redis, redis_tls, front, front_tls } = addresses;

@@ -6,10 +6,21 @@ use std::net::{SocketAddr, TcpListener};
 use anyhow::Context;
 use listenfd::ListenFd;
 
-/// A service by the name of its option, and the address in that option.
-pub(super) type Service = (&'static str, Option<SocketAddr>);
+/// A service that listens on TCP.
+#[derive(Copy, Clone)]
+pub(super) struct Service {
+    /// The name of its option, without dashes in front.
+    pub(super) name: &'static str,
+    /// The value of that option.
+    pub(super) address: Option<SocketAddr>,
+}
 
-/// The listeners that were passed.
+/// A passed listener, with the name of its service.
+pub(super) struct Assigned {
+    pub(super) service: &'static str,
+    pub(super) listener: TcpListener,
+}
+
 pub(super) struct PassedListeners(Vec<Passed>);
 
 struct Passed {
@@ -20,7 +31,7 @@ struct Passed {
 }
 
 impl PassedListeners {
-    /// Takes them over. Call this while there is only one thread, because it changes the environment.
+    /// Takes the listeners over. Call this while there is only one thread, because it changes the environment.
     pub(super) fn take() -> anyhow::Result<Self> {
         let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();
         let mut names = names.split(':');
@@ -34,10 +45,10 @@ impl PassedListeners {
         Ok(Self(passed))
     }
 
-    /// Returns each listener with the name of its service. Fails if one has none: its clients would wait for ever.
-    pub(super) fn assign(self, services: &[Service]) -> Result<Vec<(&'static str, TcpListener)>, String> {
+    /// Finds the service of each listener. Fails if one has none, because its clients would wait forever.
+    pub(super) fn assign(self, services: &[Service]) -> Result<Vec<Assigned>, String> {
         let assign = |Passed { name, address, listener }| match service_of(&name, address, services) {
-            Ok(service) => Ok((service, listener)),
+            Ok(service) => Ok(Assigned { service, listener }),
             Err(problem) => Err(format!(
                 "the service manager passes a socket that listens on {address}, but {problem}: correct --redis, --redis-tls, --front, \
                  --front-tls, --http or --metrics, or name the socket as the option, without dashes in front (FileDescriptorName=)"
@@ -49,10 +60,10 @@ impl PassedListeners {
 
 /// The service that has the socket's name, or else its address, or else its port. It never guesses between two.
 fn service_of(name: &str, address: SocketAddr, services: &[Service]) -> Result<&'static str, &'static str> {
-    if let Some((service, _)) = services.iter().find(|(service, _)| *service == name) {
-        return Ok(service);
+    if let Some(service) = services.iter().find(|service| service.name == name) {
+        return Ok(service.name);
     }
-    let options = services.iter().filter_map(|(service, option)| Some((*service, (*option)?)));
+    let options = services.iter().filter_map(|service| Some((service.name, service.address?)));
     let mut fitting: Vec<_> = options.filter(|(_, option)| option.port() == address.port()).collect();
     if fitting.iter().any(|(_, option)| *option == address) {
         fitting.retain(|(_, option)| *option == address);
@@ -74,7 +85,7 @@ mod tests {
     #[test]
     fn a_socket_serves_the_option_with_its_name_or_address_or_the_only_one_with_its_port() {
         let options = [("http", "127.0.0.1:80"), ("front", ""), ("redis", "10.0.0.1:90"), ("redis-tls", "10.0.0.2:90")];
-        let services = options.map(|(service, address)| (service, address.parse().ok()));
+        let services = options.map(|(name, address)| Service { name, address: address.parse().ok() });
         for (name, address, expected) in [
             ("front", "127.0.0.1:80", Some("front")),
             ("http", "0.0.0.0:1", Some("http")),

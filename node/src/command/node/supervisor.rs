@@ -1,4 +1,4 @@
-//! Tells systemd when the node is ready, that it lives, and that it leaves. Does nothing under other supervisors.
+//! Tells systemd when the node is ready, that it is alive, and that it leaves. Does nothing under other supervisors.
 
 use std::time::Duration;
 
@@ -6,30 +6,30 @@ use sd_notify::NotifyState;
 use swimring::Swimring;
 use swimring::server::readiness::{Departure, HealthReport};
 
-/// How often to look whether the node is ready.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// How often to check whether the node is ready.
+const POLL_EVERY: Duration = Duration::from_millis(200);
 
 /// Reports until the node leaves.
 pub(super) async fn report(node: Swimring, departure: Departure) {
     // Half of the time, as systemd recommends.
     let watchdog = sd_notify::watchdog_enabled().map(|limit| limit / 2);
     let mut is_ready = false;
-    let mut last_sign = tokio::time::Instant::now();
+    let mut last_ping = tokio::time::Instant::now();
     loop {
         if !is_ready && is_ready_now(&node, &departure) {
             is_ready = true;
             notify(&[NotifyState::Ready, NotifyState::Status("takes keys")]);
         }
-        if watchdog.is_some_and(|every| last_sign.elapsed() + LOOK_EVERY >= every) {
+        if watchdog.is_some_and(|every| last_ping.elapsed() + POLL_EVERY >= every) {
             notify(&[NotifyState::Watchdog]);
-            last_sign = tokio::time::Instant::now();
+            last_ping = tokio::time::Instant::now();
         }
         if is_ready && watchdog.is_none() {
             departure.begun.cancelled().await;
         }
         tokio::select! {
             () = departure.begun.cancelled() => break,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_EVERY) => {}
         }
     }
     notify(&[NotifyState::Stopping, NotifyState::Status("hands over its keys and values")]);

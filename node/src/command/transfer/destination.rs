@@ -53,10 +53,10 @@ impl Destination {
     }
 }
 
-/// The shortest beginning of a path that is a symbolic link.
+/// The shortest prefix of a path that is a symbolic link.
 fn first_link(path: &Path) -> Option<(&Path, Metadata)> {
-    let beginnings: Vec<&Path> = path.ancestors().collect();
-    let mut existing = beginnings.into_iter().rev().map_while(|path| Some((path, fs::symlink_metadata(path).ok()?)));
+    let prefixes: Vec<&Path> = path.ancestors().collect();
+    let mut existing = prefixes.into_iter().rev().map_while(|path| Some((path, fs::symlink_metadata(path).ok()?)));
     existing.find(|(_, metadata)| metadata.is_symlink())
 }
 
@@ -95,7 +95,8 @@ mod tests {
         for (link, target) in [("file", "real/dump"), ("folder", "real"), ("chain", "file"), ("circle", "circle")] {
             symlink(target, root.join(link)).unwrap();
         }
-        let [owner, _] = ["file", "folder"].map(|link| give_away(&root.join(link)));
+        let owner = give_away(&root.join("file"));
+        give_away(&root.join("folder"));
         for path in ["file", "folder/dump", "chain"].map(|path| root.join(path)) {
             assert_eq!(refusal(owner + 1, &path), Some(ErrorKind::PermissionDenied), "{path:?}");
             let found = Destination::find_for(owner, &path).unwrap();

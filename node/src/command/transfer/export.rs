@@ -25,7 +25,7 @@ struct Exported {
 pub(super) async fn run(node: &Endpoint, file: &Path, allow_dead: bool, json: bool) -> Result<ExitCode, Failure> {
     let cannot_create = |problem| Failure(WRONG_USAGE, format!("cannot create {}: {problem}", file.display()));
     let destination =
-        (!is_standard_stream(file)).then(|| Destination::find(file)).transpose().map_err(cannot_create)?;
+        if is_standard_stream(file) { None } else { Some(Destination::find(file).map_err(cannot_create)?) };
     let is_stream = !matches!(destination, Some(Destination::File(_)));
     let exported = match destination {
         None if io::stdout().is_terminal() => {
@@ -45,9 +45,10 @@ pub(super) async fn run(node: &Endpoint, file: &Path, allow_dead: bool, json: bo
         }
     };
     let Exported { redis_keys, other_values } = exported;
-    let summary = match json {
-        true => serde_json::json!(exported).to_string(),
-        false => format!("exported {redis_keys} Redis keys, and {other_values} values of maps and the key-value store"),
+    let summary = if json {
+        serde_json::json!(exported).to_string()
+    } else {
+        format!("exported {redis_keys} Redis keys, and {other_values} values of maps and the key-value store")
     };
     // The stream may be standard output.
     if is_stream {
@@ -92,7 +93,7 @@ struct Draft {
 
 impl Draft {
     fn create(destination: PathBuf) -> io::Result<Self> {
-        // Not the id of the process: in containers, that of a killed export comes again.
+        // A random suffix, because in containers the process ID of a killed export is used again.
         let mut path = destination.clone().into_os_string();
         path.push(format!(".{:08x}.partial", getrandom::u32()?));
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
@@ -103,7 +104,9 @@ impl Draft {
         self.file.sync_all()?;
         fs::rename(&self.path, &self.destination)?;
         // Otherwise a power failure may undo the renaming. Not every file system can do it.
-        _ = self.destination.parent().map(|directory| File::open(directory)?.sync_all());
+        if let Some(directory) = self.destination.parent() {
+            _ = File::open(directory).and_then(|directory| directory.sync_all());
+        }
         Ok(())
     }
 }

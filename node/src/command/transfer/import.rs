@@ -14,8 +14,9 @@ use swimring::server::transfer::{BATCH_BYTES_MAX, Verdict};
 use super::{Endpoint, is_standard_stream};
 use crate::command::{Failure, INTERNAL_ERROR, PROBLEM_FOUND, WRONG_USAGE};
 
-/// How many skipped keys are named for each reason: in JSON, and in text.
+/// How many skipped keys the JSON output names for each reason.
 const NAMES_MAX: usize = 1_000;
+/// The same for the text output.
 const NAMES_SHOWN: usize = 10;
 /// The longest name that is shown whole, in bytes.
 const NAME_BYTES_MAX: usize = 100;
@@ -113,8 +114,14 @@ struct Tally {
     imported: u64,
     kept: u64,
     expired: u64,
-    /// How many for each reason, and the first names.
-    skipped: BTreeMap<Reason, (u64, Vec<String>)>,
+    skipped: BTreeMap<Reason, SkippedKeys>,
+}
+
+#[derive(Default)]
+struct SkippedKeys {
+    count: u64,
+    /// The first [`NAMES_MAX`] keys.
+    names: Vec<String>,
 }
 
 impl Tally {
@@ -132,7 +139,7 @@ impl Tally {
     }
 
     fn skip(&mut self, reason: Reason, within: Option<String>, name: &[u8]) {
-        let (count, names) = self.skipped.entry(reason).or_default();
+        let SkippedKeys { count, names } = self.skipped.entry(reason).or_default();
         *count += 1;
         if names.len() < NAMES_MAX {
             let (shown, rest) = name.split_at(name.len().min(NAME_BYTES_MAX));
@@ -144,11 +151,11 @@ impl Tally {
 
     /// How many skipped parts an application may miss. Redis 8 saves data of its built-in modules even if they are not used.
     fn lost(&self) -> u64 {
-        self.skipped.iter().filter(|(reason, _)| **reason != Reason::ModuleData).map(|(_, (count, _))| count).sum()
+        self.skipped.iter().filter(|(reason, _)| **reason != Reason::ModuleData).map(|(_, keys)| keys.count).sum()
     }
 
     fn json(&self) -> serde_json::Value {
-        let reasons = self.skipped.iter().map(|(reason, (count, names))| {
+        let reasons = self.skipped.iter().map(|(reason, SkippedKeys { count, names })| {
             let (reason, message) = reason.describe();
             json!({ "reason": reason, "message": message, "count": count, "names": names })
         });
@@ -165,8 +172,9 @@ impl Tally {
         if self.expired > 0 {
             outln!("left out {} values that have expired", self.expired);
         }
-        for (reason, (count, names)) in &self.skipped {
-            outln!("skipped {count}: {}", reason.describe().1);
+        for (reason, SkippedKeys { count, names }) in &self.skipped {
+            let (_, message) = reason.describe();
+            outln!("skipped {count}: {message}");
             for name in names.iter().take(NAMES_SHOWN) {
                 outln!("  {name}");
             }

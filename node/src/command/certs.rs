@@ -1,0 +1,102 @@
+//! `swimring certs`: creates, renews and shows the certificates of a cluster.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use swimring::Name;
+use swimring::certs::{self, CertsError};
+
+#[derive(Subcommand)]
+pub(super) enum Certs {
+    /// Create the CA and the secret of a new cluster
+    Ca {
+        /// Name of the cluster
+        #[arg(long, env = "SWIMRING_CLUSTER")]
+        cluster: Name,
+        /// Directory to create
+        #[arg(long, env = "SWIMRING_OUT")]
+        out: PathBuf,
+    },
+    /// Create the identity directory of a node
+    Issue {
+        /// Directory of the CA
+        #[arg(long, env = "SWIMRING_CA")]
+        ca: PathBuf,
+        /// Name of the node
+        #[arg(long, env = "SWIMRING_NAME")]
+        name: Name,
+        /// Directory to create
+        #[arg(long, env = "SWIMRING_OUT")]
+        out: PathBuf,
+        /// Additional DNS name or IP address for the certificate; can be repeated
+        #[arg(long = "host", env = "SWIMRING_HOST", value_delimiter = ',', value_parser = host)]
+        hosts: Vec<String>,
+        /// Validity of the certificate in days, from 1 to 36500
+        #[arg(long, env = "SWIMRING_DAYS", default_value_t = 365, allow_negative_numbers = true, value_parser = days)]
+        days: i64,
+    },
+    /// Renew the certificate of a node; a running node uses the new one within a minute
+    Renew {
+        /// Directory of the CA
+        #[arg(long, env = "SWIMRING_CA")]
+        ca: PathBuf,
+        /// Identity directory of the node
+        #[arg(long, env = "SWIMRING_IDENTITY")]
+        identity: PathBuf,
+        /// Validity of the certificate in days, from 1 to 36500
+        #[arg(long, env = "SWIMRING_DAYS", default_value_t = 365, allow_negative_numbers = true, value_parser = days)]
+        days: i64,
+    },
+    /// Show what the certificates in a file are for
+    Show {
+        /// PEM file with one or more certificates
+        file: PathBuf,
+    },
+}
+
+/// The longest validity of a certificate, in days.
+const DAYS_MAX: i64 = 36_500;
+
+/// A negative number creates an expired certificate, for tests. 0 is refused, because some users expect it to mean
+/// "no expiry".
+fn days(text: &str) -> Result<i64, String> {
+    match text.trim().parse() {
+        Ok(0) => Err("a certificate for 0 days expires at once".into()),
+        Ok(days) if (-DAYS_MAX..=DAYS_MAX).contains(&days) => Ok(days),
+        _ => Err(format!("a certificate is valid for 1 to {DAYS_MAX} days")),
+    }
+}
+
+/// Accepts an empty value, because an environment variable may be empty. [`run`] drops it.
+fn host(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let is_name = text.chars().all(|character| character.is_ascii_alphanumeric() || "-._*".contains(character));
+    if is_name || text.parse::<IpAddr>().is_ok() {
+        Ok(text.into())
+    } else {
+        Err("a host is a DNS name or an IP address, without a port".into())
+    }
+}
+
+pub(super) fn run(command: &Certs) -> Result<(), CertsError> {
+    match command {
+        Certs::Ca { cluster, out } => {
+            certs::make_authority(cluster, out)?;
+            errln!("created the CA of cluster {cluster} in {}: keep ca.key and cluster.key secret", out.display());
+        }
+        Certs::Issue { ca, name, out, hosts, days } => {
+            let hosts: Vec<String> = hosts.iter().filter(|host| !host.is_empty()).cloned().collect();
+            certs::issue(ca, name, &hosts, *days, out)?;
+            let validity = certs::validity_of(&out.join("node.pem"))?;
+            errln!("created the identity of node {name} in {}, {validity}", out.display());
+        }
+        Certs::Renew { ca, identity, days } => {
+            certs::renew(ca, *days, identity)?;
+            let validity = certs::validity_of(&identity.join("node.pem"))?;
+            errln!("renewed the certificate in {}: {validity}", identity.display());
+        }
+        Certs::Show { file } => outln!("{}", certs::describe(file)?),
+    }
+    Ok(())
+}
