@@ -55,9 +55,11 @@ async fn start(
     build: fn(Builder) -> Builder,
     others: &[Swimring],
 ) -> Result<Swimring, Box<dyn Error>> {
-    let builder = build(Swimring::builder(identity)).listen("127.0.0.1:0".parse()?);
-    let node =
-        others.iter().map(|other| other.gossip_address().to_string()).fold(builder, Builder::seed).start().await?;
+    let mut builder = build(Swimring::builder(identity)).listen("127.0.0.1:0".parse()?);
+    for other in others {
+        builder = builder.seed(other.gossip_address().to_string());
+    }
+    let node = builder.start().await?;
     node.ready().await?;
     Ok(node)
 }
@@ -100,5 +102,6 @@ fn main() -> Result<(), Box<dyn Error>> {
 #[test]
 fn the_cart_keeps_its_items_and_gains_its_discount() {
     let cart = run().unwrap();
-    assert_eq!((cart.items.join(", "), cart.discount_percent), ("tea, a pot, two cups".into(), 10));
+    assert_eq!(cart.items, ["tea", "a pot", "two cups"]);
+    assert_eq!(cart.discount_percent, 10);
 }

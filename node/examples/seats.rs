@@ -1,7 +1,7 @@
 //! Sells the seats of a theatre, each to the first who asks for it, at several instances.
 //!
-//! It looks right, and is as long as the instances reach each other: the owner of a seat decides, and a crash loses nothing. The
-//! tests below find what a partition does to it, and that the majority rule repairs it:
+//! The code is correct as long as the instances reach each other: the owner of a seat decides, and a crash loses nothing. The
+//! tests below show that a partition sells seats twice, and that the majority rule prevents that:
 //!
 //! ```text
 //! cargo test -p swimring --features test-kit --example seats
@@ -18,7 +18,9 @@ use std::error::Error;
 
 use swimring::{Builder, Map, MapError, Store, Swimring};
 
-/// Who has which seat.
+const USAGE: &str = "usage: seats IDENTITY LISTEN [SEED]";
+
+/// The buyer of each seat.
 type Seats = Map<str, String>;
 
 fn configure(builder: Builder) -> Builder {
@@ -28,7 +30,7 @@ fn configure(builder: Builder) -> Builder {
 /// How many instances there are in production.
 const INSTANCES: usize = 5;
 
-/// Sells a seat. Returns false if somebody has it already.
+/// Sells a seat. Returns false if it is sold already.
 async fn sell(seats: &Seats, seat: &str, buyer: &str) -> Result<bool, MapError> {
     match seats.put_if(seat, &buyer.to_owned(), None).await {
         Ok(_) => Ok(true),
@@ -40,11 +42,13 @@ async fn sell(seats: &Seats, seat: &str, buyer: &str) -> Result<bool, MapError> 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
-    let (Some(identity), Some(listen)) = (arguments.next(), arguments.next()) else {
-        return Err("usage: seats IDENTITY LISTEN [SEED]".into());
-    };
-    let builder = configure(Swimring::builder(identity)).majority(INSTANCES).listen(listen.parse()?);
-    let node = arguments.fold(builder, Builder::seed).start().await?;
+    let identity = arguments.next().ok_or(USAGE)?;
+    let listen = arguments.next().ok_or(USAGE)?;
+    let mut builder = configure(Swimring::builder(identity)).majority(INSTANCES).listen(listen.parse()?);
+    for seed in arguments {
+        builder = builder.seed(seed);
+    }
+    let node = builder.start().await?;
     node.ready().await?;
     let seats: Seats = node.map("seats");
     for seat in std::io::stdin().lines() {

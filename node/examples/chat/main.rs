@@ -125,14 +125,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Creates certificates beside the program at its first start. In production, `swimring certs issue` does that.
 fn identity(number: u16) -> Result<PathBuf, Box<dyn Error>> {
     let directory = std::env::current_exe()?.with_file_name("chat-identities");
-    let authority = directory.join("ca");
+    let ca = directory.join("ca");
     let name = Name::new(&format!("chat-{number}"))?;
     let identity = directory.join(name.as_str());
-    if !authority.exists() {
-        certs::make_authority(&Name::new("chat")?, &authority)?;
+    if !ca.exists() {
+        certs::make_authority(&Name::new("chat")?, &ca)?;
     }
     if !identity.exists() {
-        certs::issue(&authority, &name, &[], 365, &identity)?;
+        certs::issue(&ca, &name, &[], 365, &identity)?;
     }
     Ok(identity)
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use super::kv::Store;
 use super::overview::Overviews;
 use super::readiness::{Departure, HealthReport};
 use super::web::{self, WebLimits};
-use super::{dashboard, http, transfer};
+use super::{dashboard, http, local_host, transfer};
 use crate::Swimring;
 
 /// The address of an admin endpoint.
@@ -47,10 +47,7 @@ impl std::str::FromStr for AdminAddress {
             Ok(address) if address.ip().is_loopback() => Ok(Self::Tcp(address)),
             Ok(address) => Err(format!("{address} is not on loopback: the admin endpoint is for this machine only")),
             Err(_) if text.is_empty() => Err("the address is empty".into()),
-            Err(_)
-                if !text.contains('/')
-                    && text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) =>
-            {
+            Err(_) if !text.contains('/') && local_host::without_port(text) != text => {
                 Err("write a loopback address as 127.0.0.1:PORT, and a socket as a path".into())
             }
             Err(_) => Ok(Self::Socket(text.into())),
@@ -206,7 +203,7 @@ impl Admin {
         self
     }
 
-    /// Also tells how much a store keeps.
+    /// Also serves `/data` and `/keys` for this store.
     #[must_use]
     pub fn store(mut self, store: Store) -> Self {
         self.store = Some(store);
@@ -254,7 +251,7 @@ impl Admin {
     pub fn serve(self, listener: AdminListener, token_file: &Path) -> io::Result<AdminAddress> {
         match listener {
             AdminListener::Socket(listener, path) => {
-                self.answer(listener, |router| router);
+                self.spawn_server(listener, |router| router);
                 Ok(AdminAddress::Socket(path))
             }
             AdminListener::Tcp(listener) => {
@@ -270,13 +267,13 @@ impl Admin {
                         denied()
                     }
                 };
-                self.answer(listener, |router| router.layer(middleware::from_fn(guard)));
+                self.spawn_server(listener, |router| router.layer(middleware::from_fn(guard)));
                 Ok(AdminAddress::Tcp(address))
             }
         }
     }
 
-    fn answer<L: Listener>(self, listener: L, guarded: impl FnOnce(Router) -> Router) {
+    fn spawn_server<L: Listener>(self, listener: L, guarded: impl FnOnce(Router) -> Router) {
         let Departure { over, servers, .. } = self.departure.clone();
         servers.spawn(web::serve(listener, guarded(self.router()), WebLimits::default(), over));
     }
@@ -316,7 +313,7 @@ fn write_token(path: &Path) -> io::Result<String> {
     Ok(token)
 }
 
-/// What needs no token: the dashboard, and what it shows without one. None of it names keys or values.
+/// The paths that need no token: the dashboard, and the data that it shows without one. None of them reveals keys or values.
 const OPEN: [&str; 5] = ["/", "/cluster", "/events", "/ring", "/ring/plan"];
 
 /// Checks the token, and that the `Host` header names this machine. The latter stops web pages that reach this port by
@@ -325,9 +322,8 @@ fn is_allowed(request: &Request, token: &str) -> bool {
     let bearer = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let given = bearer.and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default();
     let host = request.headers().get(header::HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
-    let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
-    let local = name == "localhost" || address.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    let name = local_host::without_port(host);
+    let local = name == "localhost" || local_host::parse_address(name).is_some_and(|address| address.is_loopback());
     // The page has no token until its user gives it one.
     let is_open = request.method() == Method::GET && OPEN.contains(&request.uri().path());
     // The hashes are compared, because blake3 does that in constant time.
@@ -355,7 +351,7 @@ fn phase_name(phase: Phase) -> &'static str {
     }
 }
 
-fn line(member: &Member, arcs: u32, all: u32) -> MemberLine {
+fn member_line(member: &Member, arcs: u32, all: u32) -> MemberLine {
     let profile = member.record.profile();
     MemberLine {
         name: profile.name.to_string(),
@@ -389,12 +385,12 @@ pub(super) fn member_lines(node: &Swimring) -> Vec<MemberLine> {
     let ring = view.ring();
     let counts: BTreeMap<_, _> = ring.members().iter().map(|member| member.id).zip(ring.owned_counts()).collect();
     let arcs = |member: &Member| counts.get(&member.record.id()).copied().unwrap_or(0);
-    let mut members: Vec<MemberLine> = view.members().map(|member| line(member, arcs(member), ring.arcs())).collect();
+    let mut members: Vec<MemberLine> =
+        view.members().map(|member| member_line(member, arcs(member), ring.arcs())).collect();
     members.sort_by(|a, b| a.name.cmp(&b.name));
     members
 }
 
-/// What a node's ring looks like.
 pub(super) fn ring_lines(node: &Swimring) -> RingLines {
     let view = node.view();
     let ring = view.ring();
@@ -505,7 +501,7 @@ pub struct DataAnswer {
     /// What the node keeps.
     #[serde(flatten)]
     pub stored: super::kv::StoredData,
-    /// How it saves that. `None`: it does not.
+    /// The state of its saved files. `None` if it does not save.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saving: Option<swimring_proto::report::SavingReport>,
 }
@@ -518,17 +514,17 @@ async fn data(State(admin): State<Admin>) -> Response {
 }
 
 async fn resume(State(admin): State<Admin>) -> Response {
-    match admin.node.values.store().is_some_and(Store::resume) {
-        true => StatusCode::NO_CONTENT.into_response(),
-        false => (StatusCode::CONFLICT, "this node waits for no saved values\n").into_response(),
+    if !admin.node.values.store().is_some_and(Store::resume) {
+        return (StatusCode::CONFLICT, "this node waits for no saved values\n").into_response();
     }
+    StatusCode::NO_CONTENT.into_response()
 }
 
 async fn reset_majority(State(admin): State<Admin>) -> Response {
-    match admin.node.reset_majority().await {
-        true => StatusCode::NO_CONTENT.into_response(),
-        false => (StatusCode::CONFLICT, "this node has a majority, or runs without --majority\n").into_response(),
+    if !admin.node.reset_majority().await {
+        return (StatusCode::CONFLICT, "this node has a majority, or runs without --majority\n").into_response();
     }
+    StatusCode::NO_CONTENT.into_response()
 }
 
 async fn give_up(State(admin): State<Admin>) -> Response {
@@ -543,12 +539,12 @@ async fn give_up(State(admin): State<Admin>) -> Response {
 }
 
 #[derive(Deserialize)]
-struct From {
+struct PageStart {
     #[serde(default)]
     from: usize,
 }
 
-async fn keys(State(admin): State<Admin>, Query(From { from }): Query<From>) -> Response {
+async fn keys(State(admin): State<Admin>, Query(PageStart { from }): Query<PageStart>) -> Response {
     match &admin.store {
         Some(store) => Json(store.list(from)).into_response(),
         None => (StatusCode::NOT_FOUND, "this node has no store\n").into_response(),

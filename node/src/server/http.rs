@@ -41,7 +41,15 @@ const SKIP_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 struct Http {
     node: Swimring,
+    /// A permit for each byte of [`BODIES_BYTES_MAX`].
     room: Arc<Semaphore>,
+}
+
+/// A request body, with the permits for its bytes.
+#[derive(Default)]
+struct Received {
+    bytes: Vec<u8>,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Serves `PUT`, `GET`, `HEAD` and `DELETE` of `/kv/KEY`, with a percent-encoded key.
@@ -65,12 +73,12 @@ async fn serve(State(service): State<Http>, request: Request) -> Response {
         Ok(command) => command,
         Err(refusal) => return refuse(owner, *refusal, &parts.headers, body).await,
     };
-    // The body of a get or a delete is not read. `_room` is held until the response exists.
+    // The body of a get or a delete is not read. `_permit` is held until the response exists.
     let received = match command {
         Command::Put { .. } => tokio::time::timeout(BODY_TIMEOUT, receive(&service.room, &mut body)).await,
-        _ => Ok(Ok((Vec::new(), None))),
+        _ => Ok(Ok(Received::default())),
     };
-    let (body, _room) = match received {
+    let Received { bytes: body, permit: _permit } = match received {
         Ok(Ok(received)) => received,
         Ok(Err(refusal)) => return refuse(owner, *refusal, &parts.headers, body).await,
         Err(_) => {
@@ -161,11 +169,8 @@ fn no_query() -> Response {
     (StatusCode::BAD_REQUEST, text).into_response()
 }
 
-/// Reads a body, and reserves room for each part as it arrives.
-async fn receive(
-    room: &Arc<Semaphore>,
-    body: &mut Body,
-) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), Box<Response>> {
+/// Reads a body, and takes permits for each part as it arrives.
+async fn receive(room: &Arc<Semaphore>, body: &mut Body) -> Result<Received, Box<Response>> {
     let too_long = || {
         metrics::http_refused("body_too_long");
         let text = format!("a value has at most {VALUE_BYTES_MAX} bytes\n");
@@ -194,7 +199,7 @@ async fn receive(
         }
         bytes.extend_from_slice(&data);
     }
-    Ok((bytes, held))
+    Ok(Received { bytes, permit: held })
 }
 
 /// Whether the announced length is so far above the limit that the body is not worth reading.
@@ -222,18 +227,21 @@ fn busy() -> Response {
     (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "1")], text).into_response()
 }
 
-/// A value in a response. Holds its room until the value was sent, or the client has gone.
-struct HeldValue(Bytes, #[expect(dead_code, reason = "held until the value was sent")] OwnedSemaphorePermit);
+/// A value in a response. Holds its permits until the value was sent, or the client has gone.
+struct HeldValue {
+    value: Bytes,
+    _permit: OwnedSemaphorePermit,
+}
 
 impl AsRef<[u8]> for HeldValue {
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        &self.value
     }
 }
 
 fn send(room: &Arc<Semaphore>, value: Bytes) -> Response {
     match Arc::clone(room).try_acquire_many_owned(value.len() as u32) {
-        Ok(held) => (StatusCode::OK, Bytes::from_owner(HeldValue(value, held))).into_response(),
+        Ok(permit) => (StatusCode::OK, Bytes::from_owner(HeldValue { value, _permit: permit })).into_response(),
         Err(_) => busy(),
     }
 }
@@ -264,10 +272,12 @@ fn respond(command: &Command, result: &CallResponse, room: &Arc<Semaphore>) -> R
     match &result.outcome {
         Outcome::Ok(body) => {
             let found = body.first().is_some_and(|first| first & !(MISROUTED | MOVED) != ABSENT);
-            match (command, found) {
-                (_, false) => StatusCode::NOT_FOUND.into_response(),
-                (Command::Get, true) => send(room, body.slice(VALUE_AT.min(body.len())..)),
-                (_, true) => StatusCode::NO_CONTENT.into_response(),
+            if !found {
+                StatusCode::NOT_FOUND.into_response()
+            } else if *command == Command::Get {
+                send(room, body.slice(VALUE_AT.min(body.len())..))
+            } else {
+                StatusCode::NO_CONTENT.into_response()
             }
         }
         Outcome::Executed(error) => {
@@ -309,15 +319,12 @@ fn set_owner_headers(headers: &mut HeaderMap, owner: Option<String>, hops: u8, f
 
 fn set_headers(owner: Option<String>, result: &CallResponse, headers: &mut HeaderMap) {
     set_owner_headers(headers, owner, result.hops, result.fence);
-    if let Outcome::Ok(body) = &result.outcome
-        && let Some(writes) = body.get(1..VALUE_AT).and_then(|bytes| bytes.first_chunk())
-    {
+    let Outcome::Ok(body) = &result.outcome else { return };
+    if let Some(writes) = body.get(1..VALUE_AT).and_then(|bytes| bytes.first_chunk()) {
         set(headers, "x-swimring-writes", u32::from_le_bytes(*writes).to_string());
     }
     for (bit, name) in [(MISROUTED, "x-swimring-misrouted"), (MOVED, "x-swimring-moved")] {
-        if let Outcome::Ok(body) = &result.outcome
-            && body.first().is_some_and(|first| first & bit != 0)
-        {
+        if body.first().is_some_and(|first| first & bit != 0) {
             set(headers, name, "1".into());
         }
     }

@@ -19,9 +19,9 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// The limit for a client that has not sent a request yet, and for all idle clients while many connections are open.
-const SHORT: Duration = Duration::from_secs(75);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(75);
 /// How often an idle connection checks how many connections are open.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// Whether a request is being answered on a connection, and how long the connection has been idle.
 #[derive(Clone, Debug)]
@@ -37,10 +37,10 @@ struct State {
 
 impl State {
     /// Returns how long the connection may stay open if it stays idle.
-    fn left(&self, now: Instant, patience: Duration, is_crowded: bool) -> Duration {
-        let patience = if self.has_answered && !is_crowded { patience } else { patience.min(SHORT) };
+    fn left(&self, now: Instant, timeout: Duration, is_crowded: bool) -> Duration {
+        let timeout = if self.has_answered && !is_crowded { timeout } else { timeout.min(SHORT_TIMEOUT) };
         let idle = if self.is_answering { Duration::ZERO } else { now - self.idle_since };
-        patience.saturating_sub(idle)
+        timeout.saturating_sub(idle)
     }
 }
 
@@ -65,21 +65,24 @@ impl Usage {
         service_fn(move |request| {
             usage.lock().is_answering = true;
             let answering = Answering(usage.clone());
-            let answered = router.call(request);
-            async move { answered.await.map(|response| response.map(|body| Body::new(Answer { body, _until: answering }))) }
+            let response = router.call(request);
+            async move {
+                let response = response.await?;
+                Ok(response.map(|body| Body::new(TrackedBody { body, _answering: answering })))
+            }
         })
     }
 
-    /// Returns once the connection was idle for `patience`. Returns sooner if fewer than half of the listener's
-    /// `places` are free.
-    pub(crate) async fn is_over(&self, patience: Duration, places: &Semaphore, places_max: usize) {
+    /// Returns once the connection was idle for `timeout`. Returns sooner if fewer than half of the listener's
+    /// `permits` are free.
+    pub(crate) async fn expired(&self, timeout: Duration, permits: &Semaphore, permits_max: usize) {
         loop {
-            let is_crowded = places.available_permits() < places_max / 2;
-            let left = self.lock().left(Instant::now(), patience, is_crowded);
+            let is_crowded = permits.available_permits() < permits_max / 2;
+            let left = self.lock().left(Instant::now(), timeout, is_crowded);
             if left.is_zero() {
                 return;
             }
-            tokio::time::sleep(left.min(LOOK_EVERY)).await;
+            tokio::time::sleep(left.min(CHECK_EVERY)).await;
         }
     }
 }
@@ -94,12 +97,12 @@ impl Drop for Answering {
 }
 
 /// The body of a response. hyper drops it once it has read all of it.
-struct Answer {
+struct TrackedBody {
     body: Body,
-    _until: Answering,
+    _answering: Answering,
 }
 
-impl hyper::body::Body for Answer {
+impl hyper::body::Body for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -132,15 +135,14 @@ mod tests {
             let state = usage.lock();
             state.left(state.idle_since + idle, S * 620, is_crowded)
         };
-        assert_eq!(
-            (left(S * 74, false), left(S * 75, false)),
-            (S, Duration::ZERO),
-            "a client without a request gets the short limit"
-        );
+        assert_eq!(left(S * 74, false), S, "a client without a request gets the short limit");
+        assert_eq!(left(S * 75, false), Duration::ZERO);
         usage.lock().is_answering = true;
-        assert_eq!(left(S * 10_000, true), SHORT, "a connection is not idle while a request is being answered");
+        assert_eq!(left(S * 10_000, true), SHORT_TIMEOUT, "a connection is not idle while a request is being answered");
         drop(Answering(usage.clone()));
-        assert_eq!((left(S * 600, false), left(S * 620, false)), (S * 20, Duration::ZERO));
-        assert_eq!((left(S * 74, true), left(S * 75, true)), (S, Duration::ZERO));
+        assert_eq!(left(S * 600, false), S * 20);
+        assert_eq!(left(S * 620, false), Duration::ZERO);
+        assert_eq!(left(S * 74, true), S);
+        assert_eq!(left(S * 75, true), Duration::ZERO);
     }
 }

@@ -1,5 +1,5 @@
-//! Protects listeners of the loopback interface from web pages: a page can let its own name lead to 127.0.0.1, and then ask as if the
-//! listener were its own server. The `Host` header still has the name of the page.
+//! Protects loopback listeners from DNS rebinding: a web page can point its own name at 127.0.0.1, and then use the listener as if it
+//! were its own server. The `Host` header still has the name of the page.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -23,10 +23,21 @@ pub fn guard(router: Router, address: SocketAddr) -> Router {
 
 /// Whether no page on the web can have this name: it is an address, or belongs to no domain.
 fn is_local(host: &str) -> bool {
-    let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
-    let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
-    let name = name.strip_suffix('.').unwrap_or(name);
-    !name.contains('.') || name.to_ascii_lowercase().ends_with(".localhost") || address.parse::<IpAddr>().is_ok()
+    let name = without_port(host);
+    let domain = name.strip_suffix('.').unwrap_or(name);
+    !domain.contains('.') || domain.to_ascii_lowercase().ends_with(".localhost") || parse_address(name).is_some()
+}
+
+pub(super) fn without_port(host: &str) -> &str {
+    match host.rsplit_once(':') {
+        Some((name, port)) if port.parse::<u16>().is_ok() => name,
+        _ => host,
+    }
+}
+
+/// Parses an IP address, which may be in brackets.
+pub(super) fn parse_address(name: &str) -> Option<IpAddr> {
+    name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name).parse().ok()
 }
 
 fn refused() -> Response {

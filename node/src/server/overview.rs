@@ -1,5 +1,5 @@
-//! The whole cluster as one node sees it: for `swimring status`, the dashboard, and scripts. Shows no keys and no values, but for
-//! `/explain`, which is a part of the admin endpoint alone.
+//! The whole cluster as one node sees it: for `swimring status`, the dashboard, and scripts. Shows no keys and no values, except in
+//! `/explain`, which only the admin endpoint serves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,15 +26,15 @@ use super::admin::{MemberLine, RingLines, member_lines, ring_lines};
 use super::http;
 use crate::Swimring;
 
-/// An answer is used again for this time, however many clients ask.
-const KEPT_FOR: Duration = Duration::from_secs(1);
+/// How long an overview is cached, however many clients ask.
+const CACHED_FOR: Duration = Duration::from_secs(1);
 /// Most parts into which the ring is divided for a picture.
 const SLICES_MAX: u32 = 4_096;
 /// Most members that a plan adds.
 const ADDED_MAX: usize = 64;
 /// Most events in one answer.
 const EVENTS_MAX: usize = 1_000;
-/// Without a start, events of this time are shown.
+/// How far back events are shown if the request names no start.
 const EVENTS_FOR: Duration = Duration::from_secs(86_400);
 /// Members notice the same event within this time.
 const NOTICED_WITHIN_MS: u64 = 15_000;
@@ -48,11 +48,11 @@ pub struct Overview {
     /// The node that answers.
     #[serde(rename = "self")]
     pub own: String,
-    /// When.
+    /// When the overview was made.
     pub at: String,
     /// The digest of its view.
     pub view: String,
-    /// One sentence: that all is well, or what is not.
+    /// One sentence: that the cluster is healthy, or its most important problem.
     pub summary: String,
     /// Everything that an operator should know, the most important first.
     pub problems: Vec<Problem>,
@@ -60,15 +60,15 @@ pub struct Overview {
     pub restart_blockers: Vec<String>,
     /// The members, sorted by name.
     pub members: Vec<MemberOverview>,
-    /// The members by what they believe.
+    /// The members, grouped by their views.
     pub views: Vec<ViewGroup>,
     /// The members that this node declared dead, the latest last.
     pub lost: Vec<LostMember>,
-    /// Whether this address also looks for keys and cordons the node.
+    /// Whether this is the admin endpoint, which can also look up keys and cordon the node.
     pub admin: bool,
 }
 
-/// A member, and what it says of itself.
+/// A member, with its own report.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct MemberOverview {
@@ -77,12 +77,14 @@ pub struct MemberOverview {
     pub line: MemberLine,
     /// Whether it has answered.
     pub answered: bool,
-    /// What it says. `None` from members of 0.1.0, and from those that do not answer.
+    /// Its report. `None` from members of 0.1.0, and from those that do not answer.
     pub report: Option<Report>,
 }
 
-/// An answer, and when it was made.
-type Kept = (Instant, Arc<Value>);
+struct Cached {
+    at: Instant,
+    overview: Arc<Value>,
+}
 
 /// Asks the members of a node's cluster, at most once a second.
 #[derive(Clone)]
@@ -90,7 +92,7 @@ pub struct Overviews {
     node: Swimring,
     expected: usize,
     is_admin: bool,
-    kept: Arc<Mutex<Option<Kept>>>,
+    cache: Arc<Mutex<Option<Cached>>>,
     /// Held while this node plans a ring or asks for events, so that many clients do not keep the cluster busy.
     turn: Arc<Mutex<()>>,
 }
@@ -98,10 +100,10 @@ pub struct Overviews {
 impl Overviews {
     /// For `node`, which should see `expected` members.
     pub fn new(node: Swimring, expected: usize) -> Self {
-        Self { node, expected, is_admin: false, kept: Arc::default(), turn: Arc::default() }
+        Self { node, expected, is_admin: false, cache: Arc::default(), turn: Arc::default() }
     }
 
-    /// For the admin endpoint, which also serves what the page needs to look for keys.
+    /// For the admin endpoint, which also serves what the page needs to look up keys.
     #[must_use]
     pub(super) fn of_admin(self) -> Self {
         Self { is_admin: true, ..self }
@@ -109,15 +111,17 @@ impl Overviews {
 
     /// `None` once this node is stopping: it no longer reaches the others, and must not blame them for it.
     async fn latest(&self) -> Option<Arc<Value>> {
-        let mut kept = self.kept.lock().await;
-        if let Some((_, overview)) = kept.as_ref().filter(|(at, _)| at.elapsed() < KEPT_FOR) {
-            return Some(Arc::clone(overview));
+        let mut cache = self.cache.lock().await;
+        if let Some(cached) = &*cache
+            && cached.at.elapsed() < CACHED_FOR
+        {
+            return Some(Arc::clone(&cached.overview));
         }
         let overview = Arc::new(self.ask().await);
         if self.node.host.is_stopping() {
             return None;
         }
-        *kept = Some((Instant::now(), Arc::clone(&overview)));
+        *cache = Some(Cached { at: Instant::now(), overview: Arc::clone(&overview) });
         Some(overview)
     }
 
@@ -130,10 +134,10 @@ impl Overviews {
         let restart_blockers = situation.restart_blockers();
         let view = format!("{:032x}", node.view().digest());
         let views = situation.views;
-        let mut said: BTreeMap<String, _> =
+        let mut reports: BTreeMap<String, _> =
             situation.members.into_iter().map(|member| (member.name, (member.answered, member.report))).collect();
         let members = member_lines(node).into_iter().map(|line| {
-            let (answered, report) = said.remove(&line.name).unwrap_or_default();
+            let (answered, report) = reports.remove(&line.name).unwrap_or_default();
             MemberOverview { line, answered, report }
         });
         let overview = Overview {
@@ -227,7 +231,7 @@ struct After {
 async fn events(State(overviews): State<Overviews>, Query(After { after }): Query<After>) -> Json<Events> {
     let after = after.unwrap_or_else(|| unix_ms().saturating_sub(EVENTS_FOR.as_millis() as u64));
     let _turn = overviews.turn.lock().await;
-    // Earlier ones show which of the new ones only repeat them.
+    // Fetches earlier entries too, to recognise new ones that only repeat them.
     let mut entries = overviews.node.host.entries(after.saturating_sub(NOTICED_WITHIN_MS)).await;
     entries.sort_by_key(|(_, entry)| entry.at_ms);
     let next = entries.last().map_or(after, |(_, entry)| entry.at_ms.max(after));
@@ -235,25 +239,32 @@ async fn events(State(overviews): State<Overviews>, Query(After { after }): Quer
     drop_repeated(&mut entries);
     entries.retain(|(_, entry)| entry.at_ms > after);
     let events = entries.split_off(entries.len().saturating_sub(EVENTS_MAX));
-    Json(Events { next, events: events.into_iter().map(event_of).collect() })
+    Json(Events { next, events: events.into_iter().map(|(node, entry)| event_of(node, entry)).collect() })
 }
 
-/// Leaves out what other members have noticed before: many see the same death, and the first of them counts. A member that notes it
-/// once more has seen it happen again.
+/// The members that have noted one occurrence of an event.
+#[derive(Default)]
+struct Witnesses {
+    names: BTreeSet<String>,
+    last_ms: u64,
+}
+
+/// Keeps only the first report of each event, because many members see the same death. If one member reports an event about a member
+/// twice, it has happened again.
 fn drop_repeated(entries: &mut Vec<(String, Entry)>) {
-    // By event and subject: when it was noted last, and by whom since it happened.
-    let mut seen: BTreeMap<(String, String), (u64, BTreeSet<String>)> = BTreeMap::new();
+    // By event and subject.
+    let mut seen: BTreeMap<(String, String), Witnesses> = BTreeMap::new();
     entries.retain(|(node, entry)| {
         let about = entry.about.as_ref().unwrap_or(node);
-        let (last, by) = seen.entry((entry.event.clone(), about.clone())).or_default();
-        let is_new = by.is_empty()
-            || entry.at_ms - *last > NOTICED_WITHIN_MS
-            || by.contains(node) && ABOUT_MEMBERS.contains(&&*entry.event);
+        let witnesses = seen.entry((entry.event.clone(), about.clone())).or_default();
+        let is_new = witnesses.names.is_empty()
+            || entry.at_ms - witnesses.last_ms > NOTICED_WITHIN_MS
+            || witnesses.names.contains(node) && ABOUT_MEMBERS.contains(&&*entry.event);
         if is_new {
-            by.clear();
+            witnesses.names.clear();
         }
-        by.insert(node.clone());
-        *last = entry.at_ms;
+        witnesses.names.insert(node.clone());
+        witnesses.last_ms = entry.at_ms;
         entry.event.is_empty() || is_new
     });
 }
@@ -265,7 +276,7 @@ const HARMLESS: [&str; 7] =
 /// The events that are about members. All others are problems.
 const ABOUT_MEMBERS: [&str; 5] = ["joined", "ready", "draining", "left", "down"];
 
-fn event_of((node, entry): (String, Entry)) -> ClusterEvent {
+fn event_of(node: String, entry: Entry) -> ClusterEvent {
     let Entry { at_ms, event, about, text, .. } = entry;
     let event = if event == "join_succeeded" { "joined".into() } else { event };
     let is_about_members = ABOUT_MEMBERS.contains(&&*event);
@@ -282,7 +293,7 @@ struct Slices {
 
 /// The answer to `/ring`.
 #[derive(Serialize)]
-struct RingAnswer {
+struct RingWithSlices {
     #[serde(flatten)]
     lines: RingLines,
     /// The owner of the first arc of each part of the ring.
@@ -290,14 +301,14 @@ struct RingAnswer {
     slices: Vec<String>,
 }
 
-async fn ring(State(overviews): State<Overviews>, Query(Slices { slices }): Query<Slices>) -> Json<RingAnswer> {
+async fn ring(State(overviews): State<Overviews>, Query(Slices { slices }): Query<Slices>) -> Json<RingWithSlices> {
     let view = overviews.node.view();
     let ring = view.ring();
     let count = slices.min(SLICES_MAX);
     let arc = |slice: u32| RingArc((u64::from(slice) * u64::from(ring.arcs()) / u64::from(count)) as u32);
     let owner = |slice| ring.owner_of_arc(arc(slice)).and_then(|owner| view.member(owner));
     let name = |slice| owner(slice).map_or(String::new(), |member| member.record.profile().name.to_string());
-    Json(RingAnswer { lines: ring_lines(&overviews.node), slices: (0..count).map(name).collect() })
+    Json(RingWithSlices { lines: ring_lines(&overviews.node), slices: (0..count).map(name).collect() })
 }
 
 /// The share of the keys of one member, before and after a planned change.
@@ -322,6 +333,13 @@ pub struct Plan {
     pub owners: Vec<PlannedShare>,
 }
 
+/// Parses `NAME` or `NAME:WEIGHT`.
+fn parse_added(text: &str) -> Option<(Name, u16)> {
+    let (name, weight) = text.split_once(':').unwrap_or((text, "1"));
+    let weight = weight.parse().ok().filter(|weight| *weight <= 1_024)?;
+    Some((Name::new(name).ok()?, weight))
+}
+
 async fn plan(State(overviews): State<Overviews>, RawQuery(query): RawQuery) -> Response {
     let node = &overviews.node;
     let query = query.unwrap_or_default();
@@ -340,19 +358,21 @@ async fn plan(State(overviews): State<Overviews>, RawQuery(query): RawQuery) -> 
     let mut members: BTreeMap<NodeId, RingMember> =
         view.ring().members().iter().map(|member| (member.id, member.clone())).collect();
     for name in &without {
-        _ = members.remove(&known[name]);
+        members.remove(&known[name]);
     }
     let mut names: BTreeMap<NodeId, String> = known.iter().map(|(name, id)| (*id, name.clone())).collect();
     for added in values("add").take(ADDED_MAX) {
-        let (name, weight) = added.split_once(':').unwrap_or((&added, "1"));
-        let (Ok(name), Ok(weight @ 0..=1_024)) = (Name::new(name), weight.parse::<u16>()) else {
+        let Some((name, weight)) = parse_added(&added) else {
             return refuse(format!("{added:?} is not NAME or NAME:WEIGHT, with a weight from 0 to 1024"));
         };
         let id = NodeId::of(node.cluster(), &name);
         names.insert(id, name.to_string());
-        // Weight 0 stands for a member without keys.
-        members.remove(&id);
-        members.extend((weight > 0).then_some((id, RingMember { id, weight, zone: None })));
+        if weight == 0 {
+            // Such a member owns no keys.
+            members.remove(&id);
+        } else {
+            members.insert(id, RingMember { id, weight, zone: None });
+        }
     }
     let _turn = overviews.turn.lock().await;
     let before = Arc::clone(view.ring());
@@ -403,18 +423,18 @@ async fn explain(State(overviews): State<Overviews>, RawQuery(query): RawQuery) 
     let key = query.as_deref().and_then(super::admin::key_in).and_then(|key| String::from_utf8(key).ok());
     let Some(key) = key else { return http::bad_key() };
     let node = &overviews.node;
-    let said = node.host.ask_about_key(&key).await;
+    let reports = node.host.ask_about_key(&key).await;
     let view = node.view();
     let hash = node.hash(key.as_bytes());
     let name = |id| view.member(id).map(|member| member.record.profile().name.to_string());
     let owner = view.ring().owner(hash).ok().and_then(name);
     let next_owner = view.ring().explain(hash).get(1).and_then(|next| name(next.id));
     // `None`: the owner does not answer.
-    let held = said.iter().find(|(name, _)| Some(name) == owner.as_ref()).map(|(_, held)| held.clone());
-    let copies = said.iter().filter(|(name, held)| Some(name) != owner.as_ref() && held.values > 0);
+    let held = reports.iter().find(|(name, _)| Some(name) == owner.as_ref()).map(|(_, held)| held.clone());
+    let copies = reports.iter().filter(|(name, held)| Some(name) != owner.as_ref() && held.values > 0);
     let copies: Vec<String> = copies.map(|(name, _)| name.clone()).collect();
-    let mut text = sentences(&said, (owner.as_deref(), next_owner.as_deref()), held.as_ref(), &copies);
-    let routes: BTreeSet<&String> = said.iter().filter_map(|(_, held)| held.front.as_ref()).collect();
+    let mut text = sentences(&reports, owner.as_deref(), next_owner.as_deref(), held.as_ref(), &copies);
+    let routes: BTreeSet<&String> = reports.iter().filter_map(|(_, held)| held.front.as_ref()).collect();
     text.splice(0..0, routes.into_iter().cloned());
     let awaited = node.values.store().map(|store| store.awaited_members(Some(hash))).unwrap_or_default();
     if !awaited.is_empty() {
@@ -430,15 +450,16 @@ async fn explain(State(overviews): State<Overviews>, RawQuery(query): RawQuery) 
         copies,
         present: is_known.then_some(held.values > 0),
         bytes: held.bytes,
-        believed: said.into_iter().map(|(name, held)| (name, held.owner)).collect(),
+        believed: reports.into_iter().map(|(name, held)| (name, held.owner)).collect(),
         text,
     })
     .into_response()
 }
 
 fn sentences(
-    said: &[(String, KeyReport)],
-    (owner, next): (Option<&str>, Option<&str>),
+    reports: &[(String, KeyReport)],
+    owner: Option<&str>,
+    next: Option<&str>,
     held: Option<&KeyReport>,
     copies: &[String],
 ) -> Vec<String> {
@@ -458,11 +479,17 @@ fn sentences(
         [] => {}
         copies => text.push(format!("{} {} a copy", names(copies), if copies.len() == 1 { "has" } else { "have" })),
     }
-    text.extend(next.map(|next| format!("{next} is the next owner if {owner} goes away")));
-    let others = said.iter().filter(|(_, held)| held.owner.as_deref() != Some(owner));
-    text.extend(others.map(|(name, held)| {
-        format!("{name} disagrees: it considers {} the owner", held.owner.as_deref().unwrap_or("nobody"))
-    }));
+    if let Some(next) = next {
+        text.push(format!("{next} is the next owner if {owner} goes away"));
+    }
+    for (name, report) in reports {
+        if report.owner.as_deref() != Some(owner) {
+            text.push(format!(
+                "{name} disagrees: it considers {} the owner",
+                report.owner.as_deref().unwrap_or("nobody")
+            ));
+        }
+    }
     text
 }
 
@@ -472,26 +499,25 @@ mod tests {
 
     #[test]
     fn a_death_that_many_see_is_one_event_and_each_flap_is_another() {
-        let entry = |(node, event, at_ms): (&str, &str, u64)| {
+        let entry = |node: &str, event: &str, at_ms: u64| {
             let about = Some("c".into());
             (node.to_owned(), Entry { at_ms, event: event.into(), about, ..Entry::default() })
         };
-        let seen = [
-            ("a", "down", 1_000),
-            ("b", "down", 1_400),
-            ("b", "joined", 3_000),
-            ("a", "joined", 3_100),
-            ("b", "down", 6_000),
-            ("a", "down", 6_200),
-            ("a", "joined", 8_000),
-            ("b", "joined", 8_001),
+        let mut entries = vec![
+            entry("a", "down", 1_000),
+            entry("b", "down", 1_400),
+            entry("b", "joined", 3_000),
+            entry("a", "joined", 3_100),
+            entry("b", "down", 6_000),
+            entry("a", "down", 6_200),
+            entry("a", "joined", 8_000),
+            entry("b", "joined", 8_001),
         ];
-        let mut entries: Vec<(String, Entry)> = seen.map(entry).to_vec();
         drop_repeated(&mut entries);
         let left: Vec<(&str, u64)> = entries.iter().map(|(_, entry)| (&*entry.event, entry.at_ms)).collect();
         assert_eq!(left, [("down", 1_000), ("joined", 3_000), ("down", 6_000), ("joined", 8_000)]);
         // A problem that lasts is logged again and again.
-        let mut entries: Vec<(String, Entry)> = (1..9).map(|at| entry(("a", "join_failed", at * 3_000))).collect();
+        let mut entries: Vec<(String, Entry)> = (1..9).map(|at| entry("a", "join_failed", at * 3_000)).collect();
         drop_repeated(&mut entries);
         assert_eq!(entries.len(), 1);
     }

@@ -72,10 +72,10 @@ pub struct Readyz {
 impl HealthReport {
     /// Reports on `node`, which should see `expect` members.
     pub fn of(node: &Swimring, expect: usize, departure: &Departure) -> Self {
-        let counted = problem(node, departure);
-        let missing: Vec<String> = counted.map(str::to_owned).into_iter().collect();
+        let not_ready = problem(node, departure);
+        let missing: Vec<String> = not_ready.map(str::to_owned).into_iter().collect();
         let readyz = Readyz { ready: missing.is_empty(), missing };
-        Self { health: Health::with(node, expect, counted), readyz: Some(readyz), lost: node.lost_members() }
+        Self { health: Health::with(node, expect, not_ready), readyz: Some(readyz), lost: node.lost_members() }
     }
 }
 
@@ -85,8 +85,8 @@ impl Health {
         Self::with(node, expect, problem(node, departure))
     }
 
-    /// Adds `counted`, the reason why `/readyz` responds with 503.
-    fn with(node: &Swimring, expect: usize, counted: Option<&'static str>) -> Self {
+    /// `not_ready` is the reason why `/readyz` responds with 503, if it does.
+    fn with(node: &Swimring, expect: usize, not_ready: Option<&'static str>) -> Self {
         let view = node.view();
         let mut members: BTreeMap<String, usize> =
             ["alive", "suspect", "down", "left"].map(|name| (name.into(), 0)).into();
@@ -94,7 +94,7 @@ impl Health {
             *members.entry(state_name(member.state).into()).or_insert(0) += 1;
         }
         let mut missing = Vec::new();
-        missing.extend(counted.map(str::to_owned));
+        missing.extend(not_ready.map(str::to_owned));
         // Not part of `/readyz`: the certificates of a whole cluster may expire at once, and existing connections keep
         // working.
         if node.host.is_certificate_expired() {
@@ -131,23 +131,26 @@ async fn readyz(State((node, departure)): State<(Swimring, Departure)>) -> (Stat
 /// Returns why this node should get no requests, if it should not.
 fn problem(node: &Swimring, departure: &Departure) -> Option<&'static str> {
     let view = node.view();
-    let phase = view.member(view.me().node).map(|own| own.record.phase());
-    match phase {
-        _ if departure.begun.is_cancelled() => Some("this node leaves"),
-        _ if node.values.store().is_some_and(Store::is_awaiting_nodes) => {
-            Some("the cluster waits for nodes with saved values")
-        }
-        _ if !node.has_majority() => Some("this node reaches no majority of its cluster"),
-        // Only at first: later, a node stays ready while values move.
-        _ if node.is_ready() => {
-            let is_complete = node.values.store().is_none_or(Store::was_complete);
-            (!is_complete).then_some("the values of this node's keys still arrive")
-        }
-        Some(Phase::Joining) if view.members().nth(1).is_some() => Some(
-            "no other member has dialled both ports of this node yet: check --advertise, the port mapping and the firewall (UDP)",
-        ),
-        Some(Phase::Joining) => Some("no seed has let this node in yet"),
-        Some(Phase::Draining) => Some("this node is cordoned"),
-        _ => Some("this node does not take keys yet"),
+    if departure.begun.is_cancelled() {
+        return Some("this node leaves");
     }
+    if node.values.store().is_some_and(Store::is_awaiting_nodes) {
+        return Some("the cluster waits for nodes with saved values");
+    }
+    if !node.has_majority() {
+        return Some("this node reaches no majority of its cluster");
+    }
+    if node.is_ready() {
+        // Only the initial hand-over counts: later, a node stays ready while values move.
+        let is_complete = node.values.store().is_none_or(Store::was_complete);
+        return (!is_complete).then_some("the values of this node's keys still arrive");
+    }
+    Some(match view.member(view.me().node).map(|own| own.record.phase()) {
+        Some(Phase::Joining) if view.members().nth(1).is_some() => {
+            "no other member has dialled both ports of this node yet: check --advertise, the port mapping and the firewall (UDP)"
+        }
+        Some(Phase::Joining) => "no seed has let this node in yet",
+        Some(Phase::Draining) => "this node is cordoned",
+        _ => "this node does not take keys yet",
+    })
 }

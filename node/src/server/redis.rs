@@ -1,12 +1,13 @@
-//! Serves clients that speak the Redis protocol. They can ask any node; the owner of each key runs the command.
+//! The Redis port. Clients can ask any node; the owner of each key runs the command.
 
+#[doc(inline)]
 pub use swimring_redis::clients::{RedisListener, RedisSettings, needs_password};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::Swimring;
 
-/// Serves clients until `ending` is cancelled. Then each connection is closed right after an answer, and those that stay idle last. The
+/// Serves clients until `ending` is cancelled. Then each connection is closed right after a reply, and idle connections last. The
 /// node needs a [store](crate::Builder::store).
 pub async fn serve(listener: TcpListener, node: Swimring, settings: RedisSettings, ending: CancellationToken) {
     serve_all(vec![RedisListener::plain(listener)], node, settings, ending).await;

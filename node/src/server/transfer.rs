@@ -17,7 +17,8 @@ use swimring_values::encode;
 
 use crate::Swimring;
 
-type Answer = Result<Bytes, (StatusCode, String)>;
+/// An encoded body, or an error as text.
+type Encoded = Result<Bytes, (StatusCode, String)>;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -32,13 +33,13 @@ pub(super) fn router(node: Swimring) -> Router {
 }
 
 /// Takes a [`Position`], and returns the [`Page`] that begins there.
-async fn page(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Answer {
+async fn page(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Encoded {
     let from: Position = codec::decode(&body).map_err(malformed)?;
     Ok(encode(&export::page(&node.values, &from, options.allow_dead).await.map_err(unavailable)?))
 }
 
 /// Takes a list of records, and returns a [`Verdict`] for each.
-async fn batch(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Answer {
+async fn batch(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Encoded {
     let records: Vec<Record> = codec::decode_long(&body).map_err(malformed)?;
     Ok(encode(&import::batch(&node.host, &records, options.replace).await.map_err(unavailable)?))
 }

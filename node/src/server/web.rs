@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::http_idle::Usage;
 
-/// Size of a connection's read buffer, and so the largest head of a request.
+/// Size of a connection's read buffer, and so the largest request head.
 const BUFFER_BYTES_MAX: usize = 64 * 1_024;
 /// The response to a client when too many connections are open.
 const TOO_MANY: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 1\r\n\
@@ -38,10 +38,10 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 pub struct WebLimits {
     /// Most open connections.
     pub connections_max: usize,
-    /// How long a client may take for the head of its next request, counted from the end of the previous response.
+    /// How long a client may take for its next request head, counted from the end of the previous response.
     /// Before the first response, and while more than half of the connections are in use, the limit is 75 s at most.
     pub head_timeout: Duration,
-    /// How long a client may read nothing of what is sent to it.
+    /// How long a write to a client may make no progress.
     pub write_timeout: Duration,
 }
 
@@ -58,7 +58,7 @@ impl Default for WebLimits {
 
 /// Serves connections until `ending` is cancelled. Returns once all responses that were in progress are complete.
 pub async fn serve<L: Listener>(mut listener: L, router: Router, limits: WebLimits, ending: CancellationToken) {
-    let places = client_places::open("HTTP", limits.connections_max);
+    let permits = client_places::open("HTTP", limits.connections_max);
     let turned_away = Arc::new(Semaphore::new(TURNED_AWAY_MAX));
     let connections = GracefulShutdown::new();
     let mut http = http1::Builder::new();
@@ -66,11 +66,11 @@ pub async fn serve<L: Listener>(mut listener: L, router: Router, limits: WebLimi
         .header_read_timeout(limits.head_timeout.min(TIMEOUT_MAX))
         .max_buf_size(BUFFER_BYTES_MAX);
     while let Some((io, _)) = ending.run_until_cancelled(listener.accept()).await {
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
             metrics::http_refused("connections");
-            if let Ok(place) = Arc::clone(&turned_away).try_acquire_owned() {
+            if let Ok(permit) = Arc::clone(&turned_away).try_acquire_owned() {
                 tokio::spawn(async move {
-                    let _place = place;
+                    let _permit = permit;
                     turn_away(io).await;
                 });
             }
@@ -81,13 +81,13 @@ pub async fn serve<L: Listener>(mut listener: L, router: Router, limits: WebLimi
         let usage = Usage::new();
         let service = usage.serve(router.clone());
         let connection = connections.watch(http.serve_connection(TokioIo::new(Box::pin(io)), service));
-        let places = Arc::clone(&places);
+        let permits = Arc::clone(&permits);
         tokio::spawn(async move {
-            let _place = place;
+            let _permit = permit;
             // Errors are ignored, because they concern only the client of this connection.
             tokio::select! {
                 _ = connection => {}
-                () = usage.is_over(limits.head_timeout, &places, limits.connections_max) => {}
+                () = usage.expired(limits.head_timeout, &permits, limits.connections_max) => {}
             }
         });
     }
@@ -134,23 +134,26 @@ mod tests {
         }
     }
 
-    struct Clients(mpsc::UnboundedSender<DuplexStream>, CancellationToken);
+    struct Clients {
+        connections: mpsc::UnboundedSender<DuplexStream>,
+        ending: CancellationToken,
+    }
 
     impl Clients {
         fn connect(&self) -> DuplexStream {
             let (near, far) = tokio::io::duplex(1_024);
-            self.0.send(far).unwrap();
+            self.connections.send(far).unwrap();
             near
         }
     }
 
     fn serving(limits: WebLimits) -> Clients {
-        let (clients, listener) = mpsc::unbounded_channel();
+        let (connections, listener) = mpsc::unbounded_channel();
         let router =
             Router::new().route("/word", get(async || "word")).route("/long", get(async || vec![b'x'; 1 << 20]));
         let ending = CancellationToken::new();
         tokio::spawn(serve(InMemory(listener), router, limits, ending.clone()));
-        Clients(clients, ending)
+        Clients { connections, ending }
     }
 
     const LIMITS: WebLimits =
@@ -178,9 +181,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_largest_limits_mean_no_limit() {
-        let head_timeout = Duration::MAX;
-        let write_timeout = Duration::MAX;
-        let clients = serving(WebLimits { connections_max: usize::MAX, head_timeout, write_timeout });
+        let clients = serving(WebLimits {
+            connections_max: usize::MAX,
+            head_timeout: Duration::MAX,
+            write_timeout: Duration::MAX,
+        });
         let mut io = clients.connect();
         io.write_all(b"GET /long HTTP/1.1\r\nhost: here\r\nconnection: close\r\n\r\n").await.unwrap();
         assert!(read_all(&mut io).await.len() > 1 << 20);
@@ -205,7 +210,7 @@ mod tests {
         let clients = serving(WebLimits { write_timeout: Duration::from_millis(20), ..LIMITS });
         let mut greedy = clients.connect();
         greedy.write_all(b"GET /long HTTP/1.1\r\nhost: here\r\n\r\n").await.unwrap();
-        // The greedy client reads nothing until another client gets its place.
+        // The greedy client reads nothing until another client gets its permit.
         loop {
             let mut next = clients.connect();
             next.write_all(b"GET /word HTTP/1.1\r\nhost: here\r\nconnection: close\r\n\r\n").await.unwrap();
@@ -224,7 +229,7 @@ mod tests {
         get_word(&mut idle).await;
         served.write_all(b"GET /long HTTP/1.1\r\nhost: here\r\n\r\n").await.unwrap();
         served.read_exact(&mut [0; 100]).await.unwrap();
-        clients.1.cancel();
+        clients.ending.cancel();
         assert_eq!(read_all(&mut idle).await, "");
         assert!(read_all(&mut served).await.len() >= 1 << 20);
     }
@@ -237,7 +242,8 @@ mod tests {
         let refused = read_all(&mut clients.connect()).await;
         assert!(refused.starts_with("HTTP/1.1 503"), "{refused}");
         let (_, body) = refused.split_once("\r\n\r\n").unwrap();
-        assert_eq!((body, body.len()), ("too many connections are open\n", 30));
+        assert_eq!(body, "too many connections are open\n");
+        assert_eq!(body.len(), 30);
         get_word(&mut first).await;
     }
 

@@ -11,7 +11,7 @@ use swimring_runtime::transport::system::{SaveDirectory, StateDirectory};
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum DiskFault {
-    /// It takes half of each write.
+    /// The disk is full: each write stores half of its bytes, and fails.
     Full,
     /// Nothing can be written or removed.
     ReadOnly,
@@ -107,9 +107,11 @@ impl StateDirectory for OpenDirectory {
 
 impl OpenDirectory {
     fn writable(&self) -> io::Result<MutexGuard<'_, Content>> {
-        Some(self.disk.lock())
-            .filter(|content| content.fault != Some(DiskFault::ReadOnly))
-            .ok_or_else(|| io::ErrorKind::ReadOnlyFilesystem.into())
+        let content = self.disk.lock();
+        if content.fault == Some(DiskFault::ReadOnly) {
+            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+        }
+        Ok(content)
     }
 }
 
@@ -120,7 +122,8 @@ impl SaveDirectory for OpenDirectory {
     }
 
     fn read(&self, name: &str, bytes: &mut Vec<u8>) -> io::Result<()> {
-        StateDirectory::read(self, name).map(|read| bytes.extend(read))
+        bytes.extend(StateDirectory::read(self, name)?);
+        Ok(())
     }
 
     fn append(&self, name: &str, length: u64, bytes: &[u8]) -> io::Result<()> {
@@ -140,7 +143,8 @@ impl SaveDirectory for OpenDirectory {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.writable().map(|mut content| _ = content.files.remove(&self.path.join(name)))
+        self.writable()?.files.remove(&self.path.join(name));
+        Ok(())
     }
 }
 

@@ -136,7 +136,7 @@ impl Process {
     }
 }
 
-/// Asks all members how they are, as `swimring status` does.
+/// Asks all members for their reports, as `swimring status` does.
 pub async fn survey(node: &Swimring, expected: usize) -> Situation {
     node.host.survey(expected).await.situation
 }

@@ -1,4 +1,4 @@
-//! The tokio runtime of one simulated process, which goes on only in steps of virtual time.
+//! The tokio runtime of one simulated process, which advances only in steps of virtual time.
 //!
 //! A killed process is a dropped runtime: its tasks end wherever they are, those of the application too.
 
@@ -70,7 +70,7 @@ impl Host {
         self.runtime.block_on(async {
             let behind = until - Instant::now();
             if behind > QUIET_STEP {
-                // The process was paused. Its clock has gone on meanwhile, so all timers are late at once.
+                // The process was paused. Its clock has advanced meanwhile, so all timers are late at once.
                 advance(behind - STEP).await;
             }
             sleep_until(until).await;
@@ -78,22 +78,21 @@ impl Host {
     }
 
     /// Like [`step`](Self::step), and polls the test.
-    pub(super) fn step_with(&self, until: Duration, test: &mut Test<'_>) -> Tested {
+    pub(super) fn step_with(&self, until: Duration, test: &mut Test<'_>) -> TestStatus {
         let until = self.clock.begun + (until - self.clock.offset);
-        let mut result = Tested::Waited;
+        let mut result = TestStatus::Waited;
         self.runtime.block_on(async {
             let mut end = pin!(sleep_until(until));
-            poll_fn(|context| match test.poll(context) {
-                Some(Poll::Ready(())) => {
-                    result = Tested::Ended;
-                    Poll::Ready(())
-                }
-                polled => {
-                    if polled.is_some() {
-                        result = Tested::WentOn;
+            poll_fn(|context| {
+                match test.poll(context) {
+                    Some(Poll::Ready(())) => {
+                        result = TestStatus::Ended;
+                        return Poll::Ready(());
                     }
-                    end.as_mut().poll(context)
+                    Some(Poll::Pending) => result = TestStatus::Advanced,
+                    None => {}
                 }
+                end.as_mut().poll(context)
             })
             .await;
         });
@@ -103,9 +102,9 @@ impl Host {
 
 /// What a test has done in a step.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Tested {
+pub(super) enum TestStatus {
     Waited,
-    WentOn,
+    Advanced,
     Ended,
 }
 

@@ -1,7 +1,7 @@
 //! Tests of applications: whole nodes in virtual time, on a network in memory, with faults that come from a seed.
 //!
-//! Needs the feature `test-kit`. Nodes run real QUIC, TLS, services and maps, and the code of the application. A minute of five
-//! nodes takes less than a second in an optimised build.
+//! Needs the feature `library-test-kit`, or `test-kit` for applications that also use the module `server`. Nodes run real QUIC, TLS,
+//! services and maps, and the code of the application. A minute of five nodes takes less than a second in an optimised build.
 //!
 //! ```
 //! use std::time::Duration;

@@ -17,10 +17,10 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use swimring_membership::Rng;
 
 use super::host::Clock;
-use super::router::Router;
+use super::router::{Ends, Router};
 use super::trace::{Packet, Trace};
 
-/// The delays between two nodes, at first: those of a busy network in one place.
+/// The default delays between two nodes: those of a busy local network.
 const LATENCY: Range<Duration> = Duration::from_millis(1)..Duration::from_millis(3);
 /// The first port that is given to a socket which asks for any.
 const FREE_PORTS_FROM: u16 = 40_000;
@@ -58,7 +58,7 @@ struct State {
     random: Rng,
     next_port: u16,
     trace: Trace,
-    /// Takes all that is sent, if another simulator carries the datagrams.
+    /// Collects all sent datagrams, if another simulator carries the datagrams.
     outbox: Option<Vec<Datagram>>,
 }
 
@@ -126,7 +126,9 @@ impl Network {
         let Some(inbox) = self.lock().sockets.get(&datagram.to).cloned() else { return };
         let mut arrived = inbox.0.lock().expect("nothing panics while it holds the lock");
         arrived.datagrams.push_back(datagram);
-        arrived.reader.take().into_iter().for_each(Waker::wake);
+        if let Some(reader) = arrived.reader.take() {
+            reader.wake();
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -205,7 +207,9 @@ impl Network {
         }
         let is_busy = !readers.is_empty() || !state.in_flight.is_empty();
         drop(state);
-        woken.into_iter().for_each(Waker::wake);
+        for reader in woken {
+            reader.wake();
+        }
         is_busy
     }
 
@@ -245,22 +249,26 @@ impl Network {
             return outbox.push(Datagram { from, to, bytes: bytes.to_vec() });
         }
         state.trace.note(Packet { at: now, from, to, length: bytes.len() });
-        let router = state.routers.get_mut(&from.ip());
-        let (from, to) = router.map_or((from, to), |router| router.outwards(now, (from, to), &mut state.next_port));
-        let route = state.routes.get(&(from.ip(), to.ip()));
+        let mut ends = Ends { from, to };
+        if let Some(router) = state.routers.get_mut(&from.ip()) {
+            ends = router.outwards(now, ends, &mut state.next_port);
+        }
+        let route = state.routes.get(&(ends.from.ip(), ends.to.ip()));
         let latency = route.and_then(|route| route.latency.clone()).unwrap_or_else(|| state.latency.clone());
         let loss = route.and_then(|route| route.loss_ppm).unwrap_or(state.loss_ppm);
         // Always drawn, so that a cut does not change what happens on other routes.
         let delay = state.random.span(latency.start, latency.end);
         let is_lost = state.random.chance(loss);
         let is_bound = state.sockets.get(&socket.address).is_some_and(|inbox| Arc::ptr_eq(inbox, &socket.inbox));
-        if is_lost || !is_bound || route.is_some_and(|route| route.is_cut || route.cut_port == Some(to.port())) {
+        if is_lost || !is_bound || route.is_some_and(|route| route.is_cut || route.cut_port == Some(ends.to.port())) {
             return;
         }
-        let (from, to) = state.routers.get_mut(&to.ip()).map_or((from, to), |router| router.inwards(now, (from, to)));
-        let Some(target) = state.sockets.get(&to) else { return };
+        if let Some(router) = state.routers.get_mut(&ends.to.ip()) {
+            ends = router.inwards(now, ends);
+        }
+        let Some(target) = state.sockets.get(&ends.to) else { return };
         state.sent += 1;
-        let datagram = Datagram { from, to, bytes: bytes.to_vec() };
+        let datagram = Datagram { from: ends.from, to: ends.to, bytes: bytes.to_vec() };
         state.in_flight.insert((now + delay, state.sent), InFlight { to: Arc::clone(target), datagram });
     }
 }

@@ -1,10 +1,10 @@
-//! A NAT router in front of one node. It forwards the node's own ports, and gives each flow that the node begins another one.
+//! A NAT router in front of one node. It forwards the node's own ports, and gives each flow that the node begins another port.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-/// Set in the source address of what arrives through a forwarded port, so that the answers go back the same way.
+/// Set in the source address of datagrams that arrive through a forwarded port, so that the replies go back the same way.
 const FORWARDED: u32 = 1 << 24;
 
 pub(super) struct Router {
@@ -15,7 +15,11 @@ pub(super) struct Router {
 }
 
 /// The source and the destination of a datagram.
-type Ends = (SocketAddr, SocketAddr);
+#[derive(Copy, Clone, PartialEq, Eq)]
+pub(super) struct Ends {
+    pub(super) from: SocketAddr,
+    pub(super) to: SocketAddr,
+}
 
 struct Mapping {
     ends: Ends,
@@ -38,25 +42,29 @@ impl Router {
     }
 
     /// Translates a datagram from the node. A new mapping takes the port after `last_port`.
-    pub(super) fn outwards(&mut self, now: Duration, (from, to): Ends, last_port: &mut u16) -> Ends {
-        if to == marked(to, true) {
-            return (from, marked(to, false));
+    pub(super) fn outwards(&mut self, now: Duration, ends: Ends, last_port: &mut u16) -> Ends {
+        if ends.to == marked(ends.to, true) {
+            return Ends { to: marked(ends.to, false), ..ends };
         }
         self.expire(now);
-        let known = self.mappings.iter().find(|(_, mapping)| mapping.ends == (from, to)).map(|(port, _)| *port);
-        let port = known.unwrap_or_else(|| {
-            *last_port += 1;
-            *last_port
-        });
-        self.mappings.insert(port, Mapping { ends: (from, to), used: now });
-        (SocketAddr::new(from.ip(), port), to)
+        let port = match self.mappings.iter().find(|(_, mapping)| mapping.ends == ends) {
+            Some((port, _)) => *port,
+            None => {
+                *last_port += 1;
+                *last_port
+            }
+        };
+        self.mappings.insert(port, Mapping { ends, used: now });
+        Ends { from: SocketAddr::new(ends.from.ip(), port), ..ends }
     }
 
     /// Translates a datagram for the node. No socket has the port of an expired mapping, so such a datagram is lost.
-    pub(super) fn inwards(&mut self, now: Duration, (from, to): Ends) -> Ends {
+    pub(super) fn inwards(&mut self, now: Duration, ends: Ends) -> Ends {
         self.expire(now);
-        let Some(mapping) = self.mappings.get_mut(&to.port()) else { return (marked(from, true), to) };
+        let Some(mapping) = self.mappings.get_mut(&ends.to.port()) else {
+            return Ends { from: marked(ends.from, true), ..ends };
+        };
         mapping.used = now;
-        (from, mapping.ends.0)
+        Ends { to: mapping.ends.from, ..ends }
     }
 }

@@ -20,7 +20,7 @@ impl Runs {
         self.0.lock().expect("nothing panics while it holds the lock")
     }
 
-    /// Notes that `what` has run. Returns how often that is now.
+    /// Notes that `what` has run. Returns how often it has run.
     pub fn note(&self, what: impl Into<String>) -> u64 {
         let mut all = self.lock();
         let count = all.entry(what.into()).or_default();
@@ -38,6 +38,8 @@ impl Runs {
         self.lock().iter().map(|(what, count)| (what.clone(), *count)).collect()
     }
 
+    /// Checks that nothing was repeated.
+    ///
     /// # Panics
     /// If something has run more than once.
     pub fn assert_at_most_once(&self) {

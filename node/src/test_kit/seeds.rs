@@ -50,7 +50,7 @@ fn parse(chosen: &str) -> Option<Vec<u64>> {
 }
 
 impl Seeds {
-    /// The test fails if it is not over after so much virtual time. The default is an hour.
+    /// The test fails if it is not over after this much virtual time. The default is an hour.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = limit;
         self
@@ -59,7 +59,7 @@ impl Seeds {
     /// Runs each seed twice, and fails if the nodes do not send the same packets at the same times. The environment variable
     /// `SWIMRING_TEST_TWICE=1` does the same for all tests.
     ///
-    /// Then something in the application, or in the test, does not come from the seed.
+    /// A difference means that something in the application, or in the test, does not come from the seed.
     pub fn twice(mut self) -> Self {
         self.twice = true;
         self

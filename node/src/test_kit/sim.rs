@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use swimring_membership::{NodeId, Phase, Rng, State};
+use swimring_membership::{Member, NodeId, Phase, Rng, State};
 use swimring_values::replica::Progress;
-use tokio::runtime::Handle;
+
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::disk::{Disk, DiskFault};
-use super::world::{App, Request, Shared, Slot};
+use super::world::{App, Request, Running, Shared, Slot};
 use crate::{Builder, StartError, Swimring};
 
 /// How long [`Sim::settled`] and [`Sim::eventually`] wait, in virtual time.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// How often they look.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
+/// How often they check.
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// How long to wait for the copies of the latest writes. While the application writes all the time, some are always in flight.
 const COPIED_WITHIN: Duration = Duration::from_secs(2);
 /// How long a node that leaves may take.
@@ -27,7 +27,7 @@ const GRACE: Duration = Duration::from_secs(30);
 
 /// A simulated cluster. Its nodes are called `n0`, `n1` and so on, and are named by these numbers.
 ///
-/// Each node has a tokio runtime of its own, whose clock goes on only while the test waits. Clones are the same cluster.
+/// Each node has a tokio runtime of its own, whose clock advances only while the test waits. Clones are the same cluster.
 #[derive(Clone)]
 pub struct Sim(Arc<Shared>);
 
@@ -95,17 +95,19 @@ impl Sim {
             running: None,
         };
         self.0.lock().slots.extend((first..first + count).map(slot));
+        // All nodes start in the same step.
+        let starting: Vec<Starting> = (first..first + count).map(|number| self.begin(number)).collect();
         let mut nodes = Vec::new();
-        for starting in (first..first + count).map(|number| (number, self.begin(number))).collect::<Vec<_>>() {
-            nodes.push(finish(starting).await);
+        for node in starting {
+            nodes.push(node.finish().await);
         }
         nodes
     }
 
-    fn begin(&self, number: usize) -> oneshot::Receiver<Result<Swimring, String>> {
+    fn begin(&self, number: usize) -> Starting {
         let (done, started) = oneshot::channel();
-        self.0.lock().requests.push(Request::Start(number, done));
-        started
+        self.0.lock().requests.push(Request::Start { number, done });
+        Starting { number, started }
     }
 
     /// The node with this number.
@@ -113,10 +115,10 @@ impl Sim {
     /// # Panics
     /// If it does not run.
     pub fn node(&self, number: usize) -> Swimring {
-        self.running(number).0
+        self.running(number).node
     }
 
-    fn running(&self, number: usize) -> (Swimring, Handle) {
+    fn running(&self, number: usize) -> Running {
         let running = self.0.lock().slots.get(number).and_then(|slot| slot.running.clone());
         running.unwrap_or_else(|| panic!("n{number} does not run"))
     }
@@ -136,7 +138,7 @@ impl Sim {
         number: usize,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        self.running(number).1.spawn(task)
+        self.running(number).runtime.spawn(task)
     }
 
     fn note(&self, fault: String) {
@@ -153,7 +155,7 @@ impl Sim {
 
     async fn end(&self, number: usize) {
         let (done, ended) = oneshot::channel();
-        self.0.lock().requests.push(Request::Kill(number, done));
+        self.0.lock().requests.push(Request::Kill { number, done });
         ended.await.expect("the loop answers each request");
     }
 
@@ -163,7 +165,7 @@ impl Sim {
     /// If the node does not run.
     pub async fn leave(&self, number: usize) {
         self.note(format!("n{number} leaves"));
-        let (node, runtime) = self.running(number);
+        let Running { node, runtime } = self.running(number);
         _ = runtime.spawn(async move { node.leave(GRACE).await }).await;
         self.end(number).await;
     }
@@ -175,7 +177,7 @@ impl Sim {
     pub async fn restart(&self, number: usize) -> Swimring {
         self.note(format!("restart n{number}"));
         self.end(number).await;
-        finish((number, self.begin(number))).await
+        self.begin(number).finish().await
     }
 
     /// Starts a node again with an empty disk, as on a new machine. Kills it first if it runs.
@@ -186,7 +188,7 @@ impl Sim {
         self.note(format!("restart n{number} without its state"));
         self.end(number).await;
         self.0.lock().slots[number].disk = Disk::default();
-        finish((number, self.begin(number))).await
+        self.begin(number).finish().await
     }
 
     /// Lets the disk of a node fail when it [saves values](crate::Store::saved_in), or work again.
@@ -224,13 +226,13 @@ impl Sim {
         self.0.lock().slots[number].is_paused = true;
     }
 
-    /// Lets a paused node go on. Its clock has gone on meanwhile.
+    /// Resumes a paused node. Its clock has advanced meanwhile.
     pub fn resume(&self, number: usize) {
         self.note(format!("resume n{number}"));
         self.0.lock().slots[number].is_paused = false;
     }
 
-    /// Sets the time of day of a node wrong, by so many milliseconds. It decides when values expire and whether certificates are
+    /// Skews the wall clock of a node by this many milliseconds. That clock decides when values expire and whether certificates are
     /// valid.
     pub fn set_clock_ahead(&self, number: usize, milliseconds: i64) {
         self.note(format!("the clock of n{number} is {milliseconds} ms ahead"));
@@ -241,18 +243,20 @@ impl Sim {
     pub fn partition(&self, one: &[usize], other: &[usize]) {
         self.note(format!("partition {one:?} from {other:?}"));
         let network = &self.0.network;
-        for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
-            network.cut(a, b);
-            network.cut(b, a);
+        for &a in one {
+            for &b in other {
+                network.cut(a, b);
+                network.cut(b, a);
+            }
         }
     }
 
-    /// Loses everything between two nodes. Others may relay it.
+    /// Loses everything between two nodes. Other nodes may relay it.
     pub fn cut(&self, one: usize, other: usize) {
         self.partition(&[one], &[other]);
     }
 
-    /// Loses what one node sends to another, but not what that answers.
+    /// Loses what one node sends to another, but nothing in the other direction.
     pub fn cut_one_way(&self, from: usize, to: usize) {
         self.note(format!("cut from n{from} to n{to}"));
         self.0.network.cut(from, to);
@@ -326,10 +330,10 @@ impl Sim {
     /// # Panics
     /// If it is false for ten minutes of virtual time.
     pub async fn eventually(&self, what: &str, is_true: impl AsyncFn() -> bool) {
-        let end = self.elapsed() + PATIENCE;
+        let end = self.elapsed() + WAIT_TIMEOUT;
         while !is_true().await {
-            assert!(self.elapsed() < end, "for {} s, this was never true: {what}", PATIENCE.as_secs());
-            tokio::time::sleep(LOOK_EVERY).await;
+            assert!(self.elapsed() < end, "for {} s, this was never true: {what}", WAIT_TIMEOUT.as_secs());
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
@@ -340,18 +344,22 @@ impl Sim {
     /// # Panics
     /// If that takes more than ten minutes of virtual time.
     pub async fn settled(&self) {
-        let end = self.elapsed() + PATIENCE;
+        let end = self.elapsed() + WAIT_TIMEOUT;
         let mut calm_since = self.elapsed();
         let is_copying =
             |number: &usize| self.node(*number).values.store().is_some_and(|store| store.progress().copying > 0);
         loop {
             if let Some(problem) = self.unsettled() {
-                assert!(self.elapsed() < end, "the nodes have not settled within {} s: {problem}", PATIENCE.as_secs());
+                assert!(
+                    self.elapsed() < end,
+                    "the nodes have not settled within {} s: {problem}",
+                    WAIT_TIMEOUT.as_secs()
+                );
                 calm_since = self.elapsed();
             } else if self.elapsed() >= calm_since + COPIED_WITHIN || !self.parts().iter().flatten().any(is_copying) {
                 return;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
@@ -376,7 +384,7 @@ impl Sim {
         self.node(number).view().me().node
     }
 
-    /// The nodes that run, by who reaches whom.
+    /// The nodes that run and are not paused, grouped by the parts of a partition.
     fn parts(&self) -> Vec<Vec<usize>> {
         let is_paused = |number: &usize| self.0.lock().slots[*number].is_paused;
         let mut left: Vec<usize> = self.numbers().into_iter().filter(|number| !is_paused(number)).collect();
@@ -384,9 +392,9 @@ impl Sim {
         let mut parts = Vec::new();
         while !left.is_empty() {
             let mut part = vec![left.remove(0)];
-            let mut looked = 0;
-            while let Some(one) = part.get(looked).copied() {
-                looked += 1;
+            let mut visited = 0;
+            while let Some(one) = part.get(visited).copied() {
+                visited += 1;
                 let (near, far) = left
                     .into_iter()
                     .partition::<Vec<_>, _>(|other| network.connects(one, *other) && network.connects(*other, one));
@@ -426,25 +434,34 @@ fn unsettled(node: &Swimring, part: &BTreeSet<NodeId>) -> Option<String> {
     if alive != *part || view.members().any(|member| member.state == State::Suspect) {
         return Some(format!("sees {} members alive, and {} can reach each other", alive.len(), part.len()));
     }
-    if view
-        .members()
-        .any(|member| part.contains(&member.record.instance().node) && member.record.phase() == Phase::Joining)
-    {
+    let is_joining =
+        |member: &Member| part.contains(&member.record.instance().node) && member.record.phase() == Phase::Joining;
+    if view.members().any(is_joining) {
         return Some("sees a member that is joining".into());
     }
     if !node.is_ready() && !is_cordoned() {
         return Some("is not ready".into());
     }
     let progress = node.values.store().map(|store| store.progress()).unwrap_or_default();
-    (Progress { copying: 0, ..progress } != Progress::default())
-        .then(|| format!("still moves or checks values: {progress:?}"))
+    // `settled` waits for the copies separately.
+    let is_moving = Progress { copying: 0, ..progress } != Progress::default();
+    is_moving.then(|| format!("still moves or checks values: {progress:?}"))
 }
 
-async fn finish((number, started): (usize, oneshot::Receiver<Result<Swimring, String>>)) -> Swimring {
-    match started.await {
-        Ok(Ok(node)) => node,
-        Ok(Err(problem)) => panic!("n{number} does not start: {problem}"),
-        Err(_) => panic!("n{number} does not start: the application has panicked, or was killed"),
+/// A node whose start has been requested.
+struct Starting {
+    number: usize,
+    started: oneshot::Receiver<Result<Swimring, String>>,
+}
+
+impl Starting {
+    async fn finish(self) -> Swimring {
+        let number = self.number;
+        match self.started.await {
+            Ok(Ok(node)) => node,
+            Ok(Err(problem)) => panic!("n{number} does not start: {problem}"),
+            Err(_) => panic!("n{number} does not start: the application has panicked, or was killed"),
+        }
     }
 }
 

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use swimring_membership::{Instant, Name, Rng};
 use swimring_runtime::transport::identity::{Identity, IdentityError};
+use swimring_runtime::transport::simulated_identity::identity_of;
 use swimring_runtime::transport::system::{Resolving, SaveDirectory, Socket, StateDirectory, System};
 
 use super::disk::Disk;
 use super::host::Clock;
 use super::network::{Network, address_of};
-use swimring_runtime::transport::simulated_identity::identity_of;
 
 /// What a node's clock shows when the simulation begins. It is never zero in production either.
 const CLOCK_BEGINS_AT: Duration = Duration::from_secs(1_000);

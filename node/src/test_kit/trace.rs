@@ -1,4 +1,4 @@
-//! What two runs of one seed are compared by: the datagrams that the nodes have sent.
+//! Records the datagrams that the nodes send, to compare two runs of one seed.
 
 use std::fmt::{self, Display, Formatter};
 use std::net::SocketAddr;
@@ -43,9 +43,10 @@ impl Trace {
     }
 
     pub(super) fn note(&mut self, packet: Packet) {
-        let ends = [packet.from, packet.to].map(|end| number_of(end.ip()).unwrap_or_default() as u64);
+        let number = |end: SocketAddr| number_of(end.ip()).unwrap_or_default() as u64;
+        let nodes = number(packet.from) << 32 | number(packet.to);
         let ports = u64::from(packet.from.port()) << 16 | u64::from(packet.to.port());
-        for part in [packet.at.as_nanos() as u64, ends[0] << 32 | ends[1], ports, packet.length as u64] {
+        for part in [packet.at.as_nanos() as u64, nodes, ports, packet.length as u64] {
             self.hash = (self.hash ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23);
         }
         self.count += 1;
@@ -54,20 +55,19 @@ impl Trace {
         }
     }
 
-    /// Where `other` is the first time different from this one.
+    /// Describes the first difference between the two traces.
     pub(super) fn difference(&self, other: &Self) -> Option<String> {
-        if (self.count, self.hash) == (other.count, other.hash) {
+        if self.count == other.count && self.hash == other.hash {
             return None;
         }
-        let all = |trace: &Self| trace.packets.clone().unwrap_or_default();
-        let one = all(self);
-        let two = all(other);
-        let place = one.iter().zip(&two).take_while(|(one, two)| one == two).count();
+        let one = self.packets.as_deref().unwrap_or_default();
+        let two = other.packets.as_deref().unwrap_or_default();
+        let equal = one.iter().zip(two).take_while(|(one, two)| one == two).count();
         let describe = |packet: Option<&Packet>| packet.map_or("nothing more".into(), ToString::to_string);
         Some(format!(
-            "after {place} equal packets, one sent {}, the other {}",
-            describe(one.get(place)),
-            describe(two.get(place))
+            "after {equal} equal packets, one sent {}, the other {}",
+            describe(one.get(equal)),
+            describe(two.get(equal))
         ))
     }
 }

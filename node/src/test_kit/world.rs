@@ -6,21 +6,20 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use swimring_membership::Rng;
+use swimring_runtime::transport::simulated_identity::{cluster, name_of};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::disk::Disk;
-use super::host::{Host, QUIET_STEP, STEP, Test, Tested};
+use super::host::{Host, QUIET_STEP, STEP, Test, TestStatus};
 use super::network::{Network, address_of};
 use super::system::SimulatedSystem;
 use super::trace::Trace;
 use crate::{Builder, StartError, Swimring};
-use swimring_runtime::transport::simulated_identity::{cluster, name_of};
 
 /// The port on which each node listens for gossip. It listens for calls on the next one.
 const PORT: u16 = 7_946;
-/// The ring of a small cluster, unless the application sets another one: with the default of a million arcs, most of the time would go
-/// into rings.
+/// A small ring, unless the application sets another size. With the default of a million arcs, building rings would take most of the time.
 const ARCS_LOG2: u32 = 12;
 /// How many of the first nodes are the seeds of all.
 const SEEDS: usize = 3;
@@ -31,8 +30,8 @@ pub(super) type App = Arc<dyn Fn(Builder) -> Starting + Send + Sync>;
 
 /// What the test asks of the loop, which alone can begin and end processes.
 pub(super) enum Request {
-    Start(usize, oneshot::Sender<Result<Swimring, String>>),
-    Kill(usize, oneshot::Sender<()>),
+    Start { number: usize, done: oneshot::Sender<Result<Swimring, String>> },
+    Kill { number: usize, done: oneshot::Sender<()> },
 }
 
 /// A node, whether it runs or not.
@@ -41,8 +40,14 @@ pub(super) struct Slot {
     pub(super) disk: Disk,
     pub(super) ahead_ms: Arc<AtomicI64>,
     pub(super) is_paused: bool,
-    /// The node and its runtime, while it runs.
-    pub(super) running: Option<(Swimring, Handle)>,
+    pub(super) running: Option<Running>,
+}
+
+/// A node that runs, with its tokio runtime.
+#[derive(Clone)]
+pub(super) struct Running {
+    pub(super) node: Swimring,
+    pub(super) runtime: Handle,
 }
 
 /// What the test and the loop share.
@@ -97,8 +102,8 @@ impl World {
         let mut is_quiet = false;
         while now < limit {
             let until = now + if is_quiet { QUIET_STEP } else { STEP };
-            let tested = self.test.step_with(until, &mut test);
-            if tested == Tested::Ended {
+            let status = self.test.step_with(until, &mut test);
+            if status == TestStatus::Ended {
                 return true;
             }
             let requests = std::mem::take(&mut self.shared.lock().requests);
@@ -106,22 +111,23 @@ impl World {
                 self.carry_out(request, now);
             }
             for (number, node) in self.nodes.iter().enumerate() {
-                let is_paused = || self.shared.lock().slots[number].is_paused;
-                for node in node.iter().filter(|_| !is_paused()) {
+                if let Some(node) = node
+                    && !self.shared.lock().slots[number].is_paused
+                {
                     node.step(until);
                 }
             }
             now = until;
             self.shared.lock().now = now;
-            is_quiet = !self.shared.network.deliver(now) && tested == Tested::Waited;
+            is_quiet = !self.shared.network.deliver(now) && status == TestStatus::Waited;
         }
         false
     }
 
     fn carry_out(&mut self, request: Request, now: Duration) {
         match request {
-            Request::Start(number, done) => self.start(number, now, done),
-            Request::Kill(number, done) => {
+            Request::Start { number, done } => self.start(number, now, done),
+            Request::Kill { number, done } => {
                 self.shared.network.unplug(number);
                 let running = self.shared.lock().slots[number].running.take();
                 self.nodes[number] = None;
@@ -150,17 +156,21 @@ impl World {
             disk: slot.disk.clone(),
             ahead_ms: Arc::clone(&slot.ahead_ms),
         };
-        let builder = Builder::new("identity").listen((address_of(number), PORT).into()).system(Arc::new(system));
-        let builder = builder.arcs_log2(ARCS_LOG2);
-        let builder = (0..seeds).fold(builder, |builder, seed| builder.seed(format!("n{seed}:{PORT}")));
+        let mut builder = Builder::new("identity")
+            .listen((address_of(number), PORT).into())
+            .system(Arc::new(system))
+            .arcs_log2(ARCS_LOG2);
+        for seed in 0..seeds {
+            builder = builder.seed(format!("n{seed}:{PORT}"));
+        }
         let app = Arc::clone(&slot.app);
         let shared = Arc::clone(&self.shared);
-        let handle = host.handle().clone();
+        let runtime = host.handle().clone();
         drop(state);
         host.handle().spawn(async move {
             let started = app(builder).await.map_err(|problem| problem.to_string());
             if let Ok(node) = &started {
-                shared.lock().slots[number].running = Some((node.clone(), handle));
+                shared.lock().slots[number].running = Some(Running { node: node.clone(), runtime });
             }
             _ = done.send(started);
         });

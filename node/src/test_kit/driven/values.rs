@@ -26,13 +26,13 @@ pub struct Key {
     stored: Vec<u8>,
 }
 
-/// A value or a deletion in a store.
+/// A value or a tombstone in a store.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Held {
-    /// Its version.
+    /// When it was written, by the hybrid logical clock.
     pub version: u64,
-    /// Whether it is a deletion.
+    /// Whether it is a tombstone.
     pub is_deleted: bool,
 }
 
@@ -54,9 +54,9 @@ impl Key {
         &self.name
     }
 
-    fn find<R>(&self, node: &Swimring, look: impl FnOnce(&Entry) -> R) -> Option<R> {
-        let place = node.hash(self.name.as_bytes());
-        node.values.store()?.with(|store| store.entries().find(place, &self.stored).map(look))?
+    fn find<R>(&self, node: &Swimring, read: impl FnOnce(&Entry) -> R) -> Option<R> {
+        let hash = node.hash(self.name.as_bytes());
+        node.values.store()?.with(|store| store.entries().find(hash, &self.stored).map(read))?
     }
 
     /// What a node holds under this key, as its owner or as a copy.
@@ -66,8 +66,8 @@ impl Key {
 
     /// Whether a node would run an operation on this key now.
     pub fn is_served_by(&self, node: &Swimring) -> bool {
-        let place = node.hash(self.name.as_bytes());
-        node.values.store().and_then(|store| store.with(|store| store.access(place))) == Some(Access::Served)
+        let hash = node.hash(self.name.as_bytes());
+        node.values.store().and_then(|store| store.with(|store| store.access(hash))) == Some(Access::Served)
     }
 
     /// What the counter comes to once these nodes have merged their values.
