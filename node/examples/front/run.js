@@ -33,7 +33,7 @@ function send(port, method, path, { body, ...options } = {}) {
   });
 }
 
-/** A browser: it has a cookie jar, keeps its connections, and sends each request to any door. */
+/** A browser: it has a cookie jar, keeps its connections, and sends each request to any proxy. */
 class User {
   jar = new Map();
   agent = new http.Agent({ keepAlive: true });
@@ -100,7 +100,7 @@ async function during(users, event) {
   return { failed, lost, requests, line: `${lost.length} of ${users.length} sessions lost, ${requests}` };
 }
 
-/** Compares what the doors have said of failed orders with what the instances have recorded. */
+/** Compares what the proxies have said of failed orders with what the instances have recorded. */
 function audit(site, failed) {
   const recorded = readFileSync(site.at("orders"), "utf8").trim().split("\n");
   const [ran, failedOrders] = [new Set(recorded), failed.filter(({ order }) => order)];
@@ -122,7 +122,7 @@ async function sessions() {
       report(site, `d joins: ${joined.line}`, joined.lost.length + joined.failed.length === 0);
       const crashed = await during(users, () => sleep(500).then(() => site.crash(site.instances[1])));
       const isOfB = ({ home }) => home === "b";
-      report(site, `b and its door are killed, with ${count(users, isOfB)} sessions: ${crashed.line}`, crashed.lost.every(isOfB));
+      report(site, `b and its proxy are killed, with ${count(users, isOfB)} sessions: ${crashed.line}`, crashed.lost.every(isOfB));
       const down = await during(users, () => sleep(500).then(() => Promise.all(site.instances.map(({ app }) => kill(app)))));
       report(site, `all applications are killed: ${down.requests}`, down.failed.every(({ outcome }) => outcome));
       audit(site, [...crashed.failed, ...down.failed]);
@@ -133,7 +133,7 @@ async function sessions() {
 
 async function deploy() {
   for (const [name, balancer] of [["Swimring"], ...balancers.plain]) {
-    console.log(`Sessions behind the Redis door: ${name}${balancer ? ", reloaded before and after each restart" : ""}`);
+    console.log(`Sessions behind the Redis port: ${name}${balancer ? ", reloaded before and after each restart" : ""}`);
     // While a node lingers, each answer closes its connection. So the node does not have to close one just as a POST is sent on it.
     const site = await Site.start({ balancer, hasRedis: true, options: balancer ? [] : ["--linger", "3"] });
     const { line, lost, failed } = await during(await logIn(site), async () => {
@@ -185,7 +185,7 @@ async function room(site, owner) {
     report(site, `${what} in ${[...instances].join(" and ")}; a message reaches all in ${Math.round(now() - begun)} ms`, instances.size === 1);
     return sockets;
   };
-  const sockets = await fill(site.doors, `${SOCKETS} WebSockets of a room at three doors are`);
+  const sockets = await fill(site.doors, `${SOCKETS} WebSockets of a room at three proxies are`);
   const [codes] = await Promise.all([Promise.all(sockets.map(async (socket) => (await once(socket, "close"))[0])), stop(owner.node)]);
   const orderly = count(codes, (code) => code === 1012);
   report(site, `the node ${owner.name} stops: ${orderly} are closed with 1012, "service restart"`, orderly === SOCKETS);

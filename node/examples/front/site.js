@@ -1,4 +1,4 @@
-// Starts and stops the processes of a site: instances of app.js, each with a door, which is a Swimring node, nginx or HAProxy.
+// Starts and stops the processes of a site: instances of app.js, each with a proxy, which is a Swimring node, nginx or HAProxy.
 import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import net from "node:net";
@@ -107,7 +107,7 @@ if (!hasNginx) console.log("Skipping nginx: set NGINX_BIN to one with `sticky`, 
 if (!hasHaproxy) console.log("Skipping HAProxy: install it, or set HAPROXY_BIN.");
 const installed = (ofNginx, ofHaproxy) => Object.entries({ ...(hasNginx && ofNginx), ...(hasHaproxy && ofHaproxy) });
 
-/** The other doors, by name: with their best settings for sessions, with their usual ones, and without any. */
+/** The other proxies, by name: with their best settings for sessions, with their usual ones, and without any. */
 export const balancers = {
   best: installed({ "nginx, sticky route": nginx("route") }, { "HAProxy, cookie prefix": haproxy("cookie sid prefix") }),
   usual: installed({ "nginx, sticky cookie": nginx("cookie") }, { "HAProxy, cookie insert": haproxy("cookie route insert indirect nocache") }),
@@ -117,7 +117,7 @@ export const balancers = {
 export class Site {
   instances = [];
 
-  /** `balancer`: the doors, if they are not nodes. `options`: for the nodes. `hasRedis`: the nodes keep the sessions. */
+  /** `balancer`: the proxies, if they are not nodes. `options`: for the nodes. `hasRedis`: the nodes keep the sessions. */
   static async start(settings) {
     const site = Object.assign(new Site(), { directory: mkdtempSync(join(root, "site-")), options: [] }, settings);
     site.hasNodes = !site.balancer || site.hasRedis;

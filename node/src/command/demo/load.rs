@@ -407,18 +407,18 @@ mod tests {
 
     impl Key {
         fn put(&mut self, value: u64, node: &str) {
-            self.response(Some(value), StatusCode::NO_CONTENT, node, "", &[]);
+            self.check(Some(value), StatusCode::NO_CONTENT, node, "", &[]);
         }
 
         fn read(&mut self, body: &'static str, node: &str) {
-            self.response(None, StatusCode::OK, node, body, &[]);
+            self.check(None, StatusCode::OK, node, body, &[]);
         }
 
         fn miss(&mut self, node: &str, marks: &[&'static str]) {
-            self.response(None, StatusCode::NOT_FOUND, node, "", marks);
+            self.check(None, StatusCode::NOT_FOUND, node, "", marks);
         }
 
-        fn response(
+        fn check(
             &mut self,
             put: Option<u64>,
             status: StatusCode,
