@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// On Linux, such a thread gets a tenth of a processor that others want as well.
+/// On Linux, such a thread gets a tenth of a contended CPU.
 const NICENESS: i32 = 10;
 
 /// Which work a free thread takes first.
@@ -42,12 +42,12 @@ static HAS_WORK: Condvar = Condvar::new();
 
 /// How many threads have started.
 static THREADS: LazyLock<usize> = LazyLock::new(|| {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let start = |_| {
         let thread = std::thread::Builder::new().name("swimring-scripts".into()).spawn(serve);
         thread.inspect_err(|problem| tracing::warn!(%problem, "cannot start a thread for long scripts")).ok()
     };
-    (0..(processors / 2).max(1)).filter_map(start).count()
+    (0..(cpus / 2).max(1)).filter_map(start).count()
 });
 
 fn queue() -> MutexGuard<'static, Queue> {
@@ -69,7 +69,7 @@ fn serve() {
         tracing::debug!(%problem, "long scripts run with the priority of everything else");
     }
     loop {
-        // The panic is in the log, and the caller hears of it.
+        // The panic is in the log, and the caller gets `None`.
         _ = catch_unwind(AssertUnwindSafe(next_work()));
     }
 }

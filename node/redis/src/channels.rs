@@ -1,4 +1,4 @@
-//! Which Redis clients of this node have subscribed to which channels, and messages for them.
+//! Pub/sub at one node: which clients have subscribed to which channels, and the messages that wait for them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
@@ -13,8 +13,8 @@ use swimring_values::encode;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::sync::CancellationToken;
 
-use self::sending::Letter;
 pub(crate) use self::sending::Message;
+use self::sending::QueuedMessage;
 use crate::commands::glob::Pattern;
 use crate::commands::outbox::Outbox;
 use crate::commands::reply::Reply;
@@ -28,10 +28,9 @@ const WAITING_BYTES_MAX: usize = 32 << 20;
 /// What a waiting message costs besides its text.
 const MESSAGE_BYTES: usize = 128;
 
-/// What a name stands for.
+/// What a client can subscribe to.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) enum Kind {
-    /// A channel.
     Channel,
     /// All channels whose names match.
     Pattern,
@@ -39,9 +38,8 @@ pub(crate) enum Kind {
     Shard,
 }
 
-/// What a node is told or asked.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) enum Notice<'a> {
+pub(crate) enum PubSubRequest<'a> {
     /// A message for a channel: the kind, the name, and the text.
     Publish(Kind, #[serde(borrow)] Slice<'a>, #[serde(borrow)] Slice<'a>),
     /// How many clients have subscribed to each name?
@@ -52,9 +50,9 @@ pub(crate) enum Notice<'a> {
     Several(#[serde(borrow)] Vec<(Kind, Slice<'a>, Slice<'a>)>),
 }
 
-/// The answer to a [`Notice`]: a number for each name, or names.
+/// A count for each message or name in the request, or the names that it has asked for.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Heard {
+pub(crate) struct PubSubResponse {
     pub(crate) counts: Vec<u64>,
     pub(crate) names: Vec<Blob>,
 }
@@ -67,7 +65,7 @@ pub(crate) struct Channels {
 }
 
 /// The members with messages in flight.
-type Outboxes = BTreeMap<NodeId, Outbox<Letter>>;
+type Outboxes = BTreeMap<NodeId, Outbox<QueuedMessage>>;
 
 type Subscriptions = BTreeMap<(Kind, Vec<u8>), Subscribers>;
 
@@ -130,11 +128,9 @@ impl Channels {
     pub(crate) fn unsubscribe(&self, client: u64, kind: Kind, name: &[u8]) {
         let mut subscriptions = self.lock();
         let key = (kind, name.to_vec());
-        let is_empty = subscriptions.get_mut(&key).is_some_and(|Subscribers { clients, .. }| {
-            clients.remove(&client);
-            clients.is_empty()
-        });
-        if is_empty {
+        let Some(subscribers) = subscriptions.get_mut(&key) else { return };
+        subscribers.clients.remove(&client);
+        if subscribers.clients.is_empty() {
             subscriptions.remove(&key);
         }
     }
@@ -166,26 +162,26 @@ impl Channels {
         audience(&self.lock(), kind, name).map(|(_, clients)| clients.len()).sum()
     }
 
-    fn hear(&self, notice: &Notice<'_>) -> Heard {
+    fn handle(&self, request: &PubSubRequest<'_>) -> PubSubResponse {
         let count = |kind: Kind, name: &[u8]| {
             self.lock().get(&(kind, name.to_vec())).map_or(0, |subscribers| subscribers.clients.len() as u64)
         };
-        match notice {
-            Notice::Publish(kind, name, text) => {
-                Heard { counts: vec![self.deliver(*kind, name.0, text.0)], names: Vec::new() }
+        match request {
+            PubSubRequest::Publish(kind, name, text) => {
+                PubSubResponse { counts: vec![self.deliver(*kind, name.0, text.0)], names: Vec::new() }
             }
-            Notice::Several(messages) => {
+            PubSubRequest::Several(messages) => {
                 let deliver = |(kind, name, text): &(Kind, Slice<'_>, Slice<'_>)| self.deliver(*kind, name.0, text.0);
-                Heard { counts: messages.iter().map(deliver).collect(), names: Vec::new() }
+                PubSubResponse { counts: messages.iter().map(deliver).collect(), names: Vec::new() }
             }
-            Notice::Count(kind, names) => {
-                Heard { counts: names.iter().map(|name| count(*kind, name.0)).collect(), names: Vec::new() }
+            PubSubRequest::Count(kind, names) => {
+                PubSubResponse { counts: names.iter().map(|name| count(*kind, name.0)).collect(), names: Vec::new() }
             }
-            Notice::Names(kind, pattern) => {
+            PubSubRequest::Names(kind, pattern) => {
                 let subscriptions = self.lock();
                 let pattern = Pattern::new(pattern.0);
                 let names = subscriptions.keys().filter(|(of, name)| of == kind && pattern.matches(name));
-                Heard { counts: Vec::new(), names: names.map(|(_, name)| Blob(name.clone())).collect() }
+                PubSubResponse { counts: Vec::new(), names: names.map(|(_, name)| Blob(name.clone())).collect() }
             }
         }
     }
@@ -204,12 +200,12 @@ fn audience<'a>(
     channel.into_iter().chain(matching.map(|((_, pattern), subscribers)| (Some(&**pattern), &subscribers.clients)))
 }
 
-/// The service that hears of messages of other nodes.
+/// The service that takes the messages and questions of other nodes.
 pub(crate) fn service(channels: Arc<Channels>) -> Entry {
     let answer = move |request: Request| {
-        let notice = codec::decode_long::<Notice<'_>>(&request.body);
-        let heard = notice.map(|notice| encode(&channels.hear(&notice)));
-        std::future::ready(heard.map_err(|_| ServiceError::from("this is not a notice")))
+        let decoded = codec::decode_long::<PubSubRequest<'_>>(&request.body);
+        let response = decoded.map(|decoded| encode(&channels.handle(&decoded)));
+        std::future::ready(response.map_err(|_| ServiceError::from("this is not a notice")))
     };
     Entry::new(handler(answer)).quick().everywhere()
 }
@@ -222,11 +218,11 @@ mod tests {
     #[test]
     fn the_bytes_of_each_message_stay_the_same() {
         let bytes = [
-            encode(&Notice::Publish(Kind::Channel, Slice(b"c"), Slice(b"text"))),
-            encode(&Notice::Count(Kind::Pattern, vec![Slice(b"c")])),
-            encode(&Notice::Names(Kind::Shard, Slice(b"*"))),
-            encode(&Notice::Several(vec![(Kind::Channel, Slice(b"c"), Slice(b"text"))])),
-            encode(&Heard { counts: vec![5], names: vec![Blob(b"c".to_vec())] }),
+            encode(&PubSubRequest::Publish(Kind::Channel, Slice(b"c"), Slice(b"text"))),
+            encode(&PubSubRequest::Count(Kind::Pattern, vec![Slice(b"c")])),
+            encode(&PubSubRequest::Names(Kind::Shard, Slice(b"*"))),
+            encode(&PubSubRequest::Several(vec![(Kind::Channel, Slice(b"c"), Slice(b"text"))])),
+            encode(&PubSubResponse { counts: vec![5], names: vec![Blob(b"c".to_vec())] }),
         ];
         let hex = |bytes: &bytes::Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         assert_eq!(bytes.each_ref().map(hex), GOLDEN);

@@ -26,9 +26,9 @@ mod connection;
 mod info;
 mod keyed;
 mod list;
-mod messages;
 mod nodes;
 mod pacing;
+mod pubsub;
 mod quota;
 pub(super) mod renames;
 mod scripts;
@@ -47,7 +47,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the node waits after each failed login before it answers the next one: a hundred guesses a second.
 const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(10);
 
-/// How many seconds clients that are told to connect to another node may take for that. They begin after half of it.
+/// The seconds that a `MOVING` notice gives a client to connect to another node. Clients begin after half of that time.
 const MOVE_SECONDS: u64 = 1;
 /// How long an idle connection stays open after the others. The client may be about to send a command.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(400);
@@ -94,7 +94,7 @@ impl std::fmt::Debug for RedisListener {
 /// What the connections of a TLS listener share.
 struct Tls {
     acceptor: Acceptor,
-    /// Apart from that for failed logins, so that port scans cannot fill that one.
+    /// Separate from the one for failed logins, which port scans must not fill.
     log_dedup: Once,
 }
 
@@ -108,17 +108,16 @@ struct Shared {
     redis: Redis,
     settings: RedisSettings,
     clients: Clients,
-    /// Counts the commands.
     commands: metrics::Counter,
     /// Held while a failed login waits for its answer.
     failed_logins: Mutex<()>,
     log_dedup: Once,
-    /// How many clients are connected.
+    /// One permit for each connected client.
     permits: Arc<Semaphore>,
     /// The memory of all clients that do not read their answers.
     backlog_bytes: Arc<AtomicUsize>,
     /// Whether clients have asked to be told when the node stops.
-    has_listeners: AtomicBool,
+    has_move_listeners: AtomicBool,
     /// Cancelled when handshakes have to end, because all connections are closed.
     closing: CancellationToken,
 }
@@ -140,37 +139,29 @@ pub async fn serve_all(
     settings: RedisSettings,
     ending: CancellationToken,
 ) {
-    let clients = Clients::default();
-    let commands = counts::commands();
-    let permits = telemetry::client_places::open("Redis", CLIENTS_MAX);
-    let has_listeners = AtomicBool::new(false);
-    let failed_logins = Mutex::default();
-    let log_dedup = Once::default();
-    let closing = CancellationToken::new();
     let shared = Arc::new(Shared {
         redis,
         settings,
-        clients,
-        commands,
-        failed_logins,
-        log_dedup,
-        permits,
+        clients: Clients::default(),
+        commands: counts::commands(),
+        failed_logins: Mutex::default(),
+        log_dedup: Once::default(),
+        permits: telemetry::client_places::open("Redis", CLIENTS_MAX),
         backlog_bytes: Arc::default(),
-        has_listeners,
-        closing,
+        has_move_listeners: AtomicBool::new(false),
+        closing: CancellationToken::new(),
     });
     let connections = TaskTracker::new();
     let close_all = CloseOnDrop(&shared);
     let accepting = listeners.into_iter().map(|listener| accept(listener, &shared, &connections));
     ending.run_until_cancelled(join_all(accepting)).await;
     connections.close();
-    let move_time = Duration::from_secs(if shared.has_listeners.load(Ordering::Relaxed) { MOVE_SECONDS } else { 0 });
-    for (stage, time) in
-        [(Stage::Announces, move_time.saturating_sub(IDLE_TIMEOUT)), (Stage::ClosesAfterAnswers, IDLE_TIMEOUT)]
-    {
-        shared.clients.set_stage(stage);
-        _ = tokio::time::timeout(time, connections.wait()).await;
-    }
+    let move_time =
+        Duration::from_secs(if shared.has_move_listeners.load(Ordering::Relaxed) { MOVE_SECONDS } else { 0 });
+    shared.clients.set_stage(Stage::Announces);
+    _ = tokio::time::timeout(move_time.saturating_sub(IDLE_TIMEOUT), connections.wait()).await;
+    shared.clients.set_stage(Stage::ClosesAfterAnswers);
+    _ = tokio::time::timeout(IDLE_TIMEOUT, connections.wait()).await;
     drop(close_all);
     connections.wait().await;
 }

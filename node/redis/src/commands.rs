@@ -1,6 +1,6 @@
 //! The Redis protocol: how commands are read and answered, and what they do at the owner of their keys.
 //!
-//! The server splits commands by key, and sends each part to the owner. There, [`run::Database`] runs it.
+//! The client's node splits commands by key, and sends each part to the owner. There, [`run::Database`] runs it.
 
 mod collections;
 pub(crate) mod expiry;
@@ -29,7 +29,7 @@ use swimring_values::replica::counter::KEYS_WITH_KINDS;
 
 use self::reply::Reply;
 
-/// The version of Redis whose commands these are, as a text and as a number. Clients look at it to decide what they may send.
+/// The version of Redis whose commands these are, as a string and as a number. Clients look at it to decide what they may send.
 pub const REDIS_VERSION: (&str, u32) = ("7.2.4", 0x0007_0204);
 
 /// The number of databases.
@@ -40,8 +40,7 @@ pub const DATABASES: u8 = 16;
 /// # Errors
 /// The answer, if there is none with this number.
 pub fn database_of(number: &[u8]) -> Result<u8, Reply> {
-    let invalid = || Reply::error("value is not an integer or out of range");
-    let number = parser::number(number).ok_or_else(invalid)?;
+    let number = run::integer(number)?;
     let database = u8::try_from(number).ok().filter(|database| *database < DATABASES);
     database.ok_or_else(|| Reply::error("DB index is out of range"))
 }

@@ -1,7 +1,7 @@
 //! Counts the keys of all databases for `INFO`.
 //!
 //! Client libraries send `INFO` with each new connection, and a count looks at every entry. So both the node that asks and the members
-//! that answer repeat a recent result.
+//! that answer reuse a recent result.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use crate::commands::DATABASES;
 /// The service that answers with the [`Keyspace`] of its node. Since 0.1.3.
 pub(crate) const SERVICE: &str = "swimring.redis.keyspace";
 
-/// A result is repeated for so many times as long as it took. So counting takes at most 5 % of a CPU.
-const REPEATED_FOR_FACTOR: u32 = 20;
+/// A count is reused for this multiple of the time that it took, so that counting takes at most 5 % of a CPU.
+const REUSE_FACTOR: u32 = 20;
 
 /// The keys of one database.
 #[derive(Copy, Clone, Debug, Default, Serialize, Deserialize)]
@@ -43,37 +43,37 @@ impl Keyspace {
     }
 }
 
-/// The last count, and until when it is repeated.
+/// The last count, and until when it is reused.
 #[derive(Debug, Default)]
-pub(super) struct Recent(Mutex<Option<(Keyspace, Instant)>>);
+pub(super) struct CachedKeyspace(Mutex<Option<(Keyspace, Instant)>>);
 
-impl Recent {
+impl CachedKeyspace {
     pub(super) async fn or_count(&self, count: impl Future<Output = Keyspace>) -> Keyspace {
-        let mut recent = self.0.lock().await;
+        let mut cache = self.0.lock().await;
         let started = Instant::now();
-        if let Some((keyspace, _)) = recent.filter(|(_, until)| started < *until) {
+        if let Some((keyspace, _)) = cache.filter(|(_, until)| started < *until) {
             return keyspace;
         }
         let keyspace = count.await;
-        *recent = Some((keyspace, started + started.elapsed() * REPEATED_FOR_FACTOR));
+        *cache = Some((keyspace, started + started.elapsed() * REUSE_FACTOR));
         keyspace
     }
 }
 
-pub(super) fn service(store: Store, recent: Arc<Recent>) -> Entry {
+pub(super) fn service(store: Store, cache: Arc<CachedKeyspace>) -> Entry {
     let answer = move |_: Request| {
         let store = store.clone();
-        let recent = Arc::clone(&recent);
+        let cache = Arc::clone(&cache);
         async move {
             // In a task of its own: with many keys the caller gives up, and then gets the result next time.
-            let counted = tokio::spawn(async move { recent.or_count(count_own(&store)).await });
+            let counted = tokio::spawn(async move { cache.or_count(count_own(&store)).await });
             Ok::<_, ServiceError>(encode(&counted.await.map_err(|_| "the node has ended")?))
         }
     };
     Entry::new(handler(answer)).everywhere()
 }
 
-/// Counts the keys that this node serves. Waits for none that are on their way.
+/// Counts the keys that this node serves. Does not wait for keys that are moving here.
 pub(super) async fn count_own(store: &Store) -> Keyspace {
     let now = store.now().unwrap_or_default();
     let mut keyspace = Keyspace::default();

@@ -16,20 +16,19 @@ const BYTES_MAX: usize = 16 << 20;
 /// About how much memory a script takes besides its text.
 const OVERHEAD_BYTES: usize = 160;
 
-/// What a node is asked about its scripts.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) enum Question<'a> {
-    /// The text of this one.
+pub(crate) enum ScriptsRequest<'a> {
+    /// Asks for the source of the script with this name.
     Text(#[serde(borrow)] Slice<'a>),
-    /// Which of these it has.
+    /// Asks which of these scripts the node knows.
     Which(#[serde(borrow)] Vec<Slice<'a>>),
-    /// Nothing: it shall forget all.
+    /// Tells the node to forget all scripts.
     Forget,
 }
 
-/// The answer to a [`Question`].
+/// Only the field that the request has asked for is set.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct ScriptsResponse {
     pub(crate) text: Option<Blob>,
     pub(crate) which: Vec<bool>,
 }
@@ -44,7 +43,7 @@ struct Known {
     bytes: usize,
 }
 
-/// The name of a script.
+/// The name of a script: its SHA-1 in hexadecimal.
 pub(crate) fn name_of(text: &[u8]) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text);
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
@@ -83,18 +82,18 @@ impl KnownScripts {
         *self.lock() = Known::default();
     }
 
-    fn answer(&self, question: &Question<'_>) -> Answer {
+    fn answer(&self, question: &ScriptsRequest<'_>) -> ScriptsResponse {
         match question {
-            Question::Text(name) => {
-                Answer { text: self.get(name.0).map(|text| Blob(text.to_vec())), ..Answer::default() }
+            ScriptsRequest::Text(name) => {
+                ScriptsResponse { text: self.get(name.0).map(|text| Blob(text.to_vec())), ..ScriptsResponse::default() }
             }
-            Question::Which(names) => {
+            ScriptsRequest::Which(names) => {
                 let which = names.iter().map(|name| self.get(name.0).is_some()).collect();
-                Answer { which, ..Answer::default() }
+                ScriptsResponse { which, ..ScriptsResponse::default() }
             }
-            Question::Forget => {
+            ScriptsRequest::Forget => {
                 self.forget();
-                Answer::default()
+                ScriptsResponse::default()
             }
         }
     }
@@ -103,7 +102,7 @@ impl KnownScripts {
 /// The service that other nodes ask.
 pub(crate) fn service(scripts: Arc<KnownScripts>) -> Entry {
     let answer = move |request: Request| {
-        let question = codec::decode_long::<Question<'_>>(&request.body);
+        let question = codec::decode_long::<ScriptsRequest<'_>>(&request.body);
         let answer = question.map(|question| encode(&scripts.answer(&question)));
         std::future::ready(answer.map_err(|_| ServiceError::from("this is not a question about scripts")))
     };
@@ -118,10 +117,10 @@ mod tests {
     #[test]
     fn the_bytes_of_each_message_stay_the_same() {
         let bytes = [
-            encode(&Question::Text(Slice(b"ab"))),
-            encode(&Question::Which(vec![Slice(b"ab")])),
-            encode(&Question::Forget),
-            encode(&Answer { text: Some(Blob(b"return".to_vec())), which: vec![true] }),
+            encode(&ScriptsRequest::Text(Slice(b"ab"))),
+            encode(&ScriptsRequest::Which(vec![Slice(b"ab")])),
+            encode(&ScriptsRequest::Forget),
+            encode(&ScriptsResponse { text: Some(Blob(b"return".to_vec())), which: vec![true] }),
         ];
         let hex = |bytes: &Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         assert_eq!(bytes.each_ref().map(hex), ["00026162", "0101026162", "02", "010672657475726e0101"]);

@@ -14,6 +14,8 @@ pub mod clients;
 #[cfg(feature = "clients")]
 mod counts;
 #[cfg(feature = "clients")]
+mod key_listing;
+#[cfg(feature = "clients")]
 mod keyspace;
 #[cfg(feature = "clients")]
 mod known_scripts;

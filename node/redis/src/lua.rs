@@ -10,14 +10,14 @@ use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Ta
 
 use self::meter::Meter;
 pub(crate) use self::meter::{Allowance, Exceeded, Limits};
-use self::values::{Answer, command, to_lua};
+use self::values::{ReplyBuilder, command, to_lua};
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
 
 mod json;
 mod libraries;
 mod meter;
-mod texts;
+mod strings;
 mod values;
 
 /// A thread drops its interpreter once that holds more, in compiled scripts and garbage.
@@ -109,7 +109,7 @@ impl Engine {
             Ok(())
         };
         host.set("set_version", lua.create_function(set_version)?)?;
-        texts::add(&lua, &host, &meter)?;
+        strings::add(&lua, &host, &meter)?;
         libraries::add(&lua, &host, &meter)?;
         let random = Rc::default();
         libraries::add_random(&lua, &host, &random)?;
@@ -155,7 +155,7 @@ impl Engine {
                 }
             })?;
             let answer = self.execute.call::<Value>((script, keys, arguments, run))?;
-            Answer::new(&self.meter).convert(&answer, 0)
+            ReplyBuilder::new(&self.meter).convert(&answer, 0)
         })
     }
 

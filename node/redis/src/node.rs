@@ -11,24 +11,24 @@ use crate::channels::{self, Channels};
 use crate::clients::renames;
 use crate::clients::sharing::Sharing;
 use crate::clients::statistics::Statistics;
-use crate::keyspace::{self, Recent};
+use crate::keyspace::{self, CachedKeyspace};
 use crate::known_scripts::{self, KnownScripts};
 use crate::transfer::{export, import};
-use crate::{counts, service};
+use crate::{counts, key_listing, service};
 
 /// What the Redis clients of one node share.
 #[derive(Default)]
 pub(crate) struct Common {
-    /// What they have subscribed to.
     pub(crate) channels: Arc<Channels>,
-    /// The scripts that they have sent.
+
     pub(crate) scripts: Arc<KnownScripts>,
     /// The commands that wait for a call to their owner.
     pub(crate) sharing: Sharing,
     pub(crate) statistics: Statistics,
-    /// The last counts of the keys of this node, and of the cluster.
-    pub(crate) own_keys: Arc<Recent>,
-    pub(crate) all_keys: Recent,
+    /// The last count of this node's keys.
+    pub(crate) own_keys: Arc<CachedKeyspace>,
+    /// The last count of the cluster's keys.
+    pub(crate) all_keys: CachedKeyspace,
 }
 
 /// The Redis part of a node that does not run yet.
@@ -43,7 +43,7 @@ impl RedisSetup {
         node.add_service(known_scripts::SERVICE, known_scripts::service(Arc::clone(&common.scripts)));
         if let Some(store) = store {
             node.add_service(service::SERVICE, service::service(store.clone(), Arc::clone(&common.channels)));
-            node.add_service(service::KEYS_SERVICE, service::keys_service(store.clone()));
+            node.add_service(key_listing::SERVICE, key_listing::service(store.clone()));
             node.add_service(renames::SERVICE, renames::service(store.clone()));
             node.add_service(keyspace::SERVICE, keyspace::service(store.clone(), Arc::clone(&common.own_keys)));
             node.add_service(export::SERVICE, export::service(store.clone()));

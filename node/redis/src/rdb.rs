@@ -31,7 +31,8 @@ pub const OWN_VALUE_BYTES_MAX: usize = 64 << 20;
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// The auxiliary field that marks a file of Swimring. Its value is the version of [`VALUE_FIELD`].
-const FORMAT_FIELD: (&[u8], &[u8]) = (b"swimring-format", b"1");
+const FORMAT_FIELD: &[u8] = b"swimring-format";
+const FORMAT_VERSION: &[u8] = b"1";
 /// The auxiliary field with one encoded [`Record`] of a map.
 const VALUE_FIELD: &[u8] = b"swimring-value";
 

@@ -13,7 +13,7 @@ use swimring_runtime::service::{Request, Unfulfilled};
 use swimring_values::encode;
 use swimring_values::store::{Copied, Mode, Replica, Retry, Step, Store};
 
-use self::running::{Done, Running};
+use self::running::{RunResult, Running};
 use self::turns::Turns;
 use self::workspace::Transaction;
 use super::background::{self, Priority};
@@ -29,21 +29,21 @@ mod running;
 mod turns;
 mod workspace;
 
-/// What a script may use where it would hold up other calls. One that needs more begins again in a thread of its own.
+/// The limits of the first run, which holds up other calls. A script that exceeds them starts again in a background thread.
 const QUICK: Limits = Limits { time: Duration::from_millis(1), memory_bytes: 1 << 20 };
-/// Longer scripts do not even begin there: to compile them takes too long.
+/// Longer scripts skip the first run, because compiling them takes too long.
 const QUICK_TEXT_BYTES_MAX: usize = 64 << 10;
 /// The most that a script may use.
 const LONG: Limits = Limits { time: Duration::from_millis(100), memory_bytes: 64 << 20 };
 
-/// A script, and what it gets.
+/// A script and its input.
 pub(super) struct Script {
     database: u8,
-    /// The time of day at the node that the client has asked.
+    /// The time of day at the client's node.
     unix_ms: i64,
-    /// The tag of its keys, and the hash of that.
+    /// The tag that all its keys have.
     tag: Bytes,
-    place: KeyHash,
+    key_hash: KeyHash,
     text: Bytes,
     keys: Vec<Bytes>,
     arguments: Vec<Bytes>,
@@ -85,7 +85,7 @@ impl Runner {
             database: batch.database,
             unix_ms,
             tag: request.key.clone(),
-            place: request.hash,
+            key_hash: request.hash,
             text: share(text),
             keys: keys.iter().map(share).collect(),
             arguments: arguments.iter().map(share).collect(),
@@ -105,8 +105,8 @@ impl Runner {
         let mut is_long = script.text.len() > QUICK_TEXT_BYTES_MAX;
         let mut turn = None;
         loop {
-            let (priority, mode) =
-                if turn.is_some() { (Priority::Urgent, Mode::Reserved) } else { (Priority::Normal, Mode::Normal) };
+            let priority = if turn.is_some() { Priority::Urgent } else { Priority::Normal };
+            let mode = if turn.is_some() { Mode::Reserved } else { Mode::Normal };
             let done = if is_long { self.run_long(&script, priority).await } else { self.run_quick(&script) };
             if done.is_cut_off && !is_long {
                 is_long = true;
@@ -117,7 +117,8 @@ impl Runner {
             };
             match commit {
                 Commit::Stored => {
-                    drop((turn, done.transaction));
+                    drop(turn);
+                    drop(done.transaction);
                     finish(&self.store, &self.channels, copied, done.messages).await?;
                     return Ok(Step::Done(done.answer));
                 }
@@ -135,29 +136,31 @@ impl Runner {
         }
     }
 
-    fn run_quick(&self, script: &Script) -> Done {
+    fn run_quick(&self, script: &Script) -> RunResult {
         Running::new(script, &self.store, &self.channels, QUICK).run(Interpreter::Shared)
     }
 
     /// Only this run can fail at a limit, so it gets an interpreter that no earlier script has used.
-    async fn run_long(self: &Arc<Self>, script: &Arc<Script>, priority: Priority) -> Done {
+    async fn run_long(self: &Arc<Self>, script: &Arc<Script>, priority: Priority) -> RunResult {
         let runner = Arc::clone(self);
         let script = Arc::clone(script);
         let run = move || Running::new(&script, &runner.store, &runner.channels, LONG).run(Interpreter::Fresh);
-        background::run(priority, run).await.unwrap_or_else(|| Done::only(&failed(), Transaction::default()))
+        background::run(priority, run)
+            .await
+            .unwrap_or_else(|| RunResult::without_effects(&failed(), Transaction::default()))
     }
 
-    /// Also needed without changes: the script has read its keys one after another, and before this node may have served them.
+    /// Also needed without changes: the script has read its keys one after another, perhaps before this node served them.
     async fn commit(&self, request: &Request, mode: Mode, transaction: &Transaction) -> Step<(Commit, Copied)> {
         let names = transaction.names();
-        let place = request.hash;
+        let key_hash = request.hash;
         let copies = self.store.copies();
         let commit = |replica: &mut Replica, now| {
-            if names.iter().any(|name| replica.refuses(place, name, copies)) {
+            if names.iter().any(|name| replica.refuses(key_hash, name, copies)) {
                 Commit::Refused(may_be_missing())
-            } else if !transaction.is_current(replica, now, place) {
+            } else if !transaction.is_current(replica, now, key_hash) {
                 Commit::Conflict
-            } else if transaction.apply(replica, now, place, copies) {
+            } else if transaction.apply(replica, now, key_hash, copies) {
                 Commit::Stored
             } else {
                 Commit::Refused(full())
@@ -174,12 +177,12 @@ impl Runner {
     }
 }
 
-/// Encodes the answer to a script as [`Answers`](super::service::Answers).
+/// Encodes the answer to a script as [`BatchReplies`](super::service::BatchReplies).
 fn encode_answer(answer: &Reply) -> Bytes {
     encode(&Some([Some(answer)].as_slice()))
 }
 
-/// Looks whether a script is valid.
+/// Checks that a script compiles.
 ///
 /// # Errors
 /// The answer, if it is not.
@@ -200,9 +203,11 @@ async fn finish(
     messages: Vec<Message>,
 ) -> Result<(), Unfulfilled> {
     let channels = Arc::clone(channels);
-    let calls = store.calls();
     let copied = copied.wait();
-    let Some(calls) = calls.filter(|_| !messages.is_empty()) else { return copied.await };
+    if messages.is_empty() {
+        return copied.await;
+    }
+    let Some(calls) = store.calls() else { return copied.await };
     let runtime = calls.runtime().clone();
     let sent = runtime.spawn(async move {
         tokio::time::timeout(CALL_TIMEOUT_MAX, copied).await.unwrap_or(Err(Unfulfilled::Unknown))?;

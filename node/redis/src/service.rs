@@ -1,4 +1,4 @@
-//! Runs Redis commands at the owners of their keys, and looks through the keys of a node.
+//! Runs Redis commands at the owners of their keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,41 +9,38 @@ use smallvec::SmallVec;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::NodeId;
-use swimring_membership::codec::{self, Blob, Slice};
+use swimring_membership::codec::{self, Slice};
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::retries::{Backoff, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, CallResponse, Calls};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_runtime::transport::system::Clock;
 use swimring_values::encode;
-use swimring_values::replica::{Access, Basis, GROUPS_LOG2, entries};
+use swimring_values::replica::{Access, Basis};
 use swimring_values::store::{Caller, Copied, Mode, Replica, Step, Store};
 
 pub(crate) use self::shared::SharedBatch;
 use super::channels::Channels;
 use super::scripts::Runner;
 use crate::commands::gaps::may_be_missing;
-use crate::commands::glob::Pattern;
 use crate::commands::reply::Reply;
-use crate::commands::run::{Database, is_internal, kind_of};
+use crate::commands::run::{Database, is_internal};
 use crate::commands::split::Command;
 use crate::commands::table::count_keys;
-use crate::commands::{inline_key, stored_key, tag};
+use crate::commands::{inline_key, tag};
 
 mod shared;
 
 /// The service that runs commands.
 pub const SERVICE: &str = "swimring.redis";
-/// The service that looks through the keys of a node. It runs at every member.
-pub(crate) const KEYS_SERVICE: &str = "swimring.redis.keys";
 
-/// Commands for the keys of one node. Those at one place of the ring stand together, and nothing else runs there between them.
+/// Commands for the keys of one node. Those with the same key hash are adjacent, and nothing else runs between them.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
 pub struct Batch<'a> {
     /// The number of the database.
     pub database: u8,
-    /// Nothing runs unless these keys still have these versions. They are where the first command is.
+    /// Nothing runs unless these keys still have these versions. They have the first command's key hash.
     #[serde(borrow)]
     pub watched: Vec<(Slice<'a>, u64)>,
     /// Each command with its arguments. The first argument is a key.
@@ -52,8 +49,8 @@ pub struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Encodes it with the time of day here. Times of day in the commands are judged by that, so a wrong clock of another node does not
-    /// matter. 0.1.1 ignores it, and uses its own clock.
+    /// Encodes the batch with this node's time of day. The owner judges absolute times by that, so its own clock may be wrong.
+    /// An owner with 0.1.1 uses its own clock.
     pub fn encode(&self, clock: &Clock) -> Bytes {
         encode(&(self, Some(unix_ms(clock))))
     }
@@ -78,53 +75,23 @@ impl<'a> ReceivedBatch<'a> {
     }
 }
 
-/// The answers to a [`Batch`]. `None`: nothing has run, because a watched key has changed.
+/// The replies to a [`Batch`]. `None`: nothing has run, because a watched key has changed.
 ///
-/// Commands have none, and have not run, if this node does not serve their keys, if a script or a rename has reserved them, or if the answers before them are long. The first command always
-/// has one, except in a [`SharedBatch`].
-pub type Answers = Option<Vec<Option<Reply>>>;
+/// A command without a reply has not run: this node does not serve its key, a script or a rename has reserved the key, or the
+/// batch has reached a limit. The first command always has a reply, except in a [`SharedBatch`].
+pub type BatchReplies = Option<Vec<Option<Reply>>>;
 
-/// Once so many commands have run, their answers have so many bytes, or they have read and written so many bytes of values, only commands
-/// at the same place still run.
+/// Soft limits for one batch: commands, bytes of replies, and bytes of values read and written. Beyond them, only the
+/// commands at the current key hash still run.
 pub(crate) const COMMANDS_MAX: usize = 256;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const WORK_BYTES_MAX: usize = 16 << 20;
-/// Beyond these limits, those fail as well: nothing else runs at the node meanwhile.
+/// Hard limits for the commands at one key hash. They hold the store's lock, so the rest fails with `TRYAGAIN`.
 const TOGETHER_ANSWER_BYTES_MAX: usize = 64 << 20;
 const TOGETHER_WORK_BYTES_MAX: usize = 1 << 30;
 
 /// A list that usually needs no allocation.
 type Few<T> = SmallVec<[T; 6]>;
-
-/// What a node is asked about its keys.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) enum Look<'a> {
-    /// Some of its keys, copies included: what moves meanwhile is seen at one node or the other.
-    Keys {
-        /// The number of the database.
-        database: u8,
-        /// The group of keys to begin with.
-        from: u32,
-        /// After so many keys, the answer ends.
-        count: u64,
-        /// The pattern of the names.
-        #[serde(borrow)]
-        pattern: Slice<'a>,
-        /// The kind of the values. Empty: any.
-        kind: &'a str,
-    },
-    /// How many keys of a database it owns.
-    Count(u8),
-}
-
-/// The answer to a [`Look`].
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) enum Seen {
-    /// Names of keys, and the group to continue with, or 0 after the last one.
-    Keys(Vec<Blob>, u32),
-    /// How many there were.
-    Count(u64),
-}
 
 /// The service that runs commands.
 pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
@@ -150,7 +117,7 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
     Entry::new(handler(answer)).quick()
 }
 
-/// Runs commands. Returns their encoded [`Answers`] once the copies exist.
+/// Runs commands. Returns their encoded [`BatchReplies`] once the copies exist.
 async fn run_batch(
     store: &Store,
     request: &Request,
@@ -163,29 +130,37 @@ async fn run_batch(
     }
     let number = batch.database;
     let calls = store.calls().ok_or("the node has ended")?;
-    let places: Few<_> = batch.commands.iter().map(|command| calls.hash(tag(command[1].0))).collect();
+    let key_hashes: Few<_> = batch.commands.iter().map(|command| calls.hash(tag(command[1].0))).collect();
     let is_shared = !further_clients.is_empty();
     let bytes_max = if is_shared { calls.body_bytes_max } else { usize::MAX };
-    let mode = match is_shared {
-        true => Mode::Anywhere,
-        false if is_internal(batch.commands[0][0].0) => Mode::Reserved,
-        false => Mode::Normal,
+    let mode = if is_shared {
+        Mode::Anywhere
+    } else if is_internal(batch.commands[0][0].0) {
+        Mode::Reserved
+    } else {
+        Mode::Normal
     };
     drop(calls);
     // A client that watches keys has read them, and builds on what it has found.
     let basis = if batch.watched.is_empty() { Basis::Nothing } else { Basis::EarlierValue };
     let run = |replica: &mut Replica, now| {
-        let place = request.hash;
-        let copies = store.copies();
         let unix_ms = store.unix_ms_at(now, unix_ms);
-        let mut database = Database { store: replica, now, unix_ms, place, number, copies, writer: None };
+        let mut database = Database {
+            store: replica,
+            now,
+            unix_ms,
+            place: request.hash,
+            number,
+            copies: store.copies(),
+            writer: None,
+        };
         if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
             let keys = batch.watched.iter().map(|(key, _)| inline_key(number, key.0));
-            return (encode(&Answers::None), Copied::of(store, replica, keys));
+            return (encode(&BatchReplies::None), Copied::of(store, replica, keys));
         }
         let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
         let (replies, copied) =
-            run_all(store, &mut database, places.iter().copied().zip(commands), further_clients, basis);
+            run_all(store, &mut database, key_hashes.iter().copied().zip(commands), further_clients, basis);
         (shared::encode_within(replies, bytes_max), copied)
     };
     let Step::Done(((answers, copied), _)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
@@ -195,25 +170,36 @@ async fn run_batch(
     Ok(Step::Done(answers))
 }
 
-/// Runs commands for keys that this node serves, without a call. The answers have to wait for what stands beside them.
+/// Runs commands for keys that this node serves, without a call. Await the returned `Copied` before sending the replies.
 pub(crate) fn run_now(
     store: &Store,
     clock: &Clock,
     number: u8,
     commands: &[(KeyHash, &Command)],
 ) -> (Vec<Option<Reply>>, Copied) {
-    let copies = store.copies();
     let now = store.now().unwrap_or_default();
     let unix_ms = store.unix_ms_at(now, unix_ms(clock));
+    let commands =
+        commands.iter().map(|(key_hash, command)| (*key_hash, command.iter().map(|argument| &**argument).collect()));
     store.change(|replica| {
-        let mut database = Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies, writer: None };
-        let split =
-            commands.iter().map(|(place, command)| (*place, command.iter().map(|argument| &**argument).collect()));
-        run_all(store, &mut database, split, &[], Basis::Nothing)
+        // `run_all` sets the key hash for each command.
+        let mut database =
+            Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies: store.copies(), writer: None };
+        run_all(store, &mut database, commands, &[], Basis::Nothing)
     })
 }
 
-/// Runs commands for keys that this node serves. Those of one client at one place stand together, and run together or not at all.
+/// What becomes of the adjacent commands of one client at one key hash.
+#[derive(Copy, Clone)]
+enum Decision {
+    Run(Basis),
+    /// The majority rule refuses them, because their values may be at lost members.
+    Refuse,
+    /// They get no reply, and the client's node sends them again.
+    Postpone,
+}
+
+/// Runs commands for keys that this node serves. Those of one client at one key hash run together or not at all.
 fn run_all<'a>(
     store: &Store,
     database: &mut Database<'_, Caller>,
@@ -223,43 +209,57 @@ fn run_all<'a>(
 ) -> (Vec<Option<Reply>>, Copied) {
     let number = database.number;
     let is_shared = !further_clients.is_empty();
-    let mut last = None;
-    let mut runs = false;
-    let mut count = 0;
-    let mut bytes = 0;
-    let before = database.store.worked();
+    let worked_before = database.store.worked();
     let mut further_clients = further_clients.iter().peekable();
-    let mut basis_here = Some(basis);
-    let run = |(at, (place, arguments)): (usize, (KeyHash, Few<&[u8]>))| {
-        let worked = database.store.worked().wrapping_sub(before);
-        if further_clients.next_if_eq(&&at).is_some() || last != Some(place) {
-            last = Some(place);
-            database.place = place;
-            let has_room = count < COMMANDS_MAX && bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
+    let mut last_key_hash = None;
+    let mut decision = Decision::Postpone;
+    let mut replies = Vec::with_capacity(commands.len());
+    let mut count = 0;
+    let mut reply_bytes = 0;
+    for (at, (key_hash, arguments)) in commands.clone().enumerate() {
+        let worked = database.store.worked().wrapping_sub(worked_before);
+        let is_next_client = further_clients.next_if_eq(&&at).is_some();
+        if is_next_client || last_key_hash != Some(key_hash) {
+            last_key_hash = Some(key_hash);
+            database.place = key_hash;
+            let has_room = count < COMMANDS_MAX && reply_bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
             let delays_others = is_shared && shared::is_large(database, arguments[1]);
-            let has_to_wait = database.store.is_reserved(place) && !is_internal(arguments[0]);
-            let is_free = database.store.access(place) == Access::Served && !has_to_wait;
-            runs = has_room && !delays_others && is_free;
-            if database.store.has_losses() {
-                let of_client = further_clients.peek().map_or(usize::MAX, |next| **next);
-                let together = commands.clone().take(of_client).skip(at).take_while(|(other, _)| *other == place);
-                basis_here = database.basis_in_gaps(basis, together.map(|(_, arguments)| arguments));
-            }
+            decision = if !has_room || delays_others || !is_available(database, arguments[0]) {
+                Decision::Postpone
+            } else if database.store.has_losses() {
+                let client_end = further_clients.peek().map_or(usize::MAX, |next| **next);
+                let together = commands.clone().take(client_end).skip(at).take_while(|(other, _)| *other == key_hash);
+                let basis = database.basis_in_gaps(basis, together.map(|(_, arguments)| arguments));
+                basis.map_or(Decision::Refuse, Decision::Run)
+            } else {
+                Decision::Run(basis)
+            };
         }
-        let Some(basis) = basis_here else { return runs.then(may_be_missing) };
-        let is_too_much = worked > TOGETHER_WORK_BYTES_MAX || bytes > TOGETHER_ANSWER_BYTES_MAX;
-        let run = || if is_too_much { too_much() } else { database.run_on(basis, &arguments) };
-        let reply = runs.then(run)?;
-        count += 1;
-        bytes += reply.memory();
-        Some(reply)
-    };
-    let replies: Vec<_> = commands.clone().enumerate().map(run).collect();
-    let ran = commands.zip(&replies).filter(|(_, reply)| reply.is_some());
-    let keys = ran
-        .flat_map(|((_, arguments), _)| (1..=count_keys(arguments[0])).map_while(move |at| arguments.get(at).copied()));
+        replies.push(match decision {
+            Decision::Postpone => None,
+            Decision::Refuse => Some(may_be_missing()),
+            Decision::Run(basis) => {
+                let is_too_much = worked > TOGETHER_WORK_BYTES_MAX || reply_bytes > TOGETHER_ANSWER_BYTES_MAX;
+                let reply = if is_too_much { too_much() } else { database.run_on(basis, &arguments) };
+                count += 1;
+                reply_bytes += reply.memory();
+                Some(reply)
+            }
+        });
+    }
+    let answered = commands.zip(&replies).filter(|(_, reply)| reply.is_some());
+    let keys = answered.flat_map(|((_, arguments), _)| {
+        let count = count_keys(arguments[0]);
+        arguments.into_iter().skip(1).take(count)
+    });
     let copied = Copied::of(store, database.store, keys.map(|key| inline_key(number, key)));
     (replies, copied)
+}
+
+/// Whether this node serves the database's key hash, and no reservation keeps the command waiting.
+fn is_available(database: &Database<'_, Caller>, command: &[u8]) -> bool {
+    let is_blocked = database.store.is_reserved(database.place) && !is_internal(command);
+    database.store.access(database.place) == Access::Served && !is_blocked
 }
 
 fn too_much() -> Reply {
@@ -280,79 +280,6 @@ pub(crate) fn unix_ms_of(store: &Store) -> Option<i64> {
     store.calls().map(|calls| unix_ms(&calls.clock))
 }
 
-/// The service that looks through the keys of a node.
-pub(crate) fn keys_service(store: Store) -> Entry {
-    let answer = move |request: Request| {
-        let store = store.clone();
-        async move {
-            let look = codec::decode_long::<Look<'_>>(&request.body).map_err(|_| "this is not a question")?;
-            store.loaded().await;
-            let seen = match look {
-                Look::Keys { database, from, count, pattern, kind } => {
-                    keys(&store, database, (from, count), pattern.0, kind).await
-                }
-                Look::Count(database) => Seen::Count(count(&store, database).await),
-            };
-            Ok::<_, ServiceError>(encode(&seen))
-        }
-    };
-    Entry::new(handler(answer)).everywhere()
-}
-
-/// The keys of a database from a group on, about `count` of them before those that do not match are left out.
-async fn keys(store: &Store, database: u8, (from, count): (u32, u64), pattern: &[u8], kind: &str) -> Seen {
-    let mut names = Vec::new();
-    let mut seen = 0;
-    let mut group = from;
-    let now = store.now().unwrap_or_default();
-    let prefix = stored_key(database, b"");
-    let pattern = Pattern::new(pattern);
-    // Each group by itself, and patterns without the lock, so that no call waits long.
-    while group < 1 << GROUPS_LOG2 && seen < count {
-        let mut found: Vec<Vec<u8>> = Vec::new();
-        store.with(|replica| {
-            for entry in replica.entries().group(group as usize).iter().filter(|entry| entry.is_live(now)) {
-                let Some(key) = entry.content().key().strip_prefix(&*prefix) else { continue };
-                seen += 1;
-                if kind.is_empty() || kind == kind_of(entry) {
-                    found.push(key.to_vec());
-                }
-            }
-        });
-        for key in found {
-            tokio::task::coop::consume_budget().await;
-            if pattern.matches(&key) {
-                names.push(Blob(key));
-            }
-        }
-        group += 1;
-    }
-    Seen::Keys(names, if group < 1 << GROUPS_LOG2 { group } else { 0 })
-}
-
-/// Counts the keys of a database that this node owns.
-async fn count(store: &Store, database: u8) -> u64 {
-    let now = store.now().unwrap_or_default();
-    let prefix = stored_key(database, b"");
-    let in_group = |group| {
-        let is_owned = |replica: &Replica, entry: &entries::Entry| {
-            entry.is_live(now)
-                && entry.content().key().starts_with(&prefix)
-                && replica.access(entry.place()) == Access::Served
-        };
-        let count = |replica: &Replica| {
-            replica.entries().group(group).iter().filter(|entry| is_owned(replica, entry)).count() as u64
-        };
-        store.with(count).unwrap_or(0)
-    };
-    let mut sum = 0;
-    for group in 0..1 << GROUPS_LOG2 {
-        store.claimed(group).await;
-        sum += in_group(group);
-    }
-    sum
-}
-
 /// How long a member may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait before a member is asked again that has just refused.
@@ -362,7 +289,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 pub(crate) async fn ask(
     calls: &Arc<Calls>,
     member: NodeId,
-    (service, idempotent): (&'static str, bool),
+    service: &'static str,
+    idempotent: bool,
     body: Bytes,
 ) -> Option<Outcome<Bytes>> {
     let backoff = Backoff::constant(RETRY_AFTER, calls.clock.now() + ASK_TIMEOUT);
@@ -387,7 +315,6 @@ mod tests {
     #[test]
     fn the_bytes_of_each_message_stay_the_same() {
         let commands = vec![smallvec::smallvec![Slice(b"SET"), Slice(b"k"), Slice(b"v")]];
-        let look = Look::Keys { database: 1, from: 2, count: 3, pattern: Slice(b"*"), kind: "" };
         let replies = vec![
             Reply::Null,
             Reply::Integer(5),
@@ -400,24 +327,16 @@ mod tests {
         ];
         let bytes = [
             encode(&(Batch { database: 1, watched: vec![(Slice(b"k"), 7)], commands }, Some(1_000_i64))),
-            encode(&look),
-            encode(&Look::Count(1)),
             encode(&Some(replies.into_iter().map(Some).collect::<Vec<_>>())),
-            encode(&Seen::Keys(vec![Blob(b"k".to_vec())], 5)),
-            encode(&Seen::Count(5)),
         ];
         let hex = |bytes: &Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         assert_eq!(bytes.each_ref().map(hex), GOLDEN);
     }
 
-    const GOLDEN: [&str; 6] = [
+    const GOLDEN: [&str; 2] = [
         // Up to the time of day, as in 0.1.1.
         "0101016b07010303534554016b0176\
          01fbd007",
-        "00010203012a00",
-        "0101",
         "0108010001010a010201740103024f4b01040545525220650105010001060100000107",
-        "0001016b05",
-        "0105",
     ];
 }

@@ -1,4 +1,4 @@
-//! Sends messages to the subscribers of all nodes. A member that does not answer delays only what is for itself.
+//! Sends messages to the subscribers of all nodes. A member that does not answer delays only its own messages.
 
 use std::sync::{Arc, MutexGuard};
 
@@ -10,7 +10,7 @@ use swimring_values::encode;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Channels, Heard, Kind, Notice, Outboxes, SERVICE};
+use super::{Channels, Kind, Outboxes, PubSubRequest, PubSubResponse, SERVICE};
 use crate::commands::outbox::{LATE_AFTER, Outbox};
 use crate::counts;
 use crate::service::ask;
@@ -23,8 +23,13 @@ pub(crate) struct Message {
     pub(crate) text: Vec<u8>,
 }
 
-/// A message for one member, and where to say how many subscribers have got it there.
-pub(super) type Letter = (Arc<Message>, oneshot::Sender<u64>);
+/// A message in the outbox for one member.
+#[derive(Debug)]
+pub(super) struct QueuedMessage {
+    message: Arc<Message>,
+    /// Takes the number of subscribers that the message has reached at the member.
+    receivers: oneshot::Sender<u64>,
+}
 
 impl Channels {
     fn outboxes(&self) -> MutexGuard<'_, Outboxes> {
@@ -55,14 +60,15 @@ impl Channels {
         let mut answers = Vec::new();
         let mut outboxes = self.outboxes();
         for member in members.filter(|member| *member != me) {
-            let (heard, answer) = oneshot::channel();
+            let (sender, answer) = oneshot::channel();
             let outbox = outboxes.entry(member).or_insert_with(|| {
                 let ending = calls.ending();
-                let work = Arc::clone(self).empty(Arc::clone(calls), member);
+                let work = Arc::clone(self).drain(Arc::clone(calls), member);
                 calls.runtime().spawn(async move { ending.run_until_cancelled(work).await });
                 Outbox::new(now)
             });
-            if !outbox.push((Arc::clone(&message), heard), message.name.len() + message.text.len()) {
+            let queued = QueuedMessage { message: Arc::clone(&message), receivers: sender };
+            if !outbox.push(queued, message.name.len() + message.text.len()) {
                 counts::message_dropped();
             } else if !outbox.is_late(now) {
                 answers.push(answer);
@@ -71,48 +77,52 @@ impl Channels {
         (here, answers)
     }
 
-    /// Sends a member what waits for it, until nothing does.
-    async fn empty(self: Arc<Self>, calls: Arc<Calls>, member: NodeId) {
-        loop {
-            let letters: Vec<Letter> = {
-                let mut outboxes = self.outboxes();
-                let letters = outboxes.get_mut(&member).map(|outbox| outbox.take(calls.clock.now()));
-                let Some(letters) = letters.filter(|letters| !letters.is_empty()) else {
-                    outboxes.remove(&member);
-                    return;
-                };
-                letters
-            };
-            let counts = tell(&calls, member, &letters).await;
-            // Whoever has sent the message may not wait any longer.
-            for ((_, heard), count) in letters.into_iter().zip(counts) {
-                _ = heard.send(count);
+    /// Sends a member the messages in its outbox, until that is empty.
+    async fn drain(self: Arc<Self>, calls: Arc<Calls>, member: NodeId) {
+        while let Some(batch) = self.next_batch(&calls, member) {
+            let counts = tell(&calls, member, &batch).await;
+            for (queued, count) in batch.into_iter().zip(counts) {
+                // The publisher may have stopped waiting.
+                _ = queued.receivers.send(count);
             }
         }
+    }
+
+    /// Takes the next messages for a member, or removes its outbox if there are none.
+    fn next_batch(&self, calls: &Calls, member: NodeId) -> Option<Vec<QueuedMessage>> {
+        let mut outboxes = self.outboxes();
+        let batch = outboxes.get_mut(&member)?.take(calls.clock.now());
+        if batch.is_empty() {
+            outboxes.remove(&member);
+            return None;
+        }
+        Some(batch)
     }
 }
 
 /// Sends messages to a member. Returns how many subscribers each has reached there.
-async fn tell(calls: &Arc<Calls>, member: NodeId, letters: &[Letter]) -> Vec<u64> {
-    let parts = letters.iter().map(|(message, _)| (message.kind, Slice(&message.name), Slice(&message.text)));
-    let ask = async |notice| {
-        let outcome = ask(calls, member, (SERVICE, false), encode(&notice)).await;
-        let counts = |answer: &[u8]| codec::decode_long::<Heard>(answer).map_or(Vec::new(), |heard| heard.counts);
+async fn tell(calls: &Arc<Calls>, member: NodeId, queued: &[QueuedMessage]) -> Vec<u64> {
+    let parts =
+        queued.iter().map(|QueuedMessage { message, .. }| (message.kind, Slice(&message.name), Slice(&message.text)));
+    let ask = async |request| {
+        let outcome = ask(calls, member, SERVICE, false, encode(&request)).await;
+        let counts =
+            |answer: &[u8]| codec::decode_long::<PubSubResponse>(answer).map_or(Vec::new(), |response| response.counts);
         match outcome {
             Some(Outcome::Executed(_)) => None,
             Some(Outcome::Ok(answer)) => Some(counts(&answer)),
             _ => Some(Vec::new()),
         }
     };
-    if letters.len() > 1
-        && let Some(counts) = ask(Notice::Several(parts.clone().collect())).await
+    if queued.len() > 1
+        && let Some(counts) = ask(PubSubRequest::Several(parts.clone().collect())).await
     {
         return counts;
     }
     let mut counts = Vec::new();
     // 0.1.1 refuses several messages at once.
     for (kind, name, text) in parts {
-        counts.push(ask(Notice::Publish(kind, name, text)).await.into_iter().flatten().sum());
+        counts.push(ask(PubSubRequest::Publish(kind, name, text)).await.into_iter().flatten().sum());
     }
     counts
 }

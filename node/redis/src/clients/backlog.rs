@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::stream::WRITE_TIMEOUT;
 
-/// A client that takes no answers for so long has stalled.
+/// A client has stalled if it reads no answers for this long.
 const STALLED_AFTER: Duration = Duration::from_millis(100);
 /// Most bytes of unsent answers and waiting commands: of one stalled client, and of all.
 const CLIENT_BYTES_MAX: usize = 128 << 20;
@@ -60,7 +60,7 @@ impl Backlog {
         Self { node_bytes, bytes: 0 }
     }
 
-    /// Returns false, and changes nothing, if the node has no room for so many bytes.
+    /// Returns false, and changes nothing, if the node has no room for `bytes`.
     pub(super) fn resize(&mut self, bytes: usize) -> bool {
         if bytes == self.bytes {
             return true;
@@ -164,9 +164,9 @@ async fn discard(reader: &mut (impl AsyncRead + Unpin)) {
 mod tests {
     use super::*;
 
-    /// Sends 2 MiB to a client that first sends so many MiB. Returns how that has ended, and how many bytes were kept.
+    /// Sends 2 MiB to a client that first sends `mebibytes`. Returns how that has ended, and how many bytes were kept.
     async fn answer_after(mebibytes: usize, backlog: &mut Backlog) -> (Sent, usize) {
-        let (redis, mut client) = tokio::io::duplex(1 << 20);
+        let (server, mut client) = tokio::io::duplex(1 << 20);
         let output = vec![0; 2 << 20];
         let client = async {
             for _ in 0..mebibytes {
@@ -175,7 +175,7 @@ mod tests {
             client.read_exact(&mut vec![0; output.len()]).await
         };
         let mut input = BytesMut::new();
-        let (sent, _) = tokio::join!(backlog.send(redis, &output, &mut input), client);
+        let (sent, _) = tokio::join!(backlog.send(server, &output, &mut input), client);
         (sent, input.len())
     }
 

@@ -22,7 +22,7 @@ use crate::commands::split::Command;
 /// The limits of a command. Its keys and values have to fit into one call.
 pub(super) const LIMITS: CommandLimits = CommandLimits { arguments_max: 1 << 20, bytes_max: 15 << 20 };
 /// The limits before the client has sent the password.
-const LIMITS_OF_STRANGERS: CommandLimits = CommandLimits { arguments_max: 10, bytes_max: 16 << 10 };
+const LIMITS_BEFORE_LOGIN: CommandLimits = CommandLimits { arguments_max: 10, bytes_max: 16 << 10 };
 /// Most commands that run together, and about how many bytes they have. Further ones wait until their answers were sent.
 const TOGETHER_MAX: usize = 32;
 const TOGETHER_BYTES_MAX: usize = 512 << 10;
@@ -46,7 +46,7 @@ struct Connection<'a, S> {
     input_peak: usize,
     /// The commands that were parsed, and have not run.
     commands: Vec<Command>,
-    /// Why what follows them is no command.
+    /// Why the input after `commands` cannot be parsed.
     malformed: Option<Malformed>,
     output: Vec<u8>,
     backlog: Backlog,
@@ -54,7 +54,7 @@ struct Connection<'a, S> {
     has_logged_in: bool,
 }
 
-/// Serves a client until it goes, or is sent away.
+/// Serves a client until it disconnects, or the node closes the connection.
 pub(super) async fn serve(stream: impl Stream, session: &mut Session) {
     let mut connection = Connection {
         stream,
@@ -76,14 +76,15 @@ impl<S: Stream> Connection<'_, S> {
     async fn answer_all(&mut self) {
         loop {
             let has_run = self.run_commands().await;
-            let malformed = self.malformed.filter(|_| self.commands.is_empty());
+            // The commands before malformed input still run.
+            let malformed = if self.commands.is_empty() { self.malformed } else { None };
             if let Some(malformed) = malformed {
                 Reply::error(malformed).write(false, &mut self.output);
             }
             let stage = self.session.stage();
             if self.is_sent_away(stage, has_run) || self.session.is_over() || malformed.is_some() {
                 let is_too_long = matches!(malformed, Some(Malformed::Length | Malformed::Count));
-                return Box::pin(self.finish(is_too_long && self.session.is_trusted())).await;
+                return Box::pin(self.finish(is_too_long && self.session.is_authenticated())).await;
             }
             match self.send().await {
                 Sent::All => {}
@@ -102,7 +103,7 @@ impl<S: Stream> Connection<'_, S> {
 
     /// Runs the next commands that have arrived, and appends their answers to the output. Returns whether there were any.
     async fn run_commands(&mut self) -> bool {
-        self.has_logged_in |= self.session.is_trusted();
+        self.has_logged_in |= self.session.is_authenticated();
         self.input_peak = self.input_peak.max(self.input.len());
         if self.commands.is_empty() {
             self.malformed = take_commands(&mut self.parser, &mut self.input, self.session, &mut self.commands);
@@ -155,7 +156,7 @@ impl<S: Stream> Connection<'_, S> {
                 () = self.session.killed() => Sent::Failed,
             }
         } else {
-            // Answers before the login are short. A stranger that does not read them gets no memory.
+            // Answers before the login are short. A client that does not read them gets no backlog.
             Sent::Failed
         };
         if matches!(sent, Sent::Overflowed | Sent::NoRoom) {
@@ -245,7 +246,7 @@ async fn discard_rest(stream: &mut impl Stream) {
     while let Ok(Ok(1..)) = tokio::time::timeout(REST_PAUSE, stream.read(&mut rest)).await {}
 }
 
-/// Takes the next commands that have arrived completely, as many as run together. If what follows them is no command, returns why.
+/// Takes the next commands that have arrived completely, as many as run together. Returns the error if the input after them is malformed.
 fn take_commands(
     parser: &mut Parser,
     input: &mut BytesMut,
@@ -254,13 +255,13 @@ fn take_commands(
 ) -> Option<Malformed> {
     let mut bytes = 0;
     while commands.len() < TOGETHER_MAX && bytes <= TOGETHER_BYTES_MAX {
-        let limits = if session.is_trusted() { LIMITS } else { LIMITS_OF_STRANGERS };
+        let limits = if session.is_authenticated() { LIMITS } else { LIMITS_BEFORE_LOGIN };
         match parser.next(input, limits) {
             Ok(Some(command)) => {
                 bytes += command.iter().map(|argument| argument.len()).sum::<usize>();
                 commands.push(command);
                 // The next command may have other limits.
-                if !session.is_trusted() {
+                if !session.is_authenticated() {
                     break;
                 }
             }

@@ -1,4 +1,4 @@
-//! What a server says of itself: `INFO`, `CONFIG GET`, `HELLO` and `COMMAND`.
+//! What a node says of itself: `INFO`, `CONFIG GET`, `HELLO` and `COMMAND`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,22 +21,23 @@ use crate::keyspace::{KeyCount, Keyspace};
 const NAMES_MAX: usize = 1_000;
 
 /// What `INFO` tells of this node.
-pub(super) struct About<'a> {
-    /// How many clients are connected, and how many have been.
-    pub(super) clients: (u64, u64),
+pub(super) struct NodeInfo<'a> {
+    pub(super) connected_clients: usize,
+    /// How many clients have connected since the start.
+    pub(super) total_clients: u64,
     pub(super) uptime: Duration,
     pub(super) port: &'a str,
-    pub(super) data: Data,
+    pub(super) data: StoreInfo,
     /// How many scripts this node knows.
     pub(super) scripts: usize,
     pub(super) statistics: &'a Statistics,
-    /// Of the whole cluster.
+    /// The keys of the whole cluster.
     pub(super) keyspace: Keyspace,
 }
 
 /// What `INFO` and `CONFIG GET` say of the store.
 #[derive(Default)]
-pub(super) struct Data {
+pub(super) struct StoreInfo {
     stored: StoredData,
     eviction: Eviction,
     evicted: u64,
@@ -44,7 +45,7 @@ pub(super) struct Data {
     is_awaiting_nodes: bool,
 }
 
-impl Data {
+impl StoreInfo {
     pub(super) fn of(store: &Store) -> Self {
         Self {
             stored: store.data(),
@@ -66,17 +67,18 @@ impl Data {
 }
 
 /// The answer to `INFO`, with the sections that were named, or all.
-pub(super) fn info(sections: &[String], about: &About<'_>) -> Reply {
+pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
     let seconds = about.uptime.as_secs();
-    let (clients, clients_so_far) = about.clients;
+    let clients = about.connected_clients;
+    let clients_so_far = about.total_clients;
     let StoredData { entries: keys, bytes, bytes_max, .. } = about.data.stored;
     let policy = about.data.eviction.name();
     let evicted = about.data.evicted;
     let version = env!("CARGO_PKG_VERSION");
     let process = std::process::id();
     let days = seconds / 86_400;
-    let used = human(bytes);
-    let most = human(bytes_max);
+    let used = human_bytes(bytes);
+    let most = human_bytes(bytes_max);
     let all: [(&str, String); 9] = [
         (
             "Server",
@@ -129,14 +131,14 @@ fn keyspace_lines(keyspace: &Keyspace) -> String {
 }
 
 /// A number of bytes as Redis shows it, such as `1.50M`.
-fn human(bytes: usize) -> String {
+fn human_bytes(bytes: usize) -> String {
     let units = [(1 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
     let unit = units.into_iter().find(|(size, _)| bytes >= *size);
     unit.map_or_else(|| format!("{bytes}B"), |(size, unit)| format!("{:.2}{unit}", bytes as f64 / size as f64))
 }
 
 /// The answer to `CONFIG GET`: the settings that clients ask for, as they are here.
-pub(super) fn config(patterns: &[Bytes], data: &Data) -> Reply {
+pub(super) fn config(patterns: &[Bytes], data: &StoreInfo) -> Reply {
     let bytes_max = data.stored.bytes_max.to_string();
     let clients_max = CLIENTS_MAX.to_string();
     let databases = DATABASES.to_string();

@@ -16,14 +16,14 @@ use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_values::store::Copied;
 
 use super::pacing::{self, SHORT_WEIGHT_MAX};
-use super::sharing::{self, Route};
+use super::sharing::{self, Replies, Route};
 use crate::commands::reply::Reply;
 use crate::commands::run::is_internal;
 use crate::commands::split::{self, Command, Join, split};
 use crate::commands::table::{Spec, count_keys};
 use crate::commands::tag;
 use crate::node::Redis;
-use crate::service::{Answers, Batch, COMMANDS_MAX, SERVICE, run_now};
+use crate::service::{Batch, BatchReplies, COMMANDS_MAX, SERVICE, run_now};
 
 /// A command on keys.
 pub(super) struct Keyed {
@@ -56,25 +56,43 @@ impl Keyed {
     }
 }
 
-/// How many messages are under way at the same time.
-const MESSAGES_AT_ONCE: usize = 32;
+/// Most batches in flight for one client.
+const BATCHES_AT_ONCE: usize = 32;
 /// The same for long commands. Commands of other clients may have to wait for these.
-const MESSAGES_PER_STEP: usize = 4;
-/// Once a message has so many bytes, or [`COMMANDS_MAX`], only commands at the same place are added.
-const MESSAGE_BYTES_MAX: usize = 1 << 20;
-/// Most bytes of answers before the next messages are sent.
+const BATCHES_PER_STEP: usize = 4;
+/// Soft limit for one batch, like [`COMMANDS_MAX`]. Beyond it, only commands at the same key hash are added.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Once the replies to one client have this many bytes, its further commands fail.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// A command for one key, and the number of its answer.
+/// Where commands run: in a database, at the owner of a tag.
+#[derive(Copy, Clone)]
+pub(super) struct Target<'a> {
+    pub(super) database: u8,
+    pub(super) tag: &'a [u8],
+}
+
+/// A command for one key.
 struct Part<'a> {
     key_hash: KeyHash,
     command: &'a Command,
     is_read: bool,
+    /// The position of its answer in [`Progress::answers`].
     answer: usize,
 }
 
-/// An owner, and commands that it runs together.
-type Message<'a> = (Option<NodeId>, Vec<Part<'a>>);
+/// The commands that one owner gets together.
+struct OwnerBatch<'a> {
+    owner: Option<NodeId>,
+    parts: Vec<Part<'a>>,
+    bytes: usize,
+}
+
+impl OwnerBatch<'_> {
+    fn is_full(&self) -> bool {
+        self.parts.len() >= COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX
+    }
+}
 
 /// Commands while they run.
 struct Progress<'a> {
@@ -91,17 +109,16 @@ struct Progress<'a> {
 }
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
-pub(super) async fn run<'a>(redis: &'a Redis, database: u8, commands: &'a [Keyed]) -> Vec<Reply> {
-    let parts = commands.iter().flat_map(|of| of.parts.iter().map(|part| (part, of.spec.is_read)));
-    let part = |(answer, (command, is_read)): (usize, (&'a Command, bool))| Part {
-        key_hash: redis.host().hash(tag(&command[1])),
-        command,
-        is_read,
-        answer,
-    };
-    let mut left: Vec<Part<'a>> = parts.enumerate().map(part).collect();
+pub(super) async fn run(redis: &Redis, database: u8, commands: &[Keyed]) -> Vec<Reply> {
+    let mut left = Vec::with_capacity(commands.len());
+    for keyed in commands {
+        for command in &keyed.parts {
+            let key_hash = redis.host().hash(tag(&command[1]));
+            left.push(Part { key_hash, command, is_read: keyed.spec.is_read, answer: left.len() });
+        }
+    }
     let answers = vec![Reply::Null; left.len()];
-    // Commands at one place stay together, in their order.
+    // The sort is stable, so the commands at one key hash keep their order.
     left.sort_by_key(|part| part.key_hash);
     let mut progress =
         Progress { redis, database, answers, answer_bytes: 0, left, is_retry: false, copied: Vec::new() };
@@ -116,12 +133,12 @@ impl<'a> Progress<'a> {
     async fn run(&mut self) -> Result<(), Reply> {
         let is_long = pacing::weight(self.left.iter().map(|part| part.command)) > SHORT_WEIGHT_MAX;
         while !self.left.is_empty() {
-            let mut messages = messages(self.redis, std::mem::take(&mut self.left)).into_iter();
-            while messages.len() > 0 {
+            let mut batches = group_by_owner(self.redis, std::mem::take(&mut self.left)).into_iter();
+            while batches.len() > 0 {
                 if is_long {
-                    Box::pin(self.run_step(messages.by_ref().take(MESSAGES_PER_STEP).collect())).await?;
+                    Box::pin(self.run_step(batches.by_ref().take(BATCHES_PER_STEP).collect())).await?;
                 } else {
-                    self.send(messages.by_ref().take(MESSAGES_AT_ONCE)).await;
+                    self.send(batches.by_ref().take(BATCHES_AT_ONCE)).await;
                 }
             }
             self.is_retry = true;
@@ -130,55 +147,47 @@ impl<'a> Progress<'a> {
     }
 
     /// Also waits for the copies. Otherwise they would pile up ahead of those of other clients.
-    async fn run_step(&mut self, messages: Vec<Message<'a>>) -> Result<(), Reply> {
-        let weight = pacing::weight(messages.iter().flat_map(|(_, parts)| parts).map(|part| part.command));
+    async fn run_step(&mut self, batches: Vec<OwnerBatch<'a>>) -> Result<(), Reply> {
+        let weight = pacing::weight(batches.iter().flat_map(|batch| &batch.parts).map(|part| part.command));
         let step = async {
-            self.send(messages.into_iter()).await;
+            self.send(batches.into_iter()).await;
             wait(self.redis, std::mem::take(&mut self.copied)).await
         };
         pacing::run_step(weight, step).await
     }
 
-    /// Runs the messages for this node without a call, and sends the others at the same time.
-    async fn send(&mut self, messages: impl Iterator<Item = Message<'a>>) {
+    /// Runs the batches for this node without a call, and sends the others at the same time.
+    async fn send(&mut self, batches: impl Iterator<Item = OwnerBatch<'a>>) {
         let redis = self.redis;
         let database = self.database;
         let view = redis.host().view();
         let calls = redis.calls();
-        let store = redis.store().filter(|_| !self.is_retry && calls.is_confirmed_now(&view));
+        let runs_locally = !self.is_retry && calls.is_confirmed_now(&view);
         let mut elsewhere = Vec::new();
-        for (owner, parts) in messages {
+        for batch in batches {
             if self.answer_bytes > ANSWER_BYTES_MAX {
-                for part in &parts {
+                for part in &batch.parts {
                     self.answers[part.answer] = too_long();
                 }
-            } else if let Some(store) = store.filter(|_| owner == Some(view.me().node)) {
-                let commands: Vec<_> = parts.iter().map(|part| (part.key_hash, part.command)).collect();
+            } else if runs_locally
+                && batch.owner == Some(view.me().node)
+                && let Some(store) = redis.store()
+            {
+                let commands: Vec<_> = batch.parts.iter().map(|part| (part.key_hash, part.command)).collect();
                 let (replies, copied) = run_now(store, &calls.clock, database, &commands);
                 self.copied.push(copied);
-                self.take_answers(parts, replies);
+                self.take_answers(batch.parts, replies);
                 // Many keys must not starve other tasks.
                 tokio::task::coop::consume_budget().await;
             } else {
-                elsewhere.push((owner, parts));
+                elsewhere.push(batch);
             }
         }
-        let is_retry = self.is_retry;
-        let asked = elsewhere.into_iter().map(|(owner, parts)| async move {
-            let is_read = parts.iter().all(|part| part.is_read);
-            let commands = parts.iter().map(|part| part.command);
-            let is_shared = !is_retry && sharing::takes(redis, commands.clone());
-            let replies = match owner.filter(|_| is_shared) {
-                Some(owner) => sharing::ask(redis, Route { owner, database, is_read }, commands).await,
-                None => Box::pin(ask(calls, (database, tag(&parts[0].command[1])), &[], commands, is_read))
-                    .await
-                    .map(|answers| answers.unwrap_or_default().into()),
-            };
-            (replies, parts)
-        });
-        for (replies, parts) in join_all(asked).await {
-            let replies = replies.unwrap_or_else(|error| smallvec::smallvec![Some(error); parts.len()]);
-            self.take_answers(parts, replies);
+        let may_share = !self.is_retry;
+        let all_replies = join_all(elsewhere.iter().map(|batch| call_owner(redis, database, batch, may_share))).await;
+        for (batch, replies) in elsewhere.into_iter().zip(all_replies) {
+            let replies = replies.unwrap_or_else(|error| smallvec::smallvec![Some(error); batch.parts.len()]);
+            self.take_answers(batch.parts, replies);
         }
     }
 
@@ -198,6 +207,21 @@ impl<'a> Progress<'a> {
             }
         }
     }
+}
+
+/// Sends a batch to its owner: in a call that it shares with other clients if possible, and otherwise in one of its own.
+async fn call_owner(redis: &Redis, database: u8, batch: &OwnerBatch<'_>, may_share: bool) -> Replies {
+    let is_read = batch.parts.iter().all(|part| part.is_read);
+    let commands = batch.parts.iter().map(|part| part.command);
+    if let Some(owner) = batch.owner
+        && may_share
+        && sharing::takes(redis, commands.clone())
+    {
+        return sharing::ask(redis, Route { owner, database, is_read }, commands).await;
+    }
+    let target = Target { database, tag: tag(&batch.parts[0].command[1]) };
+    let replies = Box::pin(ask(redis.calls(), target, &[], commands, is_read)).await?;
+    Ok(replies.unwrap_or_default().into())
 }
 
 /// Waits until changes have their copies.
@@ -228,39 +252,38 @@ pub(super) fn too_long() -> Reply {
     Reply::Error("TRYAGAIN a part has not run: the answers before it have more than 64 MiB".into())
 }
 
-/// Joins the commands for each owner. Those at one place stay together.
-fn messages<'a>(redis: &Redis, parts: Vec<Part<'a>>) -> Vec<Message<'a>> {
+/// Groups commands by their owners. Those at one key hash stay in one batch.
+fn group_by_owner<'a>(redis: &Redis, parts: Vec<Part<'a>>) -> Vec<OwnerBatch<'a>> {
     let view = redis.host().view();
-    let mut messages = Vec::<(_, Vec<Part<'a>>)>::new();
-    // For each owner, its last message and the size of that.
-    let mut last = BTreeMap::new();
-    let mut before = None;
+    let mut batches: Vec<OwnerBatch<'a>> = Vec::new();
+    // The position of each owner's last batch.
+    let mut last_batches = BTreeMap::new();
+    let mut last_key_hash = None;
     for part in parts {
         let owner = view.ring().owner(part.key_hash).ok();
-        let (message, bytes) = last.entry(owner).or_insert((usize::MAX, 0));
-        let is_full = |(_, message): &(_, Vec<_>)| message.len() >= COMMANDS_MAX || *bytes >= MESSAGE_BYTES_MAX;
-        if before != Some(part.key_hash) && messages.get(*message).is_none_or(is_full) {
-            *message = messages.len();
-            *bytes = 0;
-            messages.push((owner, Vec::new()));
+        let at = last_batches.entry(owner).or_insert(batches.len());
+        if last_key_hash != Some(part.key_hash) && batches.get(*at).is_none_or(OwnerBatch::is_full) {
+            *at = batches.len();
+            batches.push(OwnerBatch { owner, parts: Vec::new(), bytes: 0 });
         }
-        *bytes += part.command.iter().map(Bytes::len).sum::<usize>();
-        before = Some(part.key_hash);
-        messages[*message].1.push(part);
+        last_key_hash = Some(part.key_hash);
+        let batch = &mut batches[*at];
+        batch.bytes += part.command.iter().map(Bytes::len).sum::<usize>();
+        batch.parts.push(part);
     }
-    messages
+    batches
 }
 
-/// Runs a transaction whose keys are all at one place, unless a watched key has changed.
+/// Runs a transaction whose keys all have one key hash, unless a watched key has changed.
 pub(super) async fn run_watched(
     redis: &Redis,
-    (database, tag): (u8, &[u8]),
+    target: Target<'_>,
     watched: &[(Bytes, u64)],
     commands: &[Keyed],
 ) -> Reply {
     let parts = commands.iter().flat_map(|command| &command.parts);
     let weight = pacing::weight(parts.clone()) + watched.len();
-    match pacing::run_whole(weight, pin!(ask(redis.calls(), (database, tag), watched, parts, false))).await {
+    match pacing::run_whole(weight, pin!(ask(redis.calls(), target, watched, parts, false))).await {
         Ok(None) => Reply::NullArray,
         Ok(Some(replies)) => {
             let mut replies = replies.into_iter().map(Option::unwrap_or_default);
@@ -274,23 +297,22 @@ pub(super) async fn run_watched(
 /// Sends commands to the owner of their keys.
 pub(super) async fn ask<'a>(
     calls: &Arc<Calls>,
-    (database, tag): (u8, &[u8]),
+    target: Target<'_>,
     watched: &[(Bytes, u64)],
     commands: impl Iterator<Item = &'a Command>,
     is_read: bool,
-) -> Result<Answers, Reply> {
+) -> Result<BatchReplies, Reply> {
     let watched = watched.iter().map(|(key, version)| (Slice(key), *version)).collect();
     let commands = commands.map(|command| command.iter().map(|argument| Slice(argument)).collect()).collect();
-    let answers =
-        call(calls, Bytes::copy_from_slice(tag), Batch { database, watched, commands }.encode(&calls.clock), is_read)
-            .await?;
-    // Without the first answer, asking again could go on for ever.
+    let batch = Batch { database: target.database, watched, commands }.encode(&calls.clock);
+    let answers = call(calls, Bytes::copy_from_slice(target.tag), batch, is_read).await?;
+    // Without the first answer, asking again could go on forever.
     let is_valid = answers.as_ref().is_none_or(|answers| answers.first().is_some_and(Option::is_some));
     if is_valid { Ok(answers) } else { Err(other_release()) }
 }
 
 /// Sends an encoded [`Batch`] to the owner of `tag`.
-pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: bool) -> Result<Answers, Reply> {
+pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: bool) -> Result<BatchReplies, Reply> {
     let call = CallOptions::new(SERVICE, tag, batch, CALL_TIMEOUT).idempotent(is_read);
     codec::decode_long(&result(calls.call(call).await.outcome)?).map_err(|_| other_release())
 }

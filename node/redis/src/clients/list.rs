@@ -10,13 +10,15 @@ use std::task::Poll;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use super::pubsub::SubscriptionCounts;
 use crate::commands::parser::number;
 use crate::commands::reply::Reply;
+use crate::commands::run::syntax_error;
 
-/// How far a node is that sends its clients away because it stops.
+/// The stages in which a node that shuts down closes the connections of its clients.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
-    /// It does not stop.
+    /// The node is not shutting down.
     Serves,
     /// Clients that have asked for it are told to connect to another node.
     Announces,
@@ -26,7 +28,7 @@ pub(super) enum Stage {
     ClosesAll,
 }
 
-/// All of them.
+/// The connected clients.
 #[derive(Default)]
 pub(super) struct Clients {
     so_far: AtomicU64,
@@ -35,7 +37,7 @@ pub(super) struct Clients {
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
 }
 
-/// One of them.
+/// What other connections can see of a client, and how they end its connection.
 pub(super) struct Client {
     pub(super) id: u64,
     address: String,
@@ -46,19 +48,24 @@ pub(super) struct Client {
     is_killed: AtomicBool,
     /// Wakes its task when it is killed, or the stage changes. A client waits before each command, and a channel would take locks for that.
     task: AtomicWaker,
-    seen: Mutex<Seen>,
+    state: Mutex<ClientState>,
 }
 
-/// What a client was like after its last command.
+/// A client's library, as `CLIENT SETINFO` has named it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct Library {
     pub(super) name: Bytes,
-    /// The name and the version of its library.
-    pub(super) library: [Bytes; 2],
+    pub(super) version: Bytes,
+}
+
+/// The state of a client after its last command.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ClientState {
+    pub(super) name: Bytes,
+    pub(super) library: Library,
     pub(super) database: u8,
     pub(super) is_resp3: bool,
-    /// How many channels, patterns and shard channels it has subscribed to.
-    pub(super) subscriptions: [usize; 3],
+    pub(super) subscriptions: SubscriptionCounts,
     /// How many commands wait for `EXEC`.
     pub(super) queued: Option<usize>,
     pub(super) watched: usize,
@@ -71,7 +78,7 @@ impl Clients {
         self.connected.lock().expect("nothing panics while it holds the lock")
     }
 
-    /// How many there have been.
+    /// How many clients have connected since the start.
     pub(super) fn so_far(&self) -> u64 {
         self.so_far.load(Ordering::Relaxed)
     }
@@ -105,7 +112,7 @@ impl Clients {
             since: Instant::now(),
             is_killed: AtomicBool::new(false),
             task: AtomicWaker::new(),
-            seen: Mutex::default(),
+            state: Mutex::default(),
         });
         self.lock().insert(client.id, Arc::clone(&client));
         client
@@ -122,16 +129,16 @@ impl Clients {
 
     /// `CLIENT LIST`, with `TYPE` or `ID`.
     pub(super) fn list(&self, options: &[Bytes]) -> Result<Reply, Reply> {
-        let mut wanted = Filter::default();
+        let mut filter = Filter::default();
         match options {
             [] => {}
             [option, ids @ ..] if option.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => {
-                wanted.ids = Some(ids.iter().map(client_id).collect::<Result<_, _>>()?);
+                filter.ids = Some(ids.iter().map(client_id).collect::<Result<_, _>>()?);
             }
-            [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => wanted.kind = Some(client_kind(kind)?),
-            _ => return Err(Reply::error("syntax error")),
+            [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => filter.kind = Some(client_kind(kind)?),
+            _ => return Err(syntax_error()),
         }
-        let clients = self.all().into_iter().filter(|client| wanted.has(client));
+        let clients = self.all().into_iter().filter(|client| filter.matches(client));
         Ok(Reply::text(clients.map(|client| client.describe()).collect::<String>()))
     }
 
@@ -140,33 +147,40 @@ impl Clients {
         if let [address] = options {
             let clients = self.all();
             let found = clients.iter().find(|client| client.address.as_bytes() == address);
-            let no_such_client = || Reply::error("No such client");
-            return found.map(|client| client.kill()).map(|()| Reply::ok()).ok_or_else(no_such_client);
+            found.ok_or_else(|| Reply::error("No such client"))?.kill();
+            return Ok(Reply::ok());
         }
-        let mut meant = Filter::default();
+        let mut filter = Filter::default();
         let mut skips_me = true;
         for option in options.chunks(2) {
-            let [name, value] = option else { return Err(Reply::error("syntax error")) };
+            let [name, value] = option else { return Err(syntax_error()) };
             match &*name.to_ascii_uppercase() {
                 b"SKIPME" => skips_me = is_yes(value)?,
-                b"ID" => _ = meant.ids.get_or_insert_default().insert(client_id(value)?),
-                b"ADDR" => meant.address = Some(value.clone()),
-                b"LADDR" => meant.local = Some(value.clone()),
-                b"TYPE" => meant.kind = Some(client_kind(value)?),
+                b"ID" => _ = filter.ids.get_or_insert_default().insert(client_id(value)?),
+                b"ADDR" => filter.address = Some(value.clone()),
+                b"LADDR" => filter.local = Some(value.clone()),
+                b"TYPE" => filter.kind = Some(client_kind(value)?),
                 b"USER" if value == "default" => {}
                 b"USER" => {
                     let user = String::from_utf8_lossy(value);
                     return Err(Reply::error(format_args!("No such user '{user}'")));
                 }
-                _ => return Err(Reply::error("syntax error")),
+                _ => return Err(syntax_error()),
             }
         }
-        let clients = self.all().into_iter().filter(|client| (client.id != me || !skips_me) && meant.has(client));
-        Ok(Reply::Integer(clients.map(|client| client.kill()).count() as i64))
+        let mut killed = 0;
+        for client in self.all() {
+            let is_spared = skips_me && client.id == me;
+            if !is_spared && filter.matches(&client) {
+                client.kill();
+                killed += 1;
+            }
+        }
+        Ok(Reply::Integer(killed))
     }
 }
 
-/// Which clients are meant. `None`: any.
+/// Selects clients. A field that is `None` matches any.
 #[derive(Default)]
 struct Filter {
     ids: Option<BTreeSet<u64>>,
@@ -176,8 +190,8 @@ struct Filter {
 }
 
 impl Filter {
-    fn has(&self, client: &Client) -> bool {
-        let is = |wanted: &Option<Bytes>, held: &str| wanted.as_ref().is_none_or(|wanted| wanted == held.as_bytes());
+    fn matches(&self, client: &Client) -> bool {
+        let is = |filter: &Option<Bytes>, held: &str| filter.as_ref().is_none_or(|filter| filter == held.as_bytes());
         self.ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
             && is(&self.address, &client.address)
             && is(&self.local, &client.local)
@@ -189,7 +203,7 @@ fn is_yes(value: &Bytes) -> Result<bool, Reply> {
     match &*value.to_ascii_uppercase() {
         b"YES" => Ok(true),
         b"NO" => Ok(false),
-        _ => Err(Reply::error("syntax error")),
+        _ => Err(syntax_error()),
     }
 }
 
@@ -206,8 +220,8 @@ fn client_id(id: &Bytes) -> Result<u64, Reply> {
 }
 
 impl Client {
-    pub(super) fn note(&self, seen: Seen) {
-        *self.seen.lock().expect("nothing panics while it holds the lock") = seen;
+    pub(super) fn note(&self, state: ClientState) {
+        *self.state.lock().expect("nothing panics while it holds the lock") = state;
     }
 
     fn kill(&self) {
@@ -219,12 +233,12 @@ impl Client {
         self.is_killed.load(Ordering::Acquire)
     }
 
-    fn seen(&self) -> Seen {
-        self.seen.lock().expect("nothing panics while it holds the lock").clone()
+    fn state(&self) -> ClientState {
+        self.state.lock().expect("nothing panics while it holds the lock").clone()
     }
 
     fn kind(&self) -> &'static str {
-        if self.seen().subscriptions.iter().sum::<usize>() > 0 { "pubsub" } else { "normal" }
+        if self.state().subscriptions.total() > 0 { "pubsub" } else { "normal" }
     }
 
     /// The address of its machine.
@@ -240,20 +254,20 @@ impl Client {
     /// A line of `CLIENT LIST`. Libraries expect all fields that Redis has.
     pub(super) fn describe(&self) -> String {
         let Self { id, address, local, since, .. } = self;
-        let seen = self.seen();
+        let state = self.state();
         let text = |text: &Bytes| String::from_utf8_lossy(text).into_owned();
-        let name = text(&seen.name);
-        let library = text(&seen.library[0]);
-        let version = text(&seen.library[1]);
+        let name = text(&state.name);
+        let library = text(&state.library.name);
+        let version = text(&state.library.version);
         let age = since.elapsed().as_secs();
-        let idle = seen.at.unwrap_or(*since).elapsed().as_secs();
-        let [channels, patterns, shards] = seen.subscriptions;
+        let idle = state.at.unwrap_or(*since).elapsed().as_secs();
+        let SubscriptionCounts { channels, patterns, shards } = state.subscriptions;
         let flags = if self.kind() == "pubsub" { 'P' } else { 'N' };
-        let queued = seen.queued.map_or(-1, |queued| queued as i64);
-        let database = seen.database;
-        let watched = seen.watched;
-        let command = seen.command.to_ascii_lowercase();
-        let protocol = if seen.is_resp3 { 3 } else { 2 };
+        let queued = state.queued.map_or(-1, |queued| queued as i64);
+        let database = state.database;
+        let watched = state.watched;
+        let command = state.command.to_ascii_lowercase();
+        let protocol = if state.is_resp3 { 3 } else { 2 };
         format!(
             "id={id} addr={address} laddr={local} fd=0 name={name} age={age} idle={idle} flags={flags} db={database} sub={channels} \
              psub={patterns} ssub={shards} multi={queued} watch={watched} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 \

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use swimring_membership::codec::{self, Blob, Slice};
+use swimring_membership::codec::{self, Slice};
 use swimring_proto::view::View;
 use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_values::encode;
@@ -19,11 +19,13 @@ use crate::commands::gaps::may_be_missing;
 use crate::commands::outbox::LATE_AFTER;
 use crate::commands::parser::number;
 use crate::commands::reply::Reply;
+use crate::commands::run::{integer, syntax_error};
 use crate::commands::split::{Command, after_first_parts};
 use crate::commands::{DATABASES, table, tag};
+use crate::key_listing::{self, KeysRequest, KeysResponse, Scan};
 use crate::keyspace::{self, Keyspace};
 use crate::node::Redis;
-use crate::service::{KEYS_SERVICE, Look, Seen, ask};
+use crate::service::ask;
 
 /// Most keys that each node looks at for one answer, so that their names fit into it.
 const KEYS_AT_ONCE: u64 = 10_000;
@@ -36,8 +38,8 @@ pub(super) async fn run(redis: &Redis, name: &str, database: u8, command: &Comma
     let answer = match name {
         "SCAN" => scan(redis, database, command).await,
         "KEYS" => all_keys(redis, database, &command[1]).await,
-        "DBSIZE" => count(redis, &Look::Count(database)).await.map(|count| Reply::Integer(count as i64)),
-        _ if !is_flush_option(&command[1..]) => Err(Reply::error("syntax error")),
+        "DBSIZE" => count(redis, database).await,
+        _ if !is_flush_option(&command[1..]) => Err(syntax_error()),
         "FLUSHDB" => flush(redis, database..=database).await,
         "FLUSHALL" => flush(redis, 0..=DATABASES - 1).await,
         _ => Err(no_handler(name)),
@@ -53,27 +55,26 @@ pub(super) fn is_flush_option(options: &[Bytes]) -> bool {
 
 async fn scan(redis: &Redis, database: u8, command: &Command) -> Result<Reply, Reply> {
     let invalid = || Reply::error("invalid cursor");
-    let from = number(&command[1]).and_then(|cursor| u32::try_from(cursor).ok()).ok_or_else(invalid)?;
+    let cursor = number(&command[1]).and_then(|cursor| u32::try_from(cursor).ok()).ok_or_else(invalid)?;
     let mut pattern = &b"*"[..];
     let mut count = 10;
     let mut kind = String::new();
-    let options = command[2..].chunks(2);
-    for option in options {
-        let [name, value] = option else { return Err(Reply::error("syntax error")) };
+    for option in command[2..].chunks(2) {
+        let [name, value] = option else { return Err(syntax_error()) };
         match &*name.to_ascii_uppercase() {
             b"MATCH" => pattern = value,
             b"COUNT" => {
-                let not_a_number = || Reply::error("value is not an integer or out of range");
-                count = number(value).ok_or_else(not_a_number)?;
+                count = integer(value)?;
                 if count < 1 {
-                    return Err(Reply::error("syntax error"));
+                    return Err(syntax_error());
                 }
             }
             b"TYPE" => kind = String::from_utf8_lossy(value).to_ascii_lowercase(),
-            _ => return Err(Reply::error("syntax error")),
+            _ => return Err(syntax_error()),
         }
     }
-    let (names, next) = keys(redis, database, (from, (count as u64).min(KEYS_AT_ONCE)), (pattern, &kind)).await?;
+    let count = (count as u64).min(KEYS_AT_ONCE);
+    let (names, next) = keys(redis, Scan { database, cursor, count, pattern: Slice(pattern), kind: &kind }).await?;
     let names = names.into_iter().map(Reply::text).collect();
     Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(names)]))
 }
@@ -81,9 +82,9 @@ async fn scan(redis: &Redis, database: u8, command: &Command) -> Result<Reply, R
 async fn all_keys(redis: &Redis, database: u8, pattern: &[u8]) -> Result<Reply, Reply> {
     let mut all = Vec::new();
     let mut bytes = 0;
-    let mut from = 0;
+    let mut scan = Scan { database, cursor: 0, count: KEYS_AT_ONCE, pattern: Slice(pattern), kind: "" };
     loop {
-        let (names, next) = keys(redis, database, (from, KEYS_AT_ONCE), (pattern, "")).await?;
+        let (names, next) = keys(redis, scan).await?;
         bytes += names.iter().map(Vec::len).sum::<usize>();
         if bytes > NAMES_BYTES_MAX {
             return Err(Reply::error("the names of all keys are longer than 64 MiB: use SCAN"));
@@ -92,32 +93,35 @@ async fn all_keys(redis: &Redis, database: u8, pattern: &[u8]) -> Result<Reply, 
         if next == 0 {
             return Ok(Reply::Array(all));
         }
-        from = next;
+        scan.cursor = next;
     }
 }
 
-/// Some keys of all nodes, and where to continue.
-async fn keys(
-    redis: &Redis,
-    database: u8,
-    (from, count): (u32, u64),
-    (pattern, kind): (&[u8], &str),
-) -> Result<(BTreeSet<Vec<u8>>, u32), Reply> {
-    let seen = look(redis, &Look::Keys { database, from, count, pattern: Slice(pattern), kind }).await?;
-    let parts: Vec<(Vec<Blob>, u32)> = seen
-        .into_iter()
-        .filter_map(|seen| if let Seen::Keys(names, next) = seen { Some((names, next)) } else { None })
-        .collect();
-    // Up to here, all nodes have looked. The rest comes next time.
-    let next = parts.iter().map(|(_, next)| *next).filter(|next| *next > 0).min().unwrap_or(0);
-    let is_complete = |key: &[u8]| next == 0 || redis.host().hash(tag(key)).0 >> (64 - GROUPS_LOG2) < next.into();
-    let names = parts.into_iter().flat_map(|(names, _)| names).map(|Blob(name)| name);
-    Ok((names.filter(|name| is_complete(name)).collect(), next))
+/// Some keys of all nodes, and the cursor to continue with, or 0 at the end.
+async fn keys(redis: &Redis, scan: Scan<'_>) -> Result<(BTreeSet<Vec<u8>>, u32), Reply> {
+    let mut all_names = Vec::new();
+    let mut cursors = Vec::new();
+    for response in ask_about_keys(redis, &KeysRequest::Scan(scan)).await? {
+        if let KeysResponse::Page { names, next } = response {
+            all_names.extend(names.into_iter().map(|name| name.0));
+            cursors.push(next);
+        }
+    }
+    // All nodes have scanned up to the lowest cursor. Keys beyond it are left for the next page.
+    let next = cursors.into_iter().filter(|next| *next > 0).min().unwrap_or(0);
+    let group_of = |key: &[u8]| redis.host().hash(tag(key)).0 >> (64 - GROUPS_LOG2);
+    all_names.retain(|name| next == 0 || group_of(name) < next.into());
+    Ok((all_names.into_iter().collect(), next))
 }
 
-async fn count(redis: &Redis, question: &Look<'_>) -> Result<u64, Reply> {
-    let seen = look(redis, question).await?;
-    Ok(seen.into_iter().map(|seen| if let Seen::Count(count) = seen { count } else { 0 }).sum())
+async fn count(redis: &Redis, database: u8) -> Result<Reply, Reply> {
+    let mut sum = 0;
+    for response in ask_about_keys(redis, &KeysRequest::Count(database)).await? {
+        if let KeysResponse::Count(count) = response {
+            sum += count;
+        }
+    }
+    Ok(Reply::Integer(sum as i64))
 }
 
 /// Deletes all keys, each at its owner.
@@ -133,9 +137,9 @@ async fn flush(redis: &Redis, databases: RangeInclusive<u8>) -> Result<Reply, Re
 
 async fn flush_database(redis: &Redis, database: u8, has_deleted: &mut bool) -> Result<(), Reply> {
     let delete = table::find(b"DEL").ok_or_else(Reply::default)?;
-    let mut from = 0;
+    let mut scan = Scan { database, cursor: 0, count: KEYS_AT_ONCE, pattern: Slice(b"*"), kind: "" };
     loop {
-        let (names, next) = keys(redis, database, (from, KEYS_AT_ONCE), (b"*", "")).await?;
+        let (names, next) = keys(redis, scan).await?;
         let command = std::iter::once(Bytes::from_static(b"DEL")).chain(names.into_iter().map(Bytes::from));
         match keyed::run(redis, database, &[Keyed::new(delete, command.collect())]).await.pop() {
             Some(error @ Reply::Error(_)) => return Err(error),
@@ -144,7 +148,7 @@ async fn flush_database(redis: &Redis, database: u8, has_deleted: &mut bool) -> 
         if next == 0 {
             return Ok(());
         }
-        from = next;
+        scan.cursor = next;
     }
 }
 
@@ -165,32 +169,32 @@ pub(super) async fn keyspace(redis: &Redis) -> Keyspace {
     redis.common.all_keys.or_count(count).await
 }
 
-async fn look(redis: &Redis, question: &Look<'_>) -> Result<Vec<Seen>, Reply> {
+async fn ask_about_keys(redis: &Redis, request: &KeysRequest<'_>) -> Result<Vec<KeysResponse>, Reply> {
     let check = || if redis.store().is_some_and(Store::refuses_to_list) { Err(may_be_missing()) } else { Ok(()) };
     check()?;
-    let answers = ask_all(redis, KEYS_SERVICE, &encode(question)).await?;
+    let answers = ask_all(redis, key_listing::SERVICE, &encode(request)).await?;
     // Members may have been lost meanwhile.
     check()?;
-    let seen = answers.iter().map(|answer| codec::decode_long(answer));
-    seen.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
+    let responses = answers.iter().map(|answer| codec::decode_long(answer));
+    responses.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
 }
 
-/// Asks all members. Those that have gone meanwhile, or run an earlier release, have nothing to say.
+/// Asks all members. Those that have gone meanwhile, or run an earlier release, are left out.
 pub(super) async fn ask_all(redis: &Redis, service: &'static str, body: &Bytes) -> Result<Vec<Bytes>, Reply> {
     // A node that is still joining knows no other members.
     let joined = timeout(CALL_TIMEOUT, redis.host().wait_for(View::has_joined)).await;
     let view = joined.ok().flatten().ok_or_else(|| not_joined("this node has not joined its cluster"))?;
     let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
-    let ask = |member| ask(redis.calls(), member, (service, true), body.clone());
+    let ask = |member| ask(redis.calls(), member, service, true, body.clone());
     join_all(members.map(ask)).await.into_iter().flatten().map(result).collect()
 }
 
-/// Asks all other members something that one can do without. Those that do not answer in time have nothing to say.
+/// Asks all other members, and leaves out those that do not answer in time.
 pub(super) async fn ask_in_time(redis: &Redis, service: &'static str, body: &Bytes) -> Vec<Bytes> {
     let view = redis.host().view();
     let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
     let ask = async |member| {
-        let answer = timeout(LATE_AFTER, ask(redis.calls(), member, (service, true), body.clone())).await;
+        let answer = timeout(LATE_AFTER, ask(redis.calls(), member, service, true, body.clone())).await;
         answer.ok().flatten().and_then(|outcome| result(outcome).ok())
     };
     join_all(members.filter(|member| *member != view.me().node).map(ask)).await.into_iter().flatten().collect()

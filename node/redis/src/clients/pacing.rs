@@ -1,4 +1,4 @@
-//! Lets long commands take turns, so that short ones find a free processor, a free store, and few copies ahead of their own.
+//! Lets long commands take turns, so that short ones find a free CPU, a free store, and few copies ahead of their own.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -16,7 +16,7 @@ use crate::commands::split::Command;
 
 /// Work of a greater [`weight`] is long. This much takes a few milliseconds.
 pub(super) const SHORT_WEIGHT_MAX: usize = 4_096;
-/// So many bytes cost about as much as one argument.
+/// This many bytes cost about as much as one argument.
 const BYTES_PER_ARGUMENT: usize = 1_024;
 /// How long a step keeps its turn, by its weight and at most. A step that takes longer waits for a distant or dead member.
 const TURN_PER_WEIGHT: Duration = Duration::from_micros(20);
@@ -26,8 +26,8 @@ const GAP: Duration = Duration::from_millis(20);
 
 /// Each long command takes a thread.
 static THREADS: Semaphore = Semaphore::const_new(32);
-/// Those threads use half of the processors at most.
-static PROCESSORS: LazyLock<Semaphore> =
+/// Those threads use half of the CPUs at most.
+static CPUS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, |all| (all.get() / 2).max(1))));
 /// One step at a time, because each store has one lock.
 static STEPS: Semaphore = Semaphore::const_new(1);
@@ -45,7 +45,7 @@ pub(super) async fn run_in_thread<T>(work: impl Future<Output = T>) -> T {
         return work.await;
     }
     let _thread = THREADS.acquire().await;
-    block_in_place(|| runtime.block_on(poll_with_permit(&PROCESSORS, work)))
+    block_in_place(|| runtime.block_on(poll_with_permit(&CPUS, work)))
 }
 
 /// Holds a permit while `work` computes, but not while it waits.
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_that_waits_leaves_its_processor_to_another() {
+    async fn a_command_that_waits_leaves_its_cpu_to_another() {
         let permits = Semaphore::new(1);
         let (sender, receiver) = oneshot::channel();
         let send = async { sender.send(permits.available_permits()) };

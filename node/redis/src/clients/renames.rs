@@ -1,4 +1,4 @@
-//! `RENAME`, `RENAMENX` and `COPY` between keys that do not live together.
+//! `RENAME`, `RENAMENX` and `COPY` between keys with different key hashes.
 //!
 //! The owner of the old name reserves it, stores the value under the new name, and then deletes the old one. So of several clients only one
 //! moves the value, and no write to the old name gets in between. No step is ever undone: after a crash both names may stay, but never none.
@@ -18,10 +18,10 @@ use swimring_values::encode;
 use swimring_values::store::{Step, Store};
 use tokio::time::timeout;
 
-use super::keyed::{ask, other_release, result};
+use super::keyed::{Target, ask, other_release, result};
 use crate::commands::renames::{DUMP, RESTORE, no_such_key};
 use crate::commands::reply::Reply;
-use crate::commands::run::VERSION;
+use crate::commands::run::{VERSION, syntax_error};
 use crate::commands::split::Command;
 use crate::commands::{database_of, tag};
 
@@ -52,7 +52,7 @@ enum Copying {
     Done(u64),
 }
 
-/// Whether the command has to run in parts.
+/// Whether the two keys may have different owners or databases, so that the command runs in steps.
 pub(super) fn is_apart(command: &Command) -> bool {
     let names_database = command[3..].iter().any(|option| option.eq_ignore_ascii_case(b"DB"));
     tag(&command[1]) != tag(&command[2]) || names_database
@@ -97,7 +97,6 @@ impl Transfer {
     fn parse(name: &str, database: u8, command: &Command) -> Result<Self, Reply> {
         let key = |name: &Bytes| Key { database, name: Blob(name.to_vec()) };
         let mut transfer = Self { source: key(&command[1]), target: key(&command[2]), replaces: name == "RENAME" };
-        let syntax_error = || Reply::error("syntax error");
         let mut options = command[3..].iter();
         while let Some(option) = options.next() {
             match &*option.to_ascii_uppercase() {
@@ -160,6 +159,10 @@ impl Transfer {
 }
 
 impl Key {
+    fn target(&self) -> Target<'_> {
+        Target { database: self.database, tag: tag(&self.name.0) }
+    }
+
     fn command(&self, name: &'static str) -> Command {
         vec![name.into(), self.name.0.clone().into()]
     }
@@ -167,7 +170,7 @@ impl Key {
     /// Runs a command at the owner. The key is its first argument.
     async fn run(&self, calls: &Arc<Calls>, name: &'static str, arguments: Vec<Bytes>) -> Result<Reply, Reply> {
         let command = [self.command(name), arguments].concat();
-        let answers = ask(calls, (self.database, tag(&self.name.0)), &[], [&command].into_iter(), name == DUMP).await?;
+        let answers = ask(calls, self.target(), &[], [&command].into_iter(), name == DUMP).await?;
         match answers.into_iter().flatten().next().flatten() {
             Some(error @ Reply::Error(_)) => Err(error),
             reply => reply.ok_or_else(other_release),
@@ -179,8 +182,7 @@ impl Key {
         let watched = (Bytes::from(self.name.0.clone()), version);
         // The first command lets both pass the reservation.
         let commands = [self.command(VERSION), self.command("DEL")];
-        let answers =
-            ask(calls, (self.database, tag(&self.name.0)), from_ref(&watched), commands.iter(), false).await?;
+        let answers = ask(calls, self.target(), from_ref(&watched), commands.iter(), false).await?;
         match answers.map(|mut answers| answers.pop().flatten()) {
             None => Ok(false),
             Some(Some(Reply::Integer(_))) => Ok(true),

@@ -7,14 +7,14 @@ use swimring_membership::codec::{self, Slice};
 use swimring_ring::KEY_BYTES_MAX;
 use swimring_values::encode;
 
-use super::keyed::ask;
+use super::keyed::{Target, ask};
 use super::nodes::{NAMES_AT_ONCE_MAX, ask_in_time, is_flush_option};
 use super::pacing;
-use crate::commands::parser::number;
 use crate::commands::reply::Reply;
+use crate::commands::run::integer;
 use crate::commands::split::Command;
 use crate::commands::tag;
-use crate::known_scripts::{Answer, Question, SERVICE};
+use crate::known_scripts::{SERVICE, ScriptsRequest, ScriptsResponse};
 use crate::node::Redis;
 use crate::scripts::check;
 
@@ -32,7 +32,7 @@ pub(super) async fn manage(redis: &Redis, arguments: &[Bytes]) -> Reply {
                 if !known.contains(&false) {
                     continue;
                 }
-                let question = Question::Which(names.iter().map(|name| Slice(name)).collect());
+                let question = ScriptsRequest::Which(names.iter().map(|name| Slice(name)).collect());
                 for answer in ask_others(redis, &question).await {
                     for (known, has) in known.iter_mut().zip(answer.which) {
                         *known |= has;
@@ -44,14 +44,14 @@ pub(super) async fn manage(redis: &Redis, arguments: &[Bytes]) -> Reply {
         (b"FLUSH", options) if !is_flush_option(options) => Reply::error("SCRIPT FLUSH only support SYNC|ASYNC option"),
         (b"FLUSH", _) => {
             scripts.forget();
-            ask_others(redis, &Question::Forget).await;
+            ask_others(redis, &ScriptsRequest::Forget).await;
             Reply::ok()
         }
         (other, _) => super::session::unknown_subcommand("SCRIPT", &String::from_utf8_lossy(other)),
     }
 }
 
-async fn ask_others(redis: &Redis, question: &Question<'_>) -> Vec<Answer> {
+async fn ask_others(redis: &Redis, question: &ScriptsRequest<'_>) -> Vec<ScriptsResponse> {
     let answers = ask_in_time(redis, SERVICE, &encode(question)).await;
     answers.iter().filter_map(|answer| codec::decode_long(answer).ok()).collect()
 }
@@ -61,7 +61,7 @@ async fn find(redis: &Redis, name: &Bytes) -> Option<Bytes> {
     if let Some(text) = redis.common.scripts.get(name) {
         return Some(text);
     }
-    let answers = ask_others(redis, &Question::Text(Slice(name))).await;
+    let answers = ask_others(redis, &ScriptsRequest::Text(Slice(name))).await;
     let text = Bytes::from(answers.into_iter().find_map(|answer| answer.text)?.0);
     redis.common.scripts.add(&text);
     Some(text)
@@ -69,8 +69,7 @@ async fn find(redis: &Redis, name: &Bytes) -> Option<Bytes> {
 
 /// Sends a script to the owner of its keys: `EVAL text number-of-keys key... argument...`.
 pub(super) async fn run(redis: &Redis, name: &str, database: u8, mut command: Command) -> Result<Reply, Reply> {
-    let not_a_number = || Reply::error("value is not an integer or out of range");
-    let count = number(&command[2]).ok_or_else(not_a_number)?;
+    let count = integer(&command[2])?;
     let count = usize::try_from(count).map_err(|_| Reply::error("Number of keys can't be negative"))?;
     let Some(keys) = command.get(3..).and_then(|rest| rest.get(..count)) else {
         return Err(Reply::error("Number of keys can't be greater than number of args"));
@@ -80,8 +79,8 @@ pub(super) async fn run(redis: &Redis, name: &str, database: u8, mut command: Co
     }
     // Libraries pass their key prefix as a key, and it may be empty.
     let mut tags = keys.iter().filter(|key| !key.is_empty()).map(|key| tag(key));
-    let place = tags.next().unwrap_or(b"script").to_vec();
-    if tags.any(|tag| tag != place) {
+    let first_tag = tags.next().unwrap_or(b"script").to_vec();
+    if tags.any(|tag| tag != first_tag) {
         return Err(Reply::Error("CROSSSLOT Keys in request don't hash to the same slot".into()));
     }
     if name == "EVALSHA" {
@@ -91,7 +90,8 @@ pub(super) async fn run(redis: &Redis, name: &str, database: u8, mut command: Co
         redis.common.scripts.add(&command[1]);
     }
     command[0] = Bytes::from_static(b"EVAL");
-    let asked = pin!(ask(redis.calls(), (database, &place), &[], std::iter::once(&command), false));
+    let target = Target { database, tag: &first_tag };
+    let asked = pin!(ask(redis.calls(), target, &[], std::iter::once(&command), false));
     let answers = pacing::run_whole(pacing::weight([&command]), asked).await?;
     Ok(answers.and_then(|answers| answers.into_iter().next()).flatten().unwrap_or_default())
 }

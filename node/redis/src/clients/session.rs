@@ -1,4 +1,4 @@
-//! What a server remembers of a client: its database, its transaction, and whether it has sent the password.
+//! The state of one client, such as its database and its transaction. Checks each command, and passes it to its family.
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use tokio::time::Instant;
 use self::transactions::{Transaction, Watched};
 use super::backlog::Backlog;
 use super::keyed::{self, Keyed};
-use super::list::{Client, Seen, Stage};
-use super::messages::{self, Subscriptions};
+use super::list::{Client, ClientState, Library, Stage};
+use super::pubsub::{self, Subscriptions};
 use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts};
 use crate::commands::parser::HTTP;
 use crate::commands::reply::Reply;
-use crate::commands::run::CommandResult;
+use crate::commands::run::{CommandResult, wrong_number};
 use crate::commands::split::Command;
 use crate::commands::table::{self, Definition, Family, Keys, Spec, count_keys};
 use crate::commands::{check_key, database_of};
@@ -30,20 +30,18 @@ pub(super) struct Session {
     shared: Arc<Shared>,
     client: Arc<Client>,
     name: Bytes,
-    /// The name and the version of the client's library.
-    library: [Bytes; 2],
+    library: Library,
     database: u8,
-    /// Whether the client speaks RESP3.
     is_resp3: bool,
-    is_trusted: bool,
-    /// When the client connected, or began anew.
+    is_authenticated: bool,
+    /// When the client connected, or sent `RESET`.
     since: Instant,
     is_over: bool,
     subscriptions: Subscriptions,
     transaction: Option<Transaction>,
     watched: Watched,
-    notice: Notice,
-    answers: Answers,
+    notice: MoveNotice,
+    reply_mode: ReplyMode,
 }
 
 /// What happens to a client besides its commands.
@@ -58,7 +56,7 @@ pub(super) enum Event {
 
 /// Which answers the client wants.
 #[derive(Copy, Clone, PartialEq, Eq, Default)]
-enum Answers {
+enum ReplyMode {
     #[default]
     All,
     AllButNext,
@@ -67,7 +65,7 @@ enum Answers {
 
 /// Whether the client is told when the node stops.
 #[derive(Copy, Clone, PartialEq, Eq, Default)]
-enum Notice {
+enum MoveNotice {
     #[default]
     Unwanted,
     Wanted,
@@ -76,33 +74,33 @@ enum Notice {
 
 impl Session {
     pub(super) fn new(shared: Arc<Shared>, client: Arc<Client>) -> Self {
-        let is_trusted = shared.settings.password.is_none();
+        let is_authenticated = shared.settings.password.is_none();
         let subscriptions = Subscriptions::new(shared.redis.clone(), client.id);
         Self {
             shared,
             subscriptions,
             client,
             name: Bytes::new(),
-            library: Default::default(),
+            library: Library::default(),
             database: 0,
             is_resp3: false,
-            is_trusted,
+            is_authenticated,
             since: Instant::now(),
             is_over: false,
             transaction: None,
             watched: Watched::default(),
-            notice: Notice::default(),
-            answers: Answers::default(),
+            notice: MoveNotice::default(),
+            reply_mode: ReplyMode::default(),
         }
     }
 
-    pub(super) fn is_trusted(&self) -> bool {
-        self.is_trusted
+    pub(super) fn is_authenticated(&self) -> bool {
+        self.is_authenticated
     }
 
     /// When the connection is closed unless the client has logged in by then.
     pub(super) fn login_deadline(&self) -> Option<Instant> {
-        (!self.is_trusted).then(|| self.since + LOGIN_TIMEOUT)
+        (!self.is_authenticated).then(|| self.since + LOGIN_TIMEOUT)
     }
 
     pub(super) fn new_backlog(&self) -> Backlog {
@@ -128,14 +126,13 @@ impl Session {
         self.shared.clients.stage()
     }
 
-    /// Waits for something else than a command, while the node is at this stage.
+    /// Waits for the next event, while the node is at this stage.
     pub(super) async fn next_event(&mut self, stage: Stage) -> Event {
         tokio::select! {
             biased;
-            () = self.shared.clients.interruption(&self.client, stage) => match self.client.is_killed() {
-                true => Event::End,
-                false => Event::Stage,
-            },
+            () = self.shared.clients.interruption(&self.client, stage) => {
+                if self.client.is_killed() { Event::End } else { Event::Stage }
+            }
             message = self.subscriptions.next() => message.map_or(Event::End, Event::Message),
         }
     }
@@ -154,16 +151,16 @@ impl Session {
 
     /// Whether the client is told when the node stops, and then goes by itself.
     pub(super) fn expects_notice(&self) -> bool {
-        self.notice != Notice::Unwanted
+        self.notice != MoveNotice::Unwanted
     }
 
-    /// Tells the client, unless it was told already, to open a new connection, which leads to another node or to the next process of
-    /// this one, and to close this one after its last answer.
+    /// The `MOVING` notice, unless the client has had it. The client then opens a new connection, which leads to another node or
+    /// to the next process of this one, and closes this one after its last answer.
     pub(super) fn take_notice(&mut self) -> Option<Reply> {
-        let is_due = std::mem::replace(&mut self.notice, Notice::Sent) == Notice::Wanted;
-        let number = Reply::Integer(1);
+        let is_due = std::mem::replace(&mut self.notice, MoveNotice::Sent) == MoveNotice::Wanted;
+        let sequence_number = Reply::Integer(1);
         let seconds = Reply::Integer(MOVE_SECONDS as i64);
-        is_due.then(|| Reply::Push(vec![Reply::text("MOVING"), number, seconds, Reply::Null]))
+        is_due.then(|| Reply::Push(vec![Reply::text("MOVING"), sequence_number, seconds, Reply::Null]))
     }
 
     /// Call it when the connection has ended.
@@ -176,11 +173,11 @@ impl Session {
         self.is_over
     }
 
-    /// The [weight](pacing::weight) of commands, including what they take up from earlier ones.
+    /// The [weight](pacing::weight) of commands, including the queued commands and the subscriptions that they work through.
     pub(super) fn weight(&self, commands: &[Command]) -> usize {
         let queued =
             self.transaction.as_ref().map_or(0, |transaction| transaction.weight) + self.watched.versions.len();
-        let subscribed: usize = self.subscriptions.counts().iter().sum();
+        let subscribed = self.subscriptions.counts().total();
         let bare = commands.iter().filter(|command| command.len() == 1).filter_map(|command| table::find(&command[0]));
         let earlier = bare.map(|spec| match spec.name {
             "EXEC" | "DISCARD" | "UNWATCH" | "RESET" => queued,
@@ -206,7 +203,7 @@ impl Session {
             last = definition.as_ref().map_or("", |definition| definition.spec.name);
             if let Ok(Definition { spec, .. }) = definition
                 && self.transaction.is_none()
-                && self.answers == Answers::All
+                && self.reply_mode == ReplyMode::All
                 && is_keyed(spec, &command)
             {
                 keyed.push(Keyed::new(spec, command));
@@ -236,15 +233,15 @@ impl Session {
 
     /// Runs a command by itself. `None`: the client wants no answer.
     async fn answer_one(&mut self, definition: Result<&'static Definition, Reply>, command: Command) -> Option<Reply> {
-        let wanted = self.answers;
-        if wanted == Answers::AllButNext {
-            self.answers = Answers::All;
+        let wanted = self.reply_mode;
+        if wanted == ReplyMode::AllButNext {
+            self.reply_mode = ReplyMode::All;
         }
         let reply = self.run_one(definition, command).await;
-        let is_turned_on = wanted == Answers::None && self.answers == Answers::All;
+        let is_turned_on = wanted == ReplyMode::None && self.reply_mode == ReplyMode::All;
         // The confirmations of subscriptions are messages, not answers.
         let is_confirmation = matches!(reply, Reply::Several(_));
-        (wanted == Answers::All || is_turned_on || is_confirmation).then_some(reply)
+        (wanted == ReplyMode::All || is_turned_on || is_confirmation).then_some(reply)
     }
 
     async fn run_one(&mut self, definition: Result<&'static Definition, Reply>, command: Command) -> Reply {
@@ -278,7 +275,7 @@ impl Session {
     /// Notes what other clients can see of this one, and counts what a full node has refused.
     fn note(&self, command: &'static str, replies: &[Reply]) {
         count_full(replies);
-        self.client.note(Seen {
+        self.client.note(ClientState {
             name: self.name.clone(),
             library: self.library.clone(),
             database: self.database,
@@ -309,7 +306,7 @@ impl Session {
         let definition = table::definition(&command[0]);
         let needs_no_login =
             |definition: &Definition| matches!(definition.spec.name, "AUTH" | "HELLO" | "QUIT" | "RESET");
-        if !self.is_trusted && !definition.is_some_and(needs_no_login) {
+        if !self.is_authenticated && !definition.is_some_and(needs_no_login) {
             return Err(Reply::Error("NOAUTH Authentication required.".into()));
         }
         let definition = definition.ok_or_else(|| unknown_command(command))?;
@@ -324,7 +321,9 @@ impl Session {
         }
         // The owner checks them too, unless it runs 0.1.2 or earlier.
         keys_of(spec, command).try_for_each(|key| check_key(key))?;
-        if let Some(store) = self.shared.redis.store().filter(|_| spec.keys != Keys::None) {
+        if spec.keys != Keys::None
+            && let Some(store) = self.shared.redis.store()
+        {
             if store.is_awaiting_nodes() {
                 return Err(keyed::not_joined("the cluster waits for nodes with saved values, see `swimring status`"));
             }
@@ -358,7 +357,7 @@ impl Session {
             Family::Server => self.run_server_command(name, arguments).await,
             Family::Transactions => self.run_transaction_command(name, arguments).await,
             Family::Scripts => Ok(scripts::manage(redis, arguments).await),
-            Family::PubSub => messages::run(redis, name, arguments).await,
+            Family::PubSub => pubsub::run(redis, name, arguments).await,
             Family::Subscriptions => Ok(self.subscriptions.change(name, arguments).await),
             Family::Generic
             | Family::Renames
@@ -422,19 +421,17 @@ impl Session {
         }
     }
 
-    fn data(&self) -> info::Data {
-        self.shared.redis.store().map(info::Data::of).unwrap_or_default()
+    fn data(&self) -> info::StoreInfo {
+        self.shared.redis.store().map(info::StoreInfo::of).unwrap_or_default()
     }
 
     async fn info(&self, sections: &[String]) -> Reply {
         let redis = &self.shared.redis;
-        let keyspace = match info::is_wanted(sections, "Keyspace") {
-            true => nodes::keyspace(redis).await,
-            false => Keyspace::default(),
-        };
-        let clients = (CLIENTS_MAX - self.shared.permits.available_permits()) as u64;
-        let about = info::About {
-            clients: (clients, self.shared.clients.so_far()),
+        let keyspace =
+            if info::is_wanted(sections, "Keyspace") { nodes::keyspace(redis).await } else { Keyspace::default() };
+        let about = info::NodeInfo {
+            connected_clients: CLIENTS_MAX - self.shared.permits.available_permits(),
+            total_clients: self.shared.clients.so_far(),
             uptime: redis.host().uptime(),
             port: self.client.port(),
             data: self.data(),
@@ -449,7 +446,7 @@ impl Session {
         self.end().await;
         let fresh = Self::new(Arc::clone(&self.shared), Arc::clone(&self.client));
         // Only a client that has logged in gets new time to do so.
-        let since = if self.is_trusted { fresh.since } else { self.since };
+        let since = if self.is_authenticated { fresh.since } else { self.since };
         *self = Self { since, ..fresh };
     }
 }
@@ -481,12 +478,7 @@ fn count_full(replies: &[Reply]) {
     counts::refused_by_full_store(replies.iter().filter(is_full).count());
 }
 
-fn wrong_number(command: &str) -> Reply {
-    let command = command.to_ascii_lowercase();
-    Reply::error(format_args!("wrong number of arguments for '{command}' command"))
-}
-
-/// Healthy clients ask for these, and go on without them.
+/// Client libraries probe for these commands and work without them, so they are not counted as missing.
 const PROBES: [&str; 3] = ["CLIENT CAPA", "CLIENT MAINT_NOTIFICATIONS", "SENTINEL"];
 
 /// Counts a command that is missing here.

@@ -28,12 +28,12 @@ mod turn;
 const CLIENT_BYTES_MAX: usize = 16 << 10;
 /// With a lower limit for the bodies of calls, the answers to several clients may not fit into one.
 const BODY_BYTES_MIN: usize = 4 << 20;
-/// A call with so many bytes takes no further commands. It then still travels on a lane.
+/// Soft limit for one call, low enough for it to travel on a lane.
 const BYTES_MAX: usize = 32 << 10;
 /// How often the sockets are polled for further commands before the calls leave.
 const POLLS_MAX: usize = 4;
 
-/// Commands share a call if they agree in this.
+/// Commands with the same route share a call.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Route {
     pub(super) owner: NodeId,
@@ -81,7 +81,7 @@ pub(super) fn takes<'a>(redis: &Redis, commands: impl Iterator<Item = &'a Comman
         && redis.store().is_some_and(Store::has_collections)
 }
 
-/// Adds commands to the next call to their owner. Those at one place have to stand together.
+/// Adds commands to the next call to their owner. Those at one key hash have to be adjacent.
 pub(super) fn ask<'a>(
     redis: &Redis,
     route: Route,
@@ -115,9 +115,11 @@ async fn send_all(redis: Redis) {
     yield_once().await;
     let turn = sharing.turns.next().await;
     for _ in 0..POLLS_MAX {
-        if std::mem::replace(&mut added, sharing.lock().added) == added {
+        let added_now = sharing.lock().added;
+        if added_now == added {
             break;
         }
+        added = added_now;
         // The first polls the sockets, and the second lets the clients read.
         tokio::task::yield_now().await;
         yield_once().await;
@@ -141,11 +143,11 @@ async fn send_all(redis: Redis) {
     turn.run(join_all(sent)).await;
 }
 
-async fn send(redis: &Redis, route: Route, Call { tag, batch, clients }: Call) {
-    let mut answers = call(redis.calls(), tag, batch.encode(unix_ms(&redis.calls().clock)), route.is_read)
-        .await
-        .map(|answers| answers.unwrap_or_default().into_iter());
-    for (client, count) in clients {
+async fn send(redis: &Redis, route: Route, shared: Call) {
+    let batch = shared.batch.encode(unix_ms(&redis.calls().clock));
+    let answers = call(redis.calls(), shared.tag, batch, route.is_read).await;
+    let mut answers = answers.map(|answers| answers.unwrap_or_default().into_iter());
+    for (client, count) in shared.clients {
         // A client that has gone needs no answer.
         _ = client.send(answers.as_mut().map(|answers| answers.take(count).collect()).map_err(|error| error.clone()));
     }

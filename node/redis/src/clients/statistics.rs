@@ -35,7 +35,9 @@ impl Statistics {
 
     /// Its lines in the section `Stats`.
     pub(super) fn lines(&self) -> String {
-        let [commands, hits, misses] = [&self.commands, &self.hits, &self.misses].map(|count| count.load(Relaxed));
+        let commands = self.commands.load(Relaxed);
+        let hits = self.hits.load(Relaxed);
+        let misses = self.misses.load(Relaxed);
         format!("total_commands_processed:{commands}\nkeyspace_hits:{hits}\nkeyspace_misses:{misses}\n")
     }
 }

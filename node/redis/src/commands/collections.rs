@@ -14,7 +14,7 @@ use super::inline_key;
 use super::reply::Reply;
 use super::run::{CommandResult, Database, full, integer, syntax_error, wrong_kind};
 
-/// A collection with at most so many elements is scanned at once, as in Redis.
+/// A collection with at most this many elements is scanned at once, as in Redis.
 const SCANNED_AT_ONCE: usize = 128;
 
 impl<W> Database<'_, W> {
@@ -32,7 +32,7 @@ impl<W> Database<'_, W> {
         opened.ok_or_else(|| Reply::error("a later release has written this value"))
     }
 
-    /// Counts the work of looking at so many elements.
+    /// Counts the work of looking at elements.
     pub(super) fn work_through(&self, elements: usize) {
         self.work(elements * ELEMENT_BYTES);
     }
@@ -88,7 +88,8 @@ impl<W> Database<'_, W> {
     /// `HSCAN`, `SSCAN` and `ZSCAN`. `show` makes the parts of the answer for an element.
     pub(super) fn scan<const N: usize>(
         &mut self,
-        (key, kind): (&[u8], Kind),
+        key: &[u8],
+        kind: Kind,
         arguments: &[&[u8]],
         show: impl Fn(&Element) -> [Reply; N],
     ) -> CommandResult {
@@ -98,7 +99,9 @@ impl<W> Database<'_, W> {
         let held = self.collection(key, kind)?;
         let mut pattern = Pattern::new(b"*");
         let mut wanted = 10;
-        for option in options.chunks(2).filter(|_| held.len() > 0) {
+        // Redis does not look at the options if the key has no value.
+        let options = if held.len() == 0 { &[] } else { options };
+        for option in options.chunks(2) {
             match option {
                 [name, text] if name.eq_ignore_ascii_case(b"MATCH") => pattern = Pattern::new(text),
                 [name, number] if name.eq_ignore_ascii_case(b"COUNT") => {
@@ -136,12 +139,8 @@ pub(super) fn positions(length: usize, first: i64, last: i64) -> Range<usize> {
     if first > last { 0..0 } else { first as usize..last as usize + 1 }
 }
 
-/// How many elements a command is to take.
+/// Reads the count in commands such as `LPOP`.
 pub(super) fn how_many(text: &[u8]) -> Result<usize, Reply> {
     let number = integer(text).ok().and_then(|number| usize::try_from(number).ok());
     number.ok_or_else(|| Reply::error("value is out of range, must be positive"))
-}
-
-pub(super) fn wrong_number(command: &str) -> Reply {
-    Reply::error(format_args!("wrong number of arguments for '{}' command", command.to_ascii_lowercase()))
 }

@@ -45,7 +45,7 @@ impl<W> Database<'_, W> {
 
 /// Whether neither the effect nor the answer of a command depends on the earlier value.
 fn replaces_value(name: &[u8], arguments: &[&[u8]]) -> bool {
-    let looks =
+    let reads_old_value =
         |word: &&[u8]| ["NX", "XX", "GET", "KEEPTTL"].iter().any(|option| word.eq_ignore_ascii_case(option.as_bytes()));
-    matches!(name, b"SETEX" | b"PSETEX") || name == b"SET" && !arguments.iter().skip(2).any(looks)
+    matches!(name, b"SETEX" | b"PSETEX") || name == b"SET" && !arguments.iter().skip(2).any(reads_old_value)
 }

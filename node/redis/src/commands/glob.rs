@@ -9,13 +9,13 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     Pattern::new(pattern).matches(text)
 }
 
-/// A pattern.
+/// A parsed pattern.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     elements: Vec<Element>,
     sets: Vec<Set>,
     /// The length of the shortest text that can match.
-    least: usize,
+    bytes_min: usize,
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -29,11 +29,11 @@ enum Element {
     OneOf(u32),
 }
 
-/// Bytes, as bits.
+/// A set of bytes, with one bit for each.
 type Set = [u64; 4];
 
 impl Pattern {
-    /// Reads a pattern. Every text is one.
+    /// Reads a pattern. Any bytes are a valid pattern.
     pub fn new(mut rest: &[u8]) -> Self {
         let mut elements = Vec::new();
         let mut sets = Vec::new();
@@ -41,8 +41,7 @@ impl Pattern {
         while let [first, after @ ..] = rest
             && elements.len() <= 2 * TEXT_BYTES_MAX + 1
         {
-            let element;
-            (element, rest) = match (first, after) {
+            let (element, after) = match (first, after) {
                 (b'*', _) => (Element::Many, after),
                 (b'?', _) => (Element::Any, after),
                 (b'\\', [escaped, after @ ..]) => (Element::One(*escaped), after),
@@ -53,22 +52,23 @@ impl Pattern {
                 }
                 (literal, _) => (Element::One(*literal), after),
             };
+            rest = after;
             if element != Element::Many || elements.last() != Some(&Element::Many) {
                 elements.push(element);
             }
         }
-        let least = elements.iter().filter(|element| **element != Element::Many).count();
-        Self { elements, sets, least }
+        let bytes_min = elements.iter().filter(|element| **element != Element::Many).count();
+        Self { elements, sets, bytes_min }
     }
 
     /// Whether a text matches.
     pub fn matches(&self, text: &[u8]) -> bool {
-        if text.len() < self.least || text.len() > TEXT_BYTES_MAX {
+        if text.len() < self.bytes_min || text.len() > TEXT_BYTES_MAX {
             return self.elements == [Element::Many];
         }
         let mut at = 0;
         let mut from = 0;
-        // Where the pattern continues after the last `*`, and which text that has begun with.
+        // For backtracking: the element after the last `*`, and where in the text the attempt with it began.
         let mut star = None;
         loop {
             let element = self.elements.get(at);
@@ -105,7 +105,8 @@ fn has(set: &Set, byte: u8) -> bool {
 
 /// Reads a set up to its `]`. Returns it with what follows. A set without an end goes on to the end.
 fn read_set(rest: &[u8]) -> (Set, &[u8]) {
-    let (is_inverse, mut rest) = rest.strip_prefix(b"^").map_or((false, rest), |rest| (true, rest));
+    let is_inverse = rest.starts_with(b"^");
+    let mut rest = rest.strip_prefix(b"^").unwrap_or(rest);
     let mut set = Set::default();
     let mut add = |byte: u8| set[usize::from(byte / 64)] |= 1 << (byte % 64);
     loop {
@@ -120,7 +121,9 @@ fn read_set(rest: &[u8]) -> (Set, &[u8]) {
                 after
             }
             [first, b'-', last, after @ ..] => {
-                (*first.min(last)..=*first.max(last)).for_each(&mut add);
+                for member in *first.min(last)..=*first.max(last) {
+                    add(member);
+                }
                 after
             }
             [member, after @ ..] => {

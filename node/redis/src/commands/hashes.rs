@@ -3,10 +3,10 @@
 use swimring_membership::codec::Slice;
 use swimring_values::replica::collection::{Edit, Kind, encode_edits};
 
-use super::collections::{count, name_of, value_of, wrong_number};
+use super::collections::{count, name_of, value_of};
 use super::number::{add, float};
 use super::reply::Reply;
-use super::run::{CommandResult, Database, integer, syntax_error, too_many_repetitions};
+use super::run::{CommandResult, Database, integer, syntax_error, too_many_repetitions, wrong_number};
 
 /// Most bytes of values in an answer that can repeat them. No hash is longer.
 const REPEATED_BYTES_MAX: usize = 16 << 20;
@@ -20,7 +20,7 @@ pub(super) fn dispatch<W>(
     match (name, arguments) {
         ("HSET" | "HMSET", pairs) if pairs.is_empty() || pairs.len() % 2 == 1 => return Err(wrong_number(name)),
         ("HDEL", names) => return database.remove_names(key, Kind::Hash, names),
-        ("HSCAN", _) => return database.scan((key, Kind::Hash), arguments, |of| [name_of(of), value_of(of)]),
+        ("HSCAN", _) => return database.scan(key, Kind::Hash, arguments, |field| [name_of(field), value_of(field)]),
         // Redis looks at the number before the key.
         ("HINCRBY", [_, by]) => _ = integer(by)?,
         ("HINCRBYFLOAT", [_, by]) => _ = increment(by)?,
@@ -77,6 +77,6 @@ fn add_float(held: &[u8], by: &[u8]) -> Result<String, Reply> {
     if !sum.is_finite() {
         return Err(Reply::error("increment would produce NaN or Infinity"));
     }
-    // Numbers with too many digits for an exact sum are added as binary ones.
+    // Numbers with too many digits for an exact sum are added as floats.
     Ok(add(&String::from_utf8_lossy(held), &String::from_utf8_lossy(by)).unwrap_or_else(|| sum.to_string()))
 }

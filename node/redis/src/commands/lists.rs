@@ -3,9 +3,9 @@
 use swimring_membership::codec::Slice;
 use swimring_values::replica::collection::{Collection, Edit, Kind, encode_edits};
 
-use super::collections::{count, how_many, positions, value_of, wrong_number};
+use super::collections::{count, how_many, positions, value_of};
 use super::reply::Reply;
-use super::run::{CommandResult, Database, integer, syntax_error};
+use super::run::{CommandResult, Database, integer, syntax_error, wrong_number};
 
 pub(super) fn dispatch<W>(
     database: &mut Database<'_, W>,
@@ -15,7 +15,10 @@ pub(super) fn dispatch<W>(
 ) -> CommandResult {
     // Redis looks at these arguments before the key.
     match (name, arguments) {
-        ("LRANGE" | "LTRIM", [first, last]) => _ = (integer(first)?, integer(last)?),
+        ("LRANGE" | "LTRIM", [first, last]) => {
+            integer(first)?;
+            integer(last)?;
+        }
         ("LREM", [most, _]) => _ = integer(most)?,
         ("LPOP" | "RPOP", [most]) => _ = how_many(most)?,
         ("LINSERT", [side, _, _]) => _ = is_after(side)?,
@@ -58,8 +61,8 @@ pub(super) fn dispatch<W>(
             Reply::ok()
         }
         ("LPOP" | "RPOP", [_]) if length == 0 => Reply::NullArray,
-        ("LPOP" | "RPOP", []) => pop(database, key, list, (name == "LPOP", 1))?.pop().unwrap_or_default(),
-        ("LPOP" | "RPOP", [most]) => Reply::Array(pop(database, key, list, (name == "LPOP", how_many(most)?))?),
+        ("LPOP" | "RPOP", []) => pop(database, key, list, name == "LPOP", 1)?.pop().unwrap_or_default(),
+        ("LPOP" | "RPOP", [most]) => Reply::Array(pop(database, key, list, name == "LPOP", how_many(most)?)?),
         ("LSET", [_, _]) if length == 0 => return Err(Reply::error("no such key")),
         ("LSET", [at, value]) => {
             let at = position(integer(at)?).ok_or_else(|| Reply::error("index out of range"))?;
@@ -84,7 +87,8 @@ fn pop<W>(
     database: &mut Database<'_, W>,
     key: &[u8],
     list: Collection,
-    (is_left, most): (bool, usize),
+    is_left: bool,
+    most: usize,
 ) -> Result<Vec<Reply>, Reply> {
     let taken = if is_left { 0..most.min(list.len()) } else { list.len().saturating_sub(most)..list.len() };
     let mut values: Vec<Reply> = list.range(taken.clone()).map(value_of).collect();
@@ -107,8 +111,8 @@ fn find(list: &Collection, value: &[u8], most: i64) -> Vec<usize> {
             .take(wanted)
             .collect();
     }
-    let is_it = |at: &usize| list.at(*at).is_some_and(|held| held.value() == value);
-    let mut found: Vec<usize> = (0..list.len()).rev().filter(is_it).take(wanted).collect();
+    let has_value = |at: &usize| list.at(*at).is_some_and(|held| held.value() == value);
+    let mut found: Vec<usize> = (0..list.len()).rev().filter(has_value).take(wanted).collect();
     found.reverse();
     found
 }

@@ -3,7 +3,7 @@
 /// How many digits after the point `INCRBYFLOAT` has.
 const DECIMALS: usize = 17;
 
-/// Adds two decimal numbers, such as `0.1` and `2e3`, without the errors of binary ones. `None`: one of them is no such number, or has
+/// Adds two decimal numbers, such as `0.1` and `2e3`, without the rounding errors of floats. `None`: one of them is no such number, or has
 /// too many digits.
 pub fn add(one: &str, other: &str) -> Option<String> {
     let sum = fixed(one)?.checked_add(fixed(other)?)?;
@@ -23,17 +23,21 @@ fn fixed(text: &str) -> Option<i128> {
     };
     let digits = [whole, fraction].concat();
     let is_number = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
-    let number: i128 = digits.parse().ok().filter(|_| is_number)?;
+    if !is_number {
+        return None;
+    }
+    let number: i128 = digits.parse().ok()?;
     let zeros = i64::try_from(DECIMALS).ok()? + exponent.parse::<i32>().ok().map(i64::from)? - fraction.len() as i64;
     let power = 10_i128.checked_pow(u32::try_from(zeros.abs()).ok()?)?;
     let number = match zeros {
         0.. => number.checked_mul(power)?,
-        _ => Some(number / power).filter(|_| number % power == 0)?,
+        _ if number % power == 0 => number / power,
+        _ => return None,
     };
     Some(if is_negative { -number } else { number })
 }
 
-/// Writes a number like C's `printf("%.17g")`: with so many significant digits, without zeros at the end.
+/// Writes a number like C's `printf("%.17g")`: with `digits` significant digits, without zeros at the end.
 pub fn general(number: f64, digits: usize) -> String {
     if !number.is_finite() {
         let sign = if number.is_sign_negative() { "-" } else { "" };

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use swimring_membership::Instant;
 
-/// Nobody waits longer for a member to answer. A round trip around the world takes less.
+/// How long a publisher waits for a member to answer. A round trip around the world takes less.
 pub const LATE_AFTER: Duration = Duration::from_millis(250);
 /// Most bytes that wait for a member. Further messages are dropped: subscribers get each message at most once.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 /// What a waiting message costs besides its text.
 const MESSAGE_BYTES: usize = 128;
-/// No further message is added to so many bytes.
+/// Soft limit for one batch.
 const TOGETHER_BYTES_MAX: usize = 256 << 10;
 
 /// What waits for one member.
@@ -24,12 +24,12 @@ pub struct Outbox<M> {
 }
 
 impl<M> Outbox<M> {
-    /// Nothing waits yet.
+    /// An empty outbox.
     pub fn new(now: Instant) -> Self {
         Self { waiting: VecDeque::new(), bytes: 0, sent: now }
     }
 
-    /// Adds a message with so many bytes. Returns false if it has to be dropped.
+    /// Adds a message of this size. Returns false if it has to be dropped.
     pub fn push(&mut self, message: M, bytes: usize) -> bool {
         let bytes = bytes + MESSAGE_BYTES;
         let has_room = self.bytes + bytes <= WAITING_BYTES_MAX || self.waiting.is_empty();
@@ -40,7 +40,7 @@ impl<M> Outbox<M> {
         has_room
     }
 
-    /// Takes the messages to send next, once the member has answered the last ones. None: the outbox is empty.
+    /// Takes the messages to send next, once the member has answered the last ones. Returns none if the outbox is empty.
     pub fn take(&mut self, now: Instant) -> Vec<M> {
         self.sent = now;
         let mut taken = Vec::new();
@@ -55,7 +55,7 @@ impl<M> Outbox<M> {
         taken
     }
 
-    /// Whether the member has not answered for so long that nobody should wait for it.
+    /// Whether the member has not answered for so long that publishers no longer wait for it.
     pub fn is_late(&self, now: Instant) -> bool {
         now.since(self.sent) >= LATE_AFTER
     }

@@ -6,11 +6,11 @@ use bytes::{Buf, Bytes, BytesMut};
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// How much memory an argument gets before any of it has arrived.
 const AHEAD_BYTES_MAX: usize = 256 << 10;
-/// Once so many arguments have arrived, there is room for all that were announced. Moving a long list would delay other clients.
+/// Once this many arguments have arrived, there is room for all that were announced. Moving a long list would delay other clients.
 const RESERVE_AFTER: usize = 16_384;
 
-/// The command that a request of HTTP is read as. A web page makes its reader's browser send that, and what follows could be commands. So the
-/// server closes the connection, as Redis does at a line that begins like this.
+/// The command name that the parser gives an HTTP request. A web page can make a browser send one, with Redis commands in its
+/// body. So the node closes the connection, as Redis does at a line that begins like this.
 pub(crate) const HTTP: &[u8] = b"HOST:";
 
 /// The limits of one command.
@@ -259,15 +259,11 @@ mod tests {
             ("*1\r\nPING\r\n", Malformed::Kind(b'P')),
             ("*1\r\n$-1\r\n", Malformed::Length),
             ("*1\r\n$4294967296\r\n", Malformed::Length),
-            ("*2\r\n$600\r\n", Malformed::Length),
         ] {
-            let input = if expected == Malformed::Length && input.contains("600") {
-                format!("{input}{}\r\n$600\r\n", "x".repeat(600))
-            } else {
-                input.into()
-            };
             assert_eq!(read(input.as_bytes()), Err(expected), "{input}");
         }
+        let too_long_together = format!("*2\r\n$600\r\n{}\r\n$600\r\n", "x".repeat(600));
+        assert_eq!(read(too_long_together.as_bytes()), Err(Malformed::Length));
         assert_eq!(read(&[b'x'; 1_000]), Err(Malformed::Line));
     }
 
@@ -294,7 +290,10 @@ mod tests {
                     sent.extend_from_slice(b"\r\n");
                 }
             }
-            let (mut parser, mut input, mut read, mut rest) = (Parser::default(), BytesMut::new(), Vec::new(), &*sent);
+            let mut parser = Parser::default();
+            let mut input = BytesMut::new();
+            let mut read = Vec::new();
+            let mut rest = &*sent;
             for cut in cuts.iter().cycle() {
                 let (now, later) = rest.split_at((*cut).min(rest.len()));
                 input.extend_from_slice(now);
@@ -311,7 +310,8 @@ mod tests {
 
         #[test]
         fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let (mut parser, mut input) = (Parser::default(), BytesMut::from(&*bytes));
+            let mut parser = Parser::default();
+            let mut input = BytesMut::from(&*bytes);
             while let Ok(Some(command)) = parser.next(&mut input, LIMITS) {
                 prop_assert!(!command.is_empty());
             }

@@ -1,14 +1,14 @@
 //! The patterns of Lua's `string.find`, as scripts use them: `%a+`, `[^,]*`, `(%d+)-`, `%b()`.
 //!
-//! Lua's own matcher can run for hours, or until the stack is full. This one asks again and again whether it may go on.
+//! Lua's own matcher can run for hours, or until the stack is full. This one regularly asks its caller whether to go on.
 
 use std::ops::{Range, RangeInclusive};
 
 /// Most captures of a pattern.
 const CAPTURES_MAX: usize = 32;
-/// How deep the parts of a pattern that are tried inside each other may be.
+/// Limits the recursion of backtracking.
 const DEPTH_MAX: usize = 200;
-/// After so many steps, the caller is asked whether to go on.
+/// The steps between two calls of `go_on`.
 const STEPS: usize = 10_000;
 
 /// Why there is no answer.
@@ -78,7 +78,7 @@ pub fn find<S>(
     Ok(None)
 }
 
-/// Finds the first place at or after `from` where the text has these bytes.
+/// Finds the first position at or after `from` where the text has these bytes.
 pub fn find_bytes<S>(
     text: &[u8],
     bytes: &[u8],
@@ -184,7 +184,10 @@ impl<S> Matcher<'_, S> {
                         Some(b'*') => return self.longest(at, next..end),
                         Some(b'-') => return self.shortest(at, next..end),
                         _ if !self.has(at, next..end) => return Ok(None),
-                        _ => (at, next) = (at + 1, end),
+                        _ => {
+                            at += 1;
+                            next = end;
+                        }
                     }
                 }
             }
@@ -209,7 +212,7 @@ impl<S> Matcher<'_, S> {
             b'%' => Ok(next + 2),
             b'[' => {
                 let mut at = next + 1 + usize::from(self.pattern.get(next + 1) == Some(&b'^'));
-                // A bracket in the first place stands for itself.
+                // A bracket in the first position stands for itself.
                 loop {
                     match self.pattern.get(at) {
                         None => return Err(Problem::Pattern("malformed pattern (missing ']')")),
@@ -297,11 +300,11 @@ impl<S> Matcher<'_, S> {
             return Err(Problem::Pattern("too many captures"));
         }
         self.groups.push(group);
-        self.nested(at, next).inspect(|found| {
-            if found.is_none() {
-                self.groups.pop();
-            }
-        })
+        let found = self.nested(at, next)?;
+        if found.is_none() {
+            self.groups.pop();
+        }
+        Ok(found)
     }
 
     /// Closes the last open parenthesis.

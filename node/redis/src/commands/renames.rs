@@ -1,4 +1,4 @@
-//! `RENAME`, `RENAMENX` and `COPY`: in one step if both keys are at one place, and otherwise in parts, which servers send.
+//! `RENAME`, `RENAMENX` and `COPY`: in one step if both keys have one key hash, and otherwise in parts, which nodes send.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use swimring_values::replica::collection::count_elements;
 use super::reply::Reply;
 use super::run::{CommandResult, Database, integer, syntax_error};
 
-/// The command for everything that a key has: the value, the milliseconds until it expires or -1, and the version.
+/// The command that reads all of a key: the value, the milliseconds until it expires or -1, and the version.
 pub const DUMP: &str = "SWIMRING.DUMP";
-/// The command that gives a key what another one had. With `NX` at the end, only if it has no value. The answer is its new version, or 0.
+/// The command that stores what [`DUMP`] has read under another key. With `NX` at the end, only if it has no value. The answer is its new version, or 0.
 pub const RESTORE: &str = "SWIMRING.RESTORE";
 
 pub(super) fn dispatch<W>(
@@ -22,7 +22,7 @@ pub(super) fn dispatch<W>(
     if name == RESTORE {
         return restore(database, key, arguments);
     }
-    let Some(held) = database.entry(key).map(|held| (held.whole().into_owned(), held.expires())) else {
+    let Some(held) = database.entry(key) else {
         return match name {
             DUMP => Ok(Reply::Null),
             "COPY" if arguments.first() == Some(&key) => {
@@ -32,7 +32,8 @@ pub(super) fn dispatch<W>(
             _ => Err(no_such_key()),
         };
     };
-    let (value, expires) = held;
+    let value = held.whole().into_owned();
+    let expires = held.expires();
     database.work(value.len());
     database.work_through(count_elements(&value));
     match (name, arguments) {

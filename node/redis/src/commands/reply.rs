@@ -14,9 +14,9 @@ pub enum Reply {
     Null,
     /// A number.
     Integer(i64),
-    /// A value, or a text.
+    /// A bulk string.
     Text(Blob),
-    /// A short text without line breaks, such as `OK`.
+    /// A simple string without line breaks, such as `OK`.
     Status(String),
     /// What went wrong, beginning with a code such as `ERR`.
     Error(String),
@@ -26,11 +26,11 @@ pub enum Reply {
     Map(Vec<(Self, Self)>),
     /// There is no array: a transaction that did not run.
     NullArray,
-    /// What a client has not asked for just now, such as a message.
+    /// Data that the client has not just asked for, such as a pub/sub message.
     Push(Vec<Self>),
     /// Several answers to one command, one after the other.
     Several(Vec<Self>),
-    /// A score. RESP2 clients get a text.
+    /// A score. RESP2 clients get a string.
     Double(f64),
     /// The members of a set. RESP2 clients get an array.
     Set(Vec<Self>),
@@ -44,7 +44,7 @@ impl Reply {
         Self::Status("OK".into())
     }
 
-    /// A value, or a text.
+    /// A bulk string.
     pub fn text(text: impl Into<Vec<u8>>) -> Self {
         Self::Text(Blob(text.into()))
     }
@@ -54,17 +54,17 @@ impl Reply {
         Self::Error(format!("ERR {text}"))
     }
 
-    /// Members and their scores in turn.
+    /// One array in which members and their scores alternate.
     pub(crate) fn flat(scored: Vec<(Blob, f64)>) -> Self {
         Self::Array(scored.into_iter().flat_map(|(member, score)| [Self::Text(member), Self::Double(score)]).collect())
     }
 
     /// A score as RESP2 has it.
-    pub(crate) fn score_text(score: f64) -> Self {
+    pub(crate) fn score_string(score: f64) -> Self {
         Self::text(shortest(score))
     }
 
-    /// The bytes of all texts in the answer.
+    /// The bytes of all strings in the answer.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Text(text) => text.0.len(),
@@ -99,9 +99,9 @@ impl Reply {
             Self::Integer(number) => write_number(b':', *number, out),
             Self::Status(text) => write_line(b'+', text, out),
             Self::Error(text) => write_line(b'-', text, out),
-            Self::Text(Blob(text)) => write_text(text, out),
+            Self::Text(Blob(text)) => write_string(text, out),
             Self::Double(score) if is_resp3 => write_line(b',', &shortest(*score), out),
-            Self::Double(score) => write_text(shortest(*score).as_bytes(), out),
+            Self::Double(score) => write_string(shortest(*score).as_bytes(), out),
             Self::Set(parts) => {
                 write_number(if is_resp3 { b'~' } else { b'*' }, parts.len(), out);
                 for part in parts {
@@ -114,7 +114,7 @@ impl Reply {
                     if is_resp3 {
                         write_number(b'*', 2, out);
                     }
-                    write_text(member, out);
+                    write_string(member, out);
                     Self::Double(*score).write(is_resp3, out);
                 }
             }
@@ -149,7 +149,7 @@ impl Reply {
     }
 }
 
-fn write_text(text: &[u8], out: &mut Vec<u8>) {
+fn write_string(text: &[u8], out: &mut Vec<u8>) {
     write_number(b'$', text.len(), out);
     out.reserve(text.len() + 2);
     out.extend_from_slice(text);
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_texts_in_lists_and_maps_count_for_the_limits() {
+    fn the_strings_in_lists_and_maps_count_for_the_limits() {
         let pair =
             (Reply::text("key"), Reply::Array(vec![Reply::text("four"), Reply::Integer(1), Reply::text("five5")]));
         assert_eq!(Reply::Map(vec![pair]).bytes(), 12);

@@ -168,7 +168,7 @@ impl<W> Database<'_, W> {
     }
 }
 
-pub(super) fn integer(text: &[u8]) -> Result<i64, Reply> {
+pub(crate) fn integer(text: &[u8]) -> Result<i64, Reply> {
     number(text).ok_or_else(|| Reply::error("value is not an integer or out of range"))
 }
 
@@ -186,7 +186,11 @@ pub(super) fn wrong_kind() -> Reply {
     Reply::Error("WRONGTYPE Operation against a key holding the wrong kind of value".into())
 }
 
-pub(super) fn syntax_error() -> Reply {
+pub(crate) fn wrong_number(command: &str) -> Reply {
+    Reply::error(format_args!("wrong number of arguments for '{}' command", command.to_ascii_lowercase()))
+}
+
+pub(crate) fn syntax_error() -> Reply {
     Reply::error("syntax error")
 }
 

@@ -11,7 +11,8 @@ use super::reply::Reply;
 use super::run::{CommandResult, Database, integer, syntax_error};
 
 /// The longest answer with members that may repeat, in members and in bytes.
-const DRAWN_MAX: (usize, usize) = (1 << 20, 15 << 20);
+const DRAWN_MAX: u64 = 1 << 20;
+const DRAWN_BYTES_MAX: usize = 15 << 20;
 
 pub(super) fn dispatch<W>(
     database: &mut Database<'_, W>,
@@ -21,7 +22,7 @@ pub(super) fn dispatch<W>(
 ) -> CommandResult {
     match (name, arguments) {
         ("SREM", members) => return database.remove_names(key, Kind::Set, members),
-        ("SSCAN", _) => return database.scan((key, Kind::Set), arguments, |member| [name_of(member)]),
+        ("SSCAN", _) => return database.scan(key, Kind::Set, arguments, |member| [name_of(member)]),
         // Redis looks at these arguments before the key.
         ("SPOP" | "SRANDMEMBER", [_, _, ..]) => return Err(syntax_error()),
         ("SPOP", [most]) => _ = how_many(most)?,
@@ -48,7 +49,7 @@ pub(super) fn dispatch<W>(
         ("SRANDMEMBER", [most]) => match integer(most)? {
             most @ 0.. => Reply::Array(members(&draw(&mut random, length, most as usize))),
             _ if length == 0 => Reply::Array(Vec::new()),
-            repeating if repeating.unsigned_abs() > DRAWN_MAX.0 as u64 => {
+            repeating if repeating.unsigned_abs() > DRAWN_MAX => {
                 return Err(Reply::error("value is out of range"));
             }
             repeating => {
@@ -56,7 +57,7 @@ pub(super) fn dispatch<W>(
                 database.work_through(wanted);
                 let drawn: Vec<usize> = (0..wanted).map(|_| random.index(length)).collect();
                 let bytes: usize = drawn.iter().filter_map(|at| set.at(*at)).map(|member| member.name().len()).sum();
-                if bytes > DRAWN_MAX.1 {
+                if bytes > DRAWN_BYTES_MAX {
                     return Err(Reply::error("value is out of range"));
                 }
                 Reply::Array(members(&drawn))
@@ -73,7 +74,7 @@ pub(super) fn dispatch<W>(
     })
 }
 
-/// Up to `most` different positions below `length`, each as likely as any other: the algorithm of Floyd.
+/// Up to `most` different positions below `length`, each as likely as any other: Floyd's algorithm.
 fn draw(random: &mut Rng, length: usize, most: usize) -> Vec<usize> {
     let mut drawn = BTreeSet::new();
     for last in length.saturating_sub(most)..length {

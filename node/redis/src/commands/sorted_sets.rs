@@ -7,10 +7,10 @@ use swimring_membership::codec::{Blob, Slice};
 use swimring_values::replica::collection::{Collection, Edit, Element, Kind, encode_edits};
 
 use self::ranges::{Bounds, By};
-use super::collections::{count, how_many, name_of, wrong_number};
-use super::number::{float, shortest};
+use super::collections::{count, how_many, name_of};
+use super::number::float;
 use super::reply::Reply;
-use super::run::{CommandResult, Database, integer, syntax_error};
+use super::run::{CommandResult, Database, integer, syntax_error, wrong_number};
 
 mod ranges;
 
@@ -24,7 +24,7 @@ pub(super) fn dispatch<W>(
         |set: &Collection, member: &[u8]| set.get(member).map_or(Reply::Null, |held| Reply::Double(held.score()));
     match (name, arguments) {
         ("ZADD", _) => add(database, key, arguments, Conditions::default()),
-        ("ZINCRBY", _) => add(database, key, arguments, Conditions { adds_up: true, ..Conditions::default() }),
+        ("ZINCRBY", _) => add(database, key, arguments, Conditions { increments: true, ..Conditions::default() }),
         ("ZREM", members) => database.remove_names(key, Kind::SortedSet, members),
         ("ZCARD", []) => Ok(count(database.collection(key, Kind::SortedSet)?.len())),
         ("ZSCORE", [member]) => Ok(score(&database.collection(key, Kind::SortedSet)?, member)),
@@ -32,9 +32,10 @@ pub(super) fn dispatch<W>(
             let set = database.collection(key, Kind::SortedSet)?;
             Ok(Reply::Array(members.iter().map(|member| score(&set, member)).collect()))
         }
-        ("ZRANK" | "ZREVRANK", [member, options @ ..]) => rank(database, (name, key), member, options),
+        ("ZRANK" | "ZREVRANK", [member, options @ ..]) => rank(database, name, key, member, options),
         ("ZSCAN", _) => {
-            database.scan((key, Kind::SortedSet), arguments, |of| [name_of(of), Reply::text(shortest(of.score()))])
+            let show = |member: &Element| [name_of(member), Reply::score_string(member.score())];
+            database.scan(key, Kind::SortedSet, arguments, show)
         }
         ("ZPOPMIN" | "ZPOPMAX", _) => pop(database, key, arguments, name == "ZPOPMAX"),
         ("ZCOUNT" | "ZLEXCOUNT" | "ZREMRANGEBYSCORE" | "ZREMRANGEBYRANK" | "ZREMRANGEBYLEX", [min, max]) => {
@@ -51,7 +52,7 @@ pub(super) fn dispatch<W>(
             }
             Ok(count(found.len()))
         }
-        (_, [first, last, options @ ..]) => range(database, (name, key), [first, last], options),
+        (_, [first, last, options @ ..]) => range(database, name, key, [first, last], options),
         _ => Err(syntax_error()),
     }
 }
@@ -60,47 +61,47 @@ pub(super) fn dispatch<W>(
 #[derive(Default)]
 struct Conditions {
     only_new: bool,
-    only_held: bool,
+    only_existing: bool,
     only_greater: bool,
     only_less: bool,
     counts_changes: bool,
-    adds_up: bool,
+    increments: bool,
 }
 
 impl Conditions {
     /// Takes the options at the beginning, and returns the scores and members.
     fn take<'a, 'b>(&mut self, mut arguments: &'a [&'b [u8]]) -> Result<&'a [&'b [u8]], Reply> {
         while let [option, rest @ ..] = arguments {
-            *match &*option.get(..5).unwrap_or(option).to_ascii_uppercase() {
-                b"NX" => &mut self.only_new,
-                b"XX" => &mut self.only_held,
-                b"GT" => &mut self.only_greater,
-                b"LT" => &mut self.only_less,
-                b"CH" => &mut self.counts_changes,
-                b"INCR" => &mut self.adds_up,
+            match &*option.get(..5).unwrap_or(option).to_ascii_uppercase() {
+                b"NX" => self.only_new = true,
+                b"XX" => self.only_existing = true,
+                b"GT" => self.only_greater = true,
+                b"LT" => self.only_less = true,
+                b"CH" => self.counts_changes = true,
+                b"INCR" => self.increments = true,
                 _ => break,
-            } = true;
+            }
             arguments = rest;
         }
         let exclusive = [self.only_new, self.only_greater, self.only_less].iter().filter(|is_set| **is_set).count();
         Err(Reply::error(match arguments.len() {
             count if count == 0 || count % 2 == 1 => "syntax error",
-            _ if self.only_new && self.only_held => "XX and NX options at the same time are not compatible",
+            _ if self.only_new && self.only_existing => "XX and NX options at the same time are not compatible",
             _ if exclusive > 1 => "GT, LT, and/or NX options at the same time are not compatible",
-            3.. if self.adds_up => "INCR option supports a single increment-element pair",
+            3.. if self.increments => "INCR option supports a single increment-element pair",
             _ => return Ok(arguments),
         }))
     }
 
     /// The new score of a member. `None` if the options forbid the change.
     fn score(&self, held: Option<f64>, given: f64) -> Result<Option<f64>, Reply> {
-        let Some(held) = held else { return Ok(Some(given).filter(|_| !self.only_held)) };
-        let new = if self.adds_up { held + given } else { given };
+        let Some(held) = held else { return Ok((!self.only_existing).then_some(given)) };
+        let new = if self.increments { held + given } else { given };
         if new.is_nan() && !self.only_new {
             return Err(Reply::error("resulting score is not a number (NaN)"));
         }
         let is_forbidden = self.only_new || self.only_greater && new <= held || self.only_less && new >= held;
-        Ok(Some(new).filter(|_| !is_forbidden))
+        Ok((!is_forbidden).then_some(new))
     }
 }
 
@@ -110,9 +111,9 @@ fn add<W>(
     arguments: &[&[u8]],
     mut conditions: Conditions,
 ) -> CommandResult {
-    let pair = |pair: &[&[u8]]| float(pair[0]).ok_or_else(|| Reply::error("value is not a valid float"));
+    let parse_score = |pair: &[&[u8]]| float(pair[0]).ok_or_else(|| Reply::error("value is not a valid float"));
     let pairs = conditions.take(arguments)?.chunks_exact(2);
-    let scores = pairs.clone().map(pair).collect::<Result<Vec<f64>, Reply>>()?;
+    let scores = pairs.clone().map(parse_score).collect::<Result<Vec<f64>, Reply>>()?;
     let set = database.collection(key, Kind::SortedSet)?;
     // A member may be named twice.
     let mut changed = BTreeMap::<&[u8], [u8; 8]>::new();
@@ -127,20 +128,12 @@ fn add<W>(
             changed.insert(member, new.to_be_bytes());
         }
     }
-    database.edit(
-        key,
-        set,
-        &encode_edits(changed.iter().map(|(member, score)| Edit::Put(Slice(member), Slice(score)))),
-    )?;
-    Ok(if conditions.adds_up { last.map_or(Reply::Null, Reply::Double) } else { count(counted) })
+    let edits = encode_edits(changed.iter().map(|(member, score)| Edit::Put(Slice(member), Slice(score))));
+    database.edit(key, set, &edits)?;
+    Ok(if conditions.increments { last.map_or(Reply::Null, Reply::Double) } else { count(counted) })
 }
 
-fn rank<W>(
-    database: &mut Database<'_, W>,
-    (name, key): (&str, &[u8]),
-    member: &[u8],
-    options: &[&[u8]],
-) -> CommandResult {
+fn rank<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], member: &[u8], options: &[&[u8]]) -> CommandResult {
     let with_score = match options {
         [] => false,
         [option] if option.eq_ignore_ascii_case(b"WITHSCORE") => true,
@@ -177,7 +170,8 @@ fn scored(set: &Collection, positions: Range<usize>, is_reversed: bool) -> Vec<(
 /// `ZRANGE`, and the older commands that have some of its options in their names.
 fn range<W>(
     database: &mut Database<'_, W>,
-    (name, key): (&str, &[u8]),
+    name: &str,
+    key: &[u8],
     ends: [&[u8]; 2],
     mut options: &[&[u8]],
 ) -> CommandResult {
@@ -197,7 +191,11 @@ fn range<W>(
         options = rest;
         match (&*option.to_ascii_uppercase(), rest) {
             (b"WITHSCORES", _) => with_scores = true,
-            (b"LIMIT", [from, most, rest @ ..]) => (offset, limit, options) = (integer(from)?, integer(most)?, rest),
+            (b"LIMIT", [from, most, rest @ ..]) => {
+                offset = integer(from)?;
+                limit = integer(most)?;
+                options = rest;
+            }
             (b"REV", _) if is_reversed.is_none() => is_reversed = Some(true),
             (b"BYLEX", _) if by.is_none() => by = Some(By::Name),
             (b"BYSCORE", _) if by.is_none() => by = Some(By::Score),

@@ -115,9 +115,11 @@ impl<W> Database<'_, W> {
 
     /// Stores a string. A number under a key without a value begins a counter, as rate limiters do.
     fn put_string(&mut self, key: &[u8], value: &[u8], expires: Option<Instant>, basis: Basis) -> Result<(), Reply> {
-        match number(value).filter(|_| self.entry(key).is_none()) {
-            Some(start) => self.write(key, COUNTER, &Counter::begin(self.origin(key), start).encode(), expires, basis),
-            None => self.write(key, STRING, value, expires, basis),
+        match number(value) {
+            Some(start) if self.entry(key).is_none() => {
+                self.write(key, COUNTER, &Counter::begin(self.origin(key), start).encode(), expires, basis)
+            }
+            _ => self.write(key, STRING, value, expires, basis),
         }
     }
 

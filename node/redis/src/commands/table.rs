@@ -8,7 +8,7 @@ use super::run::VERSION;
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Keys {
-    /// None: the server to which the client is connected.
+    /// None: the node to which the client is connected.
     None,
     /// The first argument is a key. Its owner runs the command. A few commands have a second one, see [`count_keys`].
     One,
@@ -28,7 +28,7 @@ pub enum Keys {
 pub struct Spec {
     /// The name, in upper case.
     pub name: &'static str,
-    /// How many arguments it has, the name included. Negative: at least so many.
+    /// How many arguments it has, the name included. Negative: at least that many.
     pub arity: i8,
     /// Its keys.
     pub keys: Keys,
@@ -47,7 +47,7 @@ impl Spec {
         self.keys == Keys::One && !self.has_two_keys()
     }
 
-    /// Whether the command can have so many arguments, the name included.
+    /// Whether the command can have this many arguments, the name included.
     pub fn takes(&self, arguments: usize) -> bool {
         let wanted = usize::from(self.arity.unsigned_abs());
         let is_complete = if self.arity < 0 { arguments >= wanted } else { arguments == wanted };

@@ -7,7 +7,7 @@ use crate::commands::number::general;
 
 /// How deep values may be nested: in Redis 1,000 levels, for which the stack is too small here.
 pub(super) const DEPTH_MAX: usize = 128;
-/// A list may have so many places, or twice as many as values.
+/// An array may have this length with any number of holes. A longer one has to be at least half full.
 const SPARSE_MAX: usize = 10;
 
 /// Why a value or a text cannot be converted.
@@ -49,7 +49,7 @@ pub(super) fn encode(how: &Encoding<'_>, value: &Value, depth: usize, out: &mut 
             _ => out.push(b"null")?,
         },
         Value::Number(number) => out.push(general(*number, 14).as_bytes())?,
-        Value::String(text) => encode_text(&text.as_bytes(), out)?,
+        Value::String(text) => encode_string(&text.as_bytes(), out)?,
         Value::Table(_) if depth >= how.depth_max.min(DEPTH_MAX) => {
             return invalid(format!("Cannot serialise, excessive nesting ({})", depth + 1));
         }
@@ -79,9 +79,9 @@ fn encode_table(how: &Encoding<'_>, table: &Table, depth: usize, out: &mut Outpu
             out.push(b",")?;
         }
         match key {
-            Value::String(text) => encode_text(&text.as_bytes(), out)?,
-            Value::Integer(number) => encode_text(general(number as f64, 14).as_bytes(), out)?,
-            Value::Number(number) => encode_text(general(number, 14).as_bytes(), out)?,
+            Value::String(text) => encode_string(&text.as_bytes(), out)?,
+            Value::Integer(number) => encode_string(general(number as f64, 14).as_bytes(), out)?,
+            Value::Number(number) => encode_string(general(number, 14).as_bytes(), out)?,
             _ => return invalid("Cannot serialise table: table key must be a number or string"),
         }
         out.push(b":")?;
@@ -109,7 +109,7 @@ fn list_length(meter: &Meter, table: &Table) -> Result<Option<usize>, Problem> {
     Ok((count > 0).then_some(last))
 }
 
-fn encode_text(text: &[u8], out: &mut Output) -> mlua::Result<()> {
+fn encode_string(text: &[u8], out: &mut Output) -> mlua::Result<()> {
     let needs_escape = |byte: &u8| matches!(byte, b'"' | b'\\' | b'/' | 0..=0x1f | 0x7f);
     out.push(b"\"")?;
     for part in text.split_inclusive(needs_escape) {
@@ -137,7 +137,7 @@ fn escape(byte: u8, out: &mut Output) -> mlua::Result<()> {
     }
 }
 
-/// Reads a text.
+/// Parses JSON.
 pub(super) fn decode(lua: &Lua, meter: &Meter, text: &[u8], depth_max: usize) -> Result<Value, Problem> {
     let mut reader = Reader { lua, meter, text, at: 0, depth_max: depth_max.min(DEPTH_MAX) };
     let value = reader.value(0)?;
@@ -273,11 +273,11 @@ impl Reader<'_> {
             b'r' => b'\r',
             b't' => b'\t',
             b'u' => {
-                let Some(letter) = self.letter() else {
+                let Some(character) = self.character() else {
                     let at = self.at;
                     return invalid(format!("Expected value but found invalid unicode escape code at character {at}"));
                 };
-                out.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
+                out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
                 return Ok(());
             }
             _ => {
@@ -287,13 +287,16 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The letter of an escape such as `\u00e4`, or of two.
-    fn letter(&mut self) -> Option<char> {
+    /// The character of an escape such as `\u00e4`, or of a surrogate pair.
+    fn character(&mut self) -> Option<char> {
         let first = self.unit()?;
         if !(0xd800..0xdc00).contains(&first) {
             return char::from_u32(first);
         }
-        self.text[self.at..].starts_with(b"\\u").then(|| self.at += 2)?;
+        if !self.text[self.at..].starts_with(b"\\u") {
+            return None;
+        }
+        self.at += 2;
         let second = self.unit().filter(|second| (0xdc00..0xe000).contains(second))?;
         char::from_u32(0x10000 + ((first - 0xd800) << 10) + (second - 0xdc00))
     }

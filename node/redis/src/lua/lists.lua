@@ -5,7 +5,7 @@
 local deny_if_locked = ...
 local raw_unpack, modf = unpack, math.modf
 
--- A call of a C function has so many slots for its arguments and results.
+-- A call of a C function has this many slots for its arguments and results.
 local SLOTS = 8000
 
 local function bad_argument(number, name, why)

@@ -79,7 +79,7 @@ pub(super) struct Meter {
     limits: Cell<Limits>,
     checks: Cell<u32>,
     cpu_time_at_start: Cell<Duration>,
-    /// The script cannot reach its limit earlier. Reading the CPU time takes a system call.
+    /// When to read the CPU time again, which takes a system call. The script cannot reach its limit earlier.
     next_reading: Cell<Option<Instant>>,
 }
 

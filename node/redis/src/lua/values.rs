@@ -1,4 +1,4 @@
-//! How the answers of commands become values of Lua, and these the answer of a script.
+//! Converts between Redis and Lua: a script's arguments to a command, a reply to a Lua value, and a script's result to a reply.
 
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
@@ -13,9 +13,10 @@ const DEPTH_MAX: usize = 32;
 /// Larger integers are written like scores.
 const INTEGERS_PLAIN_MAX: u64 = 1 << 62;
 
+/// 2^63, the first float that is no `i64`.
 const INTEGERS_MAX: f64 = 9_223_372_036_854_775_808.0;
 
-/// The command that a script has called with `count` words, or the answer if that is none.
+/// The command that a script has called with `count` words, or the error if they are no command.
 pub(super) fn command(meter: &Meter, words: &Table, count: usize) -> mlua::Result<Result<Command, Reply>> {
     if count == 0 {
         return Ok(Err(Reply::error("Please specify at least one argument for this redis lib call")));
@@ -59,7 +60,7 @@ pub(super) fn to_lua(lua: &Lua, meter: &Meter, is_resp3: bool, reply: Reply) -> 
         Reply::Status(text) => field("ok", text),
         Reply::Error(text) => field("err", text),
         Reply::Double(score) if is_resp3 => lua.create_table_from([("double", score)]).map(Value::Table),
-        Reply::Double(score) => to_lua(lua, meter, false, Reply::score_text(score)),
+        Reply::Double(score) => to_lua(lua, meter, false, Reply::score_string(score)),
         Reply::Scored(scored) if is_resp3 => {
             let pairs = scored.into_iter().map(|pair| Reply::flat(vec![pair]));
             to_lua(lua, meter, true, Reply::Array(pairs.collect()))
@@ -99,12 +100,12 @@ pub(super) fn to_lua(lua: &Lua, meter: &Meter, is_resp3: bool, reply: Reply) -> 
 }
 
 /// Builds the answer of a script.
-pub(super) struct Answer<'a> {
+pub(super) struct ReplyBuilder<'a> {
     meter: &'a Meter,
     allowance: Allowance,
 }
 
-impl<'a> Answer<'a> {
+impl<'a> ReplyBuilder<'a> {
     pub(super) fn new(meter: &'a Meter) -> Self {
         Self { meter, allowance: meter.allowance() }
     }
@@ -114,7 +115,7 @@ impl<'a> Answer<'a> {
         Ok(match value {
             Value::Boolean(true) => Reply::Integer(1),
             Value::Integer(number) => Reply::Integer(*number),
-            // What is out of range becomes the lowest number, as on the processors that Redis runs on.
+            // What is out of range becomes the lowest number, as on the CPUs that Redis runs on.
             Value::Number(number) if number.abs() < INTEGERS_MAX => Reply::Integer(*number as i64),
             Value::Number(_) => Reply::Integer(i64::MIN),
             Value::String(text) => {
@@ -136,8 +137,8 @@ impl<'a> Answer<'a> {
         }
         // A string, because the client's node may be of a release that cannot decode `Reply::Double`.
         match table.raw_get("double")? {
-            Value::Integer(number) => return Ok(Reply::score_text(number as f64)),
-            Value::Number(number) => return Ok(Reply::score_text(number)),
+            Value::Integer(number) => return Ok(Reply::score_string(number as f64)),
+            Value::Number(number) => return Ok(Reply::score_string(number)),
             _ => {}
         }
         if let Some(number) = self.line(table, "big_number")? {

@@ -14,7 +14,7 @@ pub(super) struct Input<R> {
     digest: Digest<'static, u64, Table<16>>,
 }
 
-/// What stands where a length may.
+/// A length, or the marker that can take its position before a string.
 enum Length {
     Plain(u64),
     /// A string follows that has this special encoding.
@@ -112,7 +112,7 @@ impl<R: BufRead> Input<R> {
         (0..count).try_for_each(|_| self.length().map(drop))
     }
 
-    /// Reads a count, and then so many parts with `part`.
+    /// Reads a count, and then that many parts with `part`.
     pub(super) fn repeat(&mut self, mut part: impl FnMut(&mut Self) -> Read<()>) -> Read<()> {
         (0..self.length()?).try_for_each(|_| part(self))
     }

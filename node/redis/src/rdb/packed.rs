@@ -2,7 +2,7 @@
 
 /// An element of a packed collection.
 pub(super) enum Element<'a> {
-    Text(&'a [u8]),
+    String(&'a [u8]),
     Integer(i64),
 }
 
@@ -23,8 +23,8 @@ fn byte(bytes: &mut &[u8]) -> Option<u8> {
     bytes.split_off_first().copied()
 }
 
-fn text<'a>(length: usize, bytes: &mut &'a [u8]) -> Option<Element<'a>> {
-    take(bytes, length).map(Element::Text)
+fn string<'a>(length: usize, bytes: &mut &'a [u8]) -> Option<Element<'a>> {
+    take(bytes, length).map(Element::String)
 }
 
 /// A signed little-endian number of 1 to 8 bytes.
@@ -82,9 +82,9 @@ pub(super) fn ziplist(mut bytes: &[u8], each: &mut dyn FnMut(Element<'_>)) -> Op
             take(bytes, 4)?;
         }
         each(match byte(bytes)? {
-            first @ ..0x40 => text(first.into(), bytes)?,
-            first @ 0x40..0x80 => text(u16::from_be_bytes([first & 0x3f, byte(bytes)?]).into(), bytes)?,
-            0x80..0xc0 => text(u32::from_be_bytes(array(bytes)?) as usize, bytes)?,
+            first @ ..0x40 => string(first.into(), bytes)?,
+            first @ 0x40..0x80 => string(u16::from_be_bytes([first & 0x3f, byte(bytes)?]).into(), bytes)?,
+            0x80..0xc0 => string(u32::from_be_bytes(array(bytes)?) as usize, bytes)?,
             0xc0 => integer(bytes, 2)?,
             0xd0 => integer(bytes, 4)?,
             0xe0 => integer(bytes, 8)?,
@@ -108,11 +108,11 @@ pub(super) fn listpack(mut bytes: &[u8], each: &mut dyn FnMut(Element<'_>)) -> O
         let before = bytes.len();
         each(match byte(bytes)? {
             first @ ..0x80 => Element::Integer(first.into()),
-            first @ 0x80..0xc0 => text((first & 0x3f).into(), bytes)?,
+            first @ 0x80..0xc0 => string((first & 0x3f).into(), bytes)?,
             // 13 bits with a sign.
             first @ 0xc0..0xe0 => Element::Integer((i16::from_be_bytes([first, byte(bytes)?]) << 3 >> 3).into()),
-            first @ 0xe0..0xf0 => text(u16::from_be_bytes([first & 0x0f, byte(bytes)?]).into(), bytes)?,
-            0xf0 => text(u32::from_le_bytes(array(bytes)?) as usize, bytes)?,
+            first @ 0xe0..0xf0 => string(u16::from_be_bytes([first & 0x0f, byte(bytes)?]).into(), bytes)?,
+            0xf0 => string(u32::from_le_bytes(array(bytes)?) as usize, bytes)?,
             0xf1 => integer(bytes, 2)?,
             0xf2 => integer(bytes, 3)?,
             0xf3 => integer(bytes, 4)?,

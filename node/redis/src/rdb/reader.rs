@@ -6,10 +6,10 @@ use swimring_membership::codec::{self, Blob};
 
 use super::input::{Input, Read};
 use super::packed::{self, Element, Unpack};
-use super::record::{Built, Collection, HASH, LIST, SET, SORTED_SET, TEXT};
+use super::record::{Built, Collection, HASH, LIST, SET, SORTED_SET, STRING};
 use super::{
-    FORMAT_FIELD, Item, KEY_BYTES_MAX, KeyParts, OWN_VALUE_BYTES_MAX, ReadError, Reason, Record, Skipped,
-    VALUE_BYTES_MAX, VALUE_FIELD, code, skipping,
+    FORMAT_FIELD, FORMAT_VERSION, Item, KEY_BYTES_MAX, KeyParts, OWN_VALUE_BYTES_MAX, ReadError, Reason, Record,
+    Skipped, VALUE_BYTES_MAX, VALUE_FIELD, code, skipping,
 };
 use crate::commands::{DATABASES, stored_key};
 
@@ -40,8 +40,15 @@ impl<R: BufRead> Reader<R> {
     pub fn new(source: R) -> Result<Self, ReadError> {
         let mut input = Input::new(source);
         let (version, is_valkey) = version_of(&input.up_to(9)?)?;
-        let value_bytes_max = VALUE_BYTES_MAX;
-        Ok(Self { input, version, is_valkey, database: 0, expires_ms: None, value_bytes_max, has_ended: false })
+        Ok(Self {
+            input,
+            version,
+            is_valkey,
+            database: 0,
+            expires_ms: None,
+            value_bytes_max: VALUE_BYTES_MAX,
+            has_ended: false,
+        })
     }
 
     /// The next item. `None`: the file has ended, and its checksum is right. Until then, any item may be damaged.
@@ -103,9 +110,9 @@ impl<R: BufRead> Reader<R> {
 
     fn auxiliary_field(&mut self) -> Read<Option<Item>> {
         let name = self.input.string(NAME_BYTES_MAX)?.unwrap_or_default();
-        if name == FORMAT_FIELD.0 {
+        if name == FORMAT_FIELD {
             self.value_bytes_max = OWN_VALUE_BYTES_MAX;
-            let is_known = self.input.string(NAME_BYTES_MAX)?.is_some_and(|format| format == FORMAT_FIELD.1);
+            let is_known = self.input.string(NAME_BYTES_MAX)?.is_some_and(|format| format == FORMAT_VERSION);
             return if is_known { Ok(None) } else { Err(ReadError::LaterRelease) };
         }
         if name != VALUE_FIELD {
@@ -138,7 +145,7 @@ impl<R: BufRead> Reader<R> {
         let expires_ms = self.expires_ms.take();
         let value = match kind {
             None => skipping::value(&mut self.input, code).map(|()| None)?,
-            Some(TEXT) => self.input.string(self.value_bytes_max)?.map(|text| [&[TEXT], &*text].concat()),
+            Some(STRING) => self.input.string(self.value_bytes_max)?.map(|text| [&[STRING], &*text].concat()),
             Some(kind) => match self.collection(code, kind)? {
                 Built::Value(value) => Some(value),
                 Built::TooLong => None,
@@ -216,7 +223,7 @@ impl Parts {
         let mut digits = itoa::Buffer::new();
         let unpacked = unpack(&bytes, &mut |element| {
             pushed = pushed.and(self.collection.push(Some(match element {
-                Element::Text(text) => text,
+                Element::String(text) => text,
                 Element::Integer(number) => digits.format(number).as_bytes(),
             })));
         });
@@ -231,7 +238,7 @@ fn skipped(database: Option<u64>, name: Vec<u8>, reason: Reason) -> Item {
 /// The kind that Swimring has for a type of Redis.
 fn kind_of(code: u8) -> Option<u8> {
     match code {
-        code::STRING => Some(TEXT),
+        code::STRING => Some(STRING),
         code::LIST | code::LIST_ZIPLIST | code::LIST_QUICKLIST | code::LIST_QUICKLIST_2 => Some(LIST),
         code::SET | code::SET_INTSET | code::SET_LISTPACK => Some(SET),
         code::ZSET | code::ZSET_2 | code::ZSET_ZIPLIST | code::ZSET_LISTPACK => Some(SORTED_SET),

@@ -10,7 +10,7 @@ use super::KEY_BYTES_MAX;
 use crate::commands::{DATABASES, tag};
 
 // The first byte of a stored Redis value.
-pub(crate) const TEXT: u8 = 0;
+pub(crate) const STRING: u8 = 0;
 pub(crate) const HASH: u8 = collection::Kind::Hash as u8;
 pub(crate) const LIST: u8 = collection::Kind::List as u8;
 pub(crate) const SET: u8 = collection::Kind::Set as u8;
@@ -66,7 +66,7 @@ impl<'a> KeyParts<'a> {
         }
     }
 
-    /// The bytes whose hash is the place of the key on the ring.
+    /// The bytes whose hash is the key hash.
     pub fn routing_key(self) -> &'a [u8] {
         match self {
             Self::Redis(_, key) => tag(key),
@@ -78,7 +78,7 @@ impl<'a> KeyParts<'a> {
 /// Builds the stored value of a collection, and stops growing once that is too long.
 pub(super) struct Collection {
     kind: u8,
-    /// The elements of a list, or names and their values in turn.
+    /// The elements of a list, or alternating names and values.
     encoded: Vec<u8>,
     strings: u64,
     bytes_max: usize,
@@ -99,16 +99,18 @@ impl Collection {
 
     /// Adds the next string of a file: an element, a name, a value, or a score as text. `None`: one that was too long to be read.
     pub(super) fn push(&mut self, string: Option<&[u8]>) -> Result<(), &'static str> {
-        match string.filter(|_| !self.is_too_long) {
+        if self.is_too_long {
+            return Ok(());
+        }
+        match string {
             None => self.is_too_long = true,
             Some(text) if self.kind == SORTED_SET && self.strings % 2 == 1 => {
                 let score = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
                 self.push_score(score.unwrap_or(f64::NAN))?;
             }
             Some(member) if self.kind == SET => {
-                for string in [member, b""] {
-                    self.append(string);
-                }
+                self.append(member);
+                self.append(b"");
             }
             Some(string) => self.append(string),
         }
@@ -129,8 +131,11 @@ impl Collection {
     }
 
     pub(super) fn finish(self) -> Result<Built, &'static str> {
-        if self.is_too_long || self.strings == 0 {
-            return Ok(if self.is_too_long { Built::TooLong } else { Built::Empty });
+        if self.is_too_long {
+            return Ok(Built::TooLong);
+        }
+        if self.strings == 0 {
+            return Ok(Built::Empty);
         }
         if self.kind != LIST {
             if self.strings % 2 == 1 {

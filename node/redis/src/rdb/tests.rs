@@ -9,7 +9,7 @@ use proptest::test_runner::RngSeed;
 use swimring_membership::codec::{self, Slice};
 use swimring_values::replica::counter::{COUNTER, Counter};
 
-use super::record::{HASH, LIST, SET, SORTED_SET, TEXT};
+use super::record::{HASH, LIST, SET, SORTED_SET, STRING};
 use super::*;
 use crate::commands::stored_key;
 
@@ -51,7 +51,7 @@ fn stored(kind: u8, value: &impl Serialize) -> Vec<u8> {
 }
 
 fn text(text: &[u8]) -> Vec<u8> {
-    [&[TEXT], text].concat()
+    [&[STRING], text].concat()
 }
 
 fn list(elements: &[&str]) -> Vec<u8> {
@@ -295,7 +295,7 @@ proptest! {
 fn a_stored_key_above_the_limit_does_not_spoil_an_export() {
     let record = |key: &[u8]| Record {
         key: Blob(stored_key(0, key)),
-        value: Blob(vec![TEXT, b'v']),
+        value: Blob(vec![STRING, b'v']),
         expires_ms: None,
         copies: None,
     };

@@ -6,8 +6,8 @@ use crc::{Digest, Table};
 use swimring_membership::codec;
 use swimring_values::replica::counter::{COUNTER, Counter};
 
-use super::record::{HASH, LIST, SET, SORTED_SET, TEXT, strings};
-use super::{CHECKSUM, FORMAT_FIELD, KeyParts, Record, VALUE_FIELD, code};
+use super::record::{HASH, LIST, SET, SORTED_SET, STRING, strings};
+use super::{CHECKSUM, FORMAT_FIELD, FORMAT_VERSION, KeyParts, Record, VALUE_FIELD, code};
 
 /// Writes an RDB file. Without [`finish`](Self::finish) the file has no end, and every reader refuses it.
 pub struct Writer<W> {
@@ -26,7 +26,7 @@ impl<W: Write> Writer<W> {
     /// If the sink fails.
     pub fn new(sink: W, unix_s: u64) -> io::Result<Self> {
         let mut writer = Self { sink, digest: CHECKSUM.digest(), database: None, buffer: b"REDIS0009".into() };
-        writer.auxiliary_field(FORMAT_FIELD.0, FORMAT_FIELD.1);
+        writer.auxiliary_field(FORMAT_FIELD, FORMAT_VERSION);
         writer.auxiliary_field(b"ctime", unix_s.to_string().as_bytes());
         writer.emit()?;
         Ok(writer)
@@ -81,7 +81,7 @@ impl<W: Write> Writer<W> {
         }
         let (&kind, value) = record.value.0.split_first()?;
         self.buffer.push(match kind {
-            TEXT | COUNTER => code::STRING,
+            STRING | COUNTER => code::STRING,
             HASH => code::HASH,
             LIST => code::LIST,
             SET => code::SET,
@@ -90,7 +90,7 @@ impl<W: Write> Writer<W> {
         });
         self.string(key);
         match kind {
-            TEXT => self.string(value),
+            STRING => self.string(value),
             COUNTER => self.string(Counter::decode(value)?.value().to_string().as_bytes()),
             _ => self.collection(kind, value)?,
         }

@@ -15,8 +15,8 @@ use crate::counts;
 use crate::lua::{self, Allowance, Exceeded, Interpreter, Invocation, Limits};
 use crate::service::unix_ms_of;
 
-/// What a script has done.
-pub(super) struct Done {
+/// The reply and the effects of one run of a script.
+pub(super) struct RunResult {
     /// The encoded answer.
     pub(super) answer: Bytes,
     pub(super) transaction: Transaction,
@@ -25,9 +25,9 @@ pub(super) struct Done {
     pub(super) is_cut_off: bool,
 }
 
-impl Done {
+impl RunResult {
     /// A script that has an answer and no effects.
-    pub(super) fn only(answer: &Reply, reads: Transaction) -> Self {
+    pub(super) fn without_effects(answer: &Reply, reads: Transaction) -> Self {
         Self { answer: encode_answer(answer), transaction: reads, messages: Vec::new(), is_cut_off: false }
     }
 }
@@ -39,9 +39,10 @@ pub(super) struct Running<'a> {
     channels: &'a Channels,
     limits: Limits,
     workspace: Workspace<'a>,
-    /// The database that it has selected.
+    /// Changes with `SELECT`.
     database: u8,
-    /// A script that asks for the time here means that clock. Other times are those of the application.
+    /// The time of day by which absolute times are judged: that of the client's node, or this node's once the script has called
+    /// `TIME`.
     unix_ms: i64,
     /// Whether the node has refused a command that Redis may have run.
     was_refused: bool,
@@ -57,7 +58,7 @@ impl<'a> Running<'a> {
             store,
             channels,
             limits,
-            workspace: Workspace::new(store, store.now().unwrap_or_default(), script.place, limits),
+            workspace: Workspace::new(store, store.now().unwrap_or_default(), script.key_hash, limits),
             database: script.database,
             unix_ms: script.unix_ms,
             was_refused: false,
@@ -67,30 +68,33 @@ impl<'a> Running<'a> {
         }
     }
 
-    pub(super) fn run(mut self, interpreter: Interpreter) -> Done {
+    pub(super) fn run(mut self, interpreter: Interpreter) -> RunResult {
         let Script { text, keys, arguments, .. } = self.script;
         let header = match header::parse(text) {
             Ok(header) => header,
-            Err(error) => return Done::only(&error, Transaction::default()),
+            Err(error) => return RunResult::without_effects(&error, Transaction::default()),
         };
         self.is_read_only = header.is_read_only;
         let invocation = Invocation { source: header.script, keys, arguments, seed: self.script.seed };
         match lua::run(interpreter, invocation, self.limits, |command| self.call(command)) {
-            Err(exceeded) => {
-                Done { is_cut_off: true, ..Done::only(&Reply::error(exceeded), self.workspace.into_reads()) }
-            }
+            Err(exceeded) => RunResult {
+                is_cut_off: true,
+                ..RunResult::without_effects(&Reply::error(exceeded), self.workspace.into_reads())
+            },
             // Otherwise the refusal would leave half of the script's work behind.
-            Ok(error @ Reply::Error(_)) if self.was_refused => Done::only(&error, self.workspace.into_reads()),
+            Ok(error @ Reply::Error(_)) if self.was_refused => {
+                RunResult::without_effects(&error, self.workspace.into_reads())
+            }
             Ok(answer) => self.finish(&answer),
         }
     }
 
-    fn finish(self, answer: &Reply) -> Done {
+    fn finish(self, answer: &Reply) -> RunResult {
         let answer = encode_answer(answer);
         if self.store.calls().is_some_and(|calls| answer.len() > calls.body_bytes_max) {
-            return Done::only(&Reply::error("the answer is too long"), self.workspace.into_reads());
+            return RunResult::without_effects(&Reply::error("the answer is too long"), self.workspace.into_reads());
         }
-        Done { answer, transaction: self.workspace.into_changes(), messages: self.messages, is_cut_off: false }
+        RunResult { answer, transaction: self.workspace.into_changes(), messages: self.messages, is_cut_off: false }
     }
 
     fn refuse(&mut self, error: Reply) -> Reply {

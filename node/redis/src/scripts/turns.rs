@@ -4,7 +4,7 @@ use swimring_runtime::service::Request;
 use swimring_values::store::{Reservation, Step, Store};
 use tokio::sync::{Mutex, MutexGuard};
 
-/// Key hashes share so many queues. Conflicts are rare, so few scripts wait for one with other keys.
+/// All key hashes share these queues. Conflicts are rare, so few scripts wait for one with other keys.
 const QUEUES: usize = 64;
 
 /// The scripts that wait for their turn, in the order of their conflicts.

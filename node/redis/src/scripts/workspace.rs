@@ -29,9 +29,9 @@ pub(super) struct Workspace<'a> {
     store: &'a Store,
     /// All commands of a script see this same time.
     now: Instant,
-    place: KeyHash,
+    key_hash: KeyHash,
     copies: replica::Replica<()>,
-    /// The store's, when the last key was copied.
+    /// The store's writer for counters, as it was when the last key was copied.
     writer: Option<Writer>,
     /// By the names under which they are stored.
     keys: BTreeMap<Vec<u8>, Key>,
@@ -48,7 +48,7 @@ struct Key {
 
 /// An entry as the script found it.
 struct Original {
-    /// `None`: it was deleted or had expired. For an open collection, the value is only its kind.
+    /// `None`: it was a tombstone or had expired. For an open collection, the value is only its kind.
     content: Option<KeyValue>,
     collection: Option<Collection>,
     expires: Option<Instant>,
@@ -57,7 +57,7 @@ struct Original {
 }
 
 /// What a script has made of a key.
-enum New {
+enum NewValue {
     Deleted,
     /// A value, and when it expires.
     Whole(Vec<u8>, Option<Instant>),
@@ -73,11 +73,11 @@ struct UsedKey {
     name: Vec<u8>,
     original: Option<Original>,
     /// `None`: unchanged.
-    new: Option<New>,
+    new: Option<NewValue>,
 }
 
 impl<'a> Workspace<'a> {
-    pub(super) fn new(store: &'a Store, now: Instant, place: KeyHash, limits: Limits) -> Self {
+    pub(super) fn new(store: &'a Store, now: Instant, key_hash: KeyHash, limits: Limits) -> Self {
         let copies = replica::Replica::new(StoreConfig {
             me: NodeId::from_u128(0),
             process_id: 0,
@@ -87,7 +87,7 @@ impl<'a> Workspace<'a> {
             seed: 0,
             allocate: KeyValue::new,
         });
-        Self { store, now, place, copies, writer: None, keys: BTreeMap::new(), allowance: Allowance::of(limits) }
+        Self { store, now, key_hash, copies, writer: None, keys: BTreeMap::new(), allowance: Allowance::of(limits) }
     }
 
     /// Runs a command in a database. Its keys are valid, and live at the workspace's key hash.
@@ -99,9 +99,10 @@ impl<'a> Workspace<'a> {
                 return Ok(full());
             }
         }
-        let Self { now, place, writer, .. } = *self;
+        let Self { now, key_hash, writer, .. } = *self;
         let unix_ms = self.store.unix_ms_at(now, unix_ms);
-        let reply = Database { store: &mut self.copies, now, unix_ms, place, number, copies: 0, writer }.run(command);
+        let reply =
+            Database { store: &mut self.copies, now, unix_ms, place: key_hash, number, copies: 0, writer }.run(command);
         for name in &names {
             self.count_change(name)?;
         }
@@ -110,22 +111,26 @@ impl<'a> Workspace<'a> {
 
     /// Copies a key from the store. Returns whether it fits.
     fn copy(&mut self, name: &[u8]) -> Result<bool, Exceeded> {
-        let Self { now, place, .. } = *self;
-        let read = |replica: &mut Replica| (Original::read(replica, now, place, name), Some(replica.writer(now)));
-        let (original, writer) = self.store.change(read);
-        self.writer = writer;
+        let Self { now, key_hash, .. } = *self;
+        let original = self.store.change(|replica| {
+            self.writer = Some(replica.writer(now));
+            Original::read(replica, now, key_hash, name)
+        });
         let copied_bytes = match original.as_ref().and_then(|original| original.content.as_ref()) {
             Some(content @ KeyValue::Owned(..)) => content.bytes(),
             _ => 0,
         };
         self.allowance.take(KEY_OVERHEAD_BYTES + name.len() + copied_bytes)?;
         if let Some(Original { content, collection, expires, version, writes }) = &original {
-            let is_deleted = content.is_none();
-            let content = content.clone().unwrap_or_else(|| KeyValue::new(name, b""));
-            let expires = *expires;
-            let version = *version;
-            let writes = *writes;
-            let entry = Change { place, content, version, expires, writes, copies: 0, is_deleted };
+            let entry = Change {
+                place: key_hash,
+                content: content.clone().unwrap_or_else(|| KeyValue::new(name, b"")),
+                version: *version,
+                expires: *expires,
+                writes: *writes,
+                copies: 0,
+                is_deleted: content.is_none(),
+            };
             if let Some(collection) = collection {
                 self.copies.restore_open(entry, collection.clone(), STORE);
             } else if self.copies.restore(now, entry).is_err() {
@@ -139,7 +144,7 @@ impl<'a> Workspace<'a> {
     /// Takes the present size of a key's change from the allowance.
     fn count_change(&mut self, name: &[u8]) -> Result<(), Exceeded> {
         let Some(key) = self.keys.get_mut(name) else { return Ok(()) };
-        let entry = self.copies.entries().find(self.place, name).filter(|entry| key.differs_from(Some(entry)));
+        let entry = self.copies.entries().find(self.key_hash, name).filter(|entry| key.differs_from(Some(entry)));
         let bytes_of = |entry: &Entry| entry.lacked_by(STORE).map_or(entry.whole_bytes(), |lacked| lacked.edits.len());
         self.allowance.give_back(key.changed_bytes);
         key.changed_bytes = entry.map_or(0, bytes_of);
@@ -149,8 +154,8 @@ impl<'a> Workspace<'a> {
     /// The keys with the script's changes.
     pub(super) fn into_changes(self) -> Transaction {
         let used = |(name, key): (Vec<u8>, Key)| {
-            let is_changed = key.differs_from(self.copies.entries().find(self.place, &name));
-            let new = is_changed.then(|| New::of(self.copies.get(self.now, self.place, &name)));
+            let is_changed = key.differs_from(self.copies.entries().find(self.key_hash, &name));
+            let new = is_changed.then(|| NewValue::of(self.copies.get(self.now, self.key_hash, &name)));
             UsedKey { name, original: key.original, new }
         };
         Transaction(self.keys.into_iter().map(used).collect())
@@ -170,18 +175,23 @@ impl Key {
 }
 
 impl Original {
-    fn read(replica: &mut Replica, now: Instant, place: KeyHash, name: &[u8]) -> Option<Self> {
-        if replica.get(now, place, name).is_some_and(|entry| Kind::of(entry.content().value()).is_some()) {
-            replica.open(place, name);
+    fn read(replica: &mut Replica, now: Instant, key_hash: KeyHash, name: &[u8]) -> Option<Self> {
+        if replica.get(now, key_hash, name).is_some_and(|entry| Kind::of(entry.content().value()).is_some()) {
+            replica.open(key_hash, name);
         }
-        let entry = replica.entries().find(place, name)?;
-        let content = entry.is_live(now).then(|| entry.content().clone());
-        let collection = entry.collection().filter(|_| content.is_some()).cloned();
-        Some(Self { content, collection, expires: entry.expires(), version: entry.version(), writes: entry.writes() })
+        let entry = replica.entries().find(key_hash, name)?;
+        let is_live = entry.is_live(now);
+        Some(Self {
+            content: is_live.then(|| entry.content().clone()),
+            collection: if is_live { entry.collection().cloned() } else { None },
+            expires: entry.expires(),
+            version: entry.version(),
+            writes: entry.writes(),
+        })
     }
 }
 
-impl New {
+impl NewValue {
     fn of(entry: Option<&Entry>) -> Self {
         match entry.map(|entry| (entry, entry.lacked_by(STORE))) {
             None => Self::Deleted,
@@ -199,18 +209,18 @@ impl UsedKey {
             Some(original.collection.as_ref().map_or(value.len(), Collection::whole_bytes))
         });
         match &self.new {
-            None | Some(New::Deleted) => false,
-            Some(New::Whole(new, _)) => bytes_before.is_none_or(|before| new.len() > before),
-            Some(New::Edited(edits, _)) => growth(edits).0 > 0,
+            None | Some(NewValue::Deleted) => false,
+            Some(NewValue::Whole(new, _)) => bytes_before.is_none_or(|before| new.len() > before),
+            Some(NewValue::Edited(edits, _)) => growth(edits).0 > 0,
         }
     }
 
     /// The change that restores the original.
-    fn undo(&self) -> New {
+    fn undo(&self) -> NewValue {
         let Some(Original { content: Some(content), collection, expires, .. }) = &self.original else {
-            return New::Deleted;
+            return NewValue::Deleted;
         };
-        New::Whole(collection.as_ref().map_or_else(|| content.value().to_vec(), Collection::encode), *expires)
+        NewValue::Whole(collection.as_ref().map_or_else(|| content.value().to_vec(), Collection::encode), *expires)
     }
 }
 
@@ -220,26 +230,29 @@ impl Transaction {
     }
 
     /// Whether all keys are still as the script found them.
-    pub(super) fn is_current(&self, replica: &Replica, now: Instant, place: KeyHash) -> bool {
-        self.0.iter().all(|key| {
-            let found = key.original.as_ref().map(|original| (original.version, original.content.is_some()));
-            found == replica.entries().find(place, &key.name).map(|entry| (entry.version(), entry.is_live(now)))
+    pub(super) fn is_current(&self, replica: &Replica, now: Instant, key_hash: KeyHash) -> bool {
+        self.0.iter().all(|key| match (&key.original, replica.entries().find(key_hash, &key.name)) {
+            (None, None) => true,
+            (Some(original), Some(entry)) => {
+                original.version == entry.version() && original.content.is_some() == entry.is_live(now)
+            }
+            _ => false,
         })
     }
 
     /// Stores the changes. Returns false if they do not fit, and nothing has changed then.
-    pub(super) fn apply(&self, replica: &mut Replica, now: Instant, place: KeyHash, copies: u8) -> bool {
+    pub(super) fn apply(&self, replica: &mut Replica, now: Instant, key_hash: KeyHash, copies: u8) -> bool {
         let terms = |expires| Terms { expires, copies, awaits_copies: true };
-        let mut set = |name: &[u8], new: &New| match new {
-            New::Deleted => {
-                replica.remove(now, place, name, terms(None), Basis::EarlierValue);
+        let mut set = |name: &[u8], new: &NewValue| match new {
+            NewValue::Deleted => {
+                replica.remove(now, key_hash, name, terms(None), Basis::EarlierValue);
                 true
             }
-            New::Whole(value, expires) => {
+            NewValue::Whole(value, expires) => {
                 let content = replica.allocate(name, value);
-                replica.write(now, place, content, terms(*expires), Basis::EarlierValue).is_ok()
+                replica.write(now, key_hash, content, terms(*expires), Basis::EarlierValue).is_ok()
             }
-            New::Edited(edits, expires) => replica.edit(now, (place, name), edits, terms(*expires)).is_ok(),
+            NewValue::Edited(edits, expires) => replica.edit(now, (key_hash, name), edits, terms(*expires)).is_ok(),
         };
         let mut changes: Vec<_> = self.0.iter().filter_map(|key| Some((key, key.new.as_ref()?))).collect();
         // Only a change that grows can be refused, so those come first.

@@ -66,17 +66,18 @@ pub(super) fn is_large<W>(database: &Database<'_, W>, key: &[u8]) -> bool {
     entry.is_some_and(|entry| entry.content().bytes() > LANE_BODY_BYTES_MAX)
 }
 
-/// Encodes answers. Those that do not fit into so many bytes become errors, so that the others arrive.
+/// Encodes answers. Those that do not fit into `bytes_max` become errors, so that the others arrive.
 pub(super) fn encode_within(mut replies: Vec<Option<Reply>>, bytes_max: usize) -> Bytes {
     let body = encode(&Some(&replies));
     if body.len() <= bytes_max {
         return body;
     }
     let too_long = Some(Reply::error("the answer is too long"));
-    let least = encode(&Some([&too_long].as_slice())).len();
-    let mut left = bytes_max.saturating_sub(replies.len() * least);
+    let error_bytes = encode(&Some([&too_long].as_slice())).len();
+    // Room for an error is set aside for each reply.
+    let mut left = bytes_max.saturating_sub(replies.len() * error_bytes);
     for reply in &mut replies {
-        match left.checked_sub(encode(reply).len().saturating_sub(least)) {
+        match left.checked_sub(encode(reply).len().saturating_sub(error_bytes)) {
             Some(rest) => left = rest,
             None => reply.clone_from(&too_long),
         }
@@ -86,7 +87,7 @@ pub(super) fn encode_within(mut replies: Vec<Option<Reply>>, bytes_max: usize) -
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Answers, Batch, ReceivedBatch};
+    use super::super::{Batch, BatchReplies, ReceivedBatch};
     use super::*;
 
     /// Nodes of all later releases have to read these.
@@ -113,7 +114,7 @@ mod tests {
         let within = |bytes_max| {
             let body = encode_within(replies.clone(), bytes_max);
             assert!(body.len() <= bytes_max);
-            codec::decode_long::<Answers>(&body).unwrap().unwrap()
+            codec::decode_long::<BatchReplies>(&body).unwrap().unwrap()
         };
         assert_eq!(within(1_200), replies);
         assert_eq!(within(1_000), [text(500), Some(Reply::ok()), too_long, Some(Reply::Integer(7)), None]);

@@ -1,4 +1,4 @@
-//! Lists all values of a cluster in pages, ordered by their places on the ring and then by their keys.
+//! Lists all values of a cluster in pages, ordered by their key hashes and then by their keys.
 //!
 //! That order does not depend on the members. All owners answer for a page under the same ring, so a key that moves is on exactly one.
 
@@ -31,11 +31,12 @@ pub(crate) const SERVICE: &str = "swimring.export";
 
 /// About how many bytes a page has, and the range of one owner's share. Every store allows answers of 1 MiB.
 const PAGE_BYTES: u64 = 4 << 20;
-const PART_BYTES: (u64, u64) = (32 << 10, 512 << 10);
-/// How long a dead member may still come back with values, in seconds: as long as stores remember deletions for it.
+const PART_BYTES_MIN: u64 = 32 << 10;
+const PART_BYTES_MAX: u64 = 512 << 10;
+/// How long a dead member may still come back with values, in seconds: as long as stores keep tombstones for it.
 const EXPECTED_FOR_S: i64 = 3_600;
 
-/// A place on the ring and a stored key. The default is before all values.
+/// A key hash and a stored key. The default is before all values.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct Position(pub(super) u64, pub(super) Vec<u8>);
 
@@ -63,7 +64,7 @@ pub(super) struct Question {
 /// What one owner has of a page.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Part {
-    /// Each with its place.
+    /// Each with its key hash.
     pub(super) records: Vec<(u64, Record)>,
     pub(super) until: Until,
 }
@@ -117,20 +118,20 @@ struct Listing<'a> {
 
 impl Listing<'_> {
     fn add_group(&mut self, replica: &Replica, now: Instant, group: u16) {
-        let Question { from: Position(place, key), bytes_max, unix_ms, .. } = self.question;
+        let Question { from: Position(key_hash, key), bytes_max, unix_ms, .. } = self.question;
         let entries = replica.entries().group(group.into());
-        let from = (*place, &**key);
+        let from = (*key_hash, &**key);
         let positions = entries.iter().enumerate().map(|(at, entry)| ((entry.place().0, entry.content().key()), at));
         // Not sorted as a whole: keys with one tag can fill a group with many pages.
         let mut left: BinaryHeap<_> = positions.filter(|(position, _)| *position >= from).map(Reverse).collect();
-        while let Some(Reverse((position @ (place, key), at))) = left.pop() {
+        while let Some(Reverse((position @ (key_hash, key), at))) = left.pop() {
             let entry = &entries[at];
             if !entry.is_live(now) || replica.access(entry.place()) != Access::Served {
                 continue;
             }
             // Saves copying a long value that has to wait for its own page.
             if self.bytes + entry.whole_bytes() as u64 > *bytes_max && position != from {
-                self.part.until = Until::Before(Position(place, key.into()));
+                self.part.until = Until::Before(Position(key_hash, key.into()));
                 return;
             }
             let Some(value) = value_to_export(replica, now, entry) else { continue };
@@ -140,12 +141,12 @@ impl Listing<'_> {
                 expires_ms: entry.expires().map(|at| unix_ms + at.since(self.asked).as_millis() as i64),
                 copies: (key.first() != Some(&KEYS_WITH_KINDS)).then(|| entry.copies()),
             };
-            self.bytes += (record.bytes() + size_of_val(&place)) as u64;
+            self.bytes += (record.bytes() + size_of_val(&key_hash)) as u64;
             if self.bytes > *bytes_max && position != from {
-                self.part.until = Until::Before(Position(place, key.into()));
+                self.part.until = Until::Before(Position(key_hash, key.into()));
                 return;
             }
-            self.part.records.push((place, record));
+            self.part.records.push((key_hash, record));
             if self.bytes > *bytes_max {
                 self.part.until = Until::AfterFirst;
                 return;
@@ -218,7 +219,7 @@ async fn ask_owners(node: &Host, from: &Position) -> Result<Page, Failed> {
     let owners: Vec<_> = owners.map(|member| member.id).collect();
     let share = PAGE_BYTES.checked_div(owners.len() as u64).ok_or_else(Failed::no_owner)?;
     let ring = view.ring().digest();
-    let bytes_max = share.clamp(PART_BYTES.0, PART_BYTES.1);
+    let bytes_max = share.clamp(PART_BYTES_MIN, PART_BYTES_MAX);
     let unix_ms = unix_ms(&node.calls().clock);
     let question = encode(&Question { ring, from: from.clone(), bytes_max, unix_ms });
     let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);
@@ -237,8 +238,9 @@ fn join(from: &Position, parts: Vec<Part>) -> Page {
         Until::AfterFirst => Some(Position(from.0, [&*from.1, &[0]].concat())),
     });
     let next = ends.min();
-    let is_before = |place, key: &[u8]| next.as_ref().is_none_or(|next| (place, key) < (next.0, &*next.1));
+    let is_before = |key_hash, key: &[u8]| next.as_ref().is_none_or(|next| (key_hash, key) < (next.0, &*next.1));
     let records = parts.into_iter().flat_map(|part| part.records);
-    let records = records.filter_map(|(place, record)| is_before(place, &record.key.0).then_some(record)).collect();
+    let records =
+        records.filter_map(|(key_hash, record)| is_before(key_hash, &record.key.0).then_some(record)).collect();
     Page { records, next }
 }

@@ -1,4 +1,4 @@
-//! Stores a batch of values, each at its owner. Their places come from their keys, so they may be from any cluster.
+//! Stores a batch of values, each at its owner. Their key hashes come from their keys, so they may be from any cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(crate) const SERVICE: &str = "swimring.import";
 /// Most bytes of a batch with several records. Every store allows calls of 1 MiB.
 pub const BATCH_BYTES_MAX: usize = 768 << 10;
 /// What a [`Batch`] has besides its records, in bytes.
-const HEAD_BYTES: usize = 16;
+const HEADER_BYTES: usize = 16;
 /// How many records are stored before other calls get the lock.
 const RECORDS_AT_ONCE: usize = 256;
 /// What has become of a record.
@@ -80,19 +80,20 @@ async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<(Vec<Option<V
     let mut verdicts = Vec::new();
     let mut copies = Vec::new();
     for records in batch.records.chunks(RECORDS_AT_ONCE) {
-        let place = |record: &Record| Some(calls.hash(KeyParts::of(&record.key.0)?.routing_key()));
-        let places: Vec<KeyHash> = records.iter().map(place).collect::<Option<_>>()?;
+        let key_hash = |record: &Record| Some(calls.hash(KeyParts::of(&record.key.0)?.routing_key()));
+        let key_hashes: Vec<KeyHash> = records.iter().map(key_hash).collect::<Option<_>>()?;
         let claimed = |replica: &Replica| {
-            let place = places.iter().find(|place| replica.access(**place) == Access::Claiming)?;
-            Some(replica.entries().group_of(*place))
+            let key_hash = key_hashes.iter().find(|key_hash| replica.access(**key_hash) == Access::Claiming)?;
+            Some(replica.entries().group_of(*key_hash))
         };
         while let Some(group) = store.with(claimed)? {
             store.claimed(group).await;
         }
         let now = store.now()?;
         copies.push(store.change(|replica| {
-            verdicts
-                .extend(places.iter().zip(records).map(|(place, record)| owner.store(replica, now, *place, record)));
+            for (key_hash, record) in key_hashes.iter().zip(records) {
+                verdicts.push(owner.store(replica, now, *key_hash, record));
+            }
             Copied::of(store, replica, records.iter().map(|record| &record.key.0))
         }));
         tokio::task::yield_now().await;
@@ -108,14 +109,16 @@ struct Owner<'a> {
 }
 
 impl Owner<'_> {
-    fn store(&self, replica: &mut Replica, now: Instant, place: KeyHash, record: &Record) -> Option<Verdict> {
-        if replica.access(place) != Access::Served {
+    fn store(&self, replica: &mut Replica, now: Instant, key_hash: KeyHash, record: &Record) -> Option<Verdict> {
+        if replica.access(key_hash) != Access::Served {
             return None;
         }
         let key = &*record.key.0;
         let other = other_encoding(&record.key.0);
         let has_value = |key: &[u8]| {
-            replica.get(now, place, key).is_some_and(|held| !is_entity(key) || !is_removed(key, held.content().value()))
+            replica
+                .get(now, key_hash, key)
+                .is_some_and(|held| !is_entity(key) || !is_removed(key, held.content().value()))
         };
         if !self.batch.replace && (has_value(key) || other.as_deref().is_some_and(has_value)) {
             return Some(Verdict::Kept);
@@ -123,29 +126,32 @@ impl Owner<'_> {
         let left = |at: i64| Duration::from_millis(at.saturating_sub(self.batch.unix_ms).clamp(0, TTL_MS_MAX) as u64);
         let expires = record.expires_ms.map(|at| self.arrived + left(at));
         // The key-value service follows the settings of this cluster. Other maps choose their own number.
-        let own = record.copies.filter(|_| !key.starts_with(b"\x02kv")).map(|copies| copies.min(COPIES_MAX as u8));
+        let own =
+            if key.starts_with(b"\x02kv") { None } else { record.copies.map(|copies| copies.min(COPIES_MAX as u8)) };
         let terms = Terms { expires, copies: own.unwrap_or(self.copies), awaits_copies: true };
         if key.first() == Some(&KEYS_WITH_KINDS) && replica.are_too_many(count_elements(&record.value.0)) {
             return Some(Verdict::Skipped(Reason::Full));
         }
-        let entity = is_entity(key).then(|| as_new_write(replica, now, place, record));
+        let entity = is_entity(key).then(|| as_new_write(replica, now, key_hash, record));
         let content = content(key, entity.as_ref().unwrap_or(&record.value.0));
         replica.note_import();
         let basis = if self.batch.replace { Basis::Nothing } else { Basis::EarlierValue };
-        if replica.write(now, place, content, terms, basis).is_err() {
+        if replica.write(now, key_hash, content, terms, basis).is_err() {
             return Some(Verdict::Skipped(Reason::Full));
         }
-        other.inspect(|other| _ = replica.remove(now, place, other, terms, basis));
+        if let Some(other) = &other {
+            replica.remove(now, key_hash, other, terms, basis);
+        }
         Some(Verdict::Stored)
     }
 }
 
 /// The bytes of an entity with the value and the timers of a record, and the past of the key in this cluster. With the history of
 /// the file, the nodes that have copies would merge it with the value that it replaces.
-fn as_new_write(replica: &Replica, now: Instant, place: KeyHash, record: &Record) -> Vec<u8> {
+fn as_new_write(replica: &Replica, now: Instant, key_hash: KeyHash, record: &Record) -> Vec<u8> {
     let entity = Entity::of(&record.value.0);
     let writer = replica.writer(now);
-    let held = replica.entries().find(place, &record.key.0);
+    let held = replica.entries().find(key_hash, &record.key.0);
     let past = held.filter(|held| held.is_live(now)).map(|held| Entity::of(held.content().value()).notes());
     let Notes { history, mut timers, .. } = entity.notes();
     for timer in &mut timers {
@@ -195,7 +201,7 @@ async fn send_missing(
         let owner = view.ring().owner(node.hash(key.routing_key())).map_err(|_| Failed::no_owner())?;
         if record.expires_ms.is_some_and(|at| at <= unix_ms) {
             *verdict = Some(Verdict::Expired);
-        } else if record.bytes() + HEAD_BYTES > node.calls().body_bytes_max {
+        } else if record.bytes() + HEADER_BYTES > node.calls().body_bytes_max {
             *verdict = Some(Verdict::Skipped(Reason::ValueLength));
         } else if !is_understood(&view, record) {
             *verdict = Some(Verdict::Skipped(Reason::EarlierRelease));

@@ -8,7 +8,7 @@ use swimring_membership::codec::{self, Slice};
 #[cfg(feature = "runtime")]
 use swimring_redis::commands::reply::Reply;
 #[cfg(feature = "runtime")]
-use swimring_redis::service::{Answers, Batch, SERVICE};
+use swimring_redis::service::{Batch, BatchReplies, SERVICE};
 #[cfg(feature = "runtime")]
 use swimring_runtime::typed::CallError;
 use swimring_values::replica::counter::{COUNTER, Counter, join};
@@ -90,7 +90,7 @@ impl Key {
         let batch = Batch { database: 0, watched: Vec::new(), commands }.encode(&node.host.calls().clock);
         let body =
             node.call(CallRequest::new(SERVICE, self.name.clone(), batch).timeout(timeout)).await.into_result()?;
-        match codec::decode_long::<Answers>(&body).ok().flatten().as_deref() {
+        match codec::decode_long::<BatchReplies>(&body).ok().flatten().as_deref() {
             Some([Some(Reply::Integer(count))]) => Ok(*count),
             _ => Err(CallError::Undecodable),
         }

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::super::{FAILED_LOGIN_PAUSE, LOGIN_TIMEOUT, info};
-use super::{Answers, Notice, Session, unknown_subcommand};
+use super::{MoveNotice, ReplyMode, Session, unknown_subcommand};
 use crate::commands::reply::Reply;
+use crate::commands::run::syntax_error;
 use crate::counts;
 
 /// The longest name of a client or of its library, in bytes. `CLIENT LIST` repeats those of all clients.
@@ -18,7 +19,7 @@ impl Session {
         let (user, given) = match arguments {
             [given] => (&b"default"[..], given),
             [user, given] => (&**user, given),
-            _ => return Err(Reply::error("syntax error")),
+            _ => return Err(syntax_error()),
         };
         let Some(password) = &self.shared.settings.password else {
             if arguments.len() == 2 && user == b"default" {
@@ -29,11 +30,13 @@ impl Session {
             ));
         };
         // Hashes are compared in constant time.
-        if user != b"default" || blake3::hash(without_end(given)) != blake3::hash(without_end(password.as_bytes())) {
+        if user != b"default"
+            || blake3::hash(trim_line_breaks(given)) != blake3::hash(trim_line_breaks(password.as_bytes()))
+        {
             self.slow_down().await;
             return Err(Reply::Error("WRONGPASS invalid username-password pair or user is disabled.".into()));
         }
-        self.is_trusted = true;
+        self.is_authenticated = true;
         Ok(Reply::ok())
     }
 
@@ -53,7 +56,7 @@ impl Session {
     }
 
     pub(super) async fn hello(&mut self, arguments: &[Bytes], words: &[String]) -> Result<Reply, Reply> {
-        let version = match words.first().map(String::as_str) {
+        let is_resp3 = match words.first().map(String::as_str) {
             None => self.is_resp3,
             Some("2") => false,
             Some("3") => true,
@@ -74,13 +77,15 @@ impl Session {
                 _ => return Err(Reply::error(format_args!("Syntax error in HELLO option '{option}'"))),
             }
         }
-        if !self.is_trusted {
+        if !self.is_authenticated {
             let text = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time";
             return Err(Reply::Error(text.into()));
         }
-        self.name = name.unwrap_or(std::mem::take(&mut self.name));
-        self.is_resp3 = version;
-        Ok(info::hello(version, self.client.id))
+        if let Some(name) = name {
+            self.name = name;
+        }
+        self.is_resp3 = is_resp3;
+        Ok(info::hello(is_resp3, self.client.id))
     }
 
     pub(super) fn client(&mut self, arguments: &[Bytes], words: &[String]) -> Result<Reply, Reply> {
@@ -96,30 +101,30 @@ impl Session {
             ("MAINT_NOTIFICATIONS", [_, _, _])
                 if words[1..] == ["ON", "MOVING-ENDPOINT-TYPE", "NONE"] && self.is_resp3 =>
             {
-                self.notice = Notice::Wanted;
-                self.shared.has_listeners.store(true, Ordering::Relaxed);
+                self.notice = MoveNotice::Wanted;
+                self.shared.has_move_listeners.store(true, Ordering::Relaxed);
                 Ok(Reply::ok())
             }
             ("SETINFO", [_, value]) => {
                 match &*words[1] {
-                    "LIB-NAME" => self.library[0] = label("lib-name", value)?,
-                    "LIB-VER" => self.library[1] = label("lib-ver", value)?,
+                    "LIB-NAME" => self.library.name = label("lib-name", value)?,
+                    "LIB-VER" => self.library.version = label("lib-ver", value)?,
                     _ => return Err(Reply::error(format_args!("Unrecognized option '{}'", words[1].to_lowercase()))),
                 }
                 Ok(Reply::ok())
             }
             ("NO-EVICT" | "NO-TOUCH", [_]) if ["ON", "OFF"].contains(&&*words[1]) => Ok(Reply::ok()),
-            ("NO-EVICT" | "NO-TOUCH", [_]) => Err(Reply::error("syntax error")),
+            ("NO-EVICT" | "NO-TOUCH", [_]) => Err(syntax_error()),
             ("REPLY", [_]) => {
-                self.answers = match &*words[1] {
-                    "ON" => Answers::All,
-                    "OFF" => Answers::None,
-                    "SKIP" if self.answers == Answers::None => Answers::None,
-                    "SKIP" => Answers::AllButNext,
-                    _ => return Err(Reply::error("syntax error")),
+                self.reply_mode = match &*words[1] {
+                    "ON" => ReplyMode::All,
+                    "OFF" => ReplyMode::None,
+                    "SKIP" if self.reply_mode == ReplyMode::None => ReplyMode::None,
+                    "SKIP" => ReplyMode::AllButNext,
+                    _ => return Err(syntax_error()),
                 };
                 // Only `ON` has an answer.
-                Ok(if self.answers == Answers::All { Reply::ok() } else { Reply::Several(Vec::new()) })
+                Ok(if self.reply_mode == ReplyMode::All { Reply::ok() } else { Reply::Several(Vec::new()) })
             }
             ("INFO", []) => {
                 self.note("CLIENT", &[]);
@@ -140,7 +145,7 @@ impl Session {
     }
 }
 
-/// Checks a text that `CLIENT LIST` shows, so that it cannot add fields or lines there. `what` names it in the error.
+/// Checks a name that `CLIENT LIST` shows, so that it cannot add fields or lines there. `what` names it in the error.
 fn label(what: &str, text: &[u8]) -> Result<Bytes, Reply> {
     if !text.iter().all(u8::is_ascii_graphic) {
         return Err(Reply::error(format_args!("{what} cannot contain spaces, newlines or special characters.")));
@@ -152,7 +157,7 @@ fn label(what: &str, text: &[u8]) -> Result<Bytes, Reply> {
 }
 
 /// A password without the line breaks at its end: secrets are often stored with one, which not every client sends.
-fn without_end(password: &[u8]) -> &[u8] {
+fn trim_line_breaks(password: &[u8]) -> &[u8] {
     let end = password.iter().rposition(|byte| !b"\r\n".contains(byte)).map_or(0, |last| last + 1);
     &password[..end]
 }

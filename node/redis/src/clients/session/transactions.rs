@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 
-use super::super::keyed::{self, Keyed};
+use super::super::keyed::{self, Keyed, Target};
 use super::super::quota::{LIMITS_IN_WORDS, Quota};
 use super::{Session, is_keyed, no_handler, pacing};
 use crate::commands::reply::Reply;
@@ -22,7 +22,7 @@ pub(super) struct Transaction {
     quota: Quota,
     /// See [`pacing::weight`].
     pub(super) weight: usize,
-    /// Whether one of them was refused.
+    /// Whether a command was refused, so that `EXEC` fails.
     pub(super) is_invalid: bool,
 }
 
@@ -39,8 +39,8 @@ type Versions = BTreeMap<(u8, Bytes), u64>;
 impl Session {
     /// Whether a command waits for `EXEC`.
     pub(super) fn queues(&self, spec: &Spec) -> bool {
-        let ends = ["EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"];
-        self.transaction.is_some() && !ends.contains(&spec.name)
+        let runs_at_once = matches!(spec.name, "EXEC" | "DISCARD" | "MULTI" | "WATCH" | "QUIT" | "RESET");
+        self.transaction.is_some() && !runs_at_once
     }
 
     pub(super) fn queue(&mut self, command: Command) -> Reply {
@@ -157,7 +157,7 @@ impl Session {
             return Err(Reply::Error("CROSSSLOT Keys in request don't hash to the same slot".into()));
         }
         let versions: Vec<(Bytes, u64)> = watched.iter().map(|((_, key), version)| (key.clone(), *version)).collect();
-        let answers = match keyed::run_watched(&self.shared.redis, (database, tag), &versions, &keyed).await {
+        let answers = match keyed::run_watched(&self.shared.redis, Target { database, tag }, &versions, &keyed).await {
             Reply::Array(answers) => answers,
             changed => return Ok(changed),
         };

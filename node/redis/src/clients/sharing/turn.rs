@@ -1,6 +1,6 @@
 //! Decides whether the next round of shared calls waits for the answers to this one.
 //!
-//! A round costs the same packets whether it has few commands or many, so fewer rounds save processor time. But while a round waits,
+//! A round costs the same packets whether it has few commands or many, so fewer rounds save CPU time. But while a round waits,
 //! the network does nothing for it. So rounds take turns only while they are large and their owners near.
 
 use std::pin::pin;
@@ -38,7 +38,8 @@ impl Turn<'_> {
     ) -> Self {
         let work = WORK_PER_CLIENT.saturating_mul(clients.try_into().unwrap_or(u32::MAX));
         let is_large = clients >= CLIENTS_PER_OWNER_MIN * (round_trips.len() + 1);
-        Self(self.0.filter(|_| is_large && round_trips.all(|round_trip| round_trip.is_some_and(|time| time <= work))))
+        let is_near = round_trips.all(|round_trip| round_trip.is_some_and(|time| time <= work));
+        if is_large && is_near { self } else { Self(None) }
     }
 
     /// Runs the calls of a round, and passes the turn on.

@@ -16,14 +16,12 @@ use super::*;
 fn store(now: Instant) -> Replica<()> {
     let me = NodeId::from_u128(1);
     let layout = Layout::new(4, 8);
-    let limits = StoreLimits { entries_max: 20, bytes_max: 10_000 };
-    let message_bytes_max = 1 << 20;
     let mut store = Replica::new(StoreConfig {
         me,
         process_id: 1,
         layout,
-        limits,
-        message_bytes_max,
+        limits: StoreLimits { entries_max: 20, bytes_max: 10_000 },
+        message_bytes_max: 1 << 20,
         seed: 1,
         allocate: KeyValue::new,
     });
@@ -44,10 +42,8 @@ fn play(script: &str) {
         let words: Vec<&[u8]> = words.map(|word| if word == "''" { b"" } else { word.as_bytes() }).collect();
         let now = start + Duration::from_secs(seconds);
         let unix_ms = 1_000_000 + seconds as i64 * 1_000;
-        let place = KeyHash(5);
-        let number = 0;
-        let copies = 1;
-        let reply = Database { store: &mut store, now, unix_ms, place, number, copies, writer: None }.run(&words);
+        let reply = Database { store: &mut store, now, unix_ms, place: KeyHash(5), number: 0, copies: 1, writer: None }
+            .run(&words);
         let mut out = Vec::new();
         reply.write(false, &mut out);
         let shown = String::from_utf8(out).unwrap().replace("\r\n", " ");
@@ -224,8 +220,8 @@ fn met(one: &str, other: &str) -> Option<i64> {
             let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
             let now = start + Duration::from_secs(seconds.parse().expect(line));
             let writer = Some(Writer { id: now.as_nanos(), ..store.writer(now) });
-            let place = KeyHash(5);
-            Database { store: &mut store, now, unix_ms: 0, place, number: 0, copies: 1, writer }.run(&words);
+            Database { store: &mut store, now, unix_ms: 0, place: KeyHash(5), number: 0, copies: 1, writer }
+                .run(&words);
         }
         let key = inline_key(0, b"k");
         store.entries().find(KeyHash(5), &key).expect("there is a value").content().value().to_vec()

@@ -19,6 +19,7 @@ pub(super) fn add(lua: &Lua, host: &Table, meter: &Rc<Meter>) -> mlua::Result<()
     add_one(lua, host, meter, "replace", replace)
 }
 
+/// mlua passes the arguments of a function as one tuple.
 fn add_one<A: FromLuaMulti + 'static>(
     lua: &Lua,
     host: &Table,
@@ -35,10 +36,12 @@ fn add_one<A: FromLuaMulti + 'static>(
     host.raw_set(name, function)
 }
 
-type Searched = (LuaString, LuaString, Option<f64>, Value);
+/// The arguments of `string.find` and `string.match`: the string, the pattern, where to begin, and whether the pattern is plain.
+type SearchArguments = (LuaString, LuaString, Option<f64>, Value);
 
 /// `string.find`: the first and the last position, and the captures.
-fn find(lua: &Lua, (text, pattern, from, is_plain): Searched, meter: &Meter) -> Values {
+fn find(lua: &Lua, arguments: SearchArguments, meter: &Meter) -> Values {
+    let (text, pattern, from, is_plain) = arguments;
     let text = text.as_bytes();
     let pattern = pattern.as_bytes();
     let from = start(from, text.len());
@@ -60,7 +63,8 @@ fn find(lua: &Lua, (text, pattern, from, is_plain): Searched, meter: &Meter) -> 
 }
 
 /// `string.match`: the captures.
-fn matching(lua: &Lua, (text, pattern, from, _): Searched, meter: &Meter) -> Values {
+fn matching(lua: &Lua, arguments: SearchArguments, meter: &Meter) -> Values {
+    let (text, pattern, from, _) = arguments;
     let text = text.as_bytes();
     let pattern = pattern.as_bytes();
     let from = start(from, text.len());
@@ -70,8 +74,10 @@ fn matching(lua: &Lua, (text, pattern, from, _): Searched, meter: &Meter) -> Val
 }
 
 /// A step of `string.gmatch`: where to continue, and the captures.
-fn next(lua: &Lua, (text, pattern, from): (LuaString, LuaString, Option<usize>), meter: &Meter) -> Values {
-    let (text, Some(from)) = (text.as_bytes(), from) else { return Ok(Vec::new()) };
+fn next(lua: &Lua, arguments: (LuaString, LuaString, Option<usize>), meter: &Meter) -> Values {
+    let (text, pattern, from) = arguments;
+    let Some(from) = from else { return Ok(Vec::new()) };
+    let text = text.as_bytes();
     // `^` is no anchor here.
     let found = pattern::find(&text, &pattern.as_bytes(), from - 1..=text.len(), &mut || meter.check())?;
     let Some(found) = found else { return Ok(Vec::new()) };
@@ -81,7 +87,8 @@ fn next(lua: &Lua, (text, pattern, from): (LuaString, LuaString, Option<usize>),
 }
 
 /// A step of `string.gsub`: where to copy and to search next, the text before the match, the match, and the captures.
-fn part(lua: &Lua, (text, pattern, copied, from): (LuaString, LuaString, usize, usize), meter: &Meter) -> Values {
+fn part(lua: &Lua, arguments: (LuaString, LuaString, usize, usize), meter: &Meter) -> Values {
+    let (text, pattern, copied, from) = arguments;
     let text = text.as_bytes();
     let pattern = pattern.as_bytes();
     let is_over = from > 1 && pattern.starts_with(b"^");
@@ -97,10 +104,9 @@ fn part(lua: &Lua, (text, pattern, copied, from): (LuaString, LuaString, usize, 
     Ok(values)
 }
 
-type Replaced = (LuaString, LuaString, LuaString, Option<f64>);
-
-/// `string.gsub` with a text: the new text, and how often the pattern was found.
-fn replace(lua: &Lua, (text, pattern, new, most): Replaced, meter: &Meter) -> Values {
+/// `string.gsub` with a replacement string: the new string, and how often the pattern was found.
+fn replace(lua: &Lua, arguments: (LuaString, LuaString, LuaString, Option<f64>), meter: &Meter) -> Values {
+    let (text, pattern, new, most) = arguments;
     let text = text.as_bytes();
     let pattern = pattern.as_bytes();
     let new = new.as_bytes();
@@ -154,7 +160,8 @@ fn expand(out: &mut Output, text: &[u8], found: &Found, new: &[u8]) -> Result<()
 }
 
 /// `string.rep`.
-fn repeat(lua: &Lua, (text, count): (LuaString, f64), meter: &Meter) -> Values {
+fn repeat(lua: &Lua, arguments: (LuaString, f64), meter: &Meter) -> Values {
+    let (text, count) = arguments;
     let text = text.as_bytes();
     let count = count as usize;
     meter.allowance().take(text.len().saturating_mul(count)).map_err(Error::from)?;

@@ -1,4 +1,4 @@
-//! `SUBSCRIBE`, `PUBLISH` and the commands around them. A message reaches the subscribers of all nodes that are there, once.
+//! Pub/sub: `SUBSCRIBE`, `PUBLISH` and their relatives. A message reaches each subscriber of each present member at most once.
 
 use std::collections::BTreeSet;
 
@@ -10,17 +10,38 @@ use tokio::task::coop::consume_budget;
 use super::nodes::{NAMES_AT_ONCE_MAX, ask_all};
 use super::quota::{LIMITS_IN_WORDS, Quota};
 use super::session::{no_handler, unknown_subcommand};
-use crate::channels::{Heard, Inbox, Kind, Message, Notice, SERVICE};
+use crate::channels::{Inbox, Kind, Message, PubSubRequest, PubSubResponse, SERVICE};
 use crate::commands::reply::Reply;
 use crate::node::Redis;
+
+/// How many subscriptions of each kind a client has.
+#[derive(Copy, Clone, Debug, Default)]
+pub(super) struct SubscriptionCounts {
+    pub(super) channels: usize,
+    pub(super) patterns: usize,
+    pub(super) shards: usize,
+}
+
+impl SubscriptionCounts {
+    pub(super) fn total(self) -> usize {
+        self.channels + self.patterns + self.shards
+    }
+
+    fn of(&mut self, kind: Kind) -> &mut usize {
+        match kind {
+            Kind::Channel => &mut self.channels,
+            Kind::Pattern => &mut self.patterns,
+            Kind::Shard => &mut self.shards,
+        }
+    }
+}
 
 /// The subscriptions of one client.
 pub(super) struct Subscriptions {
     redis: Redis,
     client: u64,
     names: BTreeSet<(Kind, Bytes)>,
-    /// How many of the names are of each kind.
-    counts: [usize; 3],
+    counts: SubscriptionCounts,
     quota: Quota,
     /// Made with the first subscription.
     inbox: Option<Inbox>,
@@ -36,15 +57,21 @@ impl Drop for Subscriptions {
 
 impl Subscriptions {
     pub(super) fn new(redis: Redis, client: u64) -> Self {
-        Self { redis, client, names: BTreeSet::new(), counts: [0; 3], quota: Quota::default(), inbox: None }
+        Self {
+            redis,
+            client,
+            names: BTreeSet::new(),
+            counts: SubscriptionCounts::default(),
+            quota: Quota::default(),
+            inbox: None,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.names.is_empty()
     }
 
-    /// How many channels, patterns and shard channels there are.
-    pub(super) fn counts(&self) -> [usize; 3] {
+    pub(super) fn counts(&self) -> SubscriptionCounts {
         self.counts
     }
 
@@ -62,7 +89,7 @@ impl Subscriptions {
             self.redis.common.channels.unsubscribe(self.client, kind, &name);
             consume_budget().await;
         }
-        self.counts = [0; 3];
+        self.counts = SubscriptionCounts::default();
         self.quota = Quota::default();
     }
 
@@ -73,24 +100,24 @@ impl Subscriptions {
             "SSUBSCRIBE" | "SUNSUBSCRIBE" => Kind::Shard,
             _ => Kind::Channel,
         };
-        let is_new = matches!(command, "SUBSCRIBE" | "PSUBSCRIBE" | "SSUBSCRIBE");
+        let subscribes = matches!(command, "SUBSCRIBE" | "PSUBSCRIBE" | "SSUBSCRIBE");
         let word = command.to_ascii_lowercase();
         let all = || self.names.iter().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect();
         let names: Vec<Bytes> = if names.is_empty() { all() } else { names.to_vec() };
         let mut answers = Vec::new();
         for name in &names {
-            if is_new && !self.names.contains(&(kind, name.clone())) {
+            if subscribes && !self.names.contains(&(kind, name.clone())) {
                 if !self.quota.take(&[name]) {
                     answers.push(Reply::error(format_args!("the subscriptions of a client have {LIMITS_IN_WORDS}")));
                     break;
                 }
                 self.names.insert((kind, Bytes::copy_from_slice(name)));
-                self.counts[kind as usize] += 1;
+                *self.counts.of(kind) += 1;
                 let inbox = self.inbox.get_or_insert_with(Inbox::new);
                 self.redis.common.channels.subscribe(self.client, inbox, kind, name);
-            } else if !is_new && self.names.remove(&(kind, name.clone())) {
+            } else if !subscribes && self.names.remove(&(kind, name.clone())) {
                 self.quota.give_back(name);
-                self.counts[kind as usize] -= 1;
+                *self.counts.of(kind) -= 1;
                 self.redis.common.channels.unsubscribe(self.client, kind, name);
             }
             answers.push(self.answer(&word, kind, Reply::text(&**name)));
@@ -104,7 +131,7 @@ impl Subscriptions {
 
     /// The answer counts channels and patterns together, and shard channels by themselves.
     fn answer(&self, word: &str, kind: Kind, name: Reply) -> Reply {
-        let [channels, patterns, shards] = self.counts;
+        let SubscriptionCounts { channels, patterns, shards } = self.counts;
         let count = if kind == Kind::Shard { shards } else { channels + patterns };
         Reply::Push(vec![Reply::text(word), name, Reply::Integer(count as i64)])
     }
@@ -133,31 +160,37 @@ async fn inspect(redis: &Redis, arguments: &[Bytes]) -> Result<Reply, Reply> {
     match (name.trim_start_matches("SHARD"), &arguments[1..]) {
         ("CHANNELS", patterns @ ([] | [_])) => {
             let pattern = patterns.first().map_or(&b"*"[..], |pattern| pattern);
-            let heard = tell(redis, &Notice::Names(kind, Slice(pattern))).await?;
-            let names: BTreeSet<Vec<u8>> = heard.into_iter().flat_map(|heard| heard.names).map(|name| name.0).collect();
+            let names = subscribed_names(redis, kind, pattern).await?;
             Ok(Reply::Array(names.into_iter().map(Reply::text).collect()))
         }
         ("NUMSUB", names) => {
             let mut pairs = Vec::new();
             for names in names.chunks(NAMES_AT_ONCE_MAX) {
-                let heard = tell(redis, &Notice::Count(kind, names.iter().map(|name| Slice(name)).collect())).await?;
-                let count = |at: usize| heard.iter().filter_map(|heard| heard.counts.get(at)).sum::<u64>() as i64;
-                let counted = names.iter().enumerate();
-                pairs.extend(counted.flat_map(|(at, name)| [Reply::text(&**name), Reply::Integer(count(at))]));
+                let request = PubSubRequest::Count(kind, names.iter().map(|name| Slice(name)).collect());
+                let responses = ask_members(redis, &request).await?;
+                for (at, name) in names.iter().enumerate() {
+                    let count: u64 = responses.iter().filter_map(|response| response.counts.get(at)).sum();
+                    pairs.extend([Reply::text(&**name), Reply::Integer(count as i64)]);
+                }
             }
             Ok(Reply::Array(pairs))
         }
         ("NUMPAT", []) => {
-            let heard = tell(redis, &Notice::Names(Kind::Pattern, Slice(b"*"))).await?;
-            let names: BTreeSet<Vec<u8>> = heard.into_iter().flat_map(|heard| heard.names).map(|name| name.0).collect();
+            let names = subscribed_names(redis, Kind::Pattern, b"*").await?;
             Ok(Reply::Integer(names.len() as i64))
         }
         _ => Err(unknown_subcommand("PUBSUB", &name)),
     }
 }
 
-async fn tell(redis: &Redis, notice: &Notice<'_>) -> Result<Vec<Heard>, Reply> {
-    let answers = ask_all(redis, SERVICE, &encode(notice)).await?;
-    let heard = answers.iter().map(|answer| codec::decode_long(answer));
-    heard.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
+/// The names of a kind that match `pattern`, and have subscribers at any member.
+async fn subscribed_names(redis: &Redis, kind: Kind, pattern: &[u8]) -> Result<BTreeSet<Vec<u8>>, Reply> {
+    let responses = ask_members(redis, &PubSubRequest::Names(kind, Slice(pattern))).await?;
+    Ok(responses.into_iter().flat_map(|response| response.names).map(|name| name.0).collect())
+}
+
+async fn ask_members(redis: &Redis, request: &PubSubRequest<'_>) -> Result<Vec<PubSubResponse>, Reply> {
+    let answers = ask_all(redis, SERVICE, &encode(request)).await?;
+    let responses = answers.iter().map(|answer| codec::decode_long(answer));
+    responses.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
 }
