@@ -1,20 +1,17 @@
 //! A running node without values: its members, its ring and its calls. Values, Redis and the public API build on this handle.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::panic::resume_unwind;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_membership::{Event, Instant, InvalidProfile, Member, Name, NodeId, Phase, Profile, State as MemberState};
-use swimring_proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
+use swimring_membership::{Event, Instant, InvalidProfile, Member, Name, NodeId, Phase, Profile};
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
 use tokio::sync::{broadcast, oneshot, watch};
 
 pub use self::call_request::{CALL_TIMEOUT, CallRequest};
 pub use self::fan_out::{CALLS_AT_ONCE_MAX, Gathered, OWNERS_MAX};
-use self::majority::VOTE_HANDED_OVER_WITHIN;
 use self::renewal::Renewal;
 use self::report::Reporters;
 pub use self::report::timestamp;
@@ -23,7 +20,7 @@ pub use self::start_error::StartError;
 pub use self::stream_request::StreamRequest;
 use crate::arcs::ArcEvents;
 pub use crate::calls::CALL_TIMEOUT_MAX;
-use crate::calls::{CallResponse, Calls, Gone};
+use crate::calls::{CallResponse, Calls};
 pub use crate::gossip::NameLost;
 use crate::gossip::{ControlRequest, Gossip, Input};
 use crate::keeper::Keeper;
@@ -34,8 +31,10 @@ use crate::transport::system::Clock;
 
 mod address;
 mod call_request;
+mod departures;
 mod discovery;
 mod fan_out;
+mod leaving;
 mod majority;
 mod renewal;
 mod report;
@@ -45,6 +44,7 @@ mod stream_request;
 
 /// How often `Swimring::ready` checks the state when the view has not changed.
 const READY_CHECK_EVERY: Duration = Duration::from_millis(100);
+
 /// What the layers above need of a running node. Clones are handles to the same node.
 ///
 /// `swimring::Swimring` passes its methods on to those of the same name here, and documents them.
@@ -58,7 +58,7 @@ struct Parts {
     gossip: Gossip,
     calls: Arc<Calls>,
     renewal: Renewal,
-    /// What it has logged, for other members that ask.
+    /// Recent warnings of this node, for the reports that other members ask for.
     journal: Journal,
     reporters: Reporters,
     /// The secret of the cluster.
@@ -197,7 +197,7 @@ impl Host {
         match result.await {
             Ok(Ok(changed)) => changed,
             Ok(Err(panic)) => resume_unwind(panic),
-            // If the node has ended, nobody answers, and there is nothing to change.
+            // If the node has ended, there is no answer and nothing to change.
             Err(_) => Ok(()),
         }
     }
@@ -254,84 +254,12 @@ impl Host {
         self.view()
     }
 
-    async fn ask(&self, ask: ControlRequest) {
-        let _ = self.0.gossip.inbox.send(Input::ControlRequest(ask)).await;
-    }
-
-    /// Sends a request to the gossip thread, and waits for the answer until `last`.
-    async fn ask_by(&self, clock: &Clock, last: Instant, ask: impl FnOnce(oneshot::Sender<()>) -> ControlRequest) {
-        let (done, answered) = oneshot::channel();
-        let request = async {
-            self.ask(ask(done)).await;
-            _ = answered.await;
-        };
-        tokio::select! {
-            // Poll the request first, so that it is sent even if `last` has passed.
-            biased;
-            () = request => {}
-            () = clock.wait_until(last) => {}
-        }
-    }
-
-    pub async fn cordon(&self, cordoned: bool) {
-        match cordoned {
-            true => tracing::info!(event = "draining", "this node is cordoned: it gives up its keys"),
-            false => tracing::info!(event = "ready", "this node takes keys again"),
-        }
-        let (done, applied) = oneshot::channel();
-        self.ask(ControlRequest::Cordon(cordoned, done)).await;
-        // If the node has ended, it owns no keys.
-        _ = applied.await;
-        let now = self.0.calls.clock.now();
-        let mut since = self.cordoned_since();
-        *since = cordoned.then(|| since.unwrap_or(now));
-    }
-
-    pub async fn uncordon(&self) {
-        self.cordon(false).await;
+    async fn ask(&self, request: ControlRequest) {
+        _ = self.0.gossip.inbox.send(Input::ControlRequest(request)).await;
     }
 
     fn keeper(&self) -> Option<&dyn Keeper> {
         self.0.gossip.published.keeper.get().map(|keeper| &**keeper)
-    }
-
-    fn cordoned_since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.gossip.cordoned_since.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub async fn leave(&self, grace: Duration) -> Unfinished {
-        let calls = &self.0.calls;
-        let clock = self.0.calls.clock();
-        let mut shutdown = Shutdown::new(clock.now(), grace);
-        shutdown.note_cordoned(*self.cordoned_since());
-        calls.long_streams.leaving.cancel();
-        let mut cut_off = Unfinished::default();
-        let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;
-        loop {
-            let unfinished = calls.unfinished();
-            let is_voter = clock.now() < votes_until && self.is_needed_as_voter();
-            shutdown.note_entries(is_voter || self.keeper().is_some_and(Keeper::has_leftovers));
-            match shutdown.next(clock.now(), unfinished, calls.connections()) {
-                ShutdownStep::GiveUpKeys => self.ask_by(&clock, shutdown.last(), ControlRequest::Drain).await,
-                ShutdownStep::StopAccepting => calls.stop_accepting(),
-                ShutdownStep::StopCalling => calls.leave(),
-                ShutdownStep::SayGoodbye => {
-                    cut_off = unfinished;
-                    calls.say_goodbye();
-                    self.ask_by(&clock, clock.now() + GOODBYE_MAX, ControlRequest::Leave).await;
-                }
-                ShutdownStep::Wait => clock.wait_until(clock.now() + LOOK_EVERY).await,
-                ShutdownStep::Close => break,
-            }
-        }
-        if !cut_off.is_over() {
-            // Some calls may have ended during the goodbye.
-            cut_off = self.0.calls.unfinished();
-            let Unfinished { own, of_others, unsaid } = cut_off;
-            tracing::warn!(own, of_others, unsaid, "the grace period is over: cutting off what is still in flight");
-        }
-        self.close().await;
-        cut_off
     }
 
     pub async fn name_lost(&self) -> NameLost {
@@ -346,43 +274,4 @@ impl Host {
     pub async fn ended(&self) {
         self.0.gossip.inbox.closed().await;
     }
-
-    pub async fn close(&self) {
-        self.0.calls.close().await;
-        self.ask(ControlRequest::Close).await;
-        let _ = tokio::time::timeout(Duration::from_secs(2), self.0.gossip.inbox.closed()).await;
-        if let Some(keeper) = self.keeper() {
-            keeper.close().await;
-        }
-    }
 }
-
-/// How long the gossip thread may take to say goodbye.
-const GOODBYE_MAX: Duration = Duration::from_millis(200);
-
-/// Follows the view, and forgets the processes of members that are down or have left.
-async fn follow(node: Host) {
-    let mut leaving = BTreeSet::new();
-    let mut before = node.view();
-    while let Some(view) = node.wait_for(|view| !std::ptr::eq(view, &*before)).await {
-        node.0.calls.give_back_from_the_gone(&before, &view);
-        let gone = node.0.calls.gone(&before, &view);
-        before = view;
-        leaving.retain(|left| gone.iter().any(|gone| gone.instance == *left));
-        for Gone { peer, instance, state } in gone {
-            let calls = Arc::clone(&node.0.calls);
-            if state != MemberState::Left {
-                calls.forget(peer, instance.life);
-            } else if leaving.insert(instance) {
-                // A member that has left may still be sending its last answers. One that is down sends nothing.
-                tokio::spawn(async move {
-                    tokio::time::sleep(LAST_ANSWERS_TIMEOUT).await;
-                    calls.forget(peer, instance.life);
-                });
-            }
-        }
-    }
-}
-
-/// How long the connection to a member that has left is kept for its last answers.
-const LAST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(2);

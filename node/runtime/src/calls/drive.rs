@@ -3,7 +3,6 @@
 
 use std::ops::DerefMut;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use swimring_forwarder::wire::{Refusal, Scope};
@@ -57,9 +56,9 @@ impl Caller for LocalState<'_> {
     }
 
     fn is_ending(&self) -> bool {
-        // `leaving` is set before `ending`, and is read without a lock. The last node of a cluster waits for no other owner.
-        let is_over = || self.calls.ending.is_cancelled() || self.calls.view.load().ring_members().is_empty();
-        self.calls.leaving.load(Ordering::Acquire) && is_over()
+        // `is_leaving` comes first, because it takes no lock. The last node of a cluster waits for no other owner.
+        let is_over = || self.calls.tasks.has_ended() || self.calls.routing.peek().ring_members().is_empty();
+        self.calls.is_leaving() && is_over()
     }
 
     fn resolve(&mut self, hash: KeyHash, scope: Scope, at: Option<NodeId>) -> Resolution {
@@ -67,7 +66,7 @@ impl Caller for LocalState<'_> {
             return found;
         }
         let misrouted_by = if sabotage::calls_are_misrouted() { 32 } else { 0 };
-        let view = self.calls.view.load();
+        let view = self.calls.routing.peek();
         match at {
             None => view.resolve(KeyHash(hash.0.rotate_left(misrouted_by))),
             Some(node) => view.resolve_at(node, hash, scope),
@@ -75,20 +74,19 @@ impl Caller for LocalState<'_> {
     }
 
     fn named(&mut self, node: NodeId, hash: KeyHash) -> Resolution {
-        self.calls.view.load().named(node, hash)
+        self.calls.routing.peek().named(node, hash)
     }
 
     fn budget(&mut self) -> impl DerefMut<Target = Budget> {
-        self.calls.lock_budget()
+        self.calls.retry_budget.lock()
     }
 }
 
 impl<'a> Driver<'a> {
     pub(super) fn new(calls: &'a Arc<Calls>, now: Instant, options: CallOptions, hash: KeyHash) -> Self {
         let CallOptions { payload, at, timeout, idempotent, duplex, hash: _ } = options;
-        let number = calls.next_call.fetch_add(1, Ordering::Relaxed);
         let spec = CallSpec { deadline: now + timeout, idempotent };
-        let call = OutboundCall::new(calls.me.node, spec, Arc::new(payload), hash, at, calls.rng.fork(number));
+        let call = OutboundCall::new(calls.me.node, spec, Arc::new(payload), hash, at, calls.retry_budget.begin_call());
         Self { calls, call, duplex, pending: None, has_begun: false }
     }
 
@@ -102,10 +100,13 @@ impl<'a> Driver<'a> {
                 Next::Run => {
                     tokio::select! {
                         biased;
-                        () = calls.ending.cancelled() => match self.has_begun {
-                            true => self.call.cut_off(),
-                            false => self.call.give_up(Why::Leaving),
-                        },
+                        () = calls.tasks.ended() => {
+                            if self.has_begun {
+                                self.call.cut_off();
+                            } else {
+                                self.call.give_up(Why::Leaving);
+                            }
+                        }
                         () = calls.within(self.run_here()) => {}
                     }
                 }
@@ -121,7 +122,7 @@ impl<'a> Driver<'a> {
                     tokio::select! {
                         biased;
                         // First, because the node's timers end with it.
-                        () = calls.ending.cancelled() => self.call.give_up(Why::Leaving),
+                        () = calls.tasks.ended() => self.call.give_up(Why::Leaving),
                         () = calls.within(calls.clock.wait_until(until)) => {
                             self.call.timeout(calls.clock.now().max(until));
                         }
@@ -192,8 +193,8 @@ impl<'a> Driver<'a> {
             let timeout = self.call.deadline().since(calls.clock.now());
             tokio::select! {
                 biased;
-                () = calls.ending.cancelled() => {}
-                () = calls.within(calls.catch_up(from, Some(record.0.clone()), timeout)) => {}
+                () = calls.tasks.ended() => {}
+                () = calls.within(calls.control.catch_up(from, Some(record.0.clone()), timeout)) => {}
             }
         }
         self.call.report(&mut LocalState::new(calls), attempt, report);
@@ -202,7 +203,7 @@ impl<'a> Driver<'a> {
     fn take_pending(&mut self) -> Option<PendingAttempt> {
         let pending = self.pending.take()?;
         if self.duplex.is_some()
-            && let Some(link) = self.calls.known_link(pending.to)
+            && let Some(link) = self.calls.links.find(pending.to)
         {
             _ = link.duplex.lock().remove(&pending.seq);
         }
@@ -216,9 +217,9 @@ impl Drop for Driver<'_> {
         let Some(PendingAttempt { to, seq, report, .. }) = self.take_pending() else { return };
         // Dropped before the link is locked, because that can wake a task.
         drop(report);
-        if let Some(link) = self.calls.known_link(to) {
+        if let Some(link) = self.calls.links.find(to) {
             link.queue(|link| link.abandon(seq));
-            self.calls.close_over(&link);
+            self.calls.connections.close_finished(&link);
         }
     }
 }

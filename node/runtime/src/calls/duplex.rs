@@ -15,7 +15,9 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::connections::Lane;
-use super::lanes::{LARGE_TIMEOUT, Unacknowledged, close_malformed, on_arrival, read_answer, read_body};
+use super::lanes::{close_malformed, on_arrival};
+use super::large_bodies::{LARGE_TIMEOUT, read_body, read_response};
+use super::links::Unacknowledged;
 use super::long_streams::on_long_stream;
 use super::serving::{Body, CallSlot, on_call, turn_away};
 use crate::bodies::{BodyReader, BodyWriter, Duplex, DuplexCall, body};
@@ -44,9 +46,9 @@ impl Drop for Sending {
 
 /// Sends each duplex call on its own stream.
 pub(super) async fn send_duplex(lane: Lane) {
-    let slots = Arc::new(Semaphore::new(DUPLEX_MAX));
+    let permits = Arc::new(Semaphore::new(DUPLEX_MAX));
     loop {
-        let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         // The call is taken only once it has a stream. Until then its caller can withdraw it.
         let Ok((send, recv)) = lane.connection.open_bi().await else { return };
         let opening = loop {
@@ -65,7 +67,7 @@ pub(super) async fn send_duplex(lane: Lane) {
         let calls = Arc::clone(&lane.calls);
         let lane = lane.clone();
         calls.spawn(async move {
-            let _slot = slot;
+            let _permit = permit;
             tokio::select! {
                 biased;
                 result = exchange(&lane, opening, &call, Sending(send), recv) => {
@@ -99,7 +101,10 @@ async fn exchange(
         // Taken under the link's lock, like the report of a lost attempt: an attempt that was reported lost must not
         // take the bodies, because its retry needs them.
         let arrival = link.handle(lane.calls.clock.now(), lane.conn, frame, ());
-        matches!(arrival, Arrival::Begun(begun) if begun == seq).then(|| call.ends.take()).flatten()
+        match arrival {
+            Arrival::Begun(begun) if begun == seq => call.ends.take(),
+            _ => None,
+        }
     });
     let Some((reader, writer)) = ends else { return Ok(()) };
     let sending = async {
@@ -112,17 +117,17 @@ async fn exchange(
     };
     let last = tokio::select! {
         biased;
-        last = pump_in(&mut recv, writer, Then::Answer) => last?,
+        last = pump_in(&mut recv, writer, Then::Response) => last?,
         () = sending => None,
     };
     let Some((prefix, header)) = last else { return Ok(()) };
     let Some(frame @ (Frame::Ok { .. } | Frame::Executed { .. })) = prefix.frame(&header)? else {
         return Err(Malformed::OutOfRange("the last frame of a duplex response"));
     };
-    if let Some((frame, body)) = read_answer(lane, &mut recv, frame, prefix.body_bytes, || true).await {
+    if let Some((frame, body)) = read_response(lane, &mut recv, frame, prefix.body_bytes, || true).await {
         let arrival = lane.link.queue(|link| link.handle(lane.calls.clock.now(), lane.conn, frame, body));
         on_arrival(lane, arrival, false, None);
-        lane.calls.close_over(&lane.link);
+        lane.calls.connections.close_finished(&lane.link);
     }
     Ok(())
 }
@@ -141,7 +146,7 @@ async fn read_head(recv: &mut RecvStream, body_max: usize) -> Result<Option<(Pre
 /// What may follow the last chunk on a stream.
 #[derive(Copy, Clone, PartialEq, Eq)]
 enum Then {
-    Answer,
+    Response,
     Nothing,
 }
 

@@ -20,7 +20,8 @@ use crate::{sabotage, service};
 /// Number of caches. More threads than this share them.
 const CACHES: usize = 32;
 
-/// One cache for each thread that makes calls.
+/// One cache for each thread that makes calls. Without the caches, a local call takes a fifth longer, and nearly twice
+/// as long while another thread makes calls (benchmark `local`).
 pub(super) struct CallerThreads(Box<[CallerThread]>);
 
 /// The cache of one thread. Aligned to two cache lines, so that the writes of one thread do not slow down another.
@@ -38,7 +39,7 @@ struct ThreadCache {
 }
 
 /// A copy of the published view for one thread. Every request holds a reference to its view; with one shared counter,
-/// processors would contend for it at every call.
+/// CPUs would contend for it at every call.
 struct ThreadView {
     published: Cache<Arc<ArcSwap<View>>, Arc<View>>,
     copied: Arc<View>,
@@ -135,7 +136,7 @@ impl Calls {
     /// or from another thread with the same cache.
     fn begin_uncached(&self, now: Instant, hash: KeyHash, options: &mut CallOptions) -> LocalStart<'_> {
         let in_flight = self.counts.begin();
-        let beginning = self.begin_with(&mut ThreadCache::new(&self.view), now, hash, options);
+        let beginning = self.begin_with(&mut ThreadCache::new(self.routing.published()), now, hash, options);
         if matches!(beginning, LocalStart::Finished(_, Ok(_))) {
             in_flight.succeeds();
         }
@@ -184,7 +185,7 @@ impl Calls {
         tokio::select! {
             biased;
             // First, because the node's timers end with it, and the handler may use them.
-            () = self.ending.cancelled() => Outcome::Unknown(Unknown::Lost),
+            () = self.tasks.ended() => Outcome::Unknown(Unknown::Lost),
             result = service::end(remaining) => outcome_of(within_limit(result, self.body_bytes_max)),
             () = self.clock.wait_until(deadline) => Outcome::Unknown(Unknown::Deadline),
         }

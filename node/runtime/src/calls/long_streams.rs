@@ -1,7 +1,7 @@
 //! Long streams: opens and accepts them, counts them, and asks them to end when their key moves or this node leaves.
 //!
 //! A long stream is a QUIC stream that begins with a [`StreamHeader`]. The other end answers with one byte. It is no call: it has no
-//! deadline, and takes none of the places of calls.
+//! deadline, and does not count against the limits on calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,12 +31,13 @@ mod pump;
 
 /// Most long streams that a node has opened, and most that it has accepted.
 const OF_NODE_MAX: usize = 65_536;
-/// The first long stream of a connection raises its limits to so many.
+/// The first long stream of a connection raises its limit of streams to this number.
 const ALLOWED_MIN: usize = 512;
 /// The buffer between two ends in one process, in bytes.
 const LOCAL_BUFFER_BYTES: usize = 64 << 10;
-/// The first and the longest pause between two attempts to open a stream.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+/// The pause after the first attempt to open a stream. It doubles with each attempt.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The answers to a [`StreamHeader`].
 const ACCEPTED: u8 = 0;
@@ -61,8 +62,8 @@ impl StreamService {
     }
 }
 
-/// The places for the long streams of a node, or of one link.
-pub(super) struct Places {
+/// The permits for the long streams of a node, or of one link.
+pub(super) struct StreamPermits {
     opened: Arc<Semaphore>,
     accepted: Arc<Semaphore>,
     max: usize,
@@ -70,21 +71,25 @@ pub(super) struct Places {
     peak: AtomicUsize,
 }
 
-impl Places {
+impl StreamPermits {
     pub(super) fn new(max: usize) -> Self {
-        let places = || Arc::new(Semaphore::new(max));
-        Self { opened: places(), accepted: places(), max, peak: AtomicUsize::new(0) }
+        let permits = || Arc::new(Semaphore::new(max));
+        Self { opened: permits(), accepted: permits(), max, peak: AtomicUsize::new(0) }
     }
 
-    /// How many streams this node has opened, and how many it has accepted.
-    pub(super) fn in_use(&self) -> [usize; 2] {
-        [&self.opened, &self.accepted].map(|places| self.max - places.available_permits())
+    /// How many open streams this node has opened.
+    pub(super) fn opened(&self) -> usize {
+        self.max - self.opened.available_permits()
+    }
+
+    /// How many open streams this node has accepted.
+    pub(super) fn accepted(&self) -> usize {
+        self.max - self.accepted.available_permits()
     }
 
     /// The number of streams in the busier direction.
-    fn most_in_use(&self) -> usize {
-        let [opened, accepted] = self.in_use();
-        opened.max(accepted)
+    pub(super) fn most_in_use(&self) -> usize {
+        self.opened().max(self.accepted())
     }
 
     /// Raises the limits of a connection of this link to at least twice its streams. quinn keeps memory for each allowed stream, and most
@@ -100,8 +105,8 @@ impl Places {
     }
 }
 
-/// Takes a place of the node, and one of the link if the other end is another process.
-fn take_places(of_node: &Arc<Semaphore>, of_link: Option<&Arc<Semaphore>>) -> Option<Vec<OwnedSemaphorePermit>> {
+/// Takes a permit of the node, and one of the link if the other end is another process.
+fn take_permits(of_node: &Arc<Semaphore>, of_link: Option<&Arc<Semaphore>>) -> Option<Vec<OwnedSemaphorePermit>> {
     let taken: Option<_> =
         of_link.into_iter().chain([of_node]).map(|of| Arc::clone(of).try_acquire_owned().ok()).collect();
     if taken.is_none() {
@@ -114,23 +119,27 @@ fn take_places(of_node: &Arc<Semaphore>, of_link: Option<&Arc<Semaphore>>) -> Op
 pub struct LongStreams {
     services: BTreeMap<String, StreamService>,
     views: Published,
-    pub(super) places: Places,
+    permits: StreamPermits,
     /// Cancelled when the node begins to leave.
     pub leaving: CancellationToken,
 }
 
 impl LongStreams {
     pub(crate) fn new(services: BTreeMap<String, StreamService>, views: Published) -> Self {
-        Self { services, views, places: Places::new(OF_NODE_MAX), leaving: CancellationToken::new() }
+        Self { services, views, permits: StreamPermits::new(OF_NODE_MAX), leaving: CancellationToken::new() }
+    }
+
+    pub(super) fn permits(&self) -> &StreamPermits {
+        &self.permits
     }
 }
 
 impl Calls {
-    /// The limit of the node or of a link that has the fewest free places, if more than half of it is in use.
+    /// The limit of the node or of a link that has the fewest free permits, if more than half of it is in use.
     pub(crate) fn long_stream_counts(&self) -> Option<ConnectionCounts> {
-        let counts = |places: &Places| (places.most_in_use(), places.max);
-        let of_links = self.links.iter().map(|link| counts(&link.long_streams));
-        let busy = of_links.chain([counts(&self.long_streams.places)]).filter(|(open, max)| *open > max / 2);
+        let counts = |permits: &StreamPermits| (permits.most_in_use(), permits.max);
+        let of_links = self.links.all().into_iter().map(|link| counts(&link.long_streams));
+        let busy = of_links.chain([counts(&self.long_streams.permits)]).filter(|(open, max)| *open > max / 2);
         let (open, max) = busy.min_by_key(|(open, max)| max - open)?;
         Some(ConnectionCounts { clients: LONG_STREAMS.into(), open, max })
     }
@@ -143,7 +152,7 @@ impl Calls {
         timeout: Duration,
     ) -> Result<LongStream, Why> {
         let deadline = self.clock.now() + timeout;
-        let mut pause = RETRY_AFTER.0;
+        let mut pause = RETRY_PAUSE_MIN;
         let mut last = Why::Deadline;
         let attempts = async {
             loop {
@@ -152,7 +161,7 @@ impl Calls {
                     opened => return opened,
                 }
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_AFTER.1);
+                pause = (pause * 2).min(RETRY_PAUSE_MAX);
             }
         };
         tokio::select! {
@@ -175,20 +184,17 @@ impl Calls {
         if !view.member(to.node).is_some_and(|member| member.record.formats().contains(Formats::LONG_STREAMS)) {
             return Err(Refusal::NoService.into());
         }
-        let of_link = (to != self.me).then(|| Arc::clone(&self.link(to).long_streams.opened));
-        let places = take_places(&self.long_streams.places.opened, of_link.as_ref()).ok_or(Why::Overloaded)?;
+        let of_link = (to != self.me).then(|| Arc::clone(&self.links.to(to).long_streams.opened));
+        let permits = take_permits(&self.long_streams.permits.opened, of_link.as_ref()).ok_or(Why::Overloaded)?;
         let mut transport = if to == self.me {
             let (near, far) = tokio::io::duplex(LOCAL_BUFFER_BYTES);
-            let [near, far] = [near, far]
-                .map(tokio::io::split)
-                .map(|(recv, send)| Transport { send: Box::new(send), recv: Box::new(recv) });
-            self.accept_stream(header, to, far).await;
-            near
+            self.accept_stream(header, to, Transport::in_memory(far)).await;
+            Transport::in_memory(near)
         } else {
             self.send_header(header, to).await.ok_or(Unsent::Unreachable)?
         };
         match transport.recv.read_u8().await.map_err(|_| Unsent::Unreachable)? {
-            ACCEPTED => Ok(self.start_pump(header, (to.node, to.node), transport, places)),
+            ACCEPTED => Ok(self.start_pump(header, to.node, to.node, transport, permits)),
             NOT_OWNER => Err(Refusal::NotOwner.into()),
             NO_SERVICE => Err(Refusal::NoService.into()),
             _ => Err(Refusal::Overloaded { retry_after_ms: 1_000 }.into()),
@@ -197,27 +203,35 @@ impl Calls {
 
     /// Begins a stream to another process. Without a connection, starts a dial and returns `None`.
     async fn send_header(self: &Arc<Self>, header: StreamHeader<'_>, to: Instance) -> Option<Transport> {
-        let link = self.link(to);
+        let link = self.links.to(to);
         let preferred = link.lock().preferred();
         let Some(conn) = preferred else {
             self.connect(to);
             return None;
         };
         // The peer takes the first streams for lanes.
-        link.writers.lock().iter().find(|(id, writers)| *id == conn && writers.has_lanes.load(Ordering::Acquire))?;
-        let connection = self.conns.get(&conn)?.0.clone();
+        let has_lanes =
+            link.writers.lock().iter().any(|(id, writers)| *id == conn && writers.has_lanes.load(Ordering::Acquire));
+        if !has_lanes {
+            return None;
+        }
+        let connection = self.connections.find(conn)?;
         let (mut send, recv) = connection.open_bi().await.ok()?;
         send.write_all(&header.encode()).await.ok()?;
         link.long_streams.raise_limits(&connection);
-        Some(over_quic(send, recv))
+        Some(Transport::new(send, recv))
     }
 
     /// Answers the header of a stream, and starts its handler.
     async fn accept_stream(self: &Arc<Self>, header: StreamHeader<'_>, from: Instance, mut transport: Transport) {
         let admitted = self.admit_stream(header, from);
-        let is_answered = transport.send.write_u8(admitted.as_ref().err().copied().unwrap_or(ACCEPTED)).await.is_ok();
-        if let (Ok((service, places)), true) = (admitted, is_answered) {
-            let stream = self.start_pump(header, (from.node, self.me.node), transport, places);
+        let answer = match &admitted {
+            Ok(_) => ACCEPTED,
+            Err(refusal) => *refusal,
+        };
+        let is_answered = transport.send.write_u8(answer).await.is_ok();
+        if is_answered && let Ok((service, permits)) = admitted {
+            let stream = self.start_pump(header, from.node, self.me.node, transport, permits);
             self.spawn(async move { (service.run)(stream).await });
         }
     }
@@ -235,29 +249,31 @@ impl Calls {
         }
         let service = streams.services.get(header.service);
         let service = service.filter(|service| service.everywhere || header.scope == Scope::Owner).ok_or(NO_SERVICE)?;
-        let of_link = (from != self.me).then(|| Arc::clone(&self.link(from).long_streams.accepted));
-        Ok((service.clone(), take_places(&streams.places.accepted, of_link.as_ref()).ok_or(TOO_MANY)?))
+        let of_link = (from != self.me).then(|| Arc::clone(&self.links.to(from).long_streams.accepted));
+        Ok((service.clone(), take_permits(&streams.permits.accepted, of_link.as_ref()).ok_or(TOO_MANY)?))
     }
 
     /// Starts the task of one end, and returns that end. `server` is the node that runs the handler.
     fn start_pump(
         self: &Arc<Self>,
         header: StreamHeader<'_>,
-        (peer, server): (NodeId, NodeId),
+        peer: NodeId,
+        server: NodeId,
         transport: Transport,
-        places: Vec<OwnedSemaphorePermit>,
+        permits: Vec<OwnedSemaphorePermit>,
     ) -> LongStream {
         let (to_app, reader) = body();
         let (writer, from_app) = body();
         let ending = self.long_streams.leaving.child_token();
         let stream =
             LongStream { key: Bytes::copy_from_slice(header.key.0), peer, reader, writer, ending: ending.clone() };
-        let [idle, drain] = [header.idle_ms, header.drain_ms].map(|ms| Duration::from_millis(ms.into()));
+        let idle = Duration::from_millis(header.idle_ms.into());
+        let drain = Duration::from_millis(header.drain_ms.into());
         let calls = Arc::clone(self);
         let hash = self.hash(header.key.0);
         let scope = header.scope;
         self.spawn(async move {
-            let _places = places;
+            let _permits = permits;
             let _ends = ending.clone().drop_guard();
             let pump = Pump::new(calls.clock(), ending.clone());
             let moved =
@@ -280,9 +296,5 @@ impl Calls {
 /// Accepts a long stream of the peer.
 pub(super) async fn on_long_stream(lane: &Lane, header: StreamHeader<'_>, send: SendStream, recv: RecvStream) {
     lane.link.long_streams.raise_limits(&lane.connection);
-    lane.calls.accept_stream(header, lane.from, over_quic(send, recv)).await;
-}
-
-fn over_quic(send: SendStream, recv: RecvStream) -> Transport {
-    Transport { send: Box::new(send), recv: Box::new(recv) }
+    lane.calls.accept_stream(header, lane.from, Transport::new(send, recv)).await;
 }

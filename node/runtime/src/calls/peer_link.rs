@@ -10,7 +10,7 @@ use swimring_proto::link::{CutOff, Link};
 use swimring_proto::peers::ConnId;
 use tokio::sync::Notify;
 
-use super::long_streams::Places;
+use super::long_streams::StreamPermits;
 use super::serving::Running;
 use super::{Report, Token, rank};
 use crate::bodies::DuplexCall;
@@ -34,7 +34,7 @@ pub(super) struct PeerLink {
     pub(super) arriving: LinkPart<HashSet<u64>>,
     /// Duplex attempts that wait for their stream, with the bodies that follow.
     pub(super) duplex: LinkPart<HashMap<u64, Arc<DuplexCall>>>,
-    pub(super) long_streams: Places,
+    pub(super) long_streams: StreamPermits,
 }
 
 /// Wakes the writing tasks of one connection.
@@ -127,7 +127,7 @@ impl PeerLink {
             room: Notify::new(),
             arriving: OrderedMutex::default(),
             duplex: OrderedMutex::default(),
-            long_streams: Places::new(LONG_STREAMS_MAX),
+            long_streams: StreamPermits::new(LONG_STREAMS_MAX),
         }
     }
 

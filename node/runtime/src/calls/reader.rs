@@ -37,8 +37,15 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(lane: Lane) -> Self {
-        let (waiting, handles, responses) = Default::default();
-        Self { lane, waiting, handles, time_left: Duration::ZERO, now: None, read: None, responses }
+        Self {
+            lane,
+            waiting: Waiting::default(),
+            handles: Handles::default(),
+            time_left: Duration::ZERO,
+            now: None,
+            read: None,
+            responses: Vec::new(),
+        }
     }
 
     /// Begins a turn of the reading task.
@@ -93,7 +100,7 @@ impl Reader {
         }
         let (frame, body) = reply_of(ticket.permit.seq(), ticket.fence, result);
         frame.encode(&body, &mut self.responses);
-        calls.lock_admission().complete(now, ticket.permit);
+        calls.inbound.admission().complete(now, ticket.permit);
     }
 
     /// Lets the calls that wait go on, and answers those that end.

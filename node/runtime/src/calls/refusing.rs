@@ -9,13 +9,12 @@ use swimring_proto::link::Payload;
 use swimring_ring::KEY_BYTES_MAX;
 
 use super::{CALLS_MAX, CallOptions, CallResponse, Calls};
-use crate::gossip::{ControlRequest, Input};
 use crate::majority::Admits;
 use crate::service;
 use crate::telemetry::metrics;
 
-/// How often a waiting call looks whether the majority is back.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often a waiting call checks whether the majority is back.
+const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 pub(super) fn refused(why: Why) -> CallResponse {
     let outcome = Outcome::NotExecuted(NotExecuted::because(why));
@@ -63,17 +62,16 @@ impl Calls {
             tokio::select! {
                 biased;
                 // First, because the node's timers end with it.
-                () = self.ending.cancelled() => return false,
-                () = self.within(self.clock.wait_until(deadline.min(self.clock.now() + LOOK_EVERY))) => {}
+                () = self.tasks.ended() => return false,
+                () = self.within(self.clock.wait_until(deadline.min(self.clock.now() + CHECK_EVERY))) => {}
             }
         }
         options.timeout = deadline.since(self.clock.now());
         self.admits() == Admits::Now
     }
 
-    /// Has the gossip thread find out soon whether this node still reaches a majority.
+    /// Asks the gossip thread to find out soon whether this node still reaches a majority.
     pub fn confirm_majority(&self) {
-        // If its inbox is full, the lease is renewed at the usual time.
-        _ = self.control.try_send(Input::ControlRequest(ControlRequest::ConfirmMajority));
+        self.control.confirm_majority();
     }
 }

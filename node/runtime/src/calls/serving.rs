@@ -4,7 +4,6 @@
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,30 +16,24 @@ use swimring_proto::inbound_call;
 use swimring_proto::peers::ConnId;
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use super::connections::Lane;
+use super::control_plane::MERGE_TIMEOUT;
 use super::duplex::Exchange;
-use super::lanes::read_body;
+use super::large_bodies::read_body;
 use super::peer_link::PeerLink;
 use super::reader::Reader;
 use super::waiting::Ticket;
 use super::{CALL_TIMEOUT_MAX, Calls, reply_of, within_limit};
-use crate::gossip::{ControlRequest, Input};
 use crate::service::{CallParts, Entry, Handle, Request};
 use crate::telemetry::metrics;
 use crate::telemetry::trace::{self, CallSpan};
 use crate::{sabotage, service};
 
-/// How long a call may wait until the view contains the member record that the caller sent.
-const MERGE_TIMEOUT: Duration = Duration::from_millis(100);
-/// Most bytes of responses, over all peers, that wait for peers that do not read.
-pub(super) const UNREAD_BYTES_MAX: usize = 256 * 1_024 * 1_024;
 /// Allowance for clock differences, on top of the longest call timeout.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(10);
-/// Most calls that wait for a record to be merged. Further calls are decided by the view as it is.
-pub(super) const MERGES_MAX: usize = 256;
 
 /// The body of an inbound call.
 pub(super) enum Body {
@@ -86,14 +79,16 @@ pub(super) fn on_call(lane: &Lane, header: CallHeader<'_>, body: Body, reader: O
     // A view that is known to be old must not refuse a call: the caller may have sent a newer record, or an update may
     // not be published yet. Checked before the view is loaded, so that the view contains an update that is published in
     // between.
-    let is_behind = header.record.is_some() || calls.behind.load(Ordering::Acquire) > 0;
+    let is_behind = header.record.is_some() || calls.routing.is_behind();
     let lookup = Lookup::now(calls, hash, header.scope);
-    let waits = is_behind && lookup.ownership != Ownership::Mine;
-    let slot = waits.then(|| Arc::clone(&calls.merging).try_acquire_owned().ok()).flatten();
-    let Some(slot) = slot else {
-        return admit(lane, read, header, lookup, body, reader);
-    };
-    admit_later(lane, read, header, hash, body, slot);
+    if is_behind
+        && lookup.ownership != Ownership::Mine
+        && let Some(permit) = calls.inbound.try_reserve_merge()
+    {
+        admit_later(lane, read, header, hash, body, permit);
+    } else {
+        admit(lane, read, header, lookup, body, reader);
+    }
 }
 
 /// Spawns a task that waits for the view to catch up, and then decides about the call.
@@ -104,7 +99,7 @@ fn admit_later(
     header: CallHeader<'_>,
     hash: KeyHash,
     body: Body,
-    slot: OwnedSemaphorePermit,
+    merge_permit: OwnedSemaphorePermit,
 ) {
     let lane = lane.clone();
     let service = header.service.to_owned();
@@ -114,8 +109,8 @@ fn admit_later(
     let CallHeader { seq, floor, process_id, deadline, error_us, hop, scope, .. } = header;
     let calls = Arc::clone(&lane.calls);
     calls.spawn(async move {
-        lane.calls.catch_up(lane.from.node, record, MERGE_TIMEOUT).await;
-        drop(slot);
+        lane.calls.control.catch_up(lane.from.node, record, MERGE_TIMEOUT).await;
+        drop(merge_permit);
         let service = service.as_str();
         let key = Slice(&key);
         let record = None;
@@ -160,7 +155,7 @@ fn admit(lane: &Lane, read: Instant, header: CallHeader<'_>, lookup: Lookup, bod
     let now = reader.as_ref().and_then(|reader| reader.now).unwrap_or_else(|| calls.clock.now());
     let incoming = Incoming { caller: lane.from, header: &header, body_bytes: body.len() };
     let confirmed = calls.is_confirmed(&view, now);
-    let verdict = calls.lock_admission().admit(now, incoming, confirmed, || ownership);
+    let verdict = calls.inbound.admission().admit(now, incoming, confirmed, || ownership);
     let permit = match verdict {
         Verdict::Run(permit) => permit,
         Verdict::Refuse(why, owner) => {
@@ -170,7 +165,7 @@ fn admit(lane: &Lane, read: Instant, header: CallHeader<'_>, lookup: Lookup, bod
         Verdict::Ignore => return body.refuse(),
     };
     let Some(entry) = calls.services.find(header.service, scope) else {
-        calls.lock_admission().complete(now, permit);
+        calls.inbound.admission().complete(now, permit);
         refuse(&lane.link, lane.conn, read, header.seq, Refusal::NoService, None);
         return body.refuse();
     };
@@ -182,7 +177,7 @@ fn admit(lane: &Lane, read: Instant, header: CallHeader<'_>, lookup: Lookup, bod
     let latest = header.latest();
     // A caller may send a deadline that is too far away.
     let deadline = latest.min(now + CALL_TIMEOUT_MAX + CLOCK_TOLERANCE);
-    let reader = reader.filter(|reader| reader.has_time_left() && !calls.leaving.load(Ordering::Relaxed));
+    let reader = reader.filter(|reader| reader.has_time_left() && !calls.is_leaving());
     let in_place = entry.begins_in_place(now) && !sabotage::calls_run_twice();
     let ticket = Ticket { permit, span, entry: Arc::clone(entry), fence: view.fence(), deadline };
     let (Ticket { permit, span, entry, .. }, parts, body) = match (body, reader) {
@@ -246,7 +241,8 @@ async fn run(call: Admitted, body: Body) {
     let Lookup { view, ownership, .. } = Lookup::now(&calls, parts.hash, parts.scope);
     let confirmed = calls.is_confirmed(&view, now);
     let reads_replies = !link.lock().is_over_soft_limit();
-    let begins = inbound_call::begin(&mut calls.lock_admission(), (now, latest), confirmed, ownership, reads_replies);
+    let begins =
+        inbound_call::begin(&mut calls.inbound.admission(), (now, latest), confirmed, ownership, reads_replies);
     if let Err((why, owner)) = begins {
         drop(slot);
         return refuse(&link, on, read, seq, why, owner);
@@ -291,7 +287,7 @@ async fn finish(slot: CallSlot, fence: u64, result: Result<Bytes, Bytes>) {
     // The call keeps its slot until the peer reads, because unread responses take memory as well.
     let bytes = result.as_ref().map_or_else(Bytes::len, Bytes::len).min(calls.body_bytes_max);
     if link.lock().is_over_soft_limit() {
-        let Ok(_room) = calls.unread.try_acquire_many(bytes as u32) else {
+        let Some(_permit) = calls.inbound.try_reserve_unread(bytes) else {
             return metrics::dropped("answer");
         };
         Box::pin(link.wait_for_room()).await;
@@ -317,7 +313,7 @@ pub(super) fn turn_away(lane: &Lane, header: &CallHeader<'_>) {
         return metrics::dropped("call");
     }
     let now = lane.calls.clock.now();
-    let refusal = lane.calls.lock_admission().turn_away(now, lane.from, header);
+    let refusal = lane.calls.inbound.admission().turn_away(now, lane.from, header);
     if let Some(why) = refusal {
         refuse(&lane.link, lane.conn, now, header.seq, why, None);
     }
@@ -325,25 +321,8 @@ pub(super) fn turn_away(lane: &Lane, header: &CallHeader<'_>) {
 
 /// Cancels a call whose caller no longer waits.
 pub(super) fn on_cancel(lane: &Lane, seq: u64) {
-    lane.calls.lock_admission().cancel(lane.from, seq);
+    lane.calls.inbound.admission().cancel(lane.from, seq);
     lane.link.running.lock().cancel(seq);
-}
-
-impl Calls {
-    /// Waits until the published view contains everything that this node knows, and `record` if there is one.
-    pub(super) async fn catch_up(&self, from: NodeId, record: Option<Vec<u8>>, timeout: Duration) {
-        let (done, published) = oneshot::channel();
-        let request = Input::ControlRequest(match record {
-            Some(record) => ControlRequest::Merge(from, record, done),
-            None => ControlRequest::Publish(done),
-        });
-        let waiting = async {
-            if self.control.send(request).await.is_ok() {
-                let _ = published.await;
-            }
-        };
-        let _ = tokio::time::timeout(timeout.min(MERGE_TIMEOUT), waiting).await;
-    }
 }
 
 /// The slot that admission holds for an inbound call. Freed when it is dropped.
@@ -373,7 +352,7 @@ impl Drop for CallSlot {
     fn drop(&mut self) {
         if let Some(permit) = self.permit.take() {
             let now = self.calls.clock.now();
-            self.calls.lock_admission().complete(now, permit);
+            self.calls.inbound.admission().complete(now, permit);
         }
     }
 }

@@ -1,27 +1,26 @@
-//! How outbound calls have ended, and how long those to other nodes took. One in a few calls is timed: that is enough for a
-//! distribution, and costs the others nothing.
+//! How outbound calls have ended, and how long those to other nodes took. Only a sample of the calls is timed,
+//! which is enough for percentiles.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use swimring_forwarder::Outcome;
-use swimring_membership::{Instant, NodeId, Peer};
+use swimring_membership::Instant;
 use swimring_proto::report::{CallCounts, SERVICE};
 
 use super::Calls;
 use crate::telemetry::metrics;
 
-/// One in so many calls is timed.
+/// The sampling rate of latencies.
 pub(crate) const TIMED_ONE_IN: u64 = 16;
-/// Each doubling of the latency is divided into so many steps, as a power of two.
+/// The histogram has 2 to this power steps for each doubling of the latency.
 const STEPS_LOG2: u32 = 2;
 /// Latencies up to half an hour, in microseconds.
 const STEPS: usize = 32 << STEPS_LOG2;
 const MINUTE: u64 = 60_000_000_000;
 
 /// Counts since the start, and latencies of this minute and the last one.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Tally {
     failed: AtomicU64,
     not_executed: AtomicU64,
@@ -39,11 +38,9 @@ struct Minute {
     steps: [AtomicU32; STEPS],
 }
 
-impl Default for Tally {
+impl Default for Minute {
     fn default() -> Self {
-        let minute = || Minute { number: AtomicU64::new(0), steps: [const { AtomicU32::new(0) }; STEPS] };
-        let [failed, not_executed, unknown, stayed, took_two] = [const { AtomicU64::new(0) }; 5];
-        Self { failed, not_executed, unknown, stayed, took_two, minutes: [minute(), minute()] }
+        Self { number: AtomicU64::new(0), steps: [const { AtomicU32::new(0) }; STEPS] }
     }
 }
 
@@ -107,12 +104,15 @@ impl Tally {
         }
         let all: u64 = steps.iter().sum();
         let percentile = |percent: u64| {
+            if all == 0 {
+                return None;
+            }
             let mut left = (all * percent).div_ceil(100);
             let found = steps.iter().position(|count| {
                 left = left.saturating_sub(*count);
                 left == 0
             });
-            found.filter(|_| all > 0).map(micros_of)
+            found.map(micros_of)
         };
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         CallCounts {
@@ -140,46 +140,22 @@ impl Calls {
         }
     }
 
+    /// Returns how many outbound calls have succeeded.
+    pub(super) fn succeeded(&self) -> u64 {
+        self.counts.succeeded() + self.threads.succeeded()
+    }
+
     /// How many calls have ended after no hop, one, and two.
     pub(super) fn hops(&self) -> [u64; 3] {
-        let [stayed, took_two] = [&self.tally.stayed, &self.tally.took_two].map(|count| count.load(Ordering::Relaxed));
+        let stayed = self.tally.stayed.load(Ordering::Relaxed);
+        let took_two = self.tally.took_two.load(Ordering::Relaxed);
         let general = self.counts.succeeded();
         [self.threads.succeeded() + stayed, general.saturating_sub(stayed + took_two), took_two]
     }
 
     /// The calls of this node, for a report.
     pub(crate) fn call_counts(&self) -> CallCounts {
-        self.tally.counts(self.clock.now(), self.succeeded(), self.running() as u64)
-    }
-
-    /// The round trips of a few connections, in microseconds.
-    pub(crate) fn round_trips(&self, count: usize) -> Vec<(NodeId, u64)> {
-        let mut all: Vec<_> = self.conns.iter().map(|held| (held.1.node, held.0.rtt().as_micros() as u64)).collect();
-        all.sort_unstable();
-        all.dedup_by_key(|(node, _)| *node);
-        all.truncate(count);
-        all
-    }
-
-    /// How often each node has acknowledged packets for calls. That needs no handler, so a node with an overloaded processor does it in
-    /// time.
-    pub(crate) fn acknowledged(&self) -> BTreeMap<NodeId, u64> {
-        let mut all = BTreeMap::new();
-        for held in &self.conns {
-            *all.entry(held.1.node).or_default() += held.0.stats().frame_rx.acks;
-        }
-        all
-    }
-
-    /// The nodes that have acknowledged packets since [`acknowledged`](Self::acknowledged) was called.
-    pub(crate) fn reached_since(&self, before: &BTreeMap<NodeId, u64>) -> BTreeSet<NodeId> {
-        let now = self.acknowledged().into_iter();
-        now.filter(|(node, acks)| before.get(node).copied().unwrap_or(0) < *acks).map(|(node, _)| node).collect()
-    }
-
-    /// The peers that this node cannot connect to for calls.
-    pub(crate) fn unreached(&self) -> Vec<Peer> {
-        self.lock_peers().unreached(self.clock.now()).collect()
+        self.tally.counts(self.clock.now(), self.succeeded(), self.inbound.running() as u64)
     }
 }
 

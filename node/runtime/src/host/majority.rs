@@ -1,15 +1,10 @@
 //! The majority rule as applications use it.
 
-use std::time::Duration;
-
 use swimring_proto::supplement::MajorityReport;
 use tokio::sync::oneshot;
 
 use super::Host;
 use crate::gossip::ControlRequest;
-
-/// How long a node that leaves waits until the others can do without its vote.
-pub(super) const VOTE_HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
 
 impl Host {
     pub fn has_majority(&self) -> bool {

@@ -141,7 +141,7 @@ impl Host {
         let (reply, connections) = oneshot::channel();
         self.ask(ControlRequest::Connections(reply)).await;
         let of_gossip: Vec<Connection> = connections.await.unwrap_or_default();
-        let all = of_gossip.into_iter().chain(self.0.calls.transports());
+        let all = of_gossip.into_iter().chain(self.0.calls.connections().all());
         for connection in all {
             self.0.renewal.tls.close_distrusted(&connection);
         }

@@ -95,10 +95,13 @@ impl Host {
         let began = self.unix_ms();
         let (reply, unreached) = oneshot::channel();
         self.ask(ControlRequest::Unreached(reply)).await;
-        let ports = [("gossip", unreached.await.unwrap_or_default()), ("calls", self.0.calls.unreached())];
+        let ports = [
+            ("gossip", unreached.await.unwrap_or_default()),
+            ("calls", self.0.calls.connections().unreached(self.clock().now())),
+        ];
         let name = |id: &NodeId| view.member(*id).map(|member| member.record.profile().name.to_string());
         let is_small = view.members().nth(ROUND_TRIPS_MAX).is_none();
-        let round_trips = if is_small { self.0.calls.round_trips(ROUND_TRIPS_MAX) } else { Vec::new() };
+        let round_trips = if is_small { self.0.calls.connections().round_trips(ROUND_TRIPS_MAX) } else { Vec::new() };
         let ((from, expires), authority, trusts) = renewal.described().await;
         let journal = &self.0.journal;
         let mut report = Report {
@@ -170,14 +173,14 @@ impl Host {
     /// Asks members, and returns the answers that arrive in time.
     async fn ask_members(&self, Round { after, timeout, questions }: Round) -> Replies {
         tokio::time::sleep(after).await;
-        let acknowledged = self.0.calls.acknowledged();
+        let acknowledged = self.0.calls.connections().acknowledged();
         let calls = questions.iter().map(|(id, question)| self.ask_member(*id, question, timeout));
         let mut replies = Replies::default();
         for reply in join_all(calls).await {
             replies.answers.extend(reply.answers);
             replies.supplements.extend(reply.supplements);
         }
-        replies.late = self.0.calls.reached_since(&acknowledged);
+        replies.late = self.0.calls.connections().reached_since(&acknowledged);
         replies.late.retain(|id| questions.contains_key(id) && !replies.answers.contains_key(id));
         replies
     }

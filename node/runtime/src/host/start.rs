@@ -17,11 +17,12 @@ use swimring_proto::peers::{Peers, PeersConfig};
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement};
 
 use super::address::follow_address;
+use super::departures::follow_departures;
 use super::discovery::discover;
 use super::renewal::{Renewal, keep_identity};
-use super::{Host, Parts, StartError, follow, report};
+use super::{Host, Parts, StartError, report};
 use crate::calls::long_streams::{LongStreams, StreamService};
-use crate::calls::{Calls, CallsStart};
+use crate::calls::{Calls, CallsStart, Connections, Routing};
 use crate::gossip::{self, GossipStart};
 use crate::service::{Entry, Services};
 use crate::state::{Found, State};
@@ -102,7 +103,7 @@ impl HostSettings {
         }
     }
 
-    /// Finds the mistakes that show without a look at the machine.
+    /// Validates the settings, without touching files or sockets.
     pub fn check(&self) -> Result<(), StartError> {
         if self.limits.body_bytes_max > LinkLimits::default().bytes_max {
             return Err(StartError::Bodies(self.limits.body_bytes_max));
@@ -118,7 +119,7 @@ impl HostSettings {
                 advertise = %address,
                 "only one of the two addresses is on loopback: other machines cannot reach this node"
             );
-        } else if let Some(seed) = self.seeds.iter().find(is_elsewhere).filter(|_| listens_here) {
+        } else if listens_here && let Some(seed) = self.seeds.iter().find(is_elsewhere) {
             tracing::warn!(listen = %self.listen, seed, "this node listens on loopback only: its seed on another machine cannot reach it");
         }
         Ok(())
@@ -145,7 +146,7 @@ impl HostSettings {
         let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port)?;
         let calls_address = self.advertised(calls_socket.local_addr(), calls_port)?;
         let directory = self.state.clone().unwrap_or_else(|| self.identity.join("state"));
-        // Errors name it to people who do not know where the process was started.
+        // Errors show this path, and their reader may not know the working directory.
         let directory = std::path::absolute(&directory).unwrap_or(directory);
         let state = open_state(self.system.as_ref(), &directory, identity.id()).await?;
         self.tags.sort();
@@ -238,7 +239,7 @@ impl Prepared {
         answering.set(Arc::downgrade(&host.0)).expect("it is set once");
 
         let started = before_joining(host.clone());
-        tokio::spawn(follow(host.clone()));
+        tokio::spawn(follow_departures(host.clone()));
         tokio::spawn(keep_identity(host.clone()));
         if local.ip().is_unspecified() {
             tokio::spawn(follow_address(host.clone()));
@@ -292,21 +293,17 @@ impl Prepared {
         })?;
         let rng = Rng::new(system.seed());
         let port = Port::open(Class::Calls, calls_socket, &system, tls.clone(), keys(Class::Calls), Some(relay))?;
+        let peers = Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1));
         let calls = Calls::start(CallsStart {
             me,
-            fingerprint,
             clock,
-            hasher,
-            view: Arc::clone(&gossip.published.view),
-            behind: Arc::clone(&gossip.published.behind),
-            lease: Arc::clone(&gossip.lease),
+            routing: Routing::new(hasher, &gossip),
             majority,
             control: gossip.inbox.clone(),
             to_dial,
             services: Services::new(settings.services),
             long_streams: LongStreams::new(settings.stream_services, gossip.published.clone()),
-            port,
-            peers: Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1)),
+            connections: Connections::new(port, fingerprint, peers),
             admission: Admission::new(me, settings.limits),
             rng: rng.fork(2),
         });
@@ -336,7 +333,7 @@ fn is_host(text: &str) -> bool {
     let address = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     // A link-local address may name its interface after a `%`.
     let is_ipv6 = address.split('%').next().is_some_and(|address| address.parse::<Ipv6Addr>().is_ok());
-    let is_invalid = |letter: char| letter.is_whitespace() || letter.is_control() || ":,;/[]\"'".contains(letter);
+    let is_invalid = |c: char| c.is_whitespace() || c.is_control() || ":,;/[]\"'".contains(c);
     is_ipv6 || !text.is_empty() && !text.contains(is_invalid)
 }
 

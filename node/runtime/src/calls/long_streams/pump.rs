@@ -1,6 +1,6 @@
 //! Moves the bytes of one end of a long stream between the application and the transport.
 //!
-//! Each direction is a series of numbers of 4 bytes, little endian: the length of a chunk that follows, or one of the marks below. An end
+//! Each direction is a series of numbers of 4 bytes, little endian: the length of a chunk that follows, or one of the markers below. An end
 //! closes the transport once it has sent everything and expects nothing more, so that neither node leaves while data is in flight.
 
 use std::io;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::Instant;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio_util::sync::CancellationToken;
 
 use crate::bodies::{BodyReader, BodyWriter};
@@ -24,10 +24,25 @@ const CUT: u32 = u32::MAX;
 /// The sender asks to end the stream.
 const ENDING: u32 = u32::MAX - 1;
 
-/// A stream of QUIC, or one in memory if both ends are in this process.
+/// A QUIC stream, or one in memory if both ends are in this process.
 pub(super) struct Transport {
     pub(super) send: Box<dyn AsyncWrite + Send + Unpin>,
     pub(super) recv: Box<dyn AsyncRead + Send + Unpin>,
+}
+
+impl Transport {
+    pub(super) fn new(
+        send: impl AsyncWrite + Send + Unpin + 'static,
+        recv: impl AsyncRead + Send + Unpin + 'static,
+    ) -> Self {
+        Self { send: Box::new(send), recv: Box::new(recv) }
+    }
+
+    /// One end of a pipe in memory.
+    pub(super) fn in_memory(end: DuplexStream) -> Self {
+        let (recv, send) = tokio::io::split(end);
+        Self::new(send, recv)
+    }
 }
 
 /// What both directions of one end share.
@@ -79,7 +94,8 @@ impl Pump {
                 }
                 () = self.received.cancelled(), if is_sent => return send.shutdown().await,
                 chunk = from_app.chunk(), if !is_sent => {
-                    let (number, chunk) = (chunk.as_ref().map_or(CUT, |chunk| chunk.len() as u32), chunk.unwrap_or_default());
+                    let number = chunk.as_ref().map_or(CUT, |chunk| chunk.len() as u32);
+                    let chunk = chunk.unwrap_or_default();
                     is_sent = chunk.is_empty();
                     send.write_all(&[&number.to_le_bytes(), &*chunk].concat()).await?;
                     self.note_activity();
@@ -106,7 +122,11 @@ impl Pump {
             match number {
                 ENDING => self.ending.cancel(),
                 CUT => to_app = None,
-                FINISHED => _ = futures_util::future::OptionFuture::from(to_app.take().map(BodyWriter::finish)).await,
+                FINISHED => {
+                    if let Some(to_app) = to_app.take() {
+                        _ = to_app.finish().await;
+                    }
+                }
                 length if length as usize > LANE_BODY_BYTES_MAX => return Err(io::ErrorKind::InvalidData.into()),
                 length => {
                     let mut chunk = vec![0; length as usize];

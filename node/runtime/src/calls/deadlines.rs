@@ -1,0 +1,99 @@
+//! One timer for the deadlines of all attempts, so that a call needs no timer of its own.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use swimring_membership::{Instance, Instant};
+use tokio::sync::Notify;
+
+use super::peer_link::PeerLink;
+use super::shutdown::EndCallsOnDrop;
+use super::{Calls, Report};
+
+/// The value of `next_check` while no link has to be checked.
+const NEVER: u64 = u64::MAX;
+
+/// When the links have to be checked next.
+pub(super) struct Deadlines {
+    /// In nanoseconds of the node's clock.
+    next_check: AtomicU64,
+    moved_earlier: Notify,
+}
+
+impl Deadlines {
+    pub(super) fn new() -> Self {
+        Self { next_check: AtomicU64::new(NEVER), moved_earlier: Notify::new() }
+    }
+
+    /// Makes sure that the links are checked by `deadline`.
+    pub(super) fn check_by(&self, deadline: Instant) {
+        if deadline.as_nanos() < self.next_check.load(Ordering::Acquire) {
+            self.lower_to(deadline);
+            self.moved_earlier.notify_one();
+        }
+    }
+
+    fn lower_to(&self, deadline: Instant) {
+        self.next_check.fetch_min(deadline.as_nanos(), Ordering::AcqRel);
+    }
+
+    fn next(&self) -> Option<Instant> {
+        match self.next_check.load(Ordering::Acquire) {
+            NEVER => None,
+            nanos => Some(Instant::from_nanos(nanos)),
+        }
+    }
+}
+
+/// Ends attempts at their deadline, and all calls when this task is dropped.
+pub(super) fn run_deadlines(calls: Arc<Calls>) -> impl Future<Output = ()> + Send {
+    // Made before the first poll, because the runtime may end without polling the task.
+    let end_on_drop = EndCallsOnDrop(calls);
+    async move {
+        let calls = &end_on_drop.0;
+        loop {
+            let next = calls.deadlines.next();
+            tokio::select! {
+                biased;
+                () = calls.clock.wait_for(next) => check_links(calls),
+                () = calls.deadlines.moved_earlier.notified() => {}
+            }
+        }
+    }
+}
+
+fn check_links(calls: &Arc<Calls>) {
+    let now = calls.clock.now();
+    // An attempt that is queued from here on is either seen below or lowers the value again.
+    calls.deadlines.next_check.store(NEVER, Ordering::Release);
+    for (process, link) in calls.links.in_order() {
+        if let Some(next) = check_link(calls, now, process, &link) {
+            calls.deadlines.lower_to(next);
+        }
+    }
+}
+
+/// Ends overdue attempts, asks a silent peer for its clock, and closes a connection that stays silent. Returns when the
+/// link has to be checked again.
+fn check_link(calls: &Arc<Calls>, now: Instant, process: Instance, link: &PeerLink) -> Option<Instant> {
+    let mut next_check = None;
+    let mut lacks_contact = false;
+    let (overdue, silent) = link.queue(|link| {
+        let expired = link.expire(now);
+        next_check = link.next_check(now);
+        lacks_contact = link.lacks_contact(now);
+        expired
+    });
+    if lacks_contact {
+        calls.control.report_unanswered(process.node);
+    }
+    let has_lost_attempts = !overdue.lost.is_empty();
+    PeerLink::report(overdue, || Report::Late);
+    if let Some(silent) = silent {
+        calls.close_silent(link, silent);
+    }
+    if has_lost_attempts {
+        calls.connections.close_finished(link);
+    }
+    next_check
+}

@@ -1,0 +1,72 @@
+//! What the data plane needs to find the owner of a key: the published view, and how far it can be trusted.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use arc_swap::{ArcSwap, Guard};
+use swimring_membership::Instant;
+use swimring_proto::view::View;
+use swimring_ring::{KeyHash, KeyHasher};
+
+use super::Calls;
+use crate::gossip::Gossip;
+use crate::liveness_lease::LivenessLease;
+use crate::publisher::Behind;
+
+/// The data plane's read access to what the control plane publishes.
+pub(crate) struct Routing {
+    hasher: KeyHasher,
+    view: Arc<ArcSwap<View>>,
+    behind: Behind,
+    lease: Arc<LivenessLease>,
+}
+
+impl Routing {
+    pub(crate) fn new(hasher: KeyHasher, gossip: &Gossip) -> Self {
+        Self {
+            hasher,
+            view: Arc::clone(&gossip.published.view),
+            behind: Arc::clone(&gossip.published.behind),
+            lease: Arc::clone(&gossip.lease),
+        }
+    }
+
+    /// Where new views appear.
+    pub(super) fn published(&self) -> &Arc<ArcSwap<View>> {
+        &self.view
+    }
+
+    /// Borrows the current view. Cheaper than [`Calls::view`], but must not be held for long.
+    pub(super) fn peek(&self) -> Guard<Arc<View>> {
+        self.view.load()
+    }
+
+    /// Whether the gossip thread has a newer view that is not published yet.
+    pub(super) fn is_behind(&self) -> bool {
+        self.behind.load(Ordering::Acquire) > 0
+    }
+}
+
+impl Calls {
+    pub fn hash(&self, key: &[u8]) -> KeyHash {
+        self.routing.hasher.hash(key)
+    }
+
+    pub fn view(&self) -> Arc<View> {
+        self.routing.view.load_full()
+    }
+
+    pub fn view_version(&self) -> u64 {
+        self.routing.peek().version()
+    }
+
+    /// Whether this process is confirmed as the current holder of its name, and has not been paused since.
+    pub(super) fn is_confirmed(&self, view: &View, now: Instant) -> bool {
+        view.is_confirmed() && self.routing.lease.is_valid(now)
+    }
+
+    /// Whether this process may serve its keys right now: it holds its name, and has not been paused.
+    pub fn is_confirmed_now(&self, view: &View) -> bool {
+        self.is_confirmed(view, self.clock.now())
+    }
+}

@@ -1,0 +1,103 @@
+//! How a node gives up its keys and ends: cordoning, leaving gracefully, and closing at once. [`Shutdown`] decides the steps.
+
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
+use tokio::sync::oneshot;
+
+use super::Host;
+use crate::gossip::ControlRequest;
+use crate::keeper::Keeper;
+
+/// How long a node that leaves waits until the other voters can do without its vote.
+const VOTE_HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
+/// How long the gossip thread may take to say goodbye.
+const GOODBYE_MAX: Duration = Duration::from_millis(200);
+/// How long the gossip thread may take to end.
+const CLOSE_MAX: Duration = Duration::from_secs(2);
+
+impl Host {
+    pub async fn cordon(&self, cordoned: bool) {
+        if cordoned {
+            tracing::info!(event = "draining", "this node is cordoned: it gives up its keys");
+        } else {
+            tracing::info!(event = "ready", "this node takes keys again");
+        }
+        let (done, applied) = oneshot::channel();
+        self.ask(ControlRequest::Cordon(cordoned, done)).await;
+        // If the node has ended, it owns no keys.
+        _ = applied.await;
+        let now = self.clock().now();
+        let mut since = self.cordoned_since();
+        *since = cordoned.then(|| since.unwrap_or(now));
+    }
+
+    pub async fn uncordon(&self) {
+        self.cordon(false).await;
+    }
+
+    fn cordoned_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.0.gossip.cordoned_since.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub async fn leave(&self, grace: Duration) -> Unfinished {
+        let calls = &self.0.calls;
+        let clock = self.clock();
+        let mut shutdown = Shutdown::new(clock.now(), grace);
+        shutdown.note_cordoned(*self.cordoned_since());
+        calls.long_streams.leaving.cancel();
+        let mut cut_off = Unfinished::default();
+        let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;
+        loop {
+            let unfinished = calls.unfinished();
+            let is_voter = clock.now() < votes_until && self.is_needed_as_voter();
+            shutdown.note_entries(is_voter || self.keeper().is_some_and(Keeper::has_leftovers));
+            match shutdown.next(clock.now(), unfinished, calls.connections().open_count()) {
+                ShutdownStep::GiveUpKeys => self.ask_by(shutdown.last(), ControlRequest::Drain).await,
+                ShutdownStep::StopAccepting => calls.stop_accepting(),
+                ShutdownStep::StopCalling => calls.leave(),
+                ShutdownStep::SayGoodbye => {
+                    cut_off = unfinished;
+                    calls.say_goodbye();
+                    self.ask_by(clock.now() + GOODBYE_MAX, ControlRequest::Leave).await;
+                }
+                ShutdownStep::Wait => clock.wait_until(clock.now() + LOOK_EVERY).await,
+                ShutdownStep::Close => break,
+            }
+        }
+        if !cut_off.is_over() {
+            // Some calls may have ended during the goodbye.
+            cut_off = calls.unfinished();
+            let Unfinished { own, of_others, unsaid } = cut_off;
+            tracing::warn!(own, of_others, unsaid, "the grace period is over: cutting off what is still in flight");
+        }
+        self.close().await;
+        cut_off
+    }
+
+    /// Sends a request to the gossip thread, and waits for the answer until `deadline`.
+    async fn ask_by(&self, deadline: Instant, ask: impl FnOnce(oneshot::Sender<()>) -> ControlRequest) {
+        let (done, answered) = oneshot::channel();
+        let request = async {
+            self.ask(ask(done)).await;
+            _ = answered.await;
+        };
+        tokio::select! {
+            // Poll the request first, so that it is sent even if the deadline has passed.
+            biased;
+            () = request => {}
+            () = self.clock().wait_until(deadline) => {}
+        }
+    }
+
+    pub async fn close(&self) {
+        self.0.calls.close().await;
+        self.ask(ControlRequest::Close).await;
+        _ = tokio::time::timeout(CLOSE_MAX, self.0.gossip.inbox.closed()).await;
+        if let Some(keeper) = self.keeper() {
+            keeper.close().await;
+        }
+    }
+}
