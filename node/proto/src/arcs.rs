@@ -44,14 +44,22 @@ pub struct Arcs {
     ring: Arc<Ring>,
     /// The current and the expected ring that were compared last.
     compared: Option<(Arc<Ring>, Arc<Ring>)>,
-    expected: (Vec<ArcMove>, Vec<ArcMove>),
+    /// The expectation that was reported last.
+    expected: Moves,
+}
+
+/// What one node loses and wins between two rings.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+struct Moves {
+    lost: Vec<ArcMove>,
+    won: Vec<ArcMove>,
 }
 
 impl Arcs {
     /// The node `me` owns nothing yet.
     pub fn new(me: NodeId, first: &Ring) -> Self {
         let empty = Ring::build(first.placement(), []);
-        Self { me, ring: Arc::new(empty), compared: None, expected: (Vec::new(), Vec::new()) }
+        Self { me, ring: Arc::new(empty), compared: None, expected: Moves::default() }
     }
 
     /// The node's ring changes. `retaken` says that other nodes owned all its keys for a time, even if its own rings
@@ -61,16 +69,21 @@ impl Arcs {
             return Vec::new();
         }
         let before = std::mem::replace(&mut self.ring, Arc::clone(ring));
-        let (mut lost, mut won) = self.changes_of_me(&before, ring);
+        let Moves { mut lost, mut won } = self.own_moves(&before, ring);
         if retaken || before.members().is_empty() {
             let others = ring.members().iter().filter(|member| member.id != self.me).cloned();
             let without_me = ring.change(others);
-            lost = self.changes_of_me(&before, &without_me).0;
-            won = self.changes_of_me(&without_me, ring).1;
+            lost = self.own_moves(&before, &without_me).lost;
+            won = self.own_moves(&without_me, ring).won;
         }
-        let lost = (!lost.is_empty()).then_some(ArcEvent::Lost { arcs: lost, fence });
-        let won = (!won.is_empty()).then_some(ArcEvent::Won { arcs: won, fence });
-        lost.into_iter().chain(won).collect()
+        let mut events = Vec::new();
+        if !lost.is_empty() {
+            events.push(ArcEvent::Lost { arcs: lost, fence });
+        }
+        if !won.is_empty() {
+            events.push(ArcEvent::Won { arcs: won, fence });
+        }
+        events
     }
 
     /// Compares a view with the rings that were handled so far. Returns what it changes, and what it lets the node
@@ -88,20 +101,19 @@ impl Arcs {
             return None;
         }
         self.compared = Some((Arc::clone(&self.ring), Arc::clone(ring)));
-        let expected = self.changes_of_me(&self.ring, ring);
+        let expected = self.own_moves(&self.ring, ring);
         if expected == self.expected {
             return None;
         }
-        let (lose, win) = expected.clone();
-        self.expected = expected;
-        Some(ArcEvent::Expected { lose, win })
+        self.expected = expected.clone();
+        Some(ArcEvent::Expected { lose: expected.lost, win: expected.won })
     }
 
-    /// What the node loses and what it wins between two rings.
-    fn changes_of_me(&self, old: &Ring, new: &Ring) -> (Vec<ArcMove>, Vec<ArcMove>) {
+    fn own_moves(&self, old: &Ring, new: &Ring) -> Moves {
         let moves =
             Ring::diff(old, new).into_iter().filter(|moved| moved.from == Some(self.me) || moved.to == Some(self.me));
-        moves.partition(|moved| moved.from == Some(self.me))
+        let (lost, won) = moves.partition(|moved| moved.from == Some(self.me));
+        Moves { lost, won }
     }
 }
 
@@ -158,7 +170,8 @@ mod tests {
         else {
             panic!("both")
         };
-        assert_eq!((count(lost), count(won)), (ring.owned_count(ME), ring.owned_count(ME)));
+        assert_eq!(count(lost), ring.owned_count(ME));
+        assert_eq!(count(won), ring.owned_count(ME));
     }
 
     #[test]

@@ -106,9 +106,11 @@ mod tests {
         let since = Some(at(1_000));
         assert_eq!(breaker.due(since), Some(at(1_500)));
         assert_eq!(breaker.check(at(1_499), since, false), Action::Wait);
-        assert_eq!((breaker.check(at(1_500), since, false), breaker.is_open()), (Action::Ask, false));
+        assert_eq!(breaker.check(at(1_500), since, false), Action::Ask);
+        assert!(!breaker.is_open());
         assert_eq!(breaker.due(None), Some(at(3_000)), "even if nothing waits for an answer any more");
-        assert_eq!((breaker.check(at(3_000), since, false), breaker.is_open()), (Action::Ask, true));
+        assert_eq!(breaker.check(at(3_000), since, false), Action::Ask);
+        assert!(breaker.is_open());
         assert_eq!(breaker.due(None), Some(at(3_500)));
         assert_eq!(breaker.check(at(3_500), None, false), Action::Ask);
         breaker.heard();
@@ -118,9 +120,9 @@ mod tests {
 
     /// Checks whenever that is due, beginning at `from`, until the breaker wants something else than to ask.
     fn check_on(breaker: &mut Breaker, from: Instant, pending: bool) -> (Instant, Action) {
-        let looks = std::iter::successors(Some(from), |now| Some(*now + ASKED_EVERY));
-        let mut looks = looks.map(|now| (now, breaker.check(now, None, pending)));
-        looks.find(|(_, check)| *check != Action::Ask).expect("it stops asking at some time")
+        let checks = std::iter::successors(Some(from), |now| Some(*now + ASKED_EVERY));
+        let mut checks = checks.map(|now| (now, breaker.check(now, None, pending)));
+        checks.find(|(_, check)| *check != Action::Ask).expect("it stops asking at some time")
     }
 
     #[test]
@@ -142,8 +144,10 @@ mod tests {
         let mut breaker = Breaker::default();
         let since = Some(at(0));
         assert_eq!(breaker.check(at(500), since, false), Action::Ask);
-        assert_eq!((breaker.check(at(20_000), since, false), breaker.is_open()), (Action::Ask, false));
-        assert_eq!((breaker.check(at(21_500), since, false), breaker.is_open()), (Action::Ask, true));
+        assert_eq!(breaker.check(at(20_000), since, false), Action::Ask);
+        assert!(!breaker.is_open());
+        assert_eq!(breaker.check(at(21_500), since, false), Action::Ask);
+        assert!(breaker.is_open());
         assert_eq!(breaker.check(at(50_000), since, false), Action::Ask, "the answer may have arrived unread");
         assert_eq!(check_on(&mut breaker, at(50_500), false), (at(58_000), Action::GiveUp));
     }

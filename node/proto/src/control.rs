@@ -261,12 +261,15 @@ impl Control {
 
     /// When to call [`handle_timeout`](Self::handle_timeout) next.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let reach = self.reach.poll_timeout();
-        [self.membership.poll_timeout(), self.peers.poll_timeout(), self.to_dial.next(), self.next_unused_check, reach]
-            .into_iter()
-            .chain([self.majority_due])
-            .flatten()
-            .min()
+        let timeouts = [
+            self.membership.poll_timeout(),
+            self.peers.poll_timeout(),
+            self.to_dial.next(),
+            self.next_unused_check,
+            self.reach.poll_timeout(),
+            self.majority_due,
+        ];
+        timeouts.into_iter().flatten().min()
     }
 
     /// Appends the next message to `out` and returns where it goes.
@@ -289,7 +292,9 @@ impl Control {
                     if waiting.len() < WAITING_PER_DIAL_MAX {
                         let message = (transmit.delivery, out[start..].to_vec());
                         // A request that membership repeats during the dial is queued only once.
-                        waiting.extend((!waiting.contains(&message)).then_some(message));
+                        if !waiting.contains(&message) {
+                            waiting.push(message);
+                        }
                         // The dial may fail, so the rumours in this message do not count as told yet.
                         self.membership.handle_unreachable();
                     } else {
@@ -363,11 +368,9 @@ impl Control {
     }
 
     fn on_member_changed(&mut self, now: Instant, id: NodeId, was_present: bool, state: State) {
-        let Some((peer, process_id)) =
-            self.membership.member(id).map(|member| (member.record.peer(), member.record.process_id()))
-        else {
-            return;
-        };
+        let Some(member) = self.membership.member(id) else { return };
+        let peer = member.record.peer();
+        let process_id = member.record.process_id();
         if peer.id == self.me {
             if state == State::Left {
                 // A node that has left no longer asks seeds to let it join.
@@ -377,7 +380,7 @@ impl Control {
         }
         if state.is_present() {
             self.plan_dial(now, peer);
-        } else if was_present && !state.is_present() {
+        } else if was_present {
             self.to_dial.cancel(peer);
             self.peers.forget(peer, process_id, Goodbye::Gone);
         }

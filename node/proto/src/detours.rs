@@ -4,7 +4,7 @@
 //! caller's own certificate, and the member in between can only drop or delay them. Connections survive the change from
 //! one way to another, and so do the calls on them.
 //!
-//! [`Membership`] finds out who reaches whom. This module decides which way each packet takes.
+//! [`Membership`] finds out which members reach each other. This module decides which way each packet takes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ const ANSWERED_FOR: Duration = Duration::from_secs(3);
 /// Most nodes that are remembered because they were heard through a relay.
 const HEARD_MAX: usize = 4_096;
 /// Most bytes per second that a node relays for all others together. Beyond that packets are dropped, and the connections in them slow
-/// down. A small part of what a processor can relay, so that the node's own calls do not suffer.
+/// down. A small part of what a CPU can relay, so that the node's own calls do not suffer.
 const RELAYED_BYTES_PER_S: u64 = 32 << 20;
 
 /// Which way a packet takes that does not go directly.
@@ -42,8 +42,9 @@ pub struct Detours {
     found: BTreeMap<SocketAddr, SocketAddr>,
     /// The relay through which each node was last heard, and when.
     heard: BTreeMap<SocketAddr, (SocketAddr, Instant)>,
-    /// The bytes that this node may still relay, and when they were counted.
-    relayed: (u64, Instant),
+    /// A token bucket: the bytes that this node could still relay at `refilled_at`.
+    relay_bytes_left: u64,
+    refilled_at: Instant,
 }
 
 impl Detours {
@@ -89,11 +90,11 @@ impl Detours {
 
     /// Whether this node may relay a packet of this length now.
     pub fn may_relay(&mut self, now: Instant, bytes: usize) -> bool {
-        let (left, at) = self.relayed;
-        let earned = now.since(at).as_micros().min(1_000_000) as u64 * RELAYED_BYTES_PER_S / 1_000_000;
-        let left = (left + earned).min(RELAYED_BYTES_PER_S);
+        let earned = now.since(self.refilled_at).as_micros().min(1_000_000) as u64 * RELAYED_BYTES_PER_S / 1_000_000;
+        let left = (self.relay_bytes_left + earned).min(RELAYED_BYTES_PER_S);
         let rest = left.checked_sub(bytes as u64);
-        self.relayed = (rest.unwrap_or(left), now);
+        self.relay_bytes_left = rest.unwrap_or(left);
+        self.refilled_at = now;
         rest.is_some()
     }
 }
@@ -148,7 +149,8 @@ mod tests {
         let there = asks.of(from_ms(0), at(3)).expect("it was found");
         answers.hear(from_ms(0), at(1), there);
         let back = answers.of(from_ms(3_000), at(1)).expect("it was asked through a relay");
-        assert_eq!((back.relay, back.is_answer), (at(2), true));
+        assert_eq!(back.relay, at(2));
+        assert!(back.is_answer);
         asks.set(at(1), BTreeMap::new());
         asks.hear(from_ms(3_000), at(3), back);
         assert_eq!(asks.of(from_ms(3_000), at(3)), None, "the link works again");
@@ -170,7 +172,8 @@ mod tests {
     fn a_node_relays_a_limited_number_of_bytes_per_second() {
         let mut detours = Detours::default();
         let mut relayed = |ms| (0..100_000).filter(|_| detours.may_relay(from_ms(ms), 1_000)).count() as u64 * 1_000;
-        let [first, second] = [5_000, 5_500].map(&mut relayed);
+        let first = relayed(5_000);
+        let second = relayed(5_500);
         assert!(first.abs_diff(RELAYED_BYTES_PER_S) < 1_000 && second.abs_diff(RELAYED_BYTES_PER_S / 2) < 2_000);
     }
 }

@@ -13,7 +13,7 @@ const ENTRY_BYTES: u64 = 500;
 const EVICTION_BYTES: u64 = 128 * MIB;
 /// The log exists four times: what waits, the batch that is written, that batch as blocks, and what the allocator has not yet returned.
 const LOG_COPIES: u64 = 4;
-/// Limits shrink in so many steps. For the default limits, a step is 8 MiB.
+/// Limits shrink in this many steps. For the default limits, a step is 8 MiB.
 const STEPS: usize = 128;
 
 /// The most bytes of changes that wait for the disk, in a store with this limit of bytes.

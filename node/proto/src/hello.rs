@@ -77,12 +77,16 @@ pub enum Refusal {
 /// The answer to a hello.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
-pub enum Answer {
+pub enum HelloReply {
     /// The connection is accepted. Contains the hello of this end.
     Welcome(Hello),
     /// The connection is refused.
     Refused(Refusal),
 }
+
+/// The name in earlier releases.
+#[doc(hidden)]
+pub use self::HelloReply as Answer;
 
 impl Hello {
     /// Appends the hello, preceded by its length.
@@ -104,7 +108,7 @@ impl Hello {
     }
 }
 
-impl Answer {
+impl HelloReply {
     /// Appends the answer, preceded by its length.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode(self, out);

@@ -147,12 +147,11 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     /// the newest. Returns whether it has changed.
     fn choose_preferred(&mut self) -> bool {
         let rank = |conn: &Connection<B>| (!conn.is_silent(), Some(conn.id) == self.kept, conn.id);
-        let best = (0..self.conns.len()).max_by_key(|place| rank(&self.conns[*place]));
-        let changes = best.filter(|place| *place > 0);
-        if let Some(place) = changes {
-            self.conns.swap(0, place);
+        let best = (0..self.conns.len()).max_by_key(|index| rank(&self.conns[*index])).unwrap_or(0);
+        if best > 0 {
+            self.conns.swap(0, best);
         }
-        changes.is_some()
+        best > 0
     }
 
     /// The other's clock, for a call that is to be sent now. `None` if the call has to wait, because the other process
@@ -160,11 +159,11 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     fn clock_for(&mut self, now: Instant, idempotent: bool) -> Option<Timebase> {
         let conn = self.conns.first_mut().filter(|conn| conn.takes_calls())?;
         let is_silent = !idempotent && conn.is_quiet(now, TRUSTED_SILENCE);
-        let known = self.timebase.filter(|_| !is_silent && now.since(self.compared) <= CLOCK_TRUSTED_FOR);
-        if known.is_none() {
+        if is_silent || self.timebase.is_none() || now.since(self.compared) > CLOCK_TRUSTED_FOR {
             self.ask_before_calls(now);
+            return None;
         }
-        known
+        self.timebase
     }
 
     /// Asks for the other's clock, and sends no call until the answer is there.
@@ -347,9 +346,9 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     fn check(&mut self, now: Instant) -> (Option<ConnId>, Option<Instant>) {
         let mut silent = None;
         let mut due = None;
-        for (place, conn) in self.conns.iter_mut().enumerate() {
+        for (index, conn) in self.conns.iter_mut().enumerate() {
             // The queued calls are meant for the first connection.
-            let queued = place == 0 && self.queued.len() > 0;
+            let queued = index == 0 && self.queued.len() > 0;
             let pending = self.pending.values().any(|pending| pending.on == conn.id);
             if conn.check(now, pending, queued) {
                 silent = Some(conn.id);
@@ -363,7 +362,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         (silent, due)
     }
 
-    /// Tells the other end that nobody waits for this attempt any more.
+    /// Tells the other end that the caller no longer waits for this attempt.
     fn cancel(&mut self, seq: u64) {
         if let Some(conn) = self.conns.first_mut() {
             conn.backlog.push_urgent(&Frame::Cancel { seq });
@@ -382,8 +381,8 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     /// If a connection ends, the other end gives up only the attempts that it sent on that connection. So no answer may
     /// depend on another one.
     fn reply_connection(&mut self, on: ConnId) -> Option<&mut Connection<B>> {
-        let place = self.conns.iter().position(|conn| conn.id == on).unwrap_or_default();
-        self.conns.get_mut(place)
+        let index = self.conns.iter().position(|conn| conn.id == on).unwrap_or_default();
+        self.conns.get_mut(index)
     }
 
     /// Queues a reply without a body to something that came `on` a connection.
@@ -502,8 +501,8 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
 
     /// Removes a connection. Returns the queued attempts as unsent if it was the last one.
     fn remove_connection(&mut self, now: Instant, id: ConnId, why: Unsent) -> Vec<(T, NeverSent)> {
-        let Some(place) = self.conns.iter().position(|conn| conn.id == id) else { return Vec::new() };
-        let ended = self.conns.remove(place);
+        let Some(index) = self.conns.iter().position(|conn| conn.id == id) else { return Vec::new() };
+        let ended = self.conns.remove(index);
         self.choose_preferred();
         let Some(first) = self.conns.first_mut() else { return self.give_back(why) };
         let awaits_answer = ended.awaits_answer() && first.is_quiet(now, TRUSTED_SILENCE);

@@ -11,7 +11,7 @@ const LOSSES_MAX: usize = 100;
 #[derive(Clone, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Lost<T> {
-    /// The member, and who got no answer from it.
+    /// The member, and the members that got no answer from it.
     pub loss: Loss,
     /// When it was declared dead.
     pub at: T,

@@ -23,7 +23,7 @@ mod voters;
 
 /// How long a lease lasts. No member is removed sooner after it was first suspected, so the small side stops before its keys move.
 pub const LEASE: Duration = Duration::from_secs(4);
-/// A node polls when its lease has this age, plus a random part of the second time. The first node to poll renews the leases of all.
+/// A node polls when its lease has this age, plus a random part of `RENEWAL_JITTER`. The first node to poll renews the leases of all.
 const RENEWED_AFTER: Duration = Duration::from_millis(1_500);
 const RENEWAL_JITTER: Duration = Duration::from_millis(900);
 /// The pause between polls that have not reached their goal: with a lease, and without one.
@@ -31,9 +31,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 const RETRY_WITHOUT_LEASE_AFTER: Duration = Duration::from_millis(500);
 /// The shortest pause between two polls.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// When nobody has polled for so long, the rule is off, and a node forgets the voters. Nobody would keep them up to date.
+/// If no member has polled for this long, the rule is off. A node then forgets the voters, which would become outdated.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
-/// For how long an answer says what its sender is like.
+/// How long the status in an answer counts as current.
 const ANSWER_COUNTS_FOR: Duration = Duration::from_secs(2);
 
 /// What the rule has to know of the view.
@@ -64,7 +64,7 @@ pub struct Remembered {
 
 /// The last answer of a member.
 #[derive(Clone, Debug)]
-struct Heard {
+struct LastAnswer {
     /// When the poll was sent.
     asked: Instant,
     status: Status,
@@ -79,7 +79,7 @@ pub struct Majority {
     /// With the rule: how many members the cluster should have.
     expected: Option<usize>,
     state: Remembered,
-    /// What is on the disk. Only these votes are told.
+    /// What is on the disk. Only these votes are sent to other members.
     stored: Remembered,
     is_unstored: bool,
     lease_until: Instant,
@@ -89,7 +89,7 @@ pub struct Majority {
     polled_at: Instant,
     /// Whether the next poll should be sent as soon as it may.
     is_urgent: bool,
-    heard: BTreeMap<NodeId, Heard>,
+    heard: BTreeMap<NodeId, LastAnswer>,
     /// The members that have answered, and wait for a grant: with the time by their clocks.
     ungranted: BTreeMap<NodeId, Instant>,
     proposal: Option<Proposal>,
@@ -184,9 +184,10 @@ impl Majority {
 
     /// Whether the voters that stay are a majority without this node, or nothing can be done about that.
     pub(crate) fn may_leave(&self, now: Instant, view: &impl Electorate) -> bool {
-        let Some(voters) = self.state.voters.as_ref().filter(|_| self.expected.is_some() && self.has_lease(now)) else {
+        if self.expected.is_none() || !self.has_lease(now) {
             return true;
-        };
+        }
+        let Some(voters) = &self.state.voters else { return true };
         let Some(since) = self.leaving_since else { return false };
         let status =
             |node: NodeId| self.heard.get(&node).filter(|heard| heard.asked >= since).map(|heard| &heard.status);
@@ -221,16 +222,18 @@ impl Majority {
         if !self.has_lease(now) {
             return self.polled_at + RETRY_WITHOUT_LEASE_AFTER;
         }
-        let has_wish = match self.leaving_since {
+        let wants_other_voters = match self.leaving_since {
             Some(_) => !self.may_leave(now, view),
             None if !view.has_weight(self.me) => false,
             None => self.state.voters.as_ref().is_some_and(|voters| voters.has_room_for(self.as_voter())),
         };
         let has_succeeded = self.lease_until >= self.polled_at + LEASE;
-        match (has_wish, has_succeeded) {
-            (true, _) => self.polled_at + RETRY_AFTER,
-            (false, true) => self.renew_at,
-            (false, false) => self.renew_at.max(self.polled_at + RETRY_AFTER),
+        if wants_other_voters {
+            self.polled_at + RETRY_AFTER
+        } else if has_succeeded {
+            self.renew_at
+        } else {
+            self.renew_at.max(self.polled_at + RETRY_AFTER)
         }
     }
 
@@ -298,7 +301,7 @@ impl Majority {
         }
         let is_news = self.heard.get(&from).is_none_or(|heard| heard.asked <= echo);
         if matches!(kind, Kind::Answer(_)) && is_news {
-            self.heard.insert(from, Heard { asked: echo, status, agrees });
+            self.heard.insert(from, LastAnswer { asked: echo, status, agrees });
             self.ungranted.insert(from, sent);
             self.conclude(now, view, echo);
         }
@@ -306,7 +309,7 @@ impl Majority {
 
     /// Draws the conclusions from the answers to the polls since `asked`.
     fn conclude(&mut self, now: Instant, view: &impl Electorate, asked: Instant) {
-        self.heard.insert(self.me, Heard { asked: now, status: self.status(), agrees: true });
+        self.heard.insert(self.me, LastAnswer { asked: now, status: self.status(), agrees: true });
         if self.state.voters.is_none() && self.may_found(view, asked) {
             self.found(now, view);
         }
@@ -333,7 +336,7 @@ impl Majority {
     /// Whether a quorum has answered. If one of them has accepted other voters, these may be chosen, and their quorum is needed too.
     fn has_quorum(&self, now: Instant, asked: Instant) -> bool {
         let Some(voters) = &self.state.voters else { return false };
-        let counts = |heard: &Heard| {
+        let counts = |heard: &LastAnswer| {
             let is_related = heard.status.edition.is_none_or(|edition| edition.is_related(voters.edition));
             heard.asked >= asked && is_related && (heard.agrees || self.has_lease(now))
         };
@@ -341,7 +344,7 @@ impl Majority {
             && self.highest_accepted().is_none_or(|members| self.is_quorum(members, counts))
     }
 
-    fn is_quorum(&self, members: &[Voter], counts: impl Fn(&Heard) -> bool) -> bool {
+    fn is_quorum(&self, members: &[Voter], counts: impl Fn(&LastAnswer) -> bool) -> bool {
         voters::is_quorum(members, |node| {
             self.heard.get(&node).filter(|heard| counts(heard)).map(|heard| heard.status.token)
         })

@@ -144,22 +144,26 @@ impl<B> OutboundCall<B> {
     }
 
     fn outbound(&mut self, hop: u8) -> Outbound<B> {
+        let record = self.record.take();
         Outbound {
             payload: Arc::clone(&self.payload),
             deadline: self.call.deadline(),
             idempotent: self.call.is_idempotent(),
             hop,
-            record: self.record.take().filter(|_| hop > 1),
+            record: if hop > 1 { record } else { None },
         }
     }
 
     /// Why the handler must not begin in this process now; `None` if it may.
     pub fn refusal_here(&self, now: Instant, is_confirmed: bool, ownership: &Ownership) -> Option<Refusal> {
-        match () {
-            () if now >= self.call.deadline() => Some(Refusal::Expired),
-            () if !is_confirmed => Some(Refusal::Unconfirmed),
-            () if *ownership != Ownership::Mine => Some(Refusal::NotOwner),
-            () => None,
+        if now >= self.call.deadline() {
+            Some(Refusal::Expired)
+        } else if !is_confirmed {
+            Some(Refusal::Unconfirmed)
+        } else if *ownership != Ownership::Mine {
+            Some(Refusal::NotOwner)
+        } else {
+            None
         }
     }
 
@@ -190,7 +194,7 @@ impl<B> OutboundCall<B> {
     pub fn to_merge<'r>(&self, report: &'r Report<B>) -> Option<(NodeId, &'r Blob)> {
         let Report::Refused(.., Some(record)) = report else { return None };
         let is_tried_again = !self.has_begun && self.payload.scope != Scope::Members;
-        self.owner.filter(|_| is_tried_again).map(|from| (from, record))
+        if is_tried_again { Some((self.owner?, record)) } else { None }
     }
 
     /// Handles the result of an attempt.
@@ -210,7 +214,7 @@ impl<B> OutboundCall<B> {
             Report::Refused(why, owner, record) => {
                 self.record = record;
                 // A call for a certain node is not sent on to another one.
-                let owner = owner.filter(|_| self.at.is_none());
+                let owner = if self.at.is_none() { owner } else { None };
                 self.call.refused(caller.now(), attempt, why, owner, &mut caller.budget());
             }
         }
@@ -236,7 +240,7 @@ impl<B> OutboundCall<B> {
         &self.payload
     }
 
-    /// The hash of the key, which is its place on the ring.
+    /// The hash of the key, which is its position on the ring.
     pub fn hash(&self) -> KeyHash {
         self.hash
     }

@@ -58,6 +58,14 @@ struct Dial {
     target: Target,
 }
 
+/// The dials of one target that have failed in a row.
+#[derive(Copy, Clone, Debug)]
+struct Failures {
+    count: u32,
+    last: Instant,
+    before_last: Instant,
+}
+
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Timer {
     Dial(DialId),
@@ -85,8 +93,7 @@ pub struct Peers {
     by_peer: BTreeMap<Peer, Vec<ConnId>>,
     dials: BTreeMap<DialId, Dial>,
     dialling: BTreeMap<Target, DialId>,
-    /// How many dials in a row have failed, and when the last two did.
-    failures: BTreeMap<Target, (u32, [Instant; 2])>,
+    failures: BTreeMap<Target, Failures>,
     oneself: BTreeSet<SocketAddr>,
     /// The node that answered at a seed's address, as long as that is remembered.
     seed_peers: BTreeMap<SocketAddr, Peer>,
@@ -313,10 +320,11 @@ impl Peers {
         if self.failures.len() >= FAILURES_MAX {
             self.failures.pop_first();
         }
-        let (failures, last) = self.failures.entry(target).or_insert((0, [now; 2]));
-        *failures += 1;
-        *last = [last[1], now];
-        let doubled = self.config.retry_min * (1 << (*failures - 1).min(10));
+        let failures = self.failures.entry(target).or_insert(Failures { count: 0, last: now, before_last: now });
+        failures.count += 1;
+        failures.before_last = failures.last;
+        failures.last = now;
+        let doubled = self.config.retry_min * (1 << (failures.count - 1).min(10));
         let wait = self.rng.jitter(doubled.min(self.config.retry_max));
         self.waits.set(Wait::Retry(target), now + wait);
         if let Target::Peer(peer, _) = target {
@@ -346,8 +354,7 @@ impl Peers {
     /// come since.
     pub fn handle_accepted(&mut self, now: Instant, conn: ConnId, hello: &Hello) {
         for conn in self.dead_connections(now, hello) {
-            self.commands.push_back(Command::Close { conn, why: Goodbye::Gone });
-            self.handle_closed(conn);
+            self.close_one(conn, Goodbye::Gone);
         }
         let why = if self.closing { Goodbye::Leaving } else { Goodbye::Full };
         if self.closing || self.is_full() {
@@ -364,8 +371,10 @@ impl Peers {
             let conn = &self.conns[id];
             conn.process_id == hello.process_id && now.since(conn.since) > self.config.dial_timeout * 2
         };
-        let held = self.by_peer.get(&hello.peer).filter(|_| hello.replaces_connection);
-        held.into_iter().flatten().copied().filter(is_dead).collect()
+        match self.by_peer.get(&hello.peer) {
+            Some(held) if hello.replaces_connection => held.iter().copied().filter(is_dead).collect(),
+            _ => Vec::new(),
+        }
     }
 
     fn add(&mut self, now: Instant, id: ConnId, hello: &Hello, dialled: Option<Target>) {
@@ -525,20 +534,14 @@ impl Peers {
                     self.handle_dial_failed(now, dial, NO_ANSWER.into());
                 }
                 Timer::Age(conn) => self.renew(now, conn),
-                Timer::Expiry(conn) => {
-                    self.commands.push_back(Command::Close { conn, why: Goodbye::Gone });
-                    self.handle_closed(conn);
-                }
+                Timer::Expiry(conn) => self.close_one(conn, Goodbye::Gone),
                 Timer::Linger(conn) if self.is_kept(conn) => {
                     // The connection that was kept in its place has ended.
                     if let Some(kept) = self.conns.get_mut(&conn) {
                         kept.retired = false;
                     }
                 }
-                Timer::Linger(conn) => {
-                    self.commands.push_back(Command::Close { conn, why: Goodbye::Duplicate });
-                    self.handle_closed(conn);
-                }
+                Timer::Linger(conn) => self.close_one(conn, Goodbye::Duplicate),
             }
         }
     }
@@ -568,8 +571,11 @@ impl Peers {
     fn renew(&mut self, now: Instant, id: ConnId) {
         let Some(&Conn { peer, dialled: Some(target), .. }) = self.conns.get(&id) else { return };
         if self.is_kept(id) {
-            let own = matches!(target, Target::Peer(..)).then_some(target);
-            self.dial_unless_waiting(now, own.unwrap_or(Target::Peer(peer, peer.address)));
+            let target = match target {
+                Target::Peer(..) => target,
+                Target::Seed(_) => Target::Peer(peer, peer.address),
+            };
+            self.dial_unless_waiting(now, target);
         }
         let again = self.rng.jitter(self.config.age_max / 16);
         self.timers.set(Timer::Age(id), now + again);

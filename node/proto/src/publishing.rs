@@ -21,24 +21,37 @@ pub struct Edition {
     pub passing: Vec<RingMember>,
 }
 
+/// What the last edition said. A change of any of these needs a new one.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+struct Published {
+    roster_version: u64,
+    is_confirmed: bool,
+    fence: u64,
+}
+
 /// Watches the membership, and decides when to publish a new edition.
 #[derive(Debug)]
 pub struct Publishing {
     placement: Placement,
     rings: Arc<Rings>,
-    /// What the last edition said: the roster's version, whether the process was confirmed, and the fence.
-    published: Option<(u64, bool, u64)>,
+    published: Option<Published>,
     /// The owners of the last edition.
     owners: Option<Arc<Owners>>,
-    passing: TransientOwners,
+    transient_owners: TransientOwners,
     retaken: bool,
 }
 
 impl Publishing {
     /// Nothing has been published yet for the node `me`.
     pub fn new(me: NodeId, placement: Placement, rings: Arc<Rings>) -> Self {
-        let passing = TransientOwners::new(me);
-        Self { placement, rings, published: None, owners: None, passing, retaken: false }
+        Self {
+            placement,
+            rings,
+            published: None,
+            owners: None,
+            transient_owners: TransientOwners::new(me),
+            retaken: false,
+        }
     }
 
     /// Notes an event that the membership has already applied.
@@ -46,7 +59,7 @@ impl Publishing {
         match event {
             Event::Changed { id, state, incarnation, phase, .. } => {
                 if let Some(member) = membership.member(*id) {
-                    self.passing.note(member, *state, *incarnation, *phase);
+                    self.transient_owners.note(member, *state, *incarnation, *phase);
                 }
             }
             Event::Refuted { against: State::Down | State::Left, .. } | Event::Removed { .. } => self.retaken = true,
@@ -61,20 +74,24 @@ impl Publishing {
     /// does the same ring if other nodes owned this node's keys in between.
     pub fn next(&mut self, now: Instant, control: &mut Control) -> Option<Edition> {
         let membership = control.membership();
-        let state = (membership.roster().version(), membership.is_confirmed(), membership.fence());
+        let state = Published {
+            roster_version: membership.roster().version(),
+            is_confirmed: membership.is_confirmed(),
+            fence: membership.fence(),
+        };
         let mut retaken = std::mem::take(&mut self.retaken);
         if self.published == Some(state) && !retaken {
             return None;
         }
         let view = View::after(self.owners.as_ref(), membership, self.placement, &self.rings);
-        let passed = self.passing.next(Arc::clone(view.owners()));
-        retaken |= passed.retaken;
+        let transient = self.transient_owners.next(Arc::clone(view.owners()));
+        retaken |= transient.retaken;
         let same = self.owners.as_ref().is_some_and(|held| held.is_same(view.owners()));
-        let takes_new_fence = !same || retaken || !passed.owners.is_empty();
+        let takes_new_fence = !same || retaken || !transient.owners.is_empty();
         self.owners = Some(Arc::clone(view.owners()));
         let fence = control.command(now, |membership| membership.hold(takes_new_fence));
-        self.published = Some((state.0, state.1, fence));
-        Some(Edition { view: view.with_fence(fence), retaken, passing: passed.owners })
+        self.published = Some(Published { fence, ..state });
+        Some(Edition { view: view.with_fence(fence), retaken, passing: transient.owners })
     }
 }
 
@@ -87,7 +104,8 @@ mod tests {
     use super::*;
 
     fn node(number: u16) -> Membership {
-        let [name, cluster] = [&*format!("n{number}"), "test"].map(|name| Name::new(name).unwrap());
+        let name = Name::new(&format!("n{number}")).unwrap();
+        let cluster = Name::new("test").unwrap();
         let address = |port| ([127, 0, 0, 1], port).into();
         let gossip = address(number);
         let calls = address(number + 1_000);

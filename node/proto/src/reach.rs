@@ -99,15 +99,19 @@ pub struct Reach {
     dialled_back: BTreeSet<Peer>,
 }
 
-/// What a decision has to know about the cluster.
+/// What [`Reach`] has to know about the other members.
 #[derive(Copy, Clone, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
-pub struct Surroundings {
+pub struct ClusterState {
     /// Whether there are other members.
     pub has_others: bool,
     /// Whether another member owns keys.
     pub is_owned: bool,
 }
+
+/// The name in earlier releases.
+#[doc(hidden)]
+pub use self::ClusterState as Surroundings;
 
 impl Reach {
     /// The state of a node that has just started.
@@ -157,19 +161,19 @@ impl Reach {
     }
 
     /// Evaluates the round that is over. Returns how many members to ask next.
-    pub fn handle_timeout(&mut self, now: Instant, around: Surroundings, events: &mut Vec<ReachEvent>) -> usize {
+    pub fn handle_timeout(&mut self, now: Instant, cluster: ClusterState, events: &mut Vec<ReachEvent>) -> usize {
         self.tested.retain(|_, tested| now < tested.until);
         if self.due.is_none_or(|due| now < due) {
             return 0;
         }
         self.due = None;
         if !self.asked.is_empty() {
-            self.judge(now, around, events);
+            self.judge(now, cluster, events);
             if self.due.is_some() || self.standing == Standing::Reached {
                 return 0;
             }
         }
-        if !around.has_others {
+        if !cluster.has_others {
             // No other member can dial this node, and none has to.
             self.set_standing(Standing::Reached, events);
             return 0;
@@ -194,11 +198,15 @@ impl Reach {
         ports: Ports,
         events: &mut Vec<ReachEvent>,
     ) {
-        let Some(held) = self.asked.get_mut(&from).filter(|_| round == self.round) else { return };
+        if round != self.round {
+            return;
+        }
+        let Some(held) = self.asked.get_mut(&from) else { return };
         let first = held.is_none();
         let before = held.replace(ports).unwrap_or_default();
-        for (class, (before, port)) in [Class::Gossip, Class::Calls].into_iter().zip(before.into_iter().zip(ports)) {
-            if port == Some(false) && before != port {
+        for class in [Class::Gossip, Class::Calls] {
+            let has_failed = |ports: Ports| ports[class as usize] == Some(false);
+            if has_failed(ports) && !has_failed(before) {
                 events.push(ReachEvent::Failed { by: from, class });
             }
         }
@@ -209,7 +217,7 @@ impl Reach {
         }
     }
 
-    fn judge(&mut self, now: Instant, around: Surroundings, events: &mut Vec<ReachEvent>) {
+    fn judge(&mut self, now: Instant, cluster: ClusterState, events: &mut Vec<ReachEvent>) {
         let answers: Vec<Ports> = std::mem::take(&mut self.asked).into_values().flatten().collect();
         let reached = answers.iter().filter(|ports| **ports == [Some(true); 2]).count();
         let failed = answers.iter().filter(|ports| ports.contains(&Some(false))).count();
@@ -218,7 +226,7 @@ impl Reach {
             Standing::Unproven(since) | Standing::Doubted(since) => since,
             Standing::Reached => now,
         };
-        let is_unowned = !around.is_owned && now.since(since) >= KEYS_TAKEN_ANYWAY_AFTER;
+        let is_unowned = !cluster.is_owned && now.since(since) >= KEYS_TAKEN_ANYWAY_AFTER;
         match self.standing {
             Standing::Unproven(_) if reached > 0 || self.silent_rounds >= SILENT_ROUNDS || is_unowned => {
                 self.set_standing(Standing::Reached, events);
@@ -228,7 +236,7 @@ impl Reach {
             Standing::Unproven(_) => {}
             _ if failed <= reached => self.set_standing(Standing::Reached, events),
             // The last owner keeps its keys, because no other member would take them.
-            _ if now.since(since) >= KEYS_GIVEN_UP_AFTER && around.is_owned => {
+            _ if now.since(since) >= KEYS_GIVEN_UP_AFTER && cluster.is_owned => {
                 self.set_standing(Standing::Unproven(now), events)
             }
             _ => self.set_standing(Standing::Doubted(since), events),

@@ -1,4 +1,4 @@
-//! What a member says of itself when another one asks. It travels as JSON. New fields go into `supplement.rs`.
+//! The report that a member gives of itself when another one asks. It travels as JSON. New fields go into `supplement.rs`.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ pub struct Report {
     pub unreachable: Vec<Unreachable>,
     /// The round trips to some other members, by name.
     pub round_trip_us: BTreeMap<String, u64>,
-    /// Its calls.
+    /// The outcomes and latencies of its calls.
     pub calls: CallCounts,
     /// Its values. `None` if it keeps none.
     pub data: Option<DataCounts>,
@@ -66,9 +66,9 @@ pub struct Report {
     pub certificate_expires_s: u64,
     /// For how long the certificate is valid in all.
     pub certificate_lasts_s: u64,
-    /// The fingerprint of the authority that has signed its certificate.
+    /// The fingerprint of the CA that has signed its certificate.
     pub authority: String,
-    /// The fingerprints of all authorities that it accepts.
+    /// The fingerprints of all CAs that it accepts.
     pub trusts: Vec<String>,
     /// Problems that it has logged.
     pub findings: Vec<Finding>,
@@ -99,11 +99,11 @@ pub struct Report {
 pub struct KeyReport {
     /// Who owns it, in the member's view.
     pub owner: Option<String>,
-    /// How many values the member has at the place of this key. Maps, the key-value store and Redis databases may each have one.
+    /// How many values the member has under the hash of this key. Maps, the key-value store and Redis databases may each have one.
     pub values: usize,
-    /// Their bytes.
+    /// The total size of these values.
     pub bytes: usize,
-    /// Where its front door sends requests with this key or pin, as a sentence.
+    /// Where its proxy sends requests with this key or pin, as a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub front: Option<String>,
 }
@@ -115,7 +115,7 @@ pub struct KeyReport {
 pub struct FrontReport {
     /// `well`, `ill` or `leaving`. `None`: it has no application.
     pub app: Option<String>,
-    /// Why the application is ill.
+    /// Why the application is unhealthy.
     pub problem: Option<String>,
     /// The requests that the application runs for this member's clients, and the connections that other members have to it.
     pub running: usize,
@@ -124,7 +124,7 @@ pub struct FrontReport {
     pub running_max: Option<usize>,
     /// The requests of its clients since its start that an instance has answered.
     pub answered: u64,
-    /// Those that were at fault themselves.
+    /// The requests that were refused because of a mistake of the client.
     pub refused: u64,
     /// Those that no instance has taken.
     pub not_executed: u64,
@@ -159,7 +159,7 @@ pub struct ConnectionCounts {
     pub clients: String,
     /// How many are open.
     pub open: usize,
-    /// Most of them. Further ones are refused.
+    /// The limit of `open`. Further ones are refused.
     pub max: usize,
 }
 
@@ -198,9 +198,9 @@ pub struct DataCounts {
     pub entries: usize,
     /// The bytes of keys and values.
     pub bytes: usize,
-    /// The most values.
+    /// The limit of `entries`.
     pub entries_max: usize,
-    /// The most bytes.
+    /// The limit of `bytes`.
     pub bytes_max: usize,
     /// Groups of keys whose values still arrive.
     pub claiming: usize,
@@ -215,7 +215,7 @@ pub struct DataCounts {
     /// About how many copies of its values other members lack.
     pub missing_copies: usize,
     /// What the last deaths of members have cost. `None`: it knows of none.
-    pub toll: Option<Toll>,
+    pub toll: Option<DeathImpact>,
     /// Whether it evicts values when it is full.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub evicts: bool,
@@ -252,7 +252,7 @@ pub struct SavingReport {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
-pub struct Toll {
+pub struct DeathImpact {
     /// How many members died before all values had their copies again.
     pub dead: usize,
     /// Whether there are keys of which only these members had values.
@@ -260,6 +260,10 @@ pub struct Toll {
     /// How long ago the last of them died.
     pub for_s: u64,
 }
+
+/// The name in earlier releases.
+#[doc(hidden)]
+pub use self::DeathImpact as Toll;
 
 impl DataCounts {
     /// How much still has to move or to be copied, besides the changes that clients are just making.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use swimring_membership::Instant;
 
 /// How often the driver asks for the next step.
-pub const LOOK_EVERY: Duration = Duration::from_millis(10);
+pub const POLL_EVERY: Duration = Duration::from_millis(10);
 /// How long the node still serves callers that do not know yet that its keys have new owners.
 const DRAIN_TIME: Duration = Duration::from_millis(500);
 /// How long the node takes to send its goodbye.
@@ -15,10 +15,14 @@ const GOODBYE_TIME: Duration = Duration::from_millis(200);
 /// How long the other members may take to close their connections after their last replies. A paused member cannot delay
 /// the shutdown any longer.
 const CLOSING_MAX: Duration = Duration::from_millis(2_500);
-/// The most that is reserved for the goodbye at the end of the grace time.
+/// The most that is reserved for the goodbye at the end of the grace period.
 const GOODBYE_RESERVE_MAX: Duration = Duration::from_millis(1_500);
-/// The longest grace time.
+/// The longest grace period.
 const GRACE_MAX: Duration = Duration::from_secs(86_400);
+
+/// The name in earlier releases.
+#[doc(hidden)]
+pub use self::POLL_EVERY as LOOK_EVERY;
 
 /// The work that is still in flight on a node.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
@@ -51,7 +55,7 @@ pub enum ShutdownStep {
     StopCalling,
     /// Tell the other members that this node leaves.
     SayGoodbye,
-    /// Ask again after [`LOOK_EVERY`].
+    /// Ask again after [`POLL_EVERY`].
     Wait,
     /// Close all remaining connections.
     Close,
@@ -73,8 +77,9 @@ enum Stage {
 pub struct Shutdown {
     stage: Stage,
     grace: Duration,
-    /// When the work in flight is cut off, and when the grace time ends.
+    /// When the work in flight is cut off.
     last: Instant,
+    /// When the grace period ends.
     end: Instant,
     /// Whether other members still have to take over entries.
     has_entries: bool,
@@ -83,7 +88,7 @@ pub struct Shutdown {
 }
 
 impl Shutdown {
-    /// The node begins to leave, and has this grace time to do so.
+    /// The node begins to leave, and has this grace period to do so.
     pub fn new(now: Instant, grace: Duration) -> Self {
         let grace = grace.min(GRACE_MAX);
         let end = now + grace;
@@ -193,7 +198,7 @@ mod tests {
         while steps.last().is_none_or(|(step, _)| *step != ShutdownStep::Close) {
             let unfinished = if now < busy_until { BUSY } else { Unfinished::default() };
             match shutdown.next(Instant::from_millis(now), unfinished, usize::from(now < connected_until)) {
-                ShutdownStep::Wait => now += LOOK_EVERY.as_millis() as u64,
+                ShutdownStep::Wait => now += POLL_EVERY.as_millis() as u64,
                 step => steps.push((step, now)),
             }
         }

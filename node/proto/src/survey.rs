@@ -1,4 +1,4 @@
-//! Asking all members how they are: whom to ask what, and what follows from the answers. The driver carries the questions.
+//! A survey of all members: which member gets which question, and what follows from the reports. The driver carries the questions.
 //!
 //! In a large cluster, a node asks a few members, and each of these asks a group of others. So one node opens dozens of
 //! connections instead of thousands.
@@ -10,23 +10,25 @@ use std::time::Duration;
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::{NodeId, Peer, State};
 
-use super::diagnosis::{Death, Difference, MemberSeen, Situation, ViewGroup};
+use super::diagnosis::{Death, Difference, Situation, SurveyedMember, ViewGroup};
 use super::report::{Finding, Question, Report, Unreachable};
 use super::view::View;
 
-/// How long a member may take to answer, how long one may take that is asked by a member that has to answer itself, and after
-/// what time views that differ are compared, because gossip usually settles it. All in thousandths of the probe period, or of
-/// one second if that is longer: with the `lan` preset, two rounds take less than two seconds, and with `wan` less than six.
+/// How long a member may take to answer, in the unit of [`timeout_for`]. With the `lan` preset, two rounds take less than
+/// two seconds, and with `wan` less than six.
 const ANSWER_WITHIN: u32 = 700;
+/// The same for a question that a member passes on before it answers itself.
 const NESTED_WITHIN: u32 = 450;
+/// How long gossip may take to settle views that differ, before they are compared.
 const VIEWS_SETTLE: u32 = 500;
 /// Up to this number of other members, a node asks each itself, and each tries to reach its neighbours. In larger clusters,
 /// too many connections would be opened for this alone.
-const SMALL: usize = 64;
-/// Each member tries to reach so many others.
+const SMALL_CLUSTER_MAX: usize = 64;
+/// How many other members each member tries to reach.
 const NEIGHBOURS: usize = 8;
-/// How many members are asked to reach those that are silent, and most silent ones that they try.
+/// How many members are asked to reach those that are silent.
 const HELPERS: usize = 3;
+/// Most silent members that they try.
 const SILENT_MAX: usize = 16;
 /// Most members that one tries to reach for another one.
 const REACH_MAX: usize = 2 * SILENT_MAX;
@@ -50,24 +52,25 @@ pub struct Round {
     pub after: Duration,
     /// How long the answers may take.
     pub timeout: Duration,
-    /// Whom to ask what.
+    /// The question for each member.
     pub questions: BTreeMap<NodeId, Question>,
 }
 
-/// So many thousandths of a node's probe period, or of one second.
-fn part(period: Duration, thousandths: u32) -> Duration {
+/// Thousandths of the probe period, or of one second if that is longer.
+fn timeout_for(period: Duration, thousandths: u32) -> Duration {
     period.max(Duration::from_secs(1)) * thousandths / 1_000
 }
 
 /// Puts one question to all other members. [`unfold`] the answers. `period` is the time between two probes.
 pub fn ask_all(view: &View, question: &Question, period: Duration) -> Round {
     let others = others(view);
-    let size = if others.len() <= SMALL { 1 } else { others.len().isqrt().max(others.len().div_ceil(ASKED_MAX)) };
+    let size =
+        if others.len() <= SMALL_CLUSTER_MAX { 1 } else { others.len().isqrt().max(others.len().div_ceil(ASKED_MAX)) };
     let groups = others.chunks(size).map(|group| {
         let ask = group[1..].iter().filter_map(|id| name(view, *id)).collect();
         (group[0], Question { ask, ..question.clone() })
     });
-    Round { after: Duration::ZERO, timeout: part(period, ANSWER_WITHIN), questions: groups.collect() }
+    Round { after: Duration::ZERO, timeout: timeout_for(period, ANSWER_WITHIN), questions: groups.collect() }
 }
 
 /// What a member has answered, from the outcome of the call that asked it. `None` if it was not reached. `read` decodes a body.
@@ -92,7 +95,7 @@ pub fn unfold(view: &View, answers: Answers) -> Answers {
                 let offset = report.clock_offset_ms;
                 let other = other.map(|other| Report { clock_offset_ms: other.clock_offset_ms + offset, ..other });
                 if let Some(id) = ids.get(&*name) {
-                    _ = all.insert(*id, other.clone());
+                    all.insert(*id, other);
                 }
             }
         }
@@ -106,7 +109,7 @@ pub fn question() -> Question {
     Question { neighbours: true, ..Question::default() }
 }
 
-/// Whom a member has to ask itself before it can answer a question.
+/// The members that this one has to ask before it can answer a question.
 pub fn ask_first(view: &View, question: &Question, period: Duration) -> Round {
     let ids = ids(view);
     let known = |names: &[String], most| -> Vec<NodeId> {
@@ -117,14 +120,14 @@ pub fn ask_first(view: &View, question: &Question, period: Duration) -> Round {
     let passed_on = Question { ask: Vec::new(), reach: Vec::new(), neighbours: false, ..question.clone() };
     questions.extend(known(&question.ask, ASKED_MAX).into_iter().map(|id| (id, passed_on.clone())));
     questions.remove(&view.me().node);
-    Round { after: Duration::ZERO, timeout: part(period, NESTED_WITHIN), questions }
+    Round { after: Duration::ZERO, timeout: timeout_for(period, NESTED_WITHIN), questions }
 }
 
 /// The members after this one in the order of ids, if it is to try them. So each member has neighbours that try it.
 fn neighbours(view: &View, question: &Question) -> Vec<NodeId> {
     let others = others(view);
     let next = others.partition_point(|id| *id < view.me().node);
-    let tries = question.neighbours && others.len() <= SMALL;
+    let tries = question.neighbours && others.len() <= SMALL_CLUSTER_MAX;
     let count = if tries { others.len().min(NEIGHBOURS) } else { 0 };
     others.iter().cycle().skip(next).take(count).copied().collect()
 }
@@ -142,7 +145,7 @@ pub fn ask_missing(view: &View, question: &Question, answers: &Answers, period: 
         let questions = ask.map(|ask| Question { ask, ..question.clone() });
         helpers.into_iter().zip(questions).collect()
     };
-    Round { after: Duration::ZERO, timeout: part(period, ANSWER_WITHIN), questions }
+    Round { after: Duration::ZERO, timeout: timeout_for(period, ANSWER_WITHIN), questions }
 }
 
 /// The second round, if the answers of the first leave something open. `answers` include those of the asking node.
@@ -180,7 +183,7 @@ pub fn second_round(view: &View, answers: &Answers, period: Duration) -> Option<
         for group in elsewhere {
             round.questions.entry(group[0]).or_default().beliefs = true;
         }
-        round.after = part(period, VIEWS_SETTLE);
+        round.after = timeout_for(period, VIEWS_SETTLE);
     }
     (!round.questions.is_empty()).then_some(round)
 }
@@ -200,7 +203,7 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
     let ids = ids(view);
     let answered: BTreeSet<NodeId> = first.keys().copied().collect();
     let was_asked_here =
-        |name: &String| answered.len() <= SMALL && ids.get(&**name).is_some_and(|id| answered.contains(id));
+        |name: &String| answered.len() <= SMALL_CLUSTER_MAX && ids.get(&**name).is_some_and(|id| answered.contains(id));
     for (id, report) in first.iter_mut().filter_map(|(id, report)| Some((id, report.as_mut()?))) {
         // What a member has not reached twice, it cannot reach. A suspicion may be left from an earlier time.
         let later = second.get(id).and_then(Option::as_ref);
@@ -219,7 +222,7 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
     let members = present.map(|member| {
         let id = member.record.id();
         let profile = member.record.profile();
-        let mut seen = MemberSeen {
+        let mut seen = SurveyedMember {
             name: profile.name.to_string(),
             state: member.state,
             phase: member.record.phase(),
@@ -237,7 +240,7 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
         }
         seen
     });
-    let mut members: Vec<MemberSeen> = members.collect();
+    let mut members: Vec<SurveyedMember> = members.collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));
     Situation { me: name(view, me).unwrap_or_default(), members, dead, views, expected }
 }
@@ -334,14 +337,17 @@ fn compare_views(view: &View, first: &Answers, second: &Answers) -> Vec<ViewGrou
     for (digest, group) in groups(first) {
         let second = |id| second.get(id).and_then(Option::as_ref).filter(|report| !report.beliefs.is_empty());
         let asked = group.iter().find_map(second);
-        let theirs = asked.filter(|_| !group.contains(&me)).map_or(&here, |report| &report.beliefs);
+        let theirs = match asked {
+            Some(report) if !group.contains(&me) => &report.beliefs,
+            _ => &here,
+        };
         let all: BTreeSet<&String> = theirs.keys().chain(here.keys()).collect();
         let differs = all.into_iter().filter(|name| theirs.get(*name) != here.get(*name));
         let differences: Vec<Difference> = differs
-            .map(|name| {
-                let state = theirs.get(name).cloned();
-                let here = here.get(name).cloned();
-                Difference { name: name.clone(), state, here }
+            .map(|name| Difference {
+                name: name.clone(),
+                state: theirs.get(name).cloned(),
+                here: here.get(name).cloned(),
             })
             .collect();
         let members: Vec<String> = group.iter().filter_map(|id| name(view, *id)).collect();

@@ -89,10 +89,10 @@ impl TransientOwners {
             return TransientChanges::default();
         }
         let after = self.last.get(self.me);
-        let passed =
+        let is_transient =
             |owner: &RingMember| [&last, &self.last].iter().all(|held| held.get(owner.id).as_ref() != Some(owner));
         TransientChanges {
-            owners: seen.into_values().filter(passed).collect(),
+            owners: seen.into_values().filter(is_transient).collect(),
             retaken: own.iter().any(|held| *held != before && *held != after),
         }
     }
@@ -118,20 +118,20 @@ mod tests {
     }
 
     fn since_a_view_of(owners: &[RingMember]) -> TransientOwners {
-        let mut passing = TransientOwners::new(ME);
-        passing.next(Owners::listed(owners));
-        passing
+        let mut transient = TransientOwners::new(ME);
+        transient.next(Owners::listed(owners));
+        transient
     }
 
     #[test]
     fn a_member_that_came_and_went_is_a_transient_owner() {
-        let mut passing = since_a_view_of(&[owner(1, 1)]);
-        passing.note_owner(owner(2, 1));
+        let mut transient = since_a_view_of(&[owner(1, 1)]);
+        transient.note_owner(owner(2, 1));
         assert_eq!(
-            passing.next(Owners::listed(&[owner(1, 1)])),
+            transient.next(Owners::listed(&[owner(1, 1)])),
             TransientChanges { owners: vec![owner(2, 1)], retaken: false }
         );
-        assert_eq!(passing.next(Owners::listed(&[owner(1, 1)])), TransientChanges::default(), "it is reported once");
+        assert_eq!(transient.next(Owners::listed(&[owner(1, 1)])), TransientChanges::default(), "it is reported once");
     }
 
     fn joiner() -> Membership {
@@ -145,14 +145,14 @@ mod tests {
 
     /// How many transient owners result from these reports (state, phase, count) about a joining member.
     fn owners_after(heard: &[(State, Phase, u32)]) -> usize {
-        let mut passing = since_a_view_of(&[owner(1, 1)]);
+        let mut transient = since_a_view_of(&[owner(1, 1)]);
         let record = joiner().record().clone();
         for (state, phase, count) in [&[(State::Alive, Phase::Joining, 0)], heard].concat() {
             let incarnation = Incarnation::new(1, count);
             let member = Member { record: record.clone(), state, incarnation, since: Instant::ORIGIN };
-            passing.note(&member, state, incarnation, phase);
+            transient.note(&member, state, incarnation, phase);
         }
-        passing.next(Owners::listed(&[owner(1, 1)])).owners.len()
+        transient.next(Owners::listed(&[owner(1, 1)])).owners.len()
     }
 
     #[test]
@@ -170,34 +170,34 @@ mod tests {
 
     #[test]
     fn a_member_in_either_view_is_no_transient_owner() {
-        let mut passing = since_a_view_of(&[owner(1, 1), owner(2, 1)]);
-        passing.note_view(&Owners::listed(&[owner(1, 1), owner(2, 1), owner(3, 1)]));
-        assert_eq!(passing.next(Owners::listed(&[owner(1, 1), owner(3, 1)])), TransientChanges::default());
+        let mut transient = since_a_view_of(&[owner(1, 1), owner(2, 1)]);
+        transient.note_view(&Owners::listed(&[owner(1, 1), owner(2, 1), owner(3, 1)]));
+        assert_eq!(transient.next(Owners::listed(&[owner(1, 1), owner(3, 1)])), TransientChanges::default());
     }
 
     #[test]
     fn of_several_weights_the_highest_counts() {
-        let mut passing = since_a_view_of(&[owner(1, 1), owner(2, 1)]);
+        let mut transient = since_a_view_of(&[owner(1, 1), owner(2, 1)]);
         for weight in [5, 10, 1, 0] {
-            passing.note_owner(owner(2, weight));
+            transient.note_owner(owner(2, weight));
         }
-        assert_eq!(passing.next(Owners::listed(&[owner(1, 1), owner(2, 1)])).owners, [owner(2, 10)]);
+        assert_eq!(transient.next(Owners::listed(&[owner(1, 1), owner(2, 1)])).owners, [owner(2, 10)]);
     }
 
     #[test]
     fn a_node_that_was_no_owner_for_a_moment_is_told_so() {
-        let mut passing = since_a_view_of(&[owner(1, 1), owner(2, 1)]);
-        passing.note_view(&Owners::listed(&[owner(2, 1)]));
+        let mut transient = since_a_view_of(&[owner(1, 1), owner(2, 1)]);
+        transient.note_view(&Owners::listed(&[owner(2, 1)]));
         assert_eq!(
-            passing.next(Owners::listed(&[owner(1, 1), owner(2, 1)])),
+            transient.next(Owners::listed(&[owner(1, 1), owner(2, 1)])),
             TransientChanges { owners: Vec::new(), retaken: true }
         );
     }
 
     #[test]
     fn a_node_that_owned_nothing_has_lost_nothing() {
-        let mut passing = since_a_view_of(&[owner(2, 1)]);
-        passing.note_owner(owner(3, 1));
-        assert_eq!(passing.next(Owners::listed(&[owner(1, 1), owner(2, 1)])), TransientChanges::default());
+        let mut transient = since_a_view_of(&[owner(2, 1)]);
+        transient.note_owner(owner(3, 1));
+        assert_eq!(transient.next(Owners::listed(&[owner(1, 1), owner(2, 1)])), TransientChanges::default());
     }
 }

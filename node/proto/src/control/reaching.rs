@@ -6,7 +6,7 @@ use swimring_membership::{Delivery, Instant, Peer, Phase};
 use super::{Control, ControlEvent};
 use crate::hello::Class;
 use crate::peers::{Route, Target};
-use crate::reach::{ReachEvent, ReachMessage, Surroundings};
+use crate::reach::{ClusterState, ReachEvent, ReachMessage};
 
 impl Control {
     /// Sets whether the application wants this node to own keys. The node owns keys once it has joined its cluster and
@@ -35,12 +35,15 @@ impl Control {
     }
 
     pub(super) fn update_phase(&mut self, now: Instant) {
-        let waits = self.lacks_ring && self.membership.record().phase() == Phase::Joining && self.others_own_keys();
-        let is_held_back = waits || self.withholds_keys || self.lacks_majority;
-        let phase = match self.membership.is_joined() && self.reach.may_own() && !is_held_back {
-            _ if !self.takes_keys => Phase::Draining,
-            true => Phase::Ready,
-            false => Phase::Joining,
+        let waits_for_ring =
+            self.lacks_ring && self.membership.record().phase() == Phase::Joining && self.others_own_keys();
+        let is_held_back = waits_for_ring || self.withholds_keys || self.lacks_majority;
+        let phase = if !self.takes_keys {
+            Phase::Draining
+        } else if self.membership.is_joined() && self.reach.may_own() && !is_held_back {
+            Phase::Ready
+        } else {
+            Phase::Joining
         };
         self.membership.set_phase(now, phase);
     }
@@ -59,9 +62,9 @@ impl Control {
             return false;
         }
         let roster = self.membership.roster();
-        let around = Surroundings { has_others: roster.present_count() > 1, is_owned: self.others_own_keys() };
+        let cluster = ClusterState { has_others: roster.present_count() > 1, is_owned: self.others_own_keys() };
         let mut events = Vec::new();
-        let count = self.reach.handle_timeout(now, around, &mut events);
+        let count = self.reach.handle_timeout(now, cluster, &mut events);
         if count > 0 {
             self.ask_to_be_dialled(now, count);
         }

@@ -1,7 +1,7 @@
 //! The envelope of a relayed packet.
 //!
-//! Format: mark (1 byte), MAC (8), header, packet. The MAC covers header and packet, and is keyed with the cluster's secret. So a
-//! node relays only for members, and nobody else can use it to hide where packets come from.
+//! Format: marker (1 byte), MAC (8), header, packet. The MAC covers header and packet, and is keyed with the cluster's secret. So a
+//! node relays only for members, and outsiders cannot use it to hide where packets come from.
 //!
 //! QUIC packets of Swimring have another first byte, and 0.1.1 or earlier drops what has this one.
 
@@ -12,8 +12,8 @@ use swimring_membership::codec;
 use swimring_ring::{Hashing, KeyHasher};
 
 /// The first byte. Packets of QUIC version 1 have the bit `0x40`.
-const MARK: u8 = 0x12;
-/// The length of mark and MAC, in bytes.
+const MARKER: u8 = 0x12;
+/// The length of marker and MAC, in bytes.
 const SEAL_BYTES: usize = 9;
 /// The length that is reserved for an envelope without its packet, in bytes.
 const USUAL_ENVELOPE_BYTES: usize = 32;
@@ -32,7 +32,7 @@ pub struct Header {
 
 /// Whether a datagram is an envelope, perhaps with a wrong MAC.
 pub fn is_relayed(datagram: &[u8]) -> bool {
-    datagram.first() == Some(&MARK)
+    datagram.first() == Some(&MARKER)
 }
 
 /// Seals and opens the envelopes of one cluster.
@@ -48,7 +48,7 @@ impl Envelopes {
     /// The datagram that carries a packet.
     pub fn seal(&self, header: Header, packet: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(USUAL_ENVELOPE_BYTES + packet.len());
-        out.extend_from_slice(&[MARK; SEAL_BYTES]);
+        out.extend_from_slice(&[MARKER; SEAL_BYTES]);
         codec::encode(&header, &mut out);
         out.extend_from_slice(packet);
         let mac = self.mac(&out[SEAL_BYTES..]);
@@ -59,8 +59,8 @@ impl Envelopes {
     /// The packet in a datagram, and its header. `None` if no member of the cluster has sealed it.
     pub fn open<'a>(&self, datagram: &'a [u8]) -> Option<(Header, &'a [u8])> {
         let (seal, sealed) = datagram.split_first_chunk::<SEAL_BYTES>()?;
-        let is_valid = seal[0] == MARK && seal[1..] == self.mac(sealed);
-        is_valid.then(|| codec::decode_prefix(sealed).ok()).flatten()
+        let is_valid = seal[0] == MARKER && seal[1..] == self.mac(sealed);
+        if is_valid { codec::decode_prefix(sealed).ok() } else { None }
     }
 
     fn mac(&self, sealed: &[u8]) -> [u8; SEAL_BYTES - 1] {
@@ -75,7 +75,8 @@ mod tests {
     #[test]
     fn an_envelope_opens_only_with_the_secret_that_sealed_it() {
         let envelopes = Envelopes::new(&[7; 32]);
-        let [one, other] = ["10.0.0.1:7947", "[fd00::3]:1"].map(|address| address.parse().unwrap());
+        let one = "10.0.0.1:7947".parse().unwrap();
+        let other = "[fd00::3]:1".parse().unwrap();
         for header in
             [Header { from: one, to: Some(other), is_answer: false }, Header { from: other, to: None, is_answer: true }]
         {
@@ -86,7 +87,8 @@ mod tests {
             for at in 0..datagram.len() {
                 let mut changed = datagram.clone();
                 changed[at] ^= 1;
-                assert_eq!((envelopes.open(&changed), envelopes.open(&datagram[..at])), (None, None));
+                assert_eq!(envelopes.open(&changed), None);
+                assert_eq!(envelopes.open(&datagram[..at]), None);
             }
         }
     }

@@ -1,36 +1,26 @@
 //! What is wrong with the applications behind front doors.
 
-use super::{Problem, Severity, Situation, problem};
+use super::{NO_MEMBERS, Problem, Severity, Situation, problem};
 
 impl Situation {
-    /// Instances that are ill, and doors without any instance.
-    pub(super) fn ill_applications(&self) -> Vec<Problem> {
-        let fronts = || self.reports().filter_map(|(name, report)| Some((name, report.front.as_ref()?)));
-        let has_well = fronts().any(|(_, front)| front.app.as_deref() == Some("well"));
-        let (severity, effect) = match has_well {
-            true => (Severity::Warning, "new requests go to other instances"),
-            false => (Severity::Error, "no instance is well"),
-        };
-        let ill = fronts().filter_map(|(name, front)| {
-            let text = format!("the application at {name} is ill, and {effect}: {}", front.problem.as_ref()?);
-            Some(problem(
-                severity,
-                "app_ill",
-                [name],
-                text,
-                "look at the application's log, and check --app and --app-health",
-            ))
-        });
-        let mut found: Vec<Problem> = ill.collect();
-        if fronts().next().is_some() && fronts().all(|(_, front)| front.app.is_none()) {
+    /// Instances that are unhealthy, and proxies without any instance.
+    pub(super) fn unhealthy_applications(&self) -> Vec<Problem> {
+        let fronts: Vec<_> = self.reports().filter_map(|(name, report)| Some((name, report.front.as_ref()?))).collect();
+        let has_healthy = fronts.iter().any(|(_, front)| front.app.as_deref() == Some("well"));
+        let severity = if has_healthy { Severity::Warning } else { Severity::Error };
+        let effect = if has_healthy { "new requests go to other instances" } else { "no instance is well" };
+        let mut found = Vec::new();
+        for (name, front) in &fronts {
+            if let Some(why) = &front.problem {
+                let text = format!("the application at {name} is ill, and {effect}: {why}");
+                let advice = "look at the application's log, and check --app and --app-health";
+                found.push(problem(severity, "app_ill", [name], text, advice));
+            }
+        }
+        if !fronts.is_empty() && fronts.iter().all(|(_, front)| front.app.is_none()) {
             let text = "no member has an application, so the front doors answer 503".into();
-            found.push(problem(
-                Severity::Error,
-                "no_app",
-                [""; 0],
-                text,
-                "give --app to the nodes beside the instances",
-            ));
+            let advice = "give --app to the nodes beside the instances";
+            found.push(problem(Severity::Error, "no_app", NO_MEMBERS, text, advice));
         }
         found
     }

@@ -1,9 +1,9 @@
 //! Limits of connections, streams and requests that are nearly reached.
 
 use super::{NEARLY_FULL, Problem, Severity, Situation, problem};
-use crate::report::{ConnectionCounts, FILES, LONG_STREAMS};
+use crate::report::{ConnectionCounts, FILES, FrontReport, LONG_STREAMS};
 
-/// From this part on, an application is nearly full. It refuses WebSockets from seven eighths on.
+/// The fraction of its limit from which an application counts as nearly full. It refuses WebSockets from seven eighths on.
 const APPLICATION_NEARLY_FULL: f64 = 0.75;
 const RAISE_FILES: &str = "raise its limit of open files: LimitNOFILE in systemd, or ulimit -n";
 
@@ -32,18 +32,18 @@ impl Situation {
     }
 
     pub(super) fn full_applications(&self) -> Vec<Problem> {
-        let found = self.reports().filter_map(|(name, report)| {
-            let front = report.front.as_ref()?;
-            let running = front.running;
-let max = front.running_max?;
-            let is_nearly_full = running as f64 >= max as f64 * APPLICATION_NEARLY_FULL;
-            is_nearly_full.then(|| {
+        let mut found = Vec::new();
+        for (name, report) in self.reports() {
+            if let Some(FrontReport { running, running_max: Some(max), .. }) = report.front
+                && running as f64 >= max as f64 * APPLICATION_NEARLY_FULL
+            {
                 let text = format!(
                     "the application at {name} is nearly full: it has {running} requests and WebSockets, and --app-max-requests is {max}"
                 );
-                problem(Severity::Warning, "app_full", [name], text, "raise --app-max-requests, or add instances")
-            })
-        });
-        found.collect()
+                let advice = "raise --app-max-requests, or add instances";
+                found.push(problem(Severity::Warning, "app_full", [name], text, advice));
+            }
+        }
+        found
     }
 }

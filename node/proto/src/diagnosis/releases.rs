@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use swimring_membership::{Formats, Phase};
 
-use super::{MemberSeen, Problem, Severity, Survey, names, problem};
+use super::{NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, names, problem};
 
 /// What 0.1.1 and 0.1.2 report as their release.
 const UNNUMBERED: &str = "0.1.0";
 
 /// The release of a member whose supplement is missing. `None` if its answer does not show it.
-pub(super) fn infer(member: &MemberSeen, formats: Formats) -> Option<&str> {
+pub(super) fn infer(member: &SurveyedMember, formats: Formats) -> Option<&str> {
     let has_formats = formats != Formats::default();
     match &member.report {
         // A member of an earlier release has passed the report on, and dropped the supplement.
@@ -37,7 +37,7 @@ impl Survey {
         }
         let groups = members_by_release.iter().map(|(release, members)| format!("{release} on {}", names(members)));
         let text = format!("members run different releases: {}", groups.collect::<Vec<_>>().join("; "));
-        Some(problem(Severity::Note, "releases", [""; 0], text, "finish the upgrade"))
+        Some(problem(Severity::Note, "releases", NO_MEMBERS, text, "finish the upgrade"))
     }
 }
 
@@ -48,13 +48,13 @@ mod tests {
     use crate::report::Report;
     use crate::supplement::{Supplement, Supplements};
 
-    fn reporting(release: &str) -> MemberSeen {
-        MemberSeen { report: Some(Report { release: release.into(), ..Report::default() }), ..member("a") }
+    fn reporting(release: &str) -> SurveyedMember {
+        SurveyedMember { report: Some(Report { release: release.into(), ..Report::default() }), ..member("a") }
     }
 
     #[test]
     fn the_three_releases_that_call_themselves_0_1_0_are_told_apart() {
-        let refusing = MemberSeen { report: None, ..member("a") };
+        let refusing = SurveyedMember { report: None, ..member("a") };
         assert_eq!(infer(&refusing, Formats::default()), Some("0.1.0"));
         assert_eq!(infer(&reporting("0.1.0"), Formats::default()), Some("0.1.1"));
         assert_eq!(infer(&reporting("0.1.0"), Formats::COLLECTIONS), Some("0.1.2"));
@@ -63,10 +63,10 @@ mod tests {
 
     #[test]
     fn a_member_that_is_silent_overloaded_or_leaving_shows_only_what_its_formats_prove() {
-        let refusing = MemberSeen { report: None, ..member("a") };
+        let refusing = SurveyedMember { report: None, ..member("a") };
         assert_eq!(infer(&refusing, Formats::OWN), None);
-        assert_eq!(infer(&MemberSeen { answered: false, ..refusing.clone() }, Formats::default()), Some("<0.1.2"));
-        assert_eq!(infer(&MemberSeen { phase: Phase::Draining, ..refusing }, Formats::default()), Some("<0.1.2"));
+        assert_eq!(infer(&SurveyedMember { answered: false, ..refusing.clone() }, Formats::default()), Some("<0.1.2"));
+        assert_eq!(infer(&SurveyedMember { phase: Phase::Draining, ..refusing }, Formats::default()), Some("<0.1.2"));
     }
 
     fn survey(releases: [Option<&str>; 3]) -> Survey {
@@ -80,7 +80,8 @@ mod tests {
     fn a_mixed_cluster_is_noted_and_is_no_fault() {
         let mixed = survey([Some("0.1.3"), Some("0.1.1"), Some("0.1.3")]);
         let [note] = &*mixed.problems() else { panic!("{:?}", mixed.problems()) };
-        assert_eq!((note.severity, &*note.kind), (Severity::Note, "releases"));
+        assert_eq!(note.severity, Severity::Note);
+        assert_eq!(&*note.kind, "releases");
         assert!(note.text.ends_with("0.1.1 on b; 0.1.3 on a and c"), "{}", note.text);
 
         assert_eq!(survey([Some("0.1.3"), None, Some("0.1.3")]).problems(), []);

@@ -1,4 +1,4 @@
-//! All that the members have said. It is what may grow around the frozen [`Situation`].
+//! The result of a survey: the frozen [`Situation`], and the supplements that later releases add to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

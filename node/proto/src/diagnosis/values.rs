@@ -1,9 +1,9 @@
 //! What is wrong with the values of a cluster: those that died with members, copies that are missing, disks, and full stores.
 
-use super::{DEATH_IS_NEWS_S, NEARLY_FULL, Problem, Severity, Situation, duration, names, problem};
-use crate::report::{DataCounts, Report, SavingReport, Toll};
+use super::{DEATH_IS_NEWS_S, NEARLY_FULL, NO_MEMBERS, Problem, Severity, Situation, duration, names, problem};
+use crate::report::{DataCounts, DeathImpact, Report, SavingReport};
 
-/// A disk that has not taken a change after so many seconds is slow.
+/// A disk that has not taken a change after this many seconds is slow.
 const SLOW_DISK_S: u64 = 2;
 
 impl Situation {
@@ -17,16 +17,19 @@ impl Situation {
         self.members.iter().all(|member| member.answered) && self.data().all(is_whole)
     }
 
-    /// What the last deaths have cost. `None` if no member knows of one, or if there are no values. Of several, one knows best that all
-    /// copies existed again before the next death.
-    fn toll(&self) -> Option<&Toll> {
-        let tolls = self.data().filter_map(|data| data.toll.as_ref()).filter(|toll| toll.for_s < DEATH_IS_NEWS_S);
-        tolls.min_by_key(|toll| toll.loses_values).filter(|_| self.data().any(|data| data.entries > 0))
+    /// What the last deaths have cost. `None` if no member knows of one, or if there are no values. If members disagree, the
+    /// one that saw no loss counts: it knows that all copies existed again before the next death.
+    fn death_impact(&self) -> Option<&DeathImpact> {
+        if self.data().all(|data| data.entries == 0) {
+            return None;
+        }
+        let impacts = self.data().filter_map(|data| data.toll.as_ref());
+        impacts.filter(|impact| impact.for_s < DEATH_IS_NEWS_S).min_by_key(|impact| impact.loses_values)
     }
 
     /// Continues the sentence about a death: whether values are lost, and how many copies are missing.
     pub(super) fn cost_of_deaths(&self) -> String {
-        let Some(toll) = self.toll() else { return String::new() };
+        let Some(impact) = self.death_impact() else { return String::new() };
         let missing = self.data().map(|data| data.missing_copies).sum::<usize>();
         let copies = match missing {
             _ if self.members.len() == 1 => "no other member has copies of the rest".into(),
@@ -35,10 +38,12 @@ impl Situation {
             1 => "1 copy is still missing".into(),
             _ => format!("{missing} copies are still missing"),
         };
-        match toll {
-            Toll { loses_values: false, .. } => format!("; no value was lost, and {copies}"),
-            Toll { dead: 1, .. } => format!("; values that only it had are lost if it has crashed, and {copies}"),
-            Toll { dead, .. } => {
+        match impact {
+            DeathImpact { loses_values: false, .. } => format!("; no value was lost, and {copies}"),
+            DeathImpact { dead: 1, .. } => {
+                format!("; values that only it had are lost if it has crashed, and {copies}")
+            }
+            DeathImpact { dead, .. } => {
                 format!("; values that only the {dead} dead members had are lost if these have crashed, and {copies}")
             }
         }
@@ -47,15 +52,17 @@ impl Situation {
     /// Values that are lost although the cluster is complete again. Otherwise, the death is the problem, and says what it has cost.
     pub(super) fn lost_values(&self) -> Vec<Problem> {
         let is_over = !self.dead.iter().any(|death| self.is_news(death));
-        let Some(toll) = self.toll().filter(|toll| toll.loses_values && is_over) else { return Vec::new() };
-        let ago = duration(toll.for_s);
-        let text = match toll.dead {
+        let Some(impact) = self.death_impact().filter(|impact| impact.loses_values && is_over) else {
+            return Vec::new();
+        };
+        let ago = duration(impact.for_s);
+        let text = match impact.dead {
             1 => format!("a member died {ago} ago, and the values that only it had are lost"),
             dead => format!("{dead} members died at once {ago} ago, and the values that only they had are lost"),
         };
         let advice =
             "store them again if you can; --copies 2, and a --zone for each machine or rack, make this less likely";
-        vec![problem(Severity::Warning, "values_lost", [""; 0], text, advice)]
+        vec![problem(Severity::Warning, "values_lost", NO_MEMBERS, text, advice)]
     }
 
     fn saving(&self) -> impl Iterator<Item = (&str, &SavingReport)> {
@@ -135,6 +142,16 @@ impl Situation {
             ));
         }
         found
+    }
+
+    pub(super) fn moving_values(&self) -> Vec<Problem> {
+        let moving = self.reports().filter(|(_, report)| report.data.as_ref().is_some_and(|data| data.pending() > 0));
+        let moving: Vec<&str> = moving.map(|(name, _)| name).collect();
+        if moving.is_empty() {
+            return Vec::new();
+        }
+        let text = format!("values move, or get their copies, at {}", names(&moving));
+        vec![problem(Severity::Note, "moving", &moving, text, "wait before you restart another member")]
     }
 
     pub(super) fn full_stores(&self) -> Vec<Problem> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use swimring_forwarder::wire::Frame;
 use swimring_membership::Instant;
 
-use super::super::breaker::{Action, Breaker};
 use super::{Backlog, ConnId};
+use crate::breaker::{Action, Breaker};
 
 /// A process that makes calls is heard at least this often, or it is gone. Clocks are compared equally often.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(10);
@@ -35,9 +35,15 @@ pub(super) struct Connection<B> {
 impl<B: AsRef<[u8]>> Connection<B> {
     /// Creates a connection that is open since `now`.
     pub(super) fn new(now: Instant, id: ConnId) -> Self {
-        let backlog = Backlog::default();
-        let breaker = Breaker::default();
-        Self { id, backlog, heard: now, answer_due_since: None, holds_calls: false, replied: false, breaker }
+        Self {
+            id,
+            backlog: Backlog::default(),
+            heard: now,
+            answer_due_since: None,
+            holds_calls: false,
+            replied: false,
+            breaker: Breaker::default(),
+        }
     }
 
     /// Notes that something has arrived, even if only a part of a frame. Returns whether the breaker was open until now.

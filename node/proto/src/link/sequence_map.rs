@@ -111,7 +111,8 @@ mod tests {
                 assert_eq!(numbered.remove(number), map.remove(&number));
                 assert_eq!(numbered.get(next), map.get(&next));
             }
-            assert_eq!((numbered.len(), numbered.first()), (map.len(), map.keys().next().copied()));
+            assert_eq!(numbered.len(), map.len());
+            assert_eq!(numbered.first(), map.keys().next().copied());
         }
         assert!(numbered.iter().eq(map.iter().map(|(number, value)| (*number, value))));
     }

@@ -69,11 +69,8 @@ fn at_its_deadline_an_attempt_is_unqueued_or_cancelled() {
     assert_eq!(over.lost, ["handed over"]);
     assert_eq!(over.unsent.iter().map(|(token, _)| *token).collect::<Vec<_>>(), ["queued"]);
     assert!(matches!(take(&mut link)[..], [Frame::Cancel { .. }]), "only the cancellation is sent");
-    assert_eq!(
-        (link.in_flight_count(), link.earliest()),
-        (0, Some(NOW + ASKED_AFTER)),
-        "then the silent process is asked for its clock"
-    );
+    assert_eq!(link.in_flight_count(), 0, "then the silent process is asked for its clock");
+    assert_eq!(link.earliest(), Some(NOW + ASKED_AFTER), "then the silent process is asked for its clock");
 }
 
 #[test]
@@ -83,7 +80,8 @@ fn an_attempt_before_its_deadline_stays() {
     link.enqueue(outbound(later), "later").unwrap();
     link.enqueue(outbound(NOW), "now").unwrap();
     assert_eq!(link.expire(NOW).0.unsent.len(), 1);
-    assert_eq!((link.in_flight_count(), link.earliest()), (1, Some(later)));
+    assert_eq!(link.in_flight_count(), 1);
+    assert_eq!(link.earliest(), Some(later));
     assert_eq!(take(&mut link).len(), 1);
     assert!(link.expire(NOW).0.lost.is_empty());
     assert_eq!(link.expire(later).0.lost, ["later"]);
@@ -206,7 +204,8 @@ fn a_reply_goes_back_on_the_connection_of_its_request() {
     );
     assert!(taken(&mut link, 1) == 0 && taken(&mut link, 2) > 0);
     assert_eq!(link.take_large(NOW, ConnId(2)).map(|large| large.body.len()), Some(long.len()));
-    assert_eq!((taken(&mut link, 2), link.connection_with_replies()), (0, None), "nothing is written twice");
+    assert_eq!(taken(&mut link, 2), 0, "nothing is written twice");
+    assert_eq!(link.connection_with_replies(), None, "nothing is written twice");
     link.reply(ConnId(2), &Frame::Refused { seq: 2, why: Refusal::Expired, owner: None, record: None });
     link.closed(NOW, ConnId(2), Unsent::Unreachable);
     assert!(
@@ -287,7 +286,8 @@ fn the_floor_is_the_lowest_attempt_in_flight() {
     take(&mut link);
     link.enqueue(outbound(NOW), "b").unwrap();
     let Some(Frame::Call(header)) = take(&mut link).pop() else { panic!("a call is queued") };
-    assert_eq!((header.seq, header.floor), (first + 1, first));
+    assert_eq!(header.seq, first + 1);
+    assert_eq!(header.floor, first);
 }
 
 #[test]
@@ -495,5 +495,6 @@ fn of_two_connections_calls_use_the_one_that_answers() {
     let (given_up, silent) = looks.find(|(_, silent)| silent.is_some()).unwrap();
     assert!(silent == Some(ConnId(1)) && given_up < later, "the first was silent for too long");
     assert_eq!(link.closed(given_up, ConnId(1), Unsent::Unreachable).lost, ["lost"]);
-    assert_eq!((link.preferred(), link.pending_count()), (Some(ConnId(2)), 1));
+    assert_eq!(link.preferred(), Some(ConnId(2)));
+    assert_eq!(link.pending_count(), 1);
 }

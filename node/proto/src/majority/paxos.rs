@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
 
 use super::voters::{VOTERS_MAX, Voter};
-use super::{Electorate, Heard, Majority};
+use super::{Electorate, LastAnswer, Majority};
 
-/// With so many voters, the majority survives a crash, and absent ones are dropped at once.
+/// With this many voters, the majority survives a crash, and absent ones are dropped at once.
 const VOTERS_ENOUGH: usize = 3;
 /// How long the third voter keeps its vote while it is absent. A restart then changes nothing, and a second crash is over when either
 /// node returns.
@@ -122,8 +122,8 @@ impl Majority {
     }
 
     /// What a member has said about the list after the present one.
-    fn vote_of<'a>(&self, heard: &'a Heard) -> Option<&'a Vote> {
-        heard.status.vote.as_ref().filter(|_| heard.status.edition == self.edition())
+    fn vote_of<'a>(&self, heard: &'a LastAnswer) -> Option<&'a Vote> {
+        if heard.status.edition == self.edition() { heard.status.vote.as_ref() } else { None }
     }
 
     fn votes(&self) -> impl Iterator<Item = &Vote> {

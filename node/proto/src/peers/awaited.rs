@@ -31,10 +31,11 @@ impl Awaited {
 
 impl Peers {
     /// The peers that could not be dialled at least twice in a row, and have no connection. Earlier failures do not count,
-    /// because nobody may have needed a connection since.
+    /// because no call may have needed a connection since.
     pub fn unreached(&self, now: Instant) -> impl Iterator<Item = Peer> {
         let failing = self.failures.iter();
-        let failing = failing.filter(move |(_, (count, last))| *count > 1 && now.since(last[0]) < FAILURE_COUNTS);
+        let failing =
+            failing.filter(move |(_, failures)| failures.count > 1 && now.since(failures.before_last) < FAILURE_COUNTS);
         let peers = failing.filter_map(|(target, _)| match target {
             Target::Peer(peer, _) => Some(*peer),
             Target::Seed(_) => None,

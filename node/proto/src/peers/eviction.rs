@@ -21,8 +21,7 @@ impl Peers {
     pub fn close_unused(&mut self, now: Instant, unused: Duration, wanted: impl Fn(Peer) -> bool) {
         let idle = self.conns.iter().filter(|(_, conn)| now.since(conn.last_used) >= unused && !wanted(conn.peer));
         for conn in idle.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.commands.push_back(Command::Close { conn, why: Goodbye::Unused });
-            self.handle_closed(conn);
+            self.close_one(conn, Goodbye::Unused);
         }
     }
 
@@ -40,7 +39,7 @@ impl Peers {
         }
     }
 
-    /// Makes room for `node` if all places are taken. The node has dialled this process, or has answered its `dial`.
+    /// Makes room for `node` if the limit of connections is reached. The node has dialled this process, or has answered its `dial`.
     ///
     /// Closes the connection to a non-member that has been unused for the longest time. Only members, and nodes that this
     /// process dials itself, get room in this way. So an attacker with many certificates cannot lock members out.

@@ -50,7 +50,8 @@ fn two_ends_that_dial_at_once_keep_the_same_connection() {
                 low.handle_accepted(now, ConnId(2), &hello(2, 2));
             }
         }
-        assert_eq!((low.connection(peer(2)), high.connection(peer(1))), (Some(ConnId(1)), Some(ConnId(1))));
+        assert_eq!(low.connection(peer(2)), Some(ConnId(1)));
+        assert_eq!(high.connection(peer(1)), Some(ConnId(1)));
         // The loser stays open for what is in flight on it, then the end that dialled it closes it.
         high.handle_timeout(now + PeersConfig::default().linger);
         low.handle_timeout(now + PeersConfig::default().linger);
@@ -182,7 +183,8 @@ fn a_seed_that_is_needed_during_its_retry_wait_is_dialled_afterwards() {
     low.handle_timeout(now);
     assert_eq!(low.poll_command(), None, "the seed was not needed");
     now = fails(&mut low, now);
-    assert_eq!((low.route(now, seed), low.poll_command()), (Route::Dialling, None));
+    assert_eq!(low.route(now, seed), Route::Dialling);
+    assert_eq!(low.poll_command(), None);
     low.handle_timeout(low.poll_timeout().expect("it waits"));
     let dial = dialled(&mut low);
     low.handle_dialled(now, dial, ConnId(1), &hello(2, 2));
@@ -196,7 +198,8 @@ fn a_seed_that_is_needed_during_its_retry_wait_is_dialled_afterwards() {
     assert!(matches!(low.poll_event(), Some(PeersEvent::Up { dialled: None, .. })));
     low.handle_timeout(later);
     let up = PeersEvent::Up { peer: peer(2), conn: ConnId(2), dialled: Some(seed) };
-    assert_eq!((low.poll_event(), low.poll_command()), (Some(up), None), "messages for the seed use that connection");
+    assert_eq!(low.poll_event(), Some(up), "messages for the seed use that connection");
+    assert_eq!(low.poll_command(), None, "messages for the seed use that connection");
 }
 
 #[test]
@@ -274,7 +277,8 @@ fn an_old_connection_is_replaced_by_a_new_one_before_it_is_closed() {
     assert_eq!(low.connection(peer(2)), Some(ConnId(1)), "the old one is used until the new one is open");
     low.handle_dialled(old, again, ConnId(2), &hello(2, 2));
     high.handle_accepted(old, ConnId(2), &hello(1, 1));
-    assert_eq!((low.connection(peer(2)), high.connection(peer(1))), (Some(ConnId(2)), Some(ConnId(2))));
+    assert_eq!(low.connection(peer(2)), Some(ConnId(2)));
+    assert_eq!(high.connection(peer(1)), Some(ConnId(2)));
     low.handle_timeout(old + config.linger);
     assert_eq!(low.poll_command(), Some(Command::Close { conn: ConnId(1), why: Goodbye::Duplicate }));
 }

@@ -1,6 +1,6 @@
 use super::*;
 
-const OTHERS: Surroundings = Surroundings { has_others: true, is_owned: true };
+const OTHERS: ClusterState = ClusterState { has_others: true, is_owned: true };
 const YES: Ports = [Some(true); 2];
 const NO: Ports = [Some(true), Some(false)];
 
@@ -13,9 +13,9 @@ fn at(secs: u64) -> Instant {
 }
 
 /// Runs one round in which all asked members give this answer. Returns the events.
-fn round(reach: &mut Reach, now: Instant, around: Surroundings, answer: Option<Ports>) -> Vec<ReachEvent> {
+fn round(reach: &mut Reach, now: Instant, cluster: ClusterState, answer: Option<Ports>) -> Vec<ReachEvent> {
     let mut events = Vec::new();
-    let count = reach.handle_timeout(now, around, &mut events);
+    let count = reach.handle_timeout(now, cluster, &mut events);
     if count > 0 {
         let members: Vec<NodeId> = (0..count as u128).map(node).collect();
         let round = reach.ask(now, members.clone());
@@ -25,7 +25,7 @@ fn round(reach: &mut Reach, now: Instant, around: Surroundings, answer: Option<P
             }
         }
         let due = reach.poll_timeout().expect("the round is judged");
-        reach.handle_timeout(due, around, &mut events);
+        reach.handle_timeout(due, cluster, &mut events);
     }
     events
 }
@@ -66,7 +66,7 @@ fn a_node_takes_keys_if_no_member_knows_the_question() {
 
 #[test]
 fn a_node_that_no_member_can_dial_takes_keys_if_no_other_member_does() {
-    let unowned = Surroundings { is_owned: false, ..OTHERS };
+    let unowned = ClusterState { is_owned: false, ..OTHERS };
     let mut reach = Reach::new(at(0));
     reach.begin(at(0));
     assert!(!round(&mut reach, at(0), unowned, Some(NO)).contains(&ReachEvent::Reached));
@@ -74,20 +74,20 @@ fn a_node_that_no_member_can_dial_takes_keys_if_no_other_member_does() {
     let mut alone = Reach::new(at(0));
     alone.begin(at(0));
     assert_eq!(
-        round(&mut alone, at(0), Surroundings { has_others: false, is_owned: false }, None),
+        round(&mut alone, at(0), ClusterState { has_others: false, is_owned: false }, None),
         [ReachEvent::Reached]
     );
 }
 
 #[test]
 fn most_members_must_fail_for_half_a_minute_before_a_node_gives_up_its_keys() {
-    for (around, loses) in [(OTHERS, true), (Surroundings { is_owned: false, ..OTHERS }, false)] {
+    for (cluster, loses) in [(OTHERS, true), (ClusterState { is_owned: false, ..OTHERS }, false)] {
         let mut reach = Reach::new(at(0));
         reach.trust();
         reach.complain(at(100));
         let lost = |reach: &mut Reach, secs| {
             let due = reach.poll_timeout().map_or(at(secs), |due| due.max(at(secs)));
-            round(reach, due, around, Some(NO)).contains(&ReachEvent::Lost)
+            round(reach, due, cluster, Some(NO)).contains(&ReachEvent::Lost)
         };
         assert!(![100, 110, 120].into_iter().any(|secs| lost(&mut reach, secs)));
         assert_eq!(lost(&mut reach, 135), loses, "the last owner keeps them");

@@ -1,0 +1,126 @@
+//! Members that are dead, missing, still joining or draining, and members whose views differ.
+
+use swimring_membership::Phase;
+
+use super::{
+    DEATH_IS_NEWS_S, Death, Difference, NO_MEMBERS, Problem, Severity, Situation, SurveyedMember, ViewGroup, duration,
+    names, problem,
+};
+
+/// A member that has not joined after this many seconds needs help.
+const JOINS_WITHIN_S: u64 = 30;
+/// Most differences between two views that a sentence lists.
+const DIFFERENCES_MAX: usize = 2;
+
+impl Situation {
+    /// Whether an operator should hear of a death first: it is recent, and no other member has replaced the dead one.
+    pub(super) fn is_news(&self, death: &Death) -> bool {
+        let is_replaced = self.expected > 1 && self.members.len() >= self.expected;
+        death.ago_s < DEATH_IS_NEWS_S && !is_replaced
+    }
+
+    pub(super) fn deaths(&self) -> Vec<Problem> {
+        let mut found = Vec::new();
+        for death in &self.dead {
+            let Death { name, ago_s, by } = death;
+            let severity = if self.is_news(death) { Severity::Error } else { Severity::Note };
+            let by = if by.is_empty() { "the others".into() } else { names(by) };
+            let text = format!("{name} is dead: {by} got no answer from it {} ago", duration(*ago_s));
+            found.push(problem(severity, "dead", [name], text, "look at its machine and its log, and start it again"));
+        }
+        found
+    }
+
+    pub(super) fn missing(&self) -> Vec<Problem> {
+        let present = self.members.len();
+        if present >= self.expected {
+            return Vec::new();
+        }
+        let text = format!("{present} of {} expected members are here", self.expected);
+        vec![problem(Severity::Error, "missing", NO_MEMBERS, text, "start the others, or change --expect")]
+    }
+
+    pub(super) fn joining(&self) -> Vec<Problem> {
+        if let [only] = &*self.members
+            && only.phase == Phase::Joining
+        {
+            return vec![waits_for_its_cluster(only)];
+        }
+        if !self.awaited_nodes().is_empty() {
+            return Vec::new();
+        }
+        if self.members.iter().all(|member| member.phase == Phase::Joining) {
+            let text = "no member takes keys yet: all of them are still joining".into();
+            return vec![problem(Severity::Error, "joining", NO_MEMBERS, text, "this should take a few seconds")];
+        }
+        let mut found = Vec::new();
+        for member in &self.members {
+            if member.phase == Phase::Joining && uptime_s(member) > JOINS_WITHIN_S {
+                let text = format!("{} takes no keys yet: no other member reaches both of its ports", member.name);
+                let advice = "open both UDP ports in its firewall, and check --advertise";
+                found.push(problem(Severity::Error, "joining", [&member.name], text, advice));
+            }
+        }
+        found
+    }
+
+    pub(super) fn draining(&self) -> Vec<Problem> {
+        let draining = self.members.iter().filter(|member| member.phase == Phase::Draining);
+        let draining: Vec<&String> = draining.map(|member| &member.name).collect();
+        if draining.is_empty() {
+            return Vec::new();
+        }
+        let text = format!("{} gives up its keys: it is cordoned or leaving", names(&draining));
+        vec![problem(Severity::Note, "draining", &draining, text, "`swimring uncordon` makes it take keys again")]
+    }
+
+    pub(super) fn views(&self) -> Vec<Problem> {
+        // The largest group is right. With equal numbers, that of the asking node is.
+        let Some(usual) = self.views.iter().rev().max_by_key(|group| group.members.len()) else { return Vec::new() };
+        let others = self.views.iter().filter(|group| group.view != usual.view);
+        others.map(|group| differing_view(group, usual)).collect()
+    }
+}
+
+fn uptime_s(member: &SurveyedMember) -> u64 {
+    member.report.as_ref().map_or(0, |report| report.uptime_s)
+}
+
+fn waits_for_its_cluster(member: &SurveyedMember) -> Problem {
+    let name = &member.name;
+    let mut text = format!("{name} waits for its cluster: no seed has let it in for {}", duration(uptime_s(member)));
+    if let Some(report) = &member.report
+        && let Some(failed) = report.findings.iter().find(|finding| finding.kind == "join_failed")
+        && let Some((_, why)) = failed.text.split_once(" (why ")
+        && !why.is_empty()
+    {
+        // `why` ends with the closing parenthesis.
+        text += &format!(" ({why}");
+    }
+    let advice = format!(
+        "start the other members. If they run, correct --seed, the firewalls or the certificate. If they are lost for good, \
+         start a new node with the same --seed as {name}: the two begin anew"
+    );
+    problem(Severity::Error, "joining", [name], text, &advice)
+}
+
+fn differing_view(group: &ViewGroup, usual: &ViewGroup) -> Problem {
+    // Differences are relative to the asking node. If that is in this group, the usual group lists them.
+    let has_asking_node = group.differences.is_empty();
+    let differences = if has_asking_node { &usual.differences } else { &group.differences };
+    let mut beliefs = Vec::new();
+    for Difference { name, state, here } in differences.iter().take(DIFFERENCES_MAX) {
+        let state = if has_asking_node { here } else { state };
+        beliefs.push(format!("{name} is {}", state.as_deref().unwrap_or("no member")));
+    }
+    let who = names(&group.members);
+    let is_one = group.members.len() == 1;
+    let have = if is_one { "has" } else { "have" };
+    let mut text = format!("{who} {have} another view of the cluster than the others");
+    if !beliefs.is_empty() {
+        let they_believe = if is_one { "it believes" } else { "they believe" };
+        text += &format!(": {they_believe} that {}", beliefs.join(" and "));
+    }
+    let advice = format!("if this lasts for a minute, read the log of {who}, and restart {who} alone");
+    problem(Severity::Error, "view_differs", &group.members, text, &advice)
+}

@@ -1,0 +1,89 @@
+//! The input of a diagnosis: the members as the asking node sees them, and their reports.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::{Phase, State};
+
+use crate::report::Report;
+
+/// A member as the asking node sees it, and what it has answered.
+#[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct SurveyedMember {
+    /// The name in its certificate.
+    pub name: String,
+    /// Its state in the view of the asking node.
+    pub state: State,
+    /// Whether it takes keys.
+    pub phase: Phase,
+    /// The fraction of all keys that it owns, from 0 to 1.
+    pub share: f64,
+    /// Its address for calls.
+    pub calls: String,
+    /// Whether it has answered at all.
+    pub answered: bool,
+    /// Its report. A member of 0.1.0 answers without one.
+    pub report: Option<Report>,
+    /// If it has not answered: which members could reach it for calls.
+    pub reached_by: BTreeMap<String, bool>,
+}
+
+/// A member that was declared dead.
+#[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct Death {
+    /// Its name.
+    pub name: String,
+    /// How long ago that was.
+    pub ago_s: u64,
+    /// The members that got no answer from it.
+    pub by: Vec<String>,
+}
+
+/// Members that have the same view.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct ViewGroup {
+    /// The digest of their view.
+    pub view: String,
+    /// Their names.
+    pub members: Vec<String>,
+    /// Where their view differs from that of the asking node.
+    pub differences: Vec<Difference>,
+}
+
+/// What two views say of one member.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct Difference {
+    /// The member.
+    pub name: String,
+    /// What the group believes. `None`: it does not know the member.
+    pub state: Option<String>,
+    /// What the asking node believes.
+    pub here: Option<String>,
+}
+
+/// All that is known of a cluster at one moment.
+#[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct Situation {
+    /// The name of the asking node.
+    pub me: String,
+    /// All members that are not gone.
+    pub members: Vec<SurveyedMember>,
+    /// The members that are dead and have not come back.
+    pub dead: Vec<Death>,
+    /// The members, grouped by their views. The group of the asking node comes first.
+    pub views: Vec<ViewGroup>,
+    /// How many members there should be.
+    pub expected: usize,
+}
+
+impl Situation {
+    /// The reports that have arrived, each with the name of its member.
+    pub(super) fn reports(&self) -> impl Iterator<Item = (&str, &Report)> {
+        self.members.iter().filter_map(|member| Some((&*member.name, member.report.as_ref()?)))
+    }
+}

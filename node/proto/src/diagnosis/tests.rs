@@ -1,0 +1,242 @@
+//! What an operator reads for each kind of problem.
+
+use std::collections::BTreeMap;
+
+use swimring_membership::{Phase, State};
+
+use super::*;
+use crate::report::{DeathImpact, Finding, Report, Unreachable};
+
+pub(super) fn member(name: &str) -> SurveyedMember {
+    let data = DataCounts { entries: 10, entries_max: 100, ..DataCounts::default() };
+    let report = Report {
+        release: "1".into(),
+        uptime_s: 100,
+        clock_ms: 1_000_000,
+        certificate_expires_s: 100_000_000,
+        authority: "old".into(),
+        trusts: vec!["old".into()],
+        data: Some(data),
+        ..Report::default()
+    };
+    SurveyedMember {
+        name: name.into(),
+        state: State::Alive,
+        phase: Phase::Ready,
+        share: 0.333,
+        calls: format!("{name}:1"),
+        answered: true,
+        report: Some(report),
+        reached_by: BTreeMap::new(),
+    }
+}
+
+pub(super) fn situation() -> Situation {
+    let members = ["a", "b", "c"].map(member).to_vec();
+    let view = ViewGroup { view: "1".into(), members: vec!["a".into(), "b".into(), "c".into()], differences: vec![] };
+    Situation { me: "a".into(), members, dead: Vec::new(), views: vec![view], expected: 3 }
+}
+
+/// The summary after a change of a healthy cluster.
+fn after(change: impl FnOnce(&mut Situation)) -> String {
+    let mut changed = situation();
+    change(&mut changed);
+    changed.summary(&changed.problems())
+}
+
+fn report(situation: &mut Situation, member: usize) -> &mut Report {
+    situation.members[member].report.as_mut().unwrap()
+}
+
+#[test]
+fn a_healthy_cluster_has_no_problem_and_may_be_restarted() {
+    assert_eq!(after(|_| {}), "all well: 3 members, every value has its copies");
+    assert_eq!(situation().restart_blockers(), [""; 0]);
+}
+
+#[test]
+fn the_first_line_names_the_member_and_the_cause() {
+    let dead = |all: &mut Situation| {
+        all.members.pop();
+        all.dead.push(Death { name: "c".into(), ago_s: 40, by: vec!["a".into(), "b".into()] });
+    };
+    assert_eq!(after(dead), "c is dead: a and b got no answer from it 40 s ago");
+    let blocked = |all: &mut Situation| {
+        all.members[2].answered = false;
+        all.members[2].report = None;
+        all.members[2].reached_by = [("a".into(), false), ("b".into(), false)].into();
+    };
+    assert_eq!(
+        after(blocked),
+        "c cannot be reached for calls at c:1: a and b get no answer, and calls for 33 % of the keys fail"
+    );
+    let one_way = |all: &mut Situation| {
+        let there = Unreachable { name: "c".into(), port: "gossip".into(), for_s: None };
+        report(all, 1).unreachable.push(there);
+    };
+    assert_eq!(after(one_way), "b cannot reach c, though c answers other members");
+    let both_ways = |all: &mut Situation| {
+        for (member, name) in [(1, "c"), (2, "b")] {
+            let there = Unreachable { name: name.into(), port: "calls".into(), for_s: None };
+            report(all, member).unreachable.push(there);
+        }
+    };
+    assert_eq!(after(both_ways), "b and c cannot reach each other, though both answer other members");
+    let full_disk = |all: &mut Situation| {
+        let text = "the node's state cannot be stored: No space left on device".into();
+        report(all, 2).findings.push(Finding { kind: "state_not_stored".into(), text, ..Finding::default() });
+    };
+    assert_eq!(after(full_disk), "c: the node's state cannot be stored: No space left on device, 0 s ago");
+    let clock = |all: &mut Situation| report(all, 1).clock_offset_ms = -3_600_000;
+    assert_eq!(after(clock), "the clock of b is 60 min behind the others");
+    let own_clock = |all: &mut Situation| {
+        for other in 1..3 {
+            report(all, other).clock_offset_ms = 9_000;
+        }
+    };
+    assert_eq!(after(own_clock), "the clock of a is 9 s behind the others");
+    let authority = |all: &mut Situation| {
+        report(all, 2).authority = "new".into();
+        for other in 1..3 {
+            report(all, other).trusts.push("new".into());
+        }
+    };
+    let text =
+        "the certificate of c is signed by an authority that a does not accept, so new connections between them fail";
+    assert_eq!(after(authority), text);
+    let view = |all: &mut Situation| {
+        all.views[0].members.pop();
+        let difference = Difference { name: "d".into(), state: Some("alive".into()), here: None };
+        all.views.push(ViewGroup { view: "2".into(), members: vec!["c".into()], differences: vec![difference] });
+    };
+    assert_eq!(after(view), "c has another view of the cluster than the others: it believes that d is alive");
+}
+
+#[test]
+fn transient_findings_are_only_notes() {
+    for kind in ["handshake_refused", "paused", "seed_unknown"] {
+        let mut changed = situation();
+        let text = "something was wrong for a moment".into();
+        let finding = Finding { kind: kind.into(), text, for_s: Some(1), ..Finding::default() };
+        report(&mut changed, 1).findings.push(finding);
+        let problems = changed.problems();
+        assert!(changed.summary(&problems).starts_with("all well"), "{problems:?}");
+        assert_eq!(problems.len(), 1, "it is still shown: {problems:?}");
+        assert_eq!(changed.restart_blockers(), [""; 0]);
+    }
+}
+
+#[test]
+fn the_first_line_after_a_crash_says_what_it_has_cost() {
+    let dead = |loses_values: bool, missing: usize, members: usize| {
+        after(|all: &mut Situation| {
+            all.members.truncate(members);
+            all.expected = 4;
+            all.dead.push(Death { name: "d".into(), ago_s: 4, by: vec!["a".into()] });
+            for member in 0..members {
+                let data = report(all, member).data.as_mut().unwrap();
+                // The last one has just started, and knows of no death.
+                data.toll = (member < 2).then_some(DeathImpact { dead: 2, loses_values, for_s: 4 });
+                data.missing_copies = missing;
+            }
+        })
+    };
+    let text = |cost: &str| format!("d is dead: a got no answer from it 4 s ago; {cost}");
+    assert_eq!(dead(false, 4, 3), text("no value was lost, and 12 copies are still missing"));
+    assert_eq!(dead(false, 0, 3), text("no value was lost, and every value has its copies"));
+    assert_eq!(dead(false, 0, 1), text("no value was lost, and no other member has copies of the rest"));
+    let lost = "values that only the 2 dead members had are lost if these have crashed, and every value has its copies";
+    assert_eq!(dead(true, 0, 3), text(lost));
+    let are_back = |all: &mut Situation| {
+        report(all, 0).data.as_mut().unwrap().toll = Some(DeathImpact { dead: 2, loses_values: true, for_s: 200 });
+    };
+    assert_eq!(after(are_back), "2 members died at once 3 min ago, and the values that only they had are lost");
+}
+
+#[test]
+fn a_dead_member_that_was_replaced_is_no_problem() {
+    let replaced = |all: &mut Situation| all.dead.push(Death { name: "d".into(), ago_s: 40, by: Vec::new() });
+    assert!(after(replaced).starts_with("all well"), "{}", after(replaced));
+    let unknown = |all: &mut Situation| {
+        replaced(all);
+        all.expected = 1;
+    };
+    assert!(after(unknown).starts_with("d is dead"), "{}", after(unknown));
+}
+
+#[test]
+fn a_member_that_finds_no_seed_is_told_how_to_begin_anew() {
+    let mut alone = situation();
+    alone.members.truncate(1);
+    alone.members[0].phase = Phase::Joining;
+    let text = "no seed has let this node in; trying again (why no answer in time)".into();
+    report(&mut alone, 0).findings.push(Finding { kind: "join_failed".into(), text, ..Finding::default() });
+    let problems = alone.problems();
+    let found: Vec<&str> = problems.iter().map(|problem| &*problem.kind).collect();
+    assert_eq!(found, ["joining", "missing"]);
+    assert_eq!(problems[0].text, "a waits for its cluster: no seed has let it in for 100 s (no answer in time)");
+    assert!(problems[0].advice.contains("start a new node with the same --seed"), "{}", problems[0].advice);
+}
+
+#[test]
+fn connections_that_run_out_are_named() {
+    use crate::report::{ConnectionCounts, FILES, LONG_STREAMS};
+    let used = |clients: &str, open| {
+        after(|all: &mut Situation| {
+            let counts = ConnectionCounts { clients: clients.into(), open, max: 1_000 };
+            report(all, 1).connections.push(counts);
+        })
+    };
+    assert!(used("Redis", 500).starts_with("all well"));
+    assert_eq!(used("Redis", 990), "b runs out of connections for Redis clients: 990 of 1000 are in use");
+    assert_eq!(used(FILES, 1_000), "b accepts no more connections: it may not open more than 1000 files");
+    assert_eq!(used(FILES, 950), "b runs out of files: 950 of 1000 are open");
+    assert_eq!(used(LONG_STREAMS, 950), "b runs out of long streams between nodes: 950 of 1000 are in use");
+}
+
+#[test]
+fn a_member_that_answers_late_is_not_called_unreachable() {
+    let mut late = situation();
+    late.members[2].answered = false;
+    late.members[2].report = None;
+    late.members[2].reached_by = [("a".into(), true), ("b".into(), false)].into();
+    let problems = late.problems();
+    assert!(late.summary(&problems).starts_with("all well"), "{problems:?}");
+    assert_eq!(late.restart_blockers(), ["c answers too late to say whether values move"]);
+}
+
+#[test]
+fn no_member_is_restarted_while_the_application_of_another_one_is_unhealthy() {
+    let mut seen = situation();
+    let front = |app: &str, problem: Option<&str>| crate::report::FrontReport {
+        app: Some(app.into()),
+        problem: problem.map(Into::into),
+        ..Default::default()
+    };
+    report(&mut seen, 0).front = Some(front("well", None));
+    assert_eq!(seen.restart_blockers(), [""; 0]);
+    report(&mut seen, 1).front = Some(front("ill", Some("connection refused")));
+    let blockers = seen.restart_blockers();
+    assert!(matches!(&blockers[..], [text] if text.starts_with("the application at b is ill")), "{blockers:?}");
+}
+
+#[test]
+fn no_member_is_restarted_while_values_move_or_one_is_missing() {
+    let mut moving = situation();
+    report(&mut moving, 1).data.as_mut().unwrap().repairing = 7;
+    assert_eq!(moving.restart_blockers(), ["b still moves or copies values (7 steps left)"]);
+    assert!(moving.summary(&moving.problems()).starts_with("all well"), "that is no problem by itself");
+    let mut refused = situation();
+    report(&mut refused, 2).authority = "new".into();
+    assert_eq!(refused.restart_blockers().len(), 1, "c could not join again");
+    let mut missing = situation();
+    missing.members.pop();
+    assert_eq!(missing.restart_blockers(), ["2 of 3 expected members are here"]);
+}
+
+#[test]
+fn long_lists_of_names_are_cut() {
+    assert_eq!(names(&["a"]), "a");
+    assert_eq!(names(&["a", "b", "c", "d"]), "a, b, c and d");
+    assert_eq!(names(&["a", "b", "c", "d", "e", "f"]), "a, b, c and 3 others");
+}
