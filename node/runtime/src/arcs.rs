@@ -12,8 +12,8 @@ pub use swimring_proto::arcs::ArcEvent;
 use swimring_proto::arcs::Arcs;
 use swimring_proto::view::View;
 use tokio::runtime::Handle;
+use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::broadcast::{self};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

@@ -269,7 +269,8 @@ mod tests {
         writer.write("some").await.unwrap();
         drop(writer);
         assert_eq!(reader.read().await, Some(Ok("some".into())));
-        assert_eq!((reader.read().await, reader.read().await), (Some(Err(Cut)), None));
+        assert_eq!(reader.read().await, Some(Err(Cut)));
+        assert_eq!(reader.read().await, None);
         let (mut writer, reader) = body();
         drop(reader);
         assert_eq!(writer.write("none").await, Err(Cut));

@@ -14,7 +14,7 @@ use quinn::Connection;
 use swimring_membership::{Delivery, Event, Instant, NodeId, Peer};
 use swimring_proto::control::{Control, ControlEvent};
 use swimring_proto::detours::Followed;
-use swimring_proto::hello::{Answer, Class, Hello, Refusal};
+use swimring_proto::hello::{Class, Hello, HelloReply, Refusal};
 use swimring_proto::peers::{Command, ConnId, DialId, PeersEvent, Target};
 use swimring_proto::publishing::Publishing;
 use swimring_proto::view::{Rings, View};
@@ -36,9 +36,10 @@ use crate::liveness_lease::{LivenessLease, RENEW_EVERY};
 use crate::telemetry::metrics;
 use crate::transport::endpoint::{Established, Port, TransportKeys, close, close_code};
 use crate::transport::handshake_limiter::HandshakePermit;
+use crate::transport::quic_config::DATAGRAM_BYTES_MAX;
 use crate::transport::relay::Relay;
 use crate::transport::system::{Clock, Socket, System};
-use crate::transport::tls::{DATAGRAM_BYTES_MAX, Tls};
+use crate::transport::tls::Tls;
 
 mod detours;
 mod driver_runtime;
@@ -72,7 +73,7 @@ const STORE_EVERY: Duration = Duration::from_secs(10);
 /// What the driver has to handle.
 pub(crate) enum Input {
     Message(ConnId, Vec<u8>),
-    /// A peer has connected. It keeps its handshake slot until it has an answer.
+    /// A peer has connected. It keeps its handshake permit until it has an answer.
     Accepted(Box<Established>, NodeId, HandshakePermit),
     Dialled(DialId, Box<Established>),
     DialFailed(DialId, String),
@@ -192,7 +193,7 @@ struct Driver {
     publishing: Publishing,
     publisher: mpsc::UnboundedSender<Publication>,
     behind: Behind,
-    /// Who to notify once the published view contains everything that is known now.
+    /// Notified once the published view contains everything that is known now.
     publish_waiters: Vec<oneshot::Sender<()>>,
     lease: Arc<LivenessLease>,
     losses: Arc<Losses>,
@@ -225,9 +226,8 @@ impl Driver {
         let mut reported = metrics::ReportedTotals::default();
         let mut renew = tokio::time::interval(RENEW_EVERY);
         // After a pause, missed ticks are skipped.
-        for ticks in [&mut observe, &mut renew] {
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        }
+        observe.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        renew.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.control.set_lacks_ring(self.clock.now(), true);
         self.settle();
         loop {
@@ -253,13 +253,7 @@ impl Driver {
                     true
                 }
                 _ = observe.tick() => {
-                    let membership = self.control.membership();
-                    metrics::observe_membership(&mut reported, &membership.stats(), membership.roster());
-                    if let Some(majority) = &self.majority {
-                        metrics::observe_majority(majority.has_lease(self.clock.now()));
-                    }
-                    metrics::observe_waiting(self.control.waiting().map(|(_, messages)| messages).sum());
-                    metrics::observe_connections(Class::Gossip, self.control.peers().len());
+                    self.update_metrics(&mut reported);
                     true
                 }
             };
@@ -280,6 +274,16 @@ impl Driver {
         // Dropped before the inbox closes: the application waits for that, and then everything must be stored.
         drop(self);
         drop(inputs);
+    }
+
+    fn update_metrics(&self, reported: &mut metrics::ReportedTotals) {
+        let membership = self.control.membership();
+        metrics::observe_membership(reported, &membership.stats(), membership.roster());
+        if let Some(majority) = &self.majority {
+            metrics::observe_majority(majority.has_lease(self.clock.now()));
+        }
+        metrics::observe_waiting(self.control.waiting().map(|(_, messages)| messages).sum());
+        metrics::observe_connections(Class::Gossip, self.control.peers().len());
     }
 
     /// Handles an input and others that wait, up to a limit. Returns false if the driver has to end.
@@ -305,12 +309,12 @@ impl Driver {
                 if let Err(problem) = self.control.handle_message(now, conn, &bytes) {
                     metrics::malformed(Class::Gossip);
                     let address = self.conns.get(&conn).map(|conn| conn.connection.remote_address());
-                    if let Some(address) = address.filter(|address| self.port.is_new(*address, &problem)) {
+                    if let Some(address) = address.filter(|address| self.port.should_log(*address, &problem)) {
                         tracing::warn!(%address, %problem, "closed a connection: the node at the other end sent invalid data");
                     }
                 }
             }
-            Input::Accepted(established, node, place) => self.on_accepted(*established, node, place),
+            Input::Accepted(established, node, permit) => self.on_accepted(*established, node, permit),
             Input::Dialled(dial, established) => self.on_dialled(dial, *established),
             Input::DialFailed(dial, why) => {
                 self.dials.remove(&dial);
@@ -337,24 +341,23 @@ impl Driver {
         true
     }
 
-    fn on_accepted(&mut self, established: Established, node: NodeId, place: HandshakePermit) {
+    fn on_accepted(&mut self, mut established: Established, node: NodeId, permit: HandshakePermit) {
         let now = self.clock.now();
         if let Err(refusal) = self.control.judge(now, &established.hello, node, None) {
             metrics::hello_refused(Class::Gossip, refusal);
             let address = established.connection.remote_address();
-            if refusal != Refusal::Oneself && self.port.is_new(address, &refusal) {
+            if refusal != Refusal::Oneself && self.port.should_log(address, &refusal) {
                 tracing::warn!(event = "handshake_refused", %address, %refusal, "refused a connection");
             }
             tokio::spawn(async move {
-                let _place = place;
-                let mut established = established;
-                established.answer(&Answer::Refused(refusal)).await;
+                let _permit = permit;
+                established.answer(&HelloReply::Refused(refusal)).await;
             });
             return;
         }
         let hello = established.hello;
         let id = established.id;
-        let welcome = Answer::Welcome(self.control.hello(now));
+        let welcome = HelloReply::Welcome(self.control.hello(now));
         self.adopt(established, Some(welcome));
         self.control.handle_accepted(now, id, &hello);
     }
@@ -380,12 +383,11 @@ impl Driver {
         }
     }
 
-    fn adopt(&mut self, established: Established, answer: Option<Answer>) {
+    fn adopt(&mut self, established: Established, answer: Option<HelloReply>) {
         let id = established.id;
         let connection = established.connection.clone();
         let accepted_by = established.accepted_by;
-        let task = tokio::spawn(receive(established, answer, self.inbox.clone()));
-        let task = task.abort_handle();
+        let task = tokio::spawn(receive(established, answer, self.inbox.clone())).abort_handle();
         self.conns.insert(id, Conn { connection: connection.clone(), task, streams: 0, waiting: VecDeque::new() });
         self.port.recheck_certificate(&connection, accepted_by);
     }
@@ -530,7 +532,7 @@ impl Driver {
             ControlEvent::Peers(PeersEvent::Oneself { .. }) if self.seeds.len() > 1 => {}
             ControlEvent::Peers(PeersEvent::Oneself { address }) => {
                 metrics::finding("seed_is_oneself");
-                if self.port.is_new(address, &"oneself") {
+                if self.port.should_log(address, &"oneself") {
                     tracing::warn!(%address, "the only seed is the node itself: use the address of another node as the seed, or remove the seed to begin a new cluster");
                 }
             }

@@ -41,6 +41,7 @@ mod report;
 mod start;
 mod start_error;
 mod stream_request;
+mod survey;
 
 /// How often `Swimring::ready` checks the state when the view has not changed.
 const READY_CHECK_EVERY: Duration = Duration::from_millis(100);

@@ -14,19 +14,19 @@ pub trait Keeper: Send + Sync + std::fmt::Debug {
     /// have owned this node's keys for a time.
     fn observe(&self, view: &View, retaken: bool);
 
-    /// Whether a node that leaves has to wait until others have taken over its values.
+    /// Whether a node that leaves has to wait until other members have taken over its values.
     fn has_leftovers(&self) -> bool;
 
     /// What the node reports of its values.
     fn counts(&self) -> Option<DataCounts>;
 
-    /// How many values there are at a place of the ring, and their bytes.
-    fn at(&self, place: KeyHash) -> (usize, usize);
+    /// How many values there are under a key hash, and their bytes.
+    fn at(&self, hash: KeyHash) -> (usize, usize);
 
     /// Adds its gaps and its lost writes to the node's report.
     fn supplement(&self, supplement: &mut Supplement);
 
-    /// Notes that all members have said that they lack no copies.
+    /// Notes that no member has reported missing copies.
     fn note_whole(&self);
 
     /// Waits until everything is saved that has to be. Called when the node serves no more calls.

@@ -25,7 +25,7 @@ pub struct MajorityState {
     absent_at_first: OnceLock<Vec<NodeId>>,
 }
 
-/// What becomes of a call for a key.
+/// Whether a call for a key may go ahead, has to wait for the majority, or fails.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Admits {
     Now,
@@ -46,17 +46,16 @@ impl MajorityState {
         self.may_leave.store(may_leave, Ordering::Relaxed);
         let until_before = self.lease_until.swap(lease_until.as_nanos(), Ordering::AcqRel);
         let had_lease = until_before > 0 && self.lost_at.load(Ordering::Acquire) == 0;
-        match (had_lease, now < lease_until) {
-            (false, true) => {
-                self.lost_at.store(0, Ordering::Release);
-                Some(Change::Gained)
-            }
-            (true, false) => {
-                self.lapses.fetch_add(1, Ordering::AcqRel);
-                self.lost_at.store(now.as_nanos(), Ordering::Release);
-                Some(Change::Lost)
-            }
-            _ => None,
+        let has_lease = now < lease_until;
+        if has_lease == had_lease {
+            None
+        } else if has_lease {
+            self.lost_at.store(0, Ordering::Release);
+            Some(Change::Gained)
+        } else {
+            self.lapses.fetch_add(1, Ordering::AcqRel);
+            self.lost_at.store(now.as_nanos(), Ordering::Release);
+            Some(Change::Lost)
         }
     }
 

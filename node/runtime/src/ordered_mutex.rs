@@ -11,7 +11,7 @@ pub(crate) struct OrderedMutex<T, const RANK: u8>(Mutex<T>);
 /// The guard of a locked [`OrderedMutex`].
 pub(crate) struct Held<'a, T, const RANK: u8> {
     guard: MutexGuard<'a, T>,
-    _order: order::Place,
+    _order: order::HeldRank,
 }
 
 impl<T, const RANK: u8> OrderedMutex<T, RANK> {
@@ -21,7 +21,7 @@ impl<T, const RANK: u8> OrderedMutex<T, RANK> {
 
     /// Locks the mutex. Blocks until it is free.
     pub(crate) fn lock(&self) -> Held<'_, T, RANK> {
-        let _order = order::Place::take(RANK);
+        let _order = order::HeldRank::take(RANK);
         Held { guard: self.0.lock().expect("nothing panics while it holds the lock"), _order }
     }
 }
@@ -47,9 +47,9 @@ mod order {
     thread_local!(static HELD: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
 
     /// Records that this thread holds a mutex of this rank.
-    pub(crate) struct Place(u8);
+    pub(crate) struct HeldRank(u8);
 
-    impl Place {
+    impl HeldRank {
         pub(crate) fn take(rank: u8) -> Self {
             // Fails while the thread ends, when the order no longer matters.
             _ = HELD.try_with(|held| {
@@ -62,11 +62,11 @@ mod order {
         }
     }
 
-    impl Drop for Place {
+    impl Drop for HeldRank {
         fn drop(&mut self) {
             _ = HELD.try_with(|held| {
                 let mut held = held.borrow_mut();
-                held.iter().rposition(|rank| *rank == self.0).map(|place| held.swap_remove(place))
+                held.iter().rposition(|rank| *rank == self.0).map(|index| held.swap_remove(index))
             });
         }
     }
@@ -75,9 +75,9 @@ mod order {
 #[cfg(not(debug_assertions))]
 mod order {
     /// Records nothing.
-    pub(crate) struct Place;
+    pub(crate) struct HeldRank;
 
-    impl Place {
+    impl HeldRank {
         pub(crate) fn take(_rank: u8) -> Self {
             Self
         }
@@ -93,7 +93,8 @@ mod tests {
         let outer = OrderedMutex::<_, 1>::new(1);
         let inner = OrderedMutex::<_, 2>::new(2);
         let first = outer.lock();
-        assert_eq!((*first, *inner.lock()), (1, 2));
+        assert_eq!(*first, 1);
+        assert_eq!(*inner.lock(), 2);
         drop(first);
         let second = inner.lock();
         assert_eq!(*second, 2, "a mutex that was released does not count");

@@ -74,9 +74,13 @@ impl Published {
         loop {
             let changed = self.changed_in_order.notified();
             let has_ended = self.changed.has_changed().is_err();
-            let found = Some(self.view.load_full()).filter(|view| is_true(view));
-            if found.is_some() || has_ended {
-                return found;
+            let view = self.view.load_full();
+            if is_true(&view) {
+                return Some(view);
+            }
+            drop(view);
+            if has_ended {
+                return None;
             }
             changed.await;
         }
@@ -104,25 +108,7 @@ pub(crate) type Behind = Arc<AtomicU64>;
 /// of the current runtime does its work.
 pub(crate) fn start(first: View, has_threads: bool) -> io::Result<(mpsc::UnboundedSender<Publication>, Published)> {
     let (sender, mut receiver) = mpsc::unbounded_channel();
-    let (publish, changed) = watch::channel(first.version());
-    let (rings, _) = broadcast::channel(RING_CHANGES_LAG_MAX);
-    let (events, _) = broadcast::channel(EVENTS_LAG_MAX);
-    let view = Arc::new(ArcSwap::from_pointee(first));
-    let published = Published {
-        view: Arc::clone(&view),
-        changed,
-        changed_in_order: Arc::default(),
-        rings: rings.downgrade(),
-        events: events.downgrade(),
-        behind: Behind::default(),
-        keeper: Arc::default(),
-        has_ring: Arc::default(),
-    };
-    let behind = Arc::clone(&published.behind);
-    let keeper = Arc::clone(&published.keeper);
-    let mut publisher = Publisher::new(view, keeper, publish, (rings, events), behind);
-    publisher.changed_in_order = NotifyOnDrop(Arc::clone(&published.changed_in_order));
-    publisher.has_ring = Arc::clone(&published.has_ring);
+    let (mut publisher, published) = Publisher::new(first);
     if has_threads {
         let run = move || {
             while let Some(first) = receiver.blocking_recv() {
@@ -151,8 +137,8 @@ struct Publisher {
     events: broadcast::Sender<Event>,
     behind: Behind,
     /// The digest of the last ring.
-    last: Option<u128>,
-    between: TransientOwners,
+    last_digest: Option<u128>,
+    transient_owners: TransientOwners,
     /// Built before it is needed, and kept so that it can be found then.
     _expected: Option<Arc<Ring>>,
     /// The ring before the last one. It is needed again when a member that has left comes back.
@@ -161,29 +147,36 @@ struct Publisher {
 }
 
 impl Publisher {
-    fn new(
-        view: Arc<ArcSwap<View>>,
-        keeper: KeeperSlot,
-        changed: watch::Sender<u64>,
-        (rings, events): (broadcast::Sender<RingChange>, broadcast::Sender<Event>),
-        behind: Behind,
-    ) -> Self {
-        let mut between = TransientOwners::new(view.load().me().node);
-        between.next(Arc::clone(view.load().owners()));
-        Self {
-            view,
-            keeper,
+    /// Returns a publisher with its first view, and the application's side of it.
+    fn new(first: View) -> (Self, Published) {
+        let (changed, changed_receiver) = watch::channel(first.version());
+        let mut transient_owners = TransientOwners::new(first.me().node);
+        transient_owners.next(Arc::clone(first.owners()));
+        let publisher = Self {
+            view: Arc::new(ArcSwap::from_pointee(first)),
+            keeper: KeeperSlot::default(),
             changed,
-            rings,
-            events,
-            behind,
-            last: None,
-            between,
+            changed_in_order: NotifyOnDrop::default(),
+            rings: broadcast::Sender::new(RING_CHANGES_LAG_MAX),
+            events: broadcast::Sender::new(EVENTS_LAG_MAX),
+            behind: Behind::default(),
+            last_digest: None,
+            transient_owners,
             _expected: None,
             _previous: None,
-            changed_in_order: NotifyOnDrop::default(),
             has_ring: Arc::default(),
-        }
+        };
+        let published = Published {
+            view: Arc::clone(&publisher.view),
+            changed: changed_receiver,
+            changed_in_order: Arc::clone(&publisher.changed_in_order.0),
+            rings: publisher.rings.downgrade(),
+            events: publisher.events.downgrade(),
+            behind: Arc::clone(&publisher.behind),
+            has_ring: Arc::clone(&publisher.has_ring),
+            keeper: Arc::clone(&publisher.keeper),
+        };
+        (publisher, published)
     }
 
     /// Publishes the newest of the first publication and of those that wait in `receiver`.
@@ -200,41 +193,15 @@ impl Publisher {
             let Some(edition) = publication.edition else { continue };
             editions += 1;
             if let Some(skipped) = newest.replace(edition.view) {
-                self.between.note_view(skipped.owners());
+                self.transient_owners.note_view(skipped.owners());
             }
             retaken |= edition.retaken;
             for owner in edition.passing {
-                self.between.note_owner(owner);
+                self.transient_owners.note_owner(owner);
             }
         }
-        if let Some(new) = newest {
-            let ring = Arc::clone(new.ring());
-            if self.last.is_some_and(|last| last != ring.digest()) {
-                self._previous = Some(Arc::clone(self.view.load().ring()));
-            }
-            let fence = new.fence();
-            let passed = self.between.next(Arc::clone(new.owners()));
-            retaken |= passed.retaken;
-            // A fence that other members have raised does not change who owns which keys.
-            if self.last.replace(ring.digest()) != Some(ring.digest()) || retaken || !passed.owners.is_empty() {
-                // Sent before the view is published: a handler that runs under the new view can then drop what this
-                // node lost in between, even if it owns the keys again.
-                if !passed.owners.is_empty() {
-                    let ring = new.ring_with(&passed.owners);
-                    let fence = fence.saturating_sub(1);
-                    let _ = self.rings.send(RingChange { ring, fence, retaken, passed: true });
-                }
-                let _ = self.rings.send(RingChange { ring, fence, retaken, passed: false });
-            }
-            if let Some(keeper) = self.keeper.get() {
-                keeper.observe(&new, retaken);
-            }
-            let version = new.version();
-            if !sabotage::keeps_old_view(new.members().count()) {
-                self.view.store(Arc::new(new));
-            }
-            self.changed.send_replace(version);
-            self.changed_in_order.0.notify_waiters();
+        if let Some(view) = newest {
+            self.publish_view(view, retaken);
         }
         for event in events_waiting {
             _ = self.events.send(event);
@@ -243,7 +210,42 @@ impl Publisher {
         for waiting in waiting {
             _ = waiting.send(());
         }
-        // A joining member will own keys soon. All nodes should have its ring by then: calls for its keys wait until it has.
+        self.build_expected_ring();
+    }
+
+    fn publish_view(&mut self, new: View, mut retaken: bool) {
+        let ring = Arc::clone(new.ring());
+        let last_digest = self.last_digest.replace(ring.digest());
+        let is_new_ring = last_digest != Some(ring.digest());
+        if is_new_ring && last_digest.is_some() {
+            self._previous = Some(Arc::clone(self.view.load().ring()));
+        }
+        let fence = new.fence();
+        let transient = self.transient_owners.next(Arc::clone(new.owners()));
+        retaken |= transient.retaken;
+        // Sent before the view is published: a handler that runs under the new view can then drop what this node lost in
+        // between, even if it owns the keys again.
+        if !transient.owners.is_empty() {
+            let ring = new.ring_with(&transient.owners);
+            _ = self.rings.send(RingChange { ring, fence: fence.saturating_sub(1), retaken, passed: true });
+        }
+        // A fence that other members have raised does not change who owns which keys.
+        if is_new_ring || retaken || !transient.owners.is_empty() {
+            _ = self.rings.send(RingChange { ring, fence, retaken, passed: false });
+        }
+        if let Some(keeper) = self.keeper.get() {
+            keeper.observe(&new, retaken);
+        }
+        let version = new.version();
+        if !sabotage::keeps_old_view(new.members().count()) {
+            self.view.store(Arc::new(new));
+        }
+        self.changed.send_replace(version);
+        self.changed_in_order.0.notify_waiters();
+    }
+
+    /// A joining member will own keys soon. Every node builds that ring now, or calls for those keys would wait for it.
+    fn build_expected_ring(&mut self) {
         let view = self.view.load();
         let is_joining =
             view.members().any(|member| member.state.is_present() && member.record.phase() == Phase::Joining);
@@ -311,8 +313,8 @@ mod tests {
         let mut membership = node(1);
         let mut other = node(2);
         let (sender, mut receiver) = mpsc::unbounded_channel();
-        let (changes, mut listener) = broadcast::channel(8);
-        let published = Arc::new(ArcSwap::from_pointee(view(&membership, 1)));
+        let (mut publisher, published) = Publisher::new(view(&membership, 1));
+        let mut listener = listen(&published.rings);
         let publication = |view| Publication {
             edition: Some(Edition { view, retaken: false, passing: Vec::new() }),
             events: Vec::new(),
@@ -324,19 +326,18 @@ mod tests {
         merge_record_of(&mut membership, &other);
         sender.send(publication(view(&membership, 3))).unwrap();
         drop(sender);
-        let behind = Behind::new(AtomicU64::new(2));
-        let listeners = (changes, broadcast::channel(1).0);
-        let mut publisher =
-            Publisher::new(published, Arc::default(), watch::channel(0).0, listeners, Arc::clone(&behind));
+        published.behind.store(2, Ordering::Relaxed);
         let first = receiver.try_recv().expect("two publications wait");
         publisher.publish(first, &mut receiver);
-        assert_eq!(behind.load(Ordering::Relaxed), 0);
+        assert_eq!(published.behind.load(Ordering::Relaxed), 0);
         let passed = listener.try_recv().unwrap();
         let last = listener.try_recv().unwrap();
         let me = membership.id();
         let lost = |ring: &Ring| (0..1_000u64).filter(|key| ring.owner(KeyHash(key << 54)) != Ok(me)).count();
         assert!((300..700).contains(&lost(&passed.ring)), "the second node owned about half of the keys briefly");
-        assert_eq!((lost(&last.ring), passed.fence, last.fence), (0, 2, 3));
+        assert_eq!(lost(&last.ring), 0);
+        assert_eq!(passed.fence, 2);
+        assert_eq!(last.fence, 3);
         assert!(listener.try_recv().is_err());
     }
 }

@@ -22,7 +22,7 @@ pub(crate) fn clock_error_ms() -> u64 {
     if is_active("clock") { 3_600_000 } else { 0 }
 }
 
-/// Whether this node ignores a view with so many members.
+/// Whether this node ignores a view with this number of members.
 pub(crate) fn keeps_old_view(members: usize) -> bool {
     members > 3 && is_active("old_view")
 }

@@ -116,10 +116,8 @@ impl State {
             written: Arc::default(),
             is_failing: false,
         };
-        Ok((
-            Self { stored, fence, unconfirmed_votes: None, writer: Writer::start(storing, system.has_threads())? },
-            found,
-        ))
+        let writer = Writer::start(storing, system.has_threads())?;
+        Ok((Self { stored, fence, unconfirmed_votes: None, writer }, found))
     }
 
     /// Returns the boot number of this process.
@@ -217,7 +215,7 @@ impl State {
 struct Writer {
     latest: Option<SyncSender<Stored>>,
     thread: Option<JoinHandle<()>>,
-    /// Takes the place of the thread if there can be none.
+    /// Replaces the thread if there can be none.
     inline: Option<Storing>,
     /// Whether the last write failed.
     failed: Arc<AtomicBool>,
@@ -325,11 +323,14 @@ mod tests {
         let directory = directory("kept");
         let peer = Peer { id: NodeId::from_u128(9), address: SocketAddr::from(([127, 0, 0, 1], 7_946)) };
         let (mut state, found) = open(&directory, ID).unwrap();
-        assert_eq!((state.boot(), found), (1, Found::New));
+        assert_eq!(state.boot(), 1);
+        assert_eq!(found, Found::New);
         state.store_contacts([peer].into_iter(), 1);
         drop(state);
         let (mut state, found) = open(&directory, ID).unwrap();
-        assert_eq!((state.boot(), found, state.contacts()), (2, Found::Kept, vec![peer]));
+        assert_eq!(state.boot(), 2);
+        assert_eq!(found, Found::Kept);
+        assert_eq!(state.contacts(), vec![peer]);
         assert_eq!(state.members(), [peer.address]);
         state.store_contacts([peer].into_iter(), 0);
         assert!(state.contacts() == [peer] && state.members().is_empty(), "a lost member is no member");
@@ -360,7 +361,9 @@ mod tests {
     fn a_symbolic_link_in_place_of_the_temporary_file_is_not_followed() {
         let directory = directory("link");
         fs::create_dir(&directory).unwrap();
-        let [path, beside, other] = ["node.pem", "node.pem.new", "other"].map(|name| directory.join(name));
+        let path = directory.join("node.pem");
+        let beside = directory.join("node.pem.new");
+        let other = directory.join("other");
         fs::write(&path, "old").unwrap();
         fs::write(&other, "another's").unwrap();
         std::os::unix::fs::symlink(&other, &beside).unwrap();

@@ -14,6 +14,7 @@ pub(crate) mod handshake_limiter;
 pub mod identity;
 mod identity_text;
 pub(crate) mod keep_alive;
+pub(crate) mod quic_config;
 pub(crate) mod relay;
 mod save_directory;
 #[cfg(feature = "clients")]

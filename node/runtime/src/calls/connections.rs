@@ -241,7 +241,7 @@ impl Calls {
             PeersEvent::Failed { target: Target::Peer(peer, address), why, wait } => {
                 // Logged here, because gossip with the member may work: nothing else shows that its keys cannot be
                 // reached.
-                if self.connections.port.is_new(address, &why) {
+                if self.connections.port.should_log(address, &why) {
                     let view = self.view();
                     let member = view.member(peer.id).map(|member| member.record.profile().name.as_str());
                     tracing::warn!(member, %address, why, ?wait, "cannot connect to a member for calls; trying again");

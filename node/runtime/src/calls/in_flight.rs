@@ -68,6 +68,7 @@ mod tests {
         assert_eq!(counts.in_flight(), 3);
         answered.succeeds();
         drop(failed);
-        assert_eq!((counts.in_flight(), counts.succeeded()), (1, 1));
+        assert_eq!(counts.in_flight(), 1);
+        assert_eq!(counts.succeeded(), 1);
     }
 }

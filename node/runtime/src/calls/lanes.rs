@@ -222,7 +222,7 @@ fn handle_group<'a>(
 /// Closes a connection whose peer broke the protocol.
 pub(super) fn close_malformed(lane: &Lane, problem: Malformed) {
     metrics::malformed(Class::Calls);
-    if lane.calls.connections.port().is_new(lane.connection.remote_address(), &problem) {
+    if lane.calls.connections.port().should_log(lane.connection.remote_address(), &problem) {
         tracing::warn!(%problem, node = %lane.from.node, "closed a connection for calls: the node at the other end sent invalid data");
     }
     lane.connection.close(close_code(Goodbye::Malformed), b"no frame");

@@ -5,11 +5,11 @@ use super::Driver;
 impl Driver {
     pub(super) fn follow_detours(&mut self) {
         let membership = self.control.membership();
-        let Some(found) = self.followed.next(membership) else { return };
-        self.relay.set(found);
+        let Some((own, relays)) = self.followed.next(membership) else { return };
+        self.relay.set(own, relays);
         for (id, through) in membership.detours() {
             let name = |id| membership.member(id).map(|member| member.record.profile().name.as_str());
-            if self.port.is_news(&id, &through) {
+            if self.port.should_log_about(&id, &through) {
                 tracing::info!(
                     member = name(id),
                     through = name(through),

@@ -34,6 +34,8 @@ impl DriverRuntime {
 impl Drop for DriverRuntime {
     /// If the thread cannot be started, this is dropped within the application's runtime, where blocking is not allowed.
     fn drop(&mut self) {
-        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
     }
 }

@@ -29,11 +29,11 @@ impl Driver {
     pub(super) fn on_membership_event(&mut self, event: &Event) {
         match event {
             Event::Changed { id, before, state, incarnation, .. } => {
-                self.log_state_change(*id, *before, (*state, *incarnation));
+                self.log_state_change(*id, *before, *state, *incarnation);
             }
             Event::Rebooted { boot } => {
                 metrics::finding("boot_raised");
-                if self.port.is_news(&"this node", &"boot") {
+                if self.port.should_log_about(&"this node", &"boot") {
                     tracing::warn!(
                         boot,
                         "the cluster knows a higher boot number of this node than the state directory: the boot was raised"
@@ -94,7 +94,9 @@ impl Driver {
                     Class::Gossip => ("gossip", own.gossip),
                     Class::Calls => ("calls", own.calls),
                 };
-                if let Some(member) = name(by).filter(|_| self.port.is_news(&by, &port)) {
+                if let Some(member) = name(by)
+                    && self.port.should_log_about(&by, &port)
+                {
                     tracing::warn!(
                         %member, %address, port,
                         "a member cannot dial this node where it is advertised: check --advertise, the port mapping and the firewall (UDP)"
@@ -122,16 +124,19 @@ impl Driver {
     }
 
     /// Logs members that join, leave or go down: operators look for these first.
-    fn log_state_change(&self, id: NodeId, before: Belief, (state, incarnation): (State, Incarnation)) {
+    fn log_state_change(&self, id: NodeId, before: Belief, state: State, incarnation: Incarnation) {
         let membership = self.control.membership();
         // A node that joins learns about all members at once, which is not worth logging.
-        let Some(member) = membership.member(id).filter(|_| membership.is_joined()) else { return };
+        if !membership.is_joined() {
+            return;
+        }
+        let Some(member) = membership.member(id) else { return };
         let name = &member.record.profile().name;
         let address = member.record.profile().gossip;
         let was_present = before.is_some_and(|(state, _)| state.is_present());
         let has_ended = before.is_some_and(|(_, before)| before.boot < incarnation.boot) && id != membership.id();
         match state {
-            // Nobody has noticed that its earlier process was gone.
+            // No member has noticed that its earlier process was gone.
             State::Alive if was_present && has_ended => {
                 tracing::info!(event = "down", %name, %address, "the process of a member has ended without leaving");
                 tracing::info!(event = "joined", %name, %address, "a member is alive again, with a new process");

@@ -57,7 +57,7 @@ impl Driver {
                     self.control.command(now, |membership| membership.merge_record(now, from, &record))
                 {
                     metrics::dropped("record");
-                    if self.port.is_news(&from, &problem) {
+                    if self.port.should_log_about(&from, &problem) {
                         tracing::warn!(%problem, node = %from, "a node refused a call with an invalid member record as its reason");
                     }
                 }

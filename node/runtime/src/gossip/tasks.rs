@@ -8,13 +8,13 @@ use quinn::Connection;
 use swimring_membership::NodeId;
 use swimring_membership::codec::BODY_BYTES_MAX;
 use swimring_membership::wire::ENVELOPE_BYTES;
-use swimring_proto::hello::{Answer, Class, Hello, Refusal};
+use swimring_proto::hello::{Class, Hello, HelloReply, Refusal};
 use swimring_proto::peers::{ConnId, DialId};
 use tokio::sync::mpsc;
 
 use super::{ControlRequest, Input, STREAM_TIMEOUT};
 use crate::telemetry::metrics;
-use crate::transport::endpoint::{Established, Port};
+use crate::transport::endpoint::{DialError, Established, Port};
 use crate::transport::handshake_limiter::HandshakeLimiter;
 
 /// Passes an input to the driver, if it still runs.
@@ -27,18 +27,18 @@ async fn tell(inbox: &mpsc::WeakSender<Input>, input: Input) {
 /// Accepts connections and answers their handshakes.
 pub(super) async fn accept(port: Port, inbox: mpsc::WeakSender<Input>) {
     let limiter = Arc::new(HandshakeLimiter::default());
-    while let Some((incoming, place)) = port.accept(&limiter).await {
+    while let Some((incoming, permit)) = port.accept(&limiter).await {
         let port = port.clone();
         let inbox = inbox.clone();
         tokio::spawn(async move {
             let address = incoming.remote_address();
             match port.greet(incoming).await {
                 Ok((established, node)) => {
-                    tell(&inbox, Input::Accepted(Box::new(established), node, place)).await;
+                    tell(&inbox, Input::Accepted(Box::new(established), node, permit)).await;
                 }
                 Err(problem) => {
                     metrics::handshake_refused(Class::Gossip, problem.reason());
-                    if !problem.is_given_up() && port.is_new(address, &problem.reason()) {
+                    if !problem.is_given_up() && port.should_log(address, &problem.reason()) {
                         tracing::warn!(event = "handshake_refused", %address, problem = problem.explain(), "refused a handshake");
                     }
                 }
@@ -60,7 +60,7 @@ pub(super) async fn dial_task(
 ) {
     let input = match port.dial(address, expect, hello).await {
         Ok(established) => Input::Dialled(dial, Box::new(established)),
-        Err(crate::transport::endpoint::DialError::Refused(Refusal::Oneself)) => Input::Oneself(dial),
+        Err(DialError::Refused(Refusal::Oneself)) => Input::Oneself(dial),
         Err(problem) => {
             metrics::dial_failed(Class::Gossip, problem.reason());
             Input::DialFailed(dial, problem.explain())
@@ -70,7 +70,7 @@ pub(super) async fn dial_task(
 }
 
 /// Receives messages on a connection until it ends.
-pub(super) async fn receive(mut established: Established, answer: Option<Answer>, inbox: mpsc::WeakSender<Input>) {
+pub(super) async fn receive(mut established: Established, answer: Option<HelloReply>, inbox: mpsc::WeakSender<Input>) {
     if let Some(answer) = answer {
         established.answer(&answer).await;
     }
@@ -94,12 +94,8 @@ pub(super) async fn receive(mut established: Established, answer: Option<Answer>
                 Err(_) => None,
             },
         };
-        match bytes {
-            Some(bytes) => {
-                tell(&inbox, Input::Message(id, bytes)).await;
-            }
-            None => break,
-        }
+        let Some(bytes) = bytes else { break };
+        tell(&inbox, Input::Message(id, bytes)).await;
     }
     tell(&inbox, Input::Closed(id)).await;
 }

@@ -27,7 +27,7 @@ impl Host {
         self.0.calls.move_to(gossip);
         let (done, applied) = oneshot::channel();
         self.ask(ControlRequest::Move([gossip, calls], done)).await;
-        // If the node has ended, nobody answers, and there is nothing to advertise.
+        // If the node has ended, there is no answer and nothing to advertise.
         _ = applied.await;
         Ok(())
     }

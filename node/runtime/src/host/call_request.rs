@@ -45,7 +45,7 @@ impl CallRequest {
         self
     }
 
-    /// Metadata for the handler, such as a trace context. Host does not read it. Default: empty. At most
+    /// Metadata for the handler, such as a trace context. Swimring does not read it. Default: empty. At most
     /// [`CONTEXT_BYTES_MAX`](swimring_forwarder::wire::CONTEXT_BYTES_MAX) (1,024) bytes.
     #[must_use]
     pub fn context(mut self, context: impl Into<Bytes>) -> Self {

@@ -20,8 +20,8 @@ const RESOLVE_EVERY: Duration = Duration::from_secs(10);
 /// How long to wait for the next lookup before the seeds found so far are used.
 const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Lets a node without seeds look for the members of its last cluster first. If it began a cluster of its own at once, it would say that
-/// values are missing that the others have.
+/// Lets a node without seeds look for the members of its last cluster first. If it began a cluster of its own at once, it would report
+/// values as missing that those members have.
 async fn find_members(node: Host, remembered: Vec<SocketAddr>) {
     if !remembered.is_empty() {
         tracing::warn!(

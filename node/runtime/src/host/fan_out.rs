@@ -1,6 +1,8 @@
 //! Calls that go to more than the owner of one key: to those of many keys, to the first owners of one key (with a quorum), to a
 //! certain member, or to every member.
 
+use std::sync::Arc;
+
 use futures_util::StreamExt;
 use swimring_forwarder::Outcome;
 use swimring_forwarder::wire::Scope;
@@ -29,7 +31,7 @@ pub struct Gathered {
 impl Gathered {
     /// How many owners have run the call and answered.
     pub fn answered(&self) -> usize {
-        self.owners.iter().flat_map(|(_, answered)| answered).filter(|answered| is_ok(answered)).count()
+        self.owners.iter().flat_map(|(_, response)| response).filter(|response| is_ok(response)).count()
     }
 
     /// Whether enough owners have answered.
@@ -38,8 +40,8 @@ impl Gathered {
     }
 }
 
-fn is_ok(answered: &CallResponse) -> bool {
-    matches!(answered.outcome, Outcome::Ok(_))
+fn is_ok(response: &CallResponse) -> bool {
+    matches!(response.outcome, Outcome::Ok(_))
 }
 
 impl CallRequest {
@@ -54,15 +56,15 @@ impl Host {
     /// deadlines count from now.
     async fn each(&self, requests: impl Iterator<Item = CallOptions>) -> Vec<CallResponse> {
         let started = self.0.calls.clock.now();
-        let calls = requests.enumerate().map(|(place, options)| async move {
+        let calls = requests.enumerate().map(|(index, options)| async move {
             let timeout = options.timeout.saturating_sub(self.0.calls.clock.now().since(started));
-            (place, self.0.calls.call(CallOptions { timeout, ..options }).await)
+            (index, self.0.calls.call(CallOptions { timeout, ..options }).await)
         });
         // Unordered, so that a slow call blocks only its own slot.
         let mut responses: Vec<_> =
             futures_util::stream::iter(calls).buffer_unordered(CALLS_AT_ONCE_MAX).collect().await;
-        responses.sort_unstable_by_key(|(place, _)| *place);
-        responses.into_iter().map(|(_, answered)| answered).collect()
+        responses.sort_unstable_by_key(|(index, _)| *index);
+        responses.into_iter().map(|(_, response)| response).collect()
     }
 
     pub async fn call_each(&self, requests: impl IntoIterator<Item = CallRequest>) -> Vec<CallResponse> {
@@ -79,10 +81,10 @@ impl Host {
             return gathered;
         }
         let mut in_flight = JoinSet::new();
-        for (place, (node, _)) in gathered.owners.iter().enumerate() {
-            let calls = std::sync::Arc::clone(&self.0.calls);
+        for (index, (node, _)) in gathered.owners.iter().enumerate() {
+            let calls = Arc::clone(&self.0.calls);
             let options = request.at(*node, Scope::Owners(count));
-            in_flight.spawn_on(async move { (place, calls.call(options).await) }, self.0.calls.runtime());
+            in_flight.spawn_on(async move { (index, calls.call(options).await) }, self.0.calls.runtime());
         }
         let mut ok = 0;
         let mut failed = 0;
@@ -90,16 +92,16 @@ impl Host {
             && gathered.owners.len() - failed >= quorum
             && let Some(finished) = in_flight.join_next().await
         {
-            let Ok((place, answered)) = finished else {
+            let Ok((index, response)) = finished else {
                 failed += 1;
                 continue;
             };
-            if is_ok(&answered) {
-                ok += 1
+            if is_ok(&response) {
+                ok += 1;
             } else {
-                failed += 1
+                failed += 1;
             }
-            gathered.owners[place].1 = Some(answered);
+            gathered.owners[index].1 = Some(response);
         }
         in_flight.detach_all();
         gathered
@@ -115,7 +117,7 @@ impl Host {
         let nodes: Vec<NodeId> = view.members().filter(stays).map(|member| member.record.id()).collect();
         // Collected first: with a closure over references across the `await`, the compiler would not take this future for `Send`.
         let requests: Vec<CallOptions> = nodes.iter().map(|node| request.at(*node, Scope::Members)).collect();
-        let answered = self.each(requests.into_iter()).await;
-        nodes.into_iter().zip(answered).collect()
+        let responses = self.each(requests.into_iter()).await;
+        nodes.into_iter().zip(responses).collect()
     }
 }

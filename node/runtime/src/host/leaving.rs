@@ -4,7 +4,7 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
+use swimring_proto::shutdown::{POLL_EVERY, Shutdown, ShutdownStep, Unfinished};
 use tokio::sync::oneshot;
 
 use super::Host;
@@ -63,7 +63,7 @@ impl Host {
                     calls.say_goodbye();
                     self.ask_by(clock.now() + GOODBYE_MAX, ControlRequest::Leave).await;
                 }
-                ShutdownStep::Wait => clock.wait_until(clock.now() + LOOK_EVERY).await,
+                ShutdownStep::Wait => clock.wait_until(clock.now() + POLL_EVERY).await,
                 ShutdownStep::Close => break,
             }
         }

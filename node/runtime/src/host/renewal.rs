@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, oneshot};
 use super::Host;
 use crate::gossip::ControlRequest;
 use crate::telemetry::metrics;
-use crate::transport::identity::{Identity, IdentityError, content_error};
+use crate::transport::identity::{Identity, IdentityError, Validity, content_error};
 use crate::transport::system::{Clock, spawn_blocking};
 use crate::transport::tls::{Tls, format_days};
 
@@ -35,21 +35,28 @@ pub(crate) struct Renewal {
     clock: Clock,
 }
 
+/// What a report says about the certificate in use.
+pub(super) struct CertificateSummary {
+    pub(super) validity: Validity,
+    /// The fingerprint of its CA.
+    pub(super) signed_by: String,
+    /// The fingerprints of all CAs that the node accepts.
+    pub(super) trusted_cas: Vec<String>,
+}
+
 impl Renewal {
     pub(crate) fn new(directory: PathBuf, identity: Identity, tls: Tls, clock: Clock) -> Self {
-        let valid_until = AtomicU64::new(identity.validity().1);
+        let valid_until = AtomicU64::new(identity.validity().until);
         Self { directory, held: Mutex::new(identity), valid_until, days_logged: AtomicU64::new(u64::MAX), tls, clock }
     }
 
     /// Exports the expiry as a metric, and logs once a day that the certificate is about to expire.
     fn watch_validity(&self, held: &Identity) {
-        let (from, until) = held.validity();
-        metrics::observe_certificate(until);
+        let validity = held.validity();
+        metrics::observe_certificate(validity.until);
         let left = self.left();
         let days = left.div_ceil(86_400);
-        if left >= until.saturating_sub(from) / WARNING_FRACTION
-            || self.days_logged.swap(days, Ordering::Relaxed) == days
-        {
+        if left >= validity.seconds() / WARNING_FRACTION || self.days_logged.swap(days, Ordering::Relaxed) == days {
             return;
         }
         match left {
@@ -70,17 +77,18 @@ impl Renewal {
         self.left() == 0
     }
 
-    /// From when until when the certificate is valid, in seconds of Unix time, and the fingerprints of the authority that has signed
-    /// it and of all accepted ones.
-    pub(crate) async fn described(&self) -> ((u64, u64), String, Vec<String>) {
+    pub(super) async fn summary(&self) -> CertificateSummary {
         let held = self.held.lock().await;
-        let (authority, trusts) = held.authority_fingerprints();
-        (held.validity(), authority, trusts)
+        CertificateSummary {
+            validity: held.validity(),
+            signed_by: held.signing_ca_fingerprint(),
+            trusted_cas: held.ca_fingerprints(),
+        }
     }
 
     /// Refuses changes that cannot take effect while the node runs.
     fn check(&self, held: &Identity, new: &Identity) -> Result<(), IdentityError> {
-        if (&new.cluster, &new.name) != (&held.cluster, &held.name) {
+        if new.cluster != held.cluster || new.name != held.name {
             let problem = format!(
                 "is for node {} of cluster {}, but this node is {} of {}",
                 new.name, new.cluster, held.name, held.cluster
@@ -119,19 +127,19 @@ impl Host {
         let Ok(read) = reading.await else { return Ok(false) };
         let new = read?;
         renewal.check(held, &new)?;
-        let authorities_changed = new.authorities != held.authorities;
-        if !authorities_changed && new.chain == held.chain && new.key == held.key {
+        let cas_changed = new.cas != held.cas;
+        if !cas_changed && new.chain == held.chain && new.key == held.key {
             return Ok(false);
         }
         renewal
             .tls
             .renew(&new)
             .map_err(|problem| content_error(&renewal.directory.join("node.key"), problem.to_string()))?;
-        if authorities_changed {
+        if cas_changed {
             self.close_distrusted().await;
         }
         // Update `held` last: if this future is dropped before, the next call repeats all steps.
-        renewal.valid_until.store(new.validity().1, Ordering::Relaxed);
+        renewal.valid_until.store(new.validity().until, Ordering::Relaxed);
         *held = new;
         Ok(true)
     }
@@ -173,7 +181,9 @@ pub(crate) async fn keep_identity(node: Host) {
             }
             Err(problem) => Some(problem.to_string()),
         };
-        if let Some(problem) = problem.as_ref().filter(|_| problem != logged_problem) {
+        if problem != logged_problem
+            && let Some(problem) = &problem
+        {
             tracing::warn!(
                 event = "identity_unusable",
                 problem,

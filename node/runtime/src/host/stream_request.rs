@@ -48,7 +48,7 @@ impl StreamRequest {
         Self { idle, ..self }
     }
 
-    /// How long the stream may go on after [`LongStream::ending`], before it is cut off. A node that leaves waits so long for it,
+    /// How long the stream may go on after [`LongStream::ending`], before it is cut off. A node that leaves waits that long for it,
     /// within its grace period. Default: 5 s.
     pub fn drain(self, drain: Duration) -> Self {
         Self { drain, ..self }
@@ -61,9 +61,10 @@ impl Host {
         if !(1..=KEY_BYTES_MAX).contains(&key.len()) || service.len() > SERVICE_BYTES_MAX {
             return Err(Why::Invalid("a key has 1 to 1,024 bytes, and the name of a service at most 64"));
         }
-        let [idle_ms, drain_ms] = [idle, drain].map(|time| u32::try_from(time.as_millis()).unwrap_or(u32::MAX));
+        let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         let scope = if at.is_some() { Scope::Members } else { Scope::Owner };
-        let header = StreamHeader { service: &service, key: Slice(&key), scope, idle_ms, drain_ms };
+        let header =
+            StreamHeader { service: &service, key: Slice(&key), scope, idle_ms: millis(idle), drain_ms: millis(drain) };
         self.0.calls.open_stream(header, at, timeout).await
     }
 }

@@ -8,30 +8,29 @@ use rustix::process::{Resource, getrlimit};
 use swimring_proto::report::{ConnectionCounts, FILES};
 use tokio::sync::Semaphore;
 
-/// The places of one listener.
-struct Places {
+struct Listener {
     clients: &'static str,
     max: usize,
     free: Weak<Semaphore>,
 }
 
-/// The listeners of this process. They are gone once their places are.
-static LISTENERS: Mutex<Vec<Places>> = Mutex::new(Vec::new());
+/// The listeners of this process. They are gone once their permits are.
+static LISTENERS: Mutex<Vec<Listener>> = Mutex::new(Vec::new());
 
-/// Makes the places for the clients of a listener: each connection takes one. `swimring status` says when they run out.
+/// Makes the permits for the clients of a listener: each connection takes one. `swimring status` says when they run out.
 pub fn open(clients: &'static str, max: usize) -> Arc<Semaphore> {
     let max = max.min(Semaphore::MAX_PERMITS);
     let free = Arc::new(Semaphore::new(max));
     let mut listeners = LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
-    listeners.retain(|places| places.free.strong_count() > 0);
-    listeners.push(Places { clients, max, free: Arc::downgrade(&free) });
+    listeners.retain(|listener| listener.free.strong_count() > 0);
+    listeners.push(Listener { clients, max, free: Arc::downgrade(&free) });
     free
 }
 
-/// The listeners that have more than half of their places taken now. The same for the files of this process.
+/// The listeners that have more than half of their permits taken now. The same for the files of this process.
 pub(crate) fn counts() -> Vec<ConnectionCounts> {
     let listeners = LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
-    let counts = listeners.iter().filter_map(|Places { clients, max, free }| {
+    let counts = listeners.iter().filter_map(|Listener { clients, max, free }| {
         let open = max - free.upgrade()?.available_permits();
         (open > max / 2).then(|| ConnectionCounts { clients: (*clients).into(), open, max: *max })
     });
@@ -56,12 +55,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_is_reported_while_more_than_half_of_its_places_are_taken() {
+    fn a_listener_is_reported_while_more_than_half_of_its_permits_are_taken() {
         let held = || counts().into_iter().find(|counts| counts.clients == "test");
-        let places = open("test", 3);
-        let _first = places.try_acquire().expect("there are three places");
+        let permits = open("test", 3);
+        let _first = permits.try_acquire().expect("there are three permits");
         assert_eq!(held(), None);
-        let second = places.try_acquire().expect("there are three places");
+        let second = permits.try_acquire().expect("there are three permits");
         assert_eq!(held(), Some(ConnectionCounts { clients: "test".into(), open: 2, max: 3 }));
         drop(second);
         assert_eq!(held(), None);

@@ -1,4 +1,4 @@
-//! What a node has logged of late, for other members that ask. The `swimring` command fills it from its log.
+//! The recent log entries of a node, for other members that ask. The `swimring` command fills it from its log.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,7 @@ use swimring_proto::report::{Entry, Finding};
 const ENTRIES_MAX: usize = 2_000;
 /// The longest text of an entry, in bytes.
 const TEXT_BYTES_MAX: usize = 400;
-/// A problem is reported for so long after it was logged, unless it has an end. The log repeats those that last.
+/// How long a problem is reported after it was logged, unless an event ends it. The log repeats those that last.
 const PROBLEM_LASTS: Duration = Duration::from_secs(11 * 60);
 /// Problems that last until the log says that they are over: the event that reports each, and the one that ends it.
 const WITH_END: [(&str, &str); 5] = [
@@ -65,7 +65,7 @@ impl Journal {
                 Some(end) => !entries.iter().skip(number).any(|later| later.event == end && later.about == entry.about),
                 None => since <= PROBLEM_LASTS.as_millis() as u64,
             };
-            let is_known = found.iter().any(|known| (&known.kind, &known.about) == (&entry.event, &entry.about));
+            let is_known = found.iter().any(|known| known.kind == entry.event && known.about == entry.about);
             if lasts && !is_known && (end.is_some() || found.len() < FINDINGS_MAX) {
                 let Entry { event, about, text, .. } = entry.clone();
                 found.push(Finding { kind: event, about, text, for_s: Some(since / 1_000) });

@@ -9,7 +9,7 @@ use swimring_membership::Instant;
 
 /// How long a repeated line is not logged again.
 const REPEAT_AFTER: Duration = Duration::from_secs(600);
-/// Most lines remembered. While there are so many, new ones are not logged.
+/// Most lines remembered. At this limit, new ones are not logged.
 const LINES_MAX: usize = 1_024;
 
 /// The lines that were logged, and when.

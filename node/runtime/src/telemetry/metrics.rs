@@ -272,7 +272,7 @@ pub(crate) fn relayed(outcome: &'static str) {
 }
 
 /// Counts something that was dropped. Reasons: `call` and `answer`, if the caller does not read its responses;
-/// `unasked`, for a frame that nobody waits for; `record`, for an invalid member record in a refusal.
+/// `unasked`, for a frame that no caller waits for; `record`, for an invalid member record in a refusal.
 pub(crate) fn dropped(reason: &'static str) {
     counter!(DROPPED, "reason" => reason).increment(1);
 }

@@ -18,7 +18,7 @@ pub(crate) fn replace(path: &Path, bytes: &[u8], is_secret: bool) -> io::Result<
     }
     let mut options = fs::OpenOptions::new();
     options.write(true).create_new(true);
-    // Set the mode when the file is created, so that nobody else can open a secret before.
+    // Set the mode when the file is created, so that no other user can open a secret before.
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let mut file = options.open(&beside)?;

@@ -1,4 +1,4 @@
-//! Creates certificates: the authority of a cluster, and the identities of its nodes.
+//! Creates certificates: the CA of a cluster, and the identities of its nodes.
 
 use std::fs;
 use std::io::Write;
@@ -18,7 +18,7 @@ pub use super::identity::{Identity, IdentityError};
 use super::identity::{is_key_of, names, read_chain};
 use super::identity_text::{PemKind, read_certificates, read_keys, read_pem, read_secret};
 
-/// How long the certificate of an authority is valid.
+/// How long the certificate of a CA is valid.
 const CA_DAYS: i64 = 3_650;
 
 /// Why a certificate could not be created or read.
@@ -37,7 +37,7 @@ pub enum CertsError {
         "{0} exists already, but {1} does not: delete it if it is left over from an interrupted attempt. Nothing was changed"
     )]
     Incomplete(std::path::PathBuf, std::path::PathBuf),
-    /// A file of the authority or of the identity is invalid.
+    /// A file of the CA or of the identity is invalid.
     #[error("{0}")]
     Authority(String),
     /// The certificate cannot be created.
@@ -54,14 +54,14 @@ impl From<IdentityError> for CertsError {
     }
 }
 
-/// Creates a certificate authority for `cluster`, and the cluster's secret, in `directory`.
+/// Creates a CA for `cluster`, and the cluster's secret, in `directory`.
 ///
 /// # Errors
-/// If `directory` contains an authority already, or the files cannot be written.
+/// If `directory` contains a CA already, or the files cannot be written.
 pub fn make_authority(cluster: &Name, directory: &Path) -> Result<(), CertsError> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::new(Vec::new())?;
-    // Two authorities must have different subjects. Otherwise a certificate of the other one looks like a damaged one
+    // Two CAs must have different subjects. Otherwise a certificate of the other one looks like a damaged one
     // of ours.
     let mut tag = [0; 4];
     random(&mut tag);
@@ -76,36 +76,36 @@ pub fn make_authority(cluster: &Name, directory: &Path) -> Result<(), CertsError
     write_all_new(
         directory,
         &[
-            ("ca.key", &key.serialize_pem(), true),
-            ("ca.pem", &certificate.pem(), false),
-            ("cluster.key", &secret_text(&secret), true),
+            NewFile { name: "ca.key", content: &key.serialize_pem(), is_secret: true },
+            NewFile { name: "ca.pem", content: &certificate.pem(), is_secret: false },
+            NewFile { name: "cluster.key", content: &secret_text(&secret), is_secret: true },
         ],
     )
 }
 
-/// Creates an identity directory for the node `name`, with a certificate that is valid for `days`. `authority` is the
-/// directory of the certificate authority. `hosts` are additional DNS names and IP addresses for the certificate.
+/// Creates an identity directory for the node `name`, with a certificate that is valid for `days`. `ca` is the
+/// directory of the CA. `hosts` are additional DNS names and IP addresses for the certificate.
 ///
 /// # Errors
-/// If the authority's files are missing or invalid, or `directory` contains an identity already.
-pub fn issue(authority: &Path, name: &Name, hosts: &[String], days: i64, directory: &Path) -> Result<(), CertsError> {
-    let secret = secret_text(&read_secret(&authority.join("cluster.key"))?);
-    let authority = Authority::open(authority)?;
+/// If the CA's files are missing or invalid, or `directory` contains an identity already.
+pub fn issue(ca: &Path, name: &Name, hosts: &[String], days: i64, directory: &Path) -> Result<(), CertsError> {
+    let secret = secret_text(&read_secret(&ca.join("cluster.key"))?);
+    let ca = Ca::open(ca)?;
     let other = directory.join("ca.key");
     if other.exists() {
         return Err(CertsError::Exists(other));
     }
     let key = KeyPair::generate()?;
-    let mut names = vec![format!("{name}.{}", authority.cluster)];
+    let mut names = vec![format!("{name}.{}", ca.cluster)];
     names.extend(hosts.iter().cloned());
-    let certificate = authority.sign(name, names, days, &key)?;
+    let certificate = ca.sign(name, names, days, &key)?;
     write_all_new(
         directory,
         &[
-            ("node.key", &key.serialize_pem(), true),
-            ("node.pem", &certificate, false),
-            ("ca.pem", &authority.pem, false),
-            ("cluster.key", &secret, true),
+            NewFile { name: "node.key", content: &key.serialize_pem(), is_secret: true },
+            NewFile { name: "node.pem", content: &certificate, is_secret: false },
+            NewFile { name: "ca.pem", content: &ca.pem, is_secret: false },
+            NewFile { name: "cluster.key", content: &secret, is_secret: true },
         ],
     )
 }
@@ -115,25 +115,22 @@ pub fn issue(authority: &Path, name: &Name, hosts: &[String], days: i64, directo
 ///
 /// # Errors
 /// If a file is missing or invalid, the identity is for another cluster, or its `ca.pem` does not contain the
-/// authority.
-pub fn renew(authority: &Path, days: i64, directory: &Path) -> Result<(), CertsError> {
-    let authority = Authority::open(authority)?;
+/// CA.
+pub fn renew(ca: &Path, days: i64, directory: &Path) -> Result<(), CertsError> {
+    let ca = Ca::open(ca)?;
     // If a file is a link, replace its target.
-    let place = |name| {
+    let resolve = |name| {
         let path = directory.join(name);
         fs::canonicalize(&path).map_err(|problem| CertsError::File(path, problem))
     };
-    let path = place("node.pem")?;
-    let key_path = place("node.key")?;
+    let path = resolve("node.pem")?;
+    let key_path = resolve("node.key")?;
     let held = read_chain(&path)?.swap_remove(0);
     let (cluster, name) = names(&held).map_err(|problem| invalid(&path, problem))?;
-    if cluster != authority.cluster {
-        return Err(invalid(
-            &path,
-            format!("is for cluster {cluster}, but the authority is for {}", authority.cluster),
-        ));
+    if cluster != ca.cluster {
+        return Err(invalid(&path, format!("is for cluster {cluster}, but the authority is for {}", ca.cluster)));
     }
-    if !read_certificates(&directory.join("ca.pem"))?.contains(&authority.certificate) {
+    if !read_certificates(&directory.join("ca.pem"))?.contains(&ca.certificate) {
         let problem =
             "cannot be renewed by an authority that is not in the ca.pem beside it: add its certificate there first";
         return Err(invalid(&path, problem));
@@ -145,7 +142,7 @@ pub fn renew(authority: &Path, days: i64, directory: &Path) -> Result<(), CertsE
     if !read_keys(&key_path)?.iter().any(|key| is_key_of(std::slice::from_ref(&held), key)) {
         return Err(invalid(&key_path, format!("is not the key of {}", path.display())));
     }
-    let certificate = authority.sign(&name, hosts(&held), days, &key)?;
+    let certificate = ca.sign(&name, hosts(&held), days, &key)?;
     let key = key.serialize_pem();
     let write = |path: &Path, text: &str| {
         replace(path, text.as_bytes(), false).map_err(|problem| CertsError::File(path.into(), problem))
@@ -156,8 +153,8 @@ pub fn renew(authority: &Path, days: i64, directory: &Path) -> Result<(), CertsE
     write(&key_path, &key)
 }
 
-/// A certificate authority, ready to sign.
-struct Authority {
+/// A CA, ready to sign.
+struct Ca {
     cluster: Name,
     /// The whole content of `ca.pem`.
     pem: String,
@@ -165,14 +162,14 @@ struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl Ca {
     fn open(directory: &Path) -> Result<Self, CertsError> {
         let path = directory.join("ca.pem");
         let key_path = directory.join("ca.key");
         let pem = read_pem(&path, PemKind::Certificates)?;
         let all = read_certificates(&path)?;
         let key = read_keys(&key_path)?.swap_remove(0);
-        // While a cluster changes its authority, the file contains the certificates of both.
+        // While a cluster changes its CA, the file contains the certificates of both.
         let own = all.into_iter().find(|certificate| is_key_of(std::slice::from_ref(certificate), &key));
         let certificate = own.ok_or_else(|| invalid(&key_path, format!("is not the key of {}", path.display())))?;
         let unfit = "cannot sign in this format: convert it with `openssl pkcs8 -topk8 -nocrypt -in OLD -out NEW`";
@@ -207,22 +204,28 @@ fn secret_text(secret: &[u8; 32]) -> String {
     hex + "\n"
 }
 
-/// Writes new files (name, content, whether it is a secret): either all of them, or none.
-fn write_all_new(directory: &Path, files: &[(&str, &str, bool)]) -> Result<(), CertsError> {
+struct NewFile<'a> {
+    name: &'a str,
+    content: &'a str,
+    is_secret: bool,
+}
+
+/// Writes either all of the files, or none.
+fn write_all_new(directory: &Path, files: &[NewFile<'_>]) -> Result<(), CertsError> {
     fs::create_dir_all(directory).map_err(|e| CertsError::File(directory.into(), e))?;
     let (held, missing): (Vec<_>, Vec<_>) =
-        files.iter().map(|(name, ..)| directory.join(name)).partition(|path| path.exists());
+        files.iter().map(|file| directory.join(file.name)).partition(|path| path.exists());
     match (held.first(), missing.first()) {
         (Some(held), Some(missing)) => return Err(CertsError::Incomplete(held.clone(), missing.clone())),
         (Some(held), None) => return Err(CertsError::Exists(held.clone())),
         _ => {}
     }
-    for (written, (name, content, secret)) in files.iter().enumerate() {
-        if let Err(problem) = write_new(&directory.join(name), content.as_bytes(), *secret) {
+    for (written, file) in files.iter().enumerate() {
+        if let Err(problem) = write_new(&directory.join(file.name), file.content.as_bytes(), file.is_secret) {
             // An incomplete identity would make the next attempt fail.
             let own = if matches!(problem, CertsError::Exists(_)) { written } else { written + 1 };
-            for (name, ..) in &files[..own] {
-                _ = fs::remove_file(directory.join(name));
+            for file in &files[..own] {
+                _ = fs::remove_file(directory.join(file.name));
             }
             return Err(problem);
         }
@@ -232,7 +235,7 @@ fn write_all_new(directory: &Path, files: &[(&str, &str, bool)]) -> Result<(), C
     named.map_err(|problem| CertsError::File(directory.into(), problem))
 }
 
-/// The cluster that an authority is for.
+/// The cluster that a CA is for.
 fn cluster_of(certificate: &CertificateDer<'_>) -> Result<Name, String> {
     let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|problem| problem.to_string())?;
     let uri = parsed.valid_uri_names().find_map(|uri| uri.strip_prefix("swimring://").map(str::to_owned));

@@ -6,13 +6,12 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-/// After how much silence the system asks whether the client's machine is still there, how often it asks again, and how often in
-/// all. A live machine answers without waking its application.
-const SILENCE: Duration = Duration::from_secs(15);
-const ASK_EVERY: Duration = Duration::from_secs(5);
-const ASKED_MAX: u32 = 6;
+/// The silence after which TCP sends keep-alive probes. A live machine answers them without waking its application.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+const KEEPALIVE_PROBES: u32 = 6;
 /// How long a client may leave an answer unacknowledged before its connection ends. Without a limit, Linux tries for 15 to 30 minutes.
-/// Linux applies it to the questions above as well (tcp(7)), so it is their sum.
+/// Linux applies it to keep-alive probes as well (tcp(7)), so it is their sum.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(45);
 
@@ -23,9 +22,9 @@ pub fn prepare(stream: &TcpStream) {
         #[cfg(target_os = "linux")]
         sockopt::set_tcp_user_timeout(stream, UNACKNOWLEDGED_MAX.as_millis() as u32)?;
         sockopt::set_socket_keepalive(stream, true)?;
-        sockopt::set_tcp_keepidle(stream, SILENCE)?;
-        sockopt::set_tcp_keepintvl(stream, ASK_EVERY)?;
-        sockopt::set_tcp_keepcnt(stream, ASKED_MAX)
+        sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
+        sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
+        sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)
     };
     if let Err(problem) = set() {
         // The client has gone already.

@@ -53,7 +53,7 @@ fn hint(problem: &io::Error) -> &'static str {
 #[derive(Debug)]
 pub struct Acceptor {
     config: Arc<ServerConfig>,
-    /// Limits the handshakes that compute at the same time to half of the processors.
+    /// Limits the handshakes that compute at the same time to half of the CPUs.
     signers: Arc<Semaphore>,
 }
 
@@ -87,10 +87,10 @@ impl Acceptor {
         }
         let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
         // An RSA signature takes milliseconds. On the workers, many new clients would delay the commands of all others.
-        let turn = Arc::clone(&self.signers).acquire_owned().await.map_err(io::Error::other)?;
+        let permit = Arc::clone(&self.signers).acquire_owned().await.map_err(io::Error::other)?;
         let config = Arc::clone(&self.config);
         let signed = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             hello.into_stream(config)
         });
         let rest = signed.await.map_err(io::Error::other)?;

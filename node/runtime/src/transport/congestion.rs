@@ -5,7 +5,7 @@
 //! ends that has doubled all the time, so a peer would stay silent for as long again as it was cut off.
 //!
 //! **Calls** use Cubic, up to the window that keeps a short path busy. Cubic grows until a packet is lost, and
-//! between neighbours none is. One large body would then keep a processor busy at each end, and all other calls of
+//! between neighbours none is. One large body would then keep a CPU busy at each end, and all other calls of
 //! both nodes would wait.
 
 use std::any::Any;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
 
-use super::tls::CALLS_PACKET_BYTES_MAX;
+use super::quic_config::CALLS_PACKET_BYTES_MAX;
 
 /// Bytes in flight on one gossip connection: two minutes of rumours to a peer that does not answer.
 const WINDOW_BYTES: u64 = 64 << 10;

@@ -48,7 +48,7 @@ pub enum IdentityError {
     },
 }
 
-/// How many digits of an authority's hash tell it from others.
+/// How many digits of a CA's hash tell it from others.
 const FINGERPRINT_DIGITS: usize = 12;
 
 /// The identity of a node.
@@ -59,8 +59,20 @@ pub struct Identity {
     pub name: Name,
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,
-    pub(crate) authorities: Vec<CertificateDer<'static>>,
+    pub(crate) cas: Vec<CertificateDer<'static>>,
     pub(crate) secret: [u8; 32],
+}
+
+/// When a certificate is valid, in seconds of Unix time.
+pub(crate) struct Validity {
+    from: u64,
+    pub(crate) until: u64,
+}
+
+impl Validity {
+    pub(crate) fn seconds(&self) -> u64 {
+        self.until.saturating_sub(self.from)
+    }
 }
 
 impl std::fmt::Debug for Identity {
@@ -76,17 +88,17 @@ impl Identity {
     /// If a file is missing or invalid, the certificate has expired, or other users can read a secret. The error
     /// contains the path.
     pub fn load(directory: &Path) -> Result<Self, IdentityError> {
-        let authorities = authorities(&directory.join("ca.pem"))?;
+        let cas = read_cas(&directory.join("ca.pem"))?;
         let chain_path = directory.join("node.pem");
         let chain = read_chain(&chain_path)?;
         let (cluster, name) = names(&chain[0]).map_err(|problem| content_error(&chain_path, problem))?;
-        check_own(&chain, &authorities).map_err(|problem| content_error(&chain_path, problem))?;
+        check_own(&chain, &cas).map_err(|problem| content_error(&chain_path, problem))?;
         let key_path = directory.join("node.key");
         let key = key_of(&chain, &key_path)?;
         let secret_path = directory.join("cluster.key");
         check_mode(&secret_path)?;
         let secret = read_secret(&secret_path)?;
-        Ok(Self { cluster, name, chain, key, authorities, secret })
+        Ok(Self { cluster, name, chain, key, cas, secret })
     }
 
     /// The node's id, which is derived from the names of the cluster and of the node.
@@ -94,23 +106,26 @@ impl Identity {
         NodeId::of(&self.cluster, &self.name)
     }
 
-    /// The start and the end of the certificate's validity, in seconds of Unix time.
-    pub(crate) fn validity(&self) -> (u64, u64) {
+    pub(crate) fn validity(&self) -> Validity {
         let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
         match x509_parser::parse_x509_certificate(&self.chain[0]) {
-            Ok((_, parsed)) => (seconds(parsed.validity().not_before), seconds(parsed.validity().not_after)),
+            Ok((_, parsed)) => {
+                Validity { from: seconds(parsed.validity().not_before), until: seconds(parsed.validity().not_after) }
+            }
             // webpki has accepted the certificate before, so treat it as valid.
-            Err(_) => (0, u64::MAX),
+            Err(_) => Validity { from: 0, until: u64::MAX },
         }
     }
 
-    /// The fingerprints of the authority that has signed the node's certificate, and of all that it accepts.
-    pub(crate) fn authority_fingerprints(&self) -> (String, Vec<String>) {
-        let fingerprint =
-            |authority: &CertificateDer<'_>| blake3::hash(authority).to_hex()[..FINGERPRINT_DIGITS].to_owned();
-        let has_signed = |authority: &&CertificateDer<'static>| check_own(&self.chain, &[(*authority).clone()]).is_ok();
-        let own = self.authorities.iter().find(has_signed).map(fingerprint).unwrap_or_default();
-        (own, self.authorities.iter().map(fingerprint).collect())
+    /// The fingerprint of the CA that has signed the node's certificate. Empty if that is no longer valid.
+    pub(crate) fn signing_ca_fingerprint(&self) -> String {
+        let signing = self.cas.iter().find(|ca| check_own(&self.chain, std::slice::from_ref(ca)).is_ok());
+        signing.map(ca_fingerprint).unwrap_or_default()
+    }
+
+    /// The fingerprints of all CAs that the node accepts.
+    pub(crate) fn ca_fingerprints(&self) -> Vec<String> {
+        self.cas.iter().map(ca_fingerprint).collect()
     }
 
     /// A hash of everything that both ends of a connection must agree on: the cluster's secret, its name, and how it
@@ -129,6 +144,10 @@ impl Identity {
         hasher.finalize_xof().fill(&mut out);
         out
     }
+}
+
+fn ca_fingerprint(ca: &CertificateDer<'_>) -> String {
+    blake3::hash(ca).to_hex()[..FINGERPRINT_DIGITS].to_owned()
 }
 
 pub(crate) fn content_error(path: &Path, problem: impl Into<String>) -> IdentityError {
@@ -150,13 +169,13 @@ pub(super) fn hint(problem: &std::io::Error) -> &'static str {
     }
 }
 
-fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
-    let authorities = read_certificates(path)?;
-    for (place, authority) in authorities.iter().enumerate() {
-        let problem = |problem| content_error(path, format!("its certificate {} cannot be used: {problem}", place + 1));
-        webpki::anchor_from_trusted_cert(authority).map_err(problem)?;
+fn read_cas(path: &Path) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
+    let cas = read_certificates(path)?;
+    for (index, ca) in cas.iter().enumerate() {
+        let problem = |problem| content_error(path, format!("its certificate {} cannot be used: {problem}", index + 1));
+        webpki::anchor_from_trusted_cert(ca).map_err(problem)?;
     }
-    Ok(authorities)
+    Ok(cas)
 }
 
 /// The certificates in `node.pem`, with the node's own first, as TLS requires. The file may start with the
@@ -190,8 +209,8 @@ fn key_of(chain: &[CertificateDer<'static>], path: &Path) -> Result<PrivateKeyDe
     check_mode(path)?;
     let mut keys = read_keys(path)?;
     // If no key matches, return the first one: the TLS configuration then reports what is wrong.
-    let place = keys.iter().position(|key| is_key_of(chain, key)).unwrap_or_default();
-    Ok(keys.swap_remove(place))
+    let index = keys.iter().position(|key| is_key_of(chain, key)).unwrap_or_default();
+    Ok(keys.swap_remove(index))
 }
 
 /// Whether a private key belongs to the first certificate.
@@ -204,8 +223,8 @@ pub(crate) fn is_key_of(chain: &[CertificateDer<'static>], key: &PrivateKeyDer<'
 pub(crate) fn names(certificate: &CertificateDer<'_>) -> Result<(Name, Name), String> {
     let parsed =
         webpki::EndEntityCert::try_from(certificate).map_err(|problem| format!("is not a certificate: {problem}"))?;
-    let mut uris = parsed.valid_uri_names().filter_map(|uri| uri.strip_prefix("swimring://"));
-    let (Some(uri), None) = (uris.next(), uris.next()) else {
+    let uris: Vec<&str> = parsed.valid_uri_names().filter_map(|uri| uri.strip_prefix("swimring://")).collect();
+    let [uri] = uris[..] else {
         return Err("does not name one node as swimring://CLUSTER/NODE".into());
     };
     let (cluster, node) = uri.split_once('/').ok_or("does not name one node as swimring://CLUSTER/NODE")?;

@@ -190,8 +190,8 @@ fn parse_secret(bytes: &[u8]) -> Result<[u8; 32], String> {
             "is not {SECRET_DIGITS} hexadecimal digits: {instead}. Copy the file from another node or from the authority"
         )
     };
-    if let Some(place) = digits.iter().position(Option::is_none) {
-        return Err(wrong(format!("character {} is not one", place + 1)));
+    if let Some(index) = digits.iter().position(Option::is_none) {
+        return Err(wrong(format!("character {} is not one", index + 1)));
     }
     let digits: Vec<u8> = digits.into_iter().flatten().map(|digit| digit as u8).collect();
     let bytes: Vec<u8> = digits.chunks(2).map(|pair| pair.iter().fold(0, |byte, digit| (byte << 4) | digit)).collect();
@@ -246,7 +246,9 @@ mod tests {
     fn a_secret_is_exactly_64_hexadecimal_digits() {
         let digits = "0123456789abcdef".repeat(4);
         let secret = parse_secret(digits.as_bytes()).expect("64 digits");
-        assert_eq!((secret[0], secret[7], secret[31]), (0x01, 0xef, 0xef));
+        assert_eq!(secret[0], 0x01);
+        assert_eq!(secret[7], 0xef);
+        assert_eq!(secret[31], 0xef);
         for text in [
             digits.to_uppercase(),
             format!("\u{feff}{digits}\r\n"),

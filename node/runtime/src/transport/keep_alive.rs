@@ -26,7 +26,7 @@ pub(crate) fn calls_interval(idle: Duration) -> Duration {
 /// Whether a router translates an address: the one that is seen differs from the one that the node advertises.
 pub(crate) fn is_translated(seen: SocketAddr, advertised: SocketAddr) -> bool {
     // A dual-stack socket reports IPv4 addresses as IPv6 ones.
-    (seen.ip().to_canonical(), seen.port()) != (advertised.ip().to_canonical(), advertised.port())
+    seen.ip().to_canonical() != advertised.ip().to_canonical() || seen.port() != advertised.port()
 }
 
 /// Sends a packet on a gossip connection whenever it has been silent, until the connection ends.

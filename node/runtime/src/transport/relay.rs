@@ -54,9 +54,9 @@ impl Relay {
     }
 
     /// Sets what membership knows: this node's own address for calls, and the relay for each member that does not answer directly.
-    pub(crate) fn set(&self, (own, found): (SocketAddr, BTreeMap<SocketAddr, SocketAddr>)) {
+    pub(crate) fn set(&self, own: SocketAddr, relays: BTreeMap<SocketAddr, SocketAddr>) {
         let mut detours = self.lock();
-        detours.set(own, found);
+        detours.set(own, relays);
         self.is_active.store(!detours.is_empty(), Ordering::Relaxed);
     }
 
@@ -95,7 +95,7 @@ impl Relay {
                 self.is_active.store(true, Ordering::Relaxed);
                 let mut arrived = self.arrived.lock().unwrap_or_else(PoisonError::into_inner);
                 if arrived.len() < ARRIVED_MAX {
-                    arrived.push_back((self.fitting(header.from), packet.to_vec()));
+                    arrived.push_back((self.in_socket_family(header.from), packet.to_vec()));
                     self.has_arrived.store(true, Ordering::Relaxed);
                 }
             }
@@ -122,12 +122,12 @@ impl Relay {
     }
 
     fn send_to(&self, socket: &dyn AsyncUdpSocket, to: SocketAddr, datagram: &[u8]) -> io::Result<()> {
-        let destination = self.fitting(to);
+        let destination = self.in_socket_family(to);
         socket.try_send(&Transmit { destination, ecn: None, contents: datagram, segment_size: None, src_ip: None })
     }
 
     /// The form of an address that the socket uses.
-    fn fitting(&self, address: SocketAddr) -> SocketAddr {
+    fn in_socket_family(&self, address: SocketAddr) -> SocketAddr {
         match address.ip() {
             IpAddr::V4(ip) if self.is_ipv6 => SocketAddr::new(ip.to_ipv6_mapped().into(), address.port()),
             _ => address,

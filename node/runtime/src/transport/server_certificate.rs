@@ -52,7 +52,7 @@ impl ServerCertificate {
         let contents = files.read()?;
         let (certified, validity) = files.parse(&contents)?;
         let current = Arc::new(Current(ArcSwap::from_pointee(certified)));
-        let mut watcher = Watcher { files, seen: Ok(contents), unreported: None, validity, has_warned: false };
+        let mut watcher = Watcher { files, last_read: Ok(contents), unreported: None, validity, has_warned: false };
         watcher.warn_unless_valid();
         let weak = Arc::downgrade(&current);
         let started = std::thread::Builder::new().name("swimring-cert".into()).spawn(move || watcher.run(&weak));
@@ -79,11 +79,12 @@ impl ResolvesServerCert for Current {
 struct Watcher {
     files: Files,
     /// The result of the last read.
-    seen: Result<Contents, CertificateError>,
+    last_read: Result<Contents, CertificateError>,
     /// Why that cannot be used. It is logged if the next read finds the same: a renewal writes one file after the other.
     unreported: Option<CertificateError>,
-    /// When the certificate in use is valid, and whether the log already says that it is not.
+    /// When the certificate in use is valid.
     validity: Validity,
+    /// Whether the log already says that it is not.
     has_warned: bool,
 }
 
@@ -99,14 +100,14 @@ impl Watcher {
 
     fn renew(&mut self, current: &Current) {
         let read = self.files.read();
-        if read == self.seen {
+        if read == self.last_read {
             if let Some(problem) = self.unreported.take() {
                 tracing::warn!(%problem, "cannot use the changed TLS files; the node keeps its current certificate");
             }
             return;
         }
-        self.seen = read;
-        match self.seen.as_ref().map_err(Clone::clone).and_then(|contents| self.files.parse(contents)) {
+        self.last_read = read;
+        match self.last_read.as_ref().map_err(Clone::clone).and_then(|contents| self.files.parse(contents)) {
             Ok((certified, validity)) => {
                 current.0.store(Arc::new(certified));
                 let file = self.files.chain.display();
@@ -174,10 +175,10 @@ impl Files {
             let kinds = "RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519";
             return Err(of_key(format!("holds a key that is damaged or not supported: use {kinds}")));
         }
-        for (place, (public_key, validity)) in public.into_iter().enumerate() {
+        for (index, (public_key, validity)) in public.into_iter().enumerate() {
             if let Some(key) = usable.iter().find(|key| key.public_key().is_some_and(|own| *own == *public_key)) {
                 // TLS needs the server's own certificate first. Some tools write the chain from its root down.
-                chain[..=place].reverse();
+                chain[..=index].reverse();
                 return Ok((CertifiedKey::new(chain, Arc::clone(key)), validity));
             }
         }

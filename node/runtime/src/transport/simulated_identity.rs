@@ -28,23 +28,23 @@ pub fn identity_of(cluster: &Name, name: &Name) -> Identity {
 
 fn sign(cluster: &Name, name: &Name) -> Result<Identity, rcgen::Error> {
     let number = name.as_str().bytes().fold(0, |number: u64, byte| number.rotate_left(8) ^ u64::from(byte));
-    let authority_key = key(u64::MAX);
+    let ca_key = key(u64::MAX);
     let key = key(number);
-    let mut authority = params("authority", u64::MAX, format!("swimring://{cluster}/"))?;
-    authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    let mut ca = params("authority", u64::MAX, format!("swimring://{cluster}/"))?;
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let mut own = params(name.as_str(), number, format!("swimring://{cluster}/{name}"))?;
     own.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let authority_pair = pair(&authority_key)?;
-    let authority_certificate: CertificateDer<'static> = authority.self_signed(&authority_pair)?.der().clone();
-    let own = own.signed_by(&pair(&key)?, &Issuer::new(authority, authority_pair))?.der().clone();
+    let ca_pair = pair(&ca_key)?;
+    let ca_certificate: CertificateDer<'static> = ca.self_signed(&ca_pair)?.der().clone();
+    let own = own.signed_by(&pair(&key)?, &Issuer::new(ca, ca_pair))?.der().clone();
     Ok(Identity {
         cluster: cluster.clone(),
         name: name.clone(),
         chain: vec![own],
         key: PrivateKeyDer::Pkcs8(key),
-        authorities: vec![authority_certificate],
+        cas: vec![ca_certificate],
         secret: [7; 32],
     })
 }

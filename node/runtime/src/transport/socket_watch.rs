@@ -47,9 +47,11 @@ pub(crate) type Failure = oneshot::Receiver<String>;
 pub(crate) struct SocketHealth {
     /// Errors since the last received packet.
     errors: AtomicU32,
-    /// Polls without a packet; when the last [`POLLS_MAX`] of them were complete; whether a packet has arrived since.
+    /// Polls without a packet.
     polls: AtomicU32,
+    /// When `polls` last reached a multiple of [`POLLS_MAX`].
     checked: Mutex<Instant>,
+    /// Whether a packet has arrived since `checked`.
     has_received: AtomicBool,
     has_failed: AtomicBool,
     report: Mutex<Option<oneshot::Sender<String>>>,
@@ -103,8 +105,10 @@ impl SocketHealth {
     fn fail(&self, problem: String) {
         self.has_failed.store(true, Ordering::Relaxed);
         let report = self.report.lock().unwrap_or_else(PoisonError::into_inner).take();
-        // If nobody receives the report, the endpoint is being closed.
-        _ = report.map(|report| report.send(problem));
+        if let Some(report) = report {
+            // This fails only while the endpoint is being closed.
+            _ = report.send(problem);
+        }
     }
 }
 
@@ -178,7 +182,7 @@ impl SocketWatch {
     }
 }
 
-/// Takes the place of a socket while there is none. It drops what is sent, and receives nothing.
+/// Stands in for a socket while there is none. It drops what is sent, and receives nothing.
 #[derive(Debug)]
 struct NoSocket(SocketAddr);
 

@@ -26,7 +26,7 @@ impl ConnectionLimits {
         VarInt::from_u64(self.receive_window).unwrap_or(VarInt::MAX)
     }
 
-    /// The limits with so many long streams in each direction.
+    /// The limits with `count` long streams in each direction.
     pub(crate) fn with_long_streams(count: usize) -> Self {
         let of_both_ends = 2 * (DUPLEX_MAX + count);
         Self {

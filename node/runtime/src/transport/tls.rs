@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{IdleTimeout, TransportConfig, VarInt};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
@@ -22,15 +21,10 @@ use rustls::{
 use swimring_membership::{Name, NodeId};
 use swimring_proto::hello::Class;
 
-use super::congestion::{ClampedCubicFactory, ConstantWindow, PACKETS_UNACKNOWLEDGED};
 use super::endpoint::DISTRUSTED;
 use super::identity::{Identity, names};
-use super::keep_alive::{GOSSIP_WINDOW, calls_interval};
-use super::stream_limits::{ConnectionLimits, DUPLEX_BYTES};
+use super::quic_config::transport_config;
 use super::system::Clock;
-
-/// The most bytes of datagrams that wait to be sent on a connection.
-pub(crate) const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
 /// The TLS configuration of a node. All clones use the identity that was read last.
 #[derive(Clone)]
@@ -124,7 +118,7 @@ impl Tls {
         tls.dangerous().set_certificate_verifier(Arc::new(current.peer_verifier(expect)));
         let tls = QuicClientConfig::try_from(tls).expect("TLS 1.3 with the initial cipher suite, which ring has");
         let mut config = quinn::ClientConfig::new(Arc::new(tls));
-        config.transport_config(Arc::new(transport(class, self.idle)));
+        config.transport_config(Arc::new(transport_config(class, self.idle)));
         config
     }
 
@@ -152,8 +146,8 @@ impl Current {
     fn new(identity: &Identity, idle: IdleTimeouts, time: &Arc<TimeOfDay>, version: u64) -> Result<Self, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut roots = RootCertStore::empty();
-        for authority in &identity.authorities {
-            roots.add(authority.clone())?;
+        for ca in &identity.cas {
+            roots.add(ca.clone())?;
         }
         let roots = Arc::new(roots);
         let cluster = identity.cluster.clone();
@@ -183,7 +177,8 @@ impl Current {
         client.resumption = Resumption::disabled();
         client.enable_early_data = false;
         client.time_provider = Arc::<TimeOfDay>::clone(time);
-        let [gossip, calls] = [Class::Gossip, Class::Calls].map(|class| Arc::new(server_config(&server, class, idle)));
+        let gossip = Arc::new(server_config(&server, Class::Gossip, idle));
+        let calls = Arc::new(server_config(&server, Class::Calls, idle));
         Ok(Self { version, provider, roots, cluster, client, gossip, calls })
     }
 
@@ -202,7 +197,7 @@ fn server_config(tls: &rustls::ServerConfig, class: Class, idle: IdleTimeouts) -
     tls.alpn_protocols = vec![alpn(class).to_vec()];
     let tls = QuicServerConfig::try_from(tls).expect("TLS 1.3 with the initial cipher suite, which ring has");
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
-    config.transport_config(Arc::new(transport(class, idle)));
+    config.transport_config(Arc::new(transport_config(class, idle)));
     // A router that has forgotten a flow sends the next packet from another port.
     config.migration(true);
     config.max_incoming(1_024).incoming_buffer_size(64 << 10).incoming_buffer_size_total(8 << 20);
@@ -211,16 +206,15 @@ fn server_config(tls: &rustls::ServerConfig, class: Class, idle: IdleTimeouts) -
 
 /// Checks whether other members accept this node's certificate now, both as client and as server. The error says what
 /// is wrong.
-pub(crate) fn check_own(
-    chain: &[CertificateDer<'static>],
-    authorities: &[CertificateDer<'static>],
-) -> Result<(), String> {
+pub(crate) fn check_own(chain: &[CertificateDer<'static>], cas: &[CertificateDer<'static>]) -> Result<(), String> {
     let (own, intermediates) = chain.split_first().ok_or("holds no certificate")?;
     check_chain_length(intermediates).map_err(|problem| explain_own_certificate(&problem))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let algorithms = provider.signature_verification_algorithms.all;
     let mut roots = RootCertStore::empty();
-    authorities.iter().try_for_each(|authority| roots.add(authority.clone())).map_err(|problem| problem.to_string())?;
+    for ca in cas {
+        roots.add(ca.clone()).map_err(|problem| problem.to_string())?;
+    }
     let roots = Arc::new(roots);
     let now = UnixTime::now();
     let as_client = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider)
@@ -269,10 +263,13 @@ fn is_constrained(problem: &Arc<dyn std::error::Error + Send + Sync>) -> bool {
 
 /// Explains what is wrong with the peer's certificate. `None` if the reason from rustls is clear enough.
 pub(crate) fn explain_peer_certificate(reason: &str) -> Option<String> {
-    let misnamed = reason.split_once("Misnamed(\"").map(|(_, said)| said.trim_end_matches(['"', ')']).to_owned());
-    let is_unknown_issuer = reason.ends_with("UnknownIssuer");
-    misnamed.or(is_unknown_issuer
-        .then(|| "the peer's certificate is from an authority that is not in ca.pem (UnknownIssuer)".into()))
+    if let Some((_, problem)) = reason.split_once("Misnamed(\"") {
+        Some(problem.trim_end_matches(['"', ')']).to_owned())
+    } else if reason.ends_with("UnknownIssuer") {
+        Some("the peer's certificate is from an authority that is not in ca.pem (UnknownIssuer)".into())
+    } else {
+        None
+    }
 }
 
 fn alpn(class: Class) -> &'static [u8] {
@@ -280,55 +277,6 @@ fn alpn(class: Class) -> &'static [u8] {
         Class::Gossip => b"swimring-gossip/1",
         Class::Calls => b"swimring-calls/1",
     }
-}
-
-/// The longest packet for calls, in bytes, if the path can carry it. Large packets save work on loopback and with
-/// jumbo frames. quinn hands up to ten packets to the system at once, and Linux drops more than 65,507 bytes.
-pub(crate) const CALLS_PACKET_BYTES_MAX: u16 = 6_500;
-
-/// The flow control window of one stream for calls, in bytes.
-const STREAM_WINDOW: u32 = DUPLEX_BYTES as u32;
-
-/// quinn's defaults are meant for the open internet. A cluster needs few streams (quinn allocates each allowed one
-/// when it connects), bounded windows, a short estimate for the first round trip, and connections that stay open.
-fn transport(class: Class, idle: IdleTimeouts) -> TransportConfig {
-    let mut config = TransportConfig::default();
-    config.initial_rtt(Duration::from_millis(20));
-    let int = VarInt::from_u32;
-    match class {
-        Class::Gossip => {
-            config.max_idle_timeout(Some(timeout(idle.gossip)));
-            config.max_concurrent_bidi_streams(int(2)).max_concurrent_uni_streams(int(16));
-            config.stream_receive_window(int(256 << 10)).receive_window(int(GOSSIP_WINDOW)).send_window(2 << 20);
-            config.datagram_receive_buffer_size(Some(256 << 10)).datagram_send_buffer_size(DATAGRAM_BYTES_MAX);
-            config.congestion_controller_factory(Arc::new(ConstantWindow));
-        }
-        Class::Calls => {
-            config.max_idle_timeout(Some(timeout(idle.calls)));
-            // Long streams raise them.
-            let limits = ConnectionLimits::with_long_streams(0);
-            config.max_concurrent_bidi_streams(int(limits.bidirectional_streams)).max_concurrent_uni_streams(int(16));
-            config.stream_receive_window(int(STREAM_WINDOW)).receive_window(limits.receive_window());
-            config.send_window(limits.send_window);
-            // A handler may run for longer than a connection may be silent.
-            config.keep_alive_interval(Some(calls_interval(idle.calls)));
-            config.congestion_controller_factory(Arc::new(ClampedCubicFactory));
-            config.datagram_receive_buffer_size(None);
-            let mut acknowledgements = quinn::AckFrequencyConfig::default();
-            acknowledgements
-                .ack_eliciting_threshold(int(PACKETS_UNACKNOWLEDGED))
-                .max_ack_delay(Some(Duration::from_millis(5)));
-            config.ack_frequency_config(Some(acknowledgements));
-            let mut discovery = quinn::MtuDiscoveryConfig::default();
-            discovery.upper_bound(CALLS_PACKET_BYTES_MAX);
-            config.mtu_discovery_config(Some(discovery));
-        }
-    }
-    config
-}
-
-fn timeout(idle: Duration) -> IdleTimeout {
-    IdleTimeout::try_from(idle).unwrap_or(VarInt::MAX.into())
 }
 
 fn certificates(connection: &quinn::Connection) -> Option<Vec<CertificateDer<'static>>> {
@@ -363,7 +311,7 @@ fn misnamed(problem: String) -> Error {
 #[error("{0}")]
 struct Misnamed(String);
 
-/// The most intermediate certificates between a node's certificate and the authority. Building a path through many
+/// The most intermediate certificates between a node's certificate and the CA. Building a path through many
 /// can take forever, and happens before the peer is authenticated.
 const INTERMEDIATES_MAX: usize = 4;
 
@@ -484,24 +432,24 @@ mod tests {
 
     use super::*;
 
-    /// Checks a node's certificate from an authority that permits only one kind of name.
+    /// Checks a node's certificate from a CA that permits only one kind of name.
     fn problem_under(permitted: &[u8]) -> Result<(), String> {
         let wrap = |tag: u8, content: &[u8]| [&[tag, content.len() as u8], content].concat();
         let constraints = wrap(0x30, &wrap(0xa0, &wrap(0x30, permitted)));
-        let mut authority = CertificateParams::default();
-        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        authority.custom_extensions = vec![CustomExtension::from_oid_content(&[2, 5, 29, 30], constraints)];
+        let mut ca = CertificateParams::default();
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        ca.custom_extensions = vec![CustomExtension::from_oid_content(&[2, 5, 29, 30], constraints)];
         let key = KeyPair::generate().unwrap();
         let own_key = KeyPair::generate().unwrap();
-        let certificate = authority.self_signed(&key).unwrap();
+        let certificate = ca.self_signed(&key).unwrap();
         let mut own = CertificateParams::default();
         own.subject_alt_names = vec![SanType::URI("swimring://test/a".try_into().unwrap())];
-        let own = own.signed_by(&own_key, &Issuer::new(authority, key)).unwrap();
+        let own = own.signed_by(&own_key, &Issuer::new(ca, key)).unwrap();
         check_own(&[own.der().clone()], &[certificate.der().clone()])
     }
 
     #[test]
-    fn the_error_names_an_authority_that_constrains_uris() {
+    fn the_error_names_a_ca_that_constrains_uris() {
         let problem = problem_under(b"\x86\x04test").unwrap_err();
         assert!(problem.contains("name constraints"), "{problem}");
         let dns = b"\x82\x04test";

@@ -1,7 +1,7 @@
 //! Connects the operating system's UDP sockets to quinn.
 //!
 //! quinn's own adapter for tokio repeats a failed receive until it succeeds (`runtime/tokio.rs` in 0.11.12). A
-//! permanent error then keeps a processor busy and is never reported. This adapter reports errors. It also asks for a
+//! permanent error then keeps a CPU busy and is never reported. This adapter reports errors. It also asks for a
 //! larger receive buffer.
 
 use std::future::Future;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quinn::Incoming;
 use swimring_membership::{Instant, NodeId};
-use swimring_proto::hello::{Answer, Class, Hello, Refusal};
+use swimring_proto::hello::{Class, Hello, HelloReply, Refusal};
 use swimring_proto::peers::{DialId, Peers, Route, Target};
 
 use crate::calls::Calls;
@@ -72,7 +72,7 @@ impl Calls {
             Ok(greeted) => greeted,
             Err(problem) => {
                 metrics::handshake_refused(Class::Calls, problem.reason());
-                if !problem.is_given_up() && port.is_new(address, &problem.reason()) {
+                if !problem.is_given_up() && port.should_log(address, &problem.reason()) {
                     tracing::warn!(event = "handshake_refused", %address, problem = problem.explain(), "refused a handshake for calls");
                 }
                 return;
@@ -80,12 +80,12 @@ impl Calls {
         };
         if let Err(refusal) = self.judge(self.clock.now(), &established.hello, node, None) {
             metrics::hello_refused(Class::Calls, refusal);
-            if port.is_new(address, &refusal) {
+            if port.should_log(address, &refusal) {
                 tracing::warn!(event = "handshake_refused", %address, %refusal, "refused a connection for calls");
             }
-            return established.answer(&Answer::Refused(refusal)).await;
+            return established.answer(&HelloReply::Refused(refusal)).await;
         }
-        established.answer(&Answer::Welcome(self.hello())).await;
+        established.answer(&HelloReply::Welcome(self.hello())).await;
         self.adopt(established, None);
         self.settle();
     }

@@ -1,0 +1,148 @@
+//! Asks the other members for their reports. `swimring_proto::survey` decides which member gets which question.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use swimring_membership::NodeId;
+use swimring_proto::diagnosis::{Death, Survey};
+use swimring_proto::report::{Entry, KeyReport, Question, Report, SERVICE};
+use swimring_proto::supplement::{FullReport, Supplements};
+use swimring_proto::survey::{self, Answers, Round};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::report::ENTRIES_MAX;
+use super::{CallRequest, Host};
+
+/// A death is reported for a day.
+const DEATH_REPORTED_FOR_S: u64 = 86_400;
+
+/// The replies to a question to one member, or to a round of questions.
+#[derive(Default)]
+pub(super) struct Replies {
+    pub(super) answers: Answers,
+    pub(super) supplements: Supplements,
+    /// The members that were reached, and answer too late.
+    pub(super) late: BTreeSet<NodeId>,
+}
+
+impl Host {
+    /// Asks members, and returns the answers that arrive in time.
+    pub(super) async fn ask_members(&self, Round { after, timeout, questions }: Round) -> Replies {
+        tokio::time::sleep(after).await;
+        let acknowledged = self.0.calls.connections().acknowledged();
+        let calls = questions.iter().map(|(id, question)| self.ask_member(*id, question, timeout));
+        let mut replies = Replies::default();
+        for reply in join_all(calls).await {
+            replies.answers.extend(reply.answers);
+            replies.supplements.extend(reply.supplements);
+        }
+        replies.late = self.0.calls.connections().reached_since(&acknowledged);
+        replies.late.retain(|id| questions.contains_key(id) && !replies.answers.contains_key(id));
+        replies
+    }
+
+    async fn ask_member(&self, id: NodeId, question: &Question, timeout: Duration) -> Replies {
+        let body = serde_json::to_vec(question).unwrap_or_default();
+        let request = CallRequest::new(SERVICE, "report", body).idempotent().timeout(timeout);
+        let sent = self.unix_ms();
+        let outcome = self.call_member(id, request).await.outcome;
+        let midpoint = sent.midpoint(self.unix_ms());
+        let mut supplements = Supplements::new();
+        let answer = survey::answer_of(&outcome, |body| {
+            let full: FullReport = serde_json::from_slice(body).ok()?;
+            supplements = full.supplements;
+            Some(Report { clock_offset_ms: full.report.clock_ms as i64 - midpoint as i64, ..full.report })
+        });
+        Replies { answers: answer.map(|report| (id, report)).into_iter().collect(), supplements, late: BTreeSet::new() }
+    }
+
+    /// Puts one question to all other members.
+    async fn ask_all(&self, question: &Question) -> Replies {
+        let replies = self.ask_members(survey::ask_all(&self.view(), question, self.0.probe_period)).await;
+        Replies { answers: survey::unfold(&self.view(), replies.answers), ..replies }
+    }
+
+    /// Puts one question to all other members, and once more to those that have not answered.
+    async fn ask_all_with_retry(&self, question: &Question) -> Answers {
+        let mut answers = self.ask_all(question).await.answers;
+        let again = survey::ask_missing(&self.view(), question, &answers, self.0.probe_period);
+        answers.extend(survey::unfold(&self.view(), self.ask_members(again).await.answers));
+        answers
+    }
+
+    /// Asks all members about themselves, and those that do not answer through others.
+    pub async fn survey(&self, expected: usize) -> Survey {
+        let question = survey::question();
+        let (own, mut first) = tokio::join!(self.report(&question), self.ask_all(&question));
+        let me = self.view().me().node;
+        first.answers.insert(me, Some(own.report));
+        let second = match survey::second_round(&self.view(), &first.answers, self.0.probe_period) {
+            Some(round) => self.ask_members(round).await,
+            None => Replies::default(),
+        };
+        let view = self.view();
+        if let Some(Some(own)) = first.answers.get_mut(&me) {
+            own.note_late(&view, &(&first.late | &second.late));
+        }
+        let situation = survey::conclude(&view, first.answers, second.answers, self.deaths(), expected);
+        if let Some(keeper) = self.keeper()
+            && situation.has_all_copies()
+        {
+            keeper.note_whole();
+        }
+        let supplements = [first.supplements, second.supplements, own.supplements].into_iter().flatten();
+        Survey::new(&view, situation, supplements.collect())
+    }
+
+    /// Whether this node can no longer ask others, because it leaves or has ended.
+    pub fn is_stopping(&self) -> bool {
+        self.0.calls.is_leaving()
+    }
+
+    /// The members that this node declared dead in the last day, and that have not come back.
+    fn deaths(&self) -> Vec<Death> {
+        let now = self.unix_ms() / 1_000;
+        let lost = self.lost_members().into_iter().filter(|lost| !lost.is_back).filter_map(|lost| {
+            let at = OffsetDateTime::parse(&lost.at, &Rfc3339).ok()?.unix_timestamp();
+            let ago_s = now.saturating_sub(u64::try_from(at).ok()?);
+            (ago_s < DEATH_REPORTED_FOR_S).then_some(Death { name: lost.name, ago_s, by: lost.by })
+        });
+        let latest: BTreeMap<String, Death> = lost.map(|death| (death.name.clone(), death)).collect();
+        let mut deaths: Vec<Death> = latest.into_values().collect();
+        deaths.sort_by_key(|death| death.ago_s);
+        deaths
+    }
+
+    /// What all members have logged after a time, by the clock of this node, with the name of each.
+    pub async fn entries(&self, after_ms: u64) -> Vec<(String, Entry)> {
+        let question = Question { entries_after_ms: Some(after_ms), clock_ms: self.unix_ms(), ..Question::default() };
+        let own = self.0.journal.after(after_ms, ENTRIES_MAX);
+        let view = self.view();
+        let mut all = Vec::new();
+        for (id, report) in self.ask_all_with_retry(&question).await {
+            let Some(report) = report else { continue };
+            let Some(member) = view.member(id) else { continue };
+            let name = &member.record.profile().name;
+            all.extend(report.entries.into_iter().map(|entry| (name.to_string(), entry)));
+        }
+        all.extend(own.into_iter().map(|entry| (self.name().to_string(), entry)));
+        all
+    }
+
+    /// What each member says of a key. Members of 0.1.0 say nothing.
+    pub async fn ask_about_key(&self, key: &str) -> Vec<(String, KeyReport)> {
+        let question = Question { key: Some(key.into()), ..Question::default() };
+        let mut own = Report { key: Some(self.key_report(key)), ..Report::default() };
+        self.0.reporters.add_to(&question, &mut own);
+        let mut reports = vec![(self.name().to_string(), own.key.unwrap_or_default())];
+        let view = self.view();
+        for (id, report) in self.ask_all_with_retry(&question).await {
+            let name = view.member(id).map(|member| member.record.profile().name.to_string());
+            reports.extend(name.zip(report.and_then(|report| report.key)));
+        }
+        reports.sort_by(|one, other| one.0.cmp(&other.0));
+        reports
+    }
+}
