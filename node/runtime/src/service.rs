@@ -30,7 +30,7 @@ mod unfulfilled;
 pub struct Request {
     /// The key of the call.
     pub key: Bytes,
-    /// The hash of the key, which is its place on the ring.
+    /// The hash of the key, which is its position on the ring.
     pub hash: KeyHash,
     /// The members at which the call may run. By default, only the owner of the key.
     pub scope: Scope,
@@ -68,7 +68,7 @@ impl Request {
         let now = Instant::ORIGIN;
         let hash = KeyHasher::new(Hashing::default(), &[0; 32]).hash(&key);
         let parts = CallParts { key, hash, scope: Scope::Owner, context: Bytes::new() };
-        parts.request(body.into(), view.me(), (now, now + Duration::from_secs(5)), Arc::new(view))
+        parts.request(body.into(), view.me(), now, now + Duration::from_secs(5), Arc::new(view))
     }
 
     /// Returns how long the caller would still wait when the call began here. After that, the handler is dropped.
@@ -102,7 +102,8 @@ impl CallParts {
         self,
         body: Bytes,
         caller: Instance,
-        (received, deadline): (Instant, Instant),
+        received: Instant,
+        deadline: Instant,
         view: Arc<View>,
     ) -> Request {
         let Self { key, hash, scope, context } = self;

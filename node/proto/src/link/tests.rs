@@ -1,11 +1,13 @@
+//! A link between two processes, driven by hand: attempts, deadlines, clocks, silence and several connections.
+
 use std::sync::Arc;
 
 use swimring_forwarder::wire::{LANE_BODY_BYTES_MAX, Refusal, Scope};
 use swimring_membership::NodeId;
 
-use super::super::breaker::ASKED_AFTER;
 use super::connection::SILENT_AFTER;
 use super::*;
+use crate::breaker::ASKED_AFTER;
 
 const TO: Instance = Instance { node: NodeId::from_u128(1), life: 7 };
 const NOW: Instant = Instant::from_millis(100);
@@ -15,10 +17,14 @@ fn outbound(deadline: Instant) -> Outbound<Vec<u8>> {
 }
 
 fn with_body(deadline: Instant, body: Vec<u8>) -> Outbound<Vec<u8>> {
-    let service = "kv".into();
-    let key = b"k".to_vec();
-    let context = Vec::new();
-    let payload = Arc::new(Payload { service, key, body, scope: Scope::Owner, context, duplex: false });
+    let payload = Arc::new(Payload {
+        service: "kv".into(),
+        key: b"k".to_vec(),
+        body,
+        scope: Scope::Owner,
+        context: Vec::new(),
+        duplex: false,
+    });
     Outbound { payload, deadline, idempotent: false, hop: 1, record: None }
 }
 
@@ -69,7 +75,7 @@ fn at_its_deadline_an_attempt_is_unqueued_or_cancelled() {
     assert_eq!(over.lost, ["handed over"]);
     assert_eq!(over.unsent.iter().map(|(token, _)| *token).collect::<Vec<_>>(), ["queued"]);
     assert!(matches!(take(&mut link)[..], [Frame::Cancel { .. }]), "only the cancellation is sent");
-    assert_eq!(link.in_flight_count(), 0, "then the silent process is asked for its clock");
+    assert_eq!(link.in_flight_count(), 0);
     assert_eq!(link.earliest(), Some(NOW + ASKED_AFTER), "then the silent process is asked for its clock");
 }
 
@@ -128,9 +134,9 @@ fn a_process_that_is_silent_after_an_answer_is_asked_and_finally_given_up() {
     assert!(!asks(&mut link, NOW + SILENT_AFTER), "it may simply have nothing to send");
     link.upkeep(NOW + SILENT_AFTER, false);
     assert!(asks(&mut link, NOW + SILENT_AFTER));
-    let looks = std::iter::successors(Some(NOW + SILENT_AFTER), |at| Some(*at + Duration::from_millis(100)));
+    let checks = std::iter::successors(Some(NOW + SILENT_AFTER), |at| Some(*at + Duration::from_millis(100)));
     let given_up =
-        looks.take(600).find(|at| link.expire(*at).1 == Some(ConnId(1))).expect("it is given up at some time");
+        checks.take(600).find(|at| link.expire(*at).1 == Some(ConnId(1))).expect("it is given up at some time");
     let after = given_up.since(NOW + SILENT_AFTER);
     assert!((20..=40).contains(&after.as_secs()), "it may only be paused: {after:?}");
     link.hear(given_up, ConnId(1));
@@ -205,7 +211,7 @@ fn a_reply_goes_back_on_the_connection_of_its_request() {
     assert!(taken(&mut link, 1) == 0 && taken(&mut link, 2) > 0);
     assert_eq!(link.take_large(NOW, ConnId(2)).map(|large| large.body.len()), Some(long.len()));
     assert_eq!(taken(&mut link, 2), 0, "nothing is written twice");
-    assert_eq!(link.connection_with_replies(), None, "nothing is written twice");
+    assert_eq!(link.connection_with_replies(), None);
     link.reply(ConnId(2), &Frame::Refused { seq: 2, why: Refusal::Expired, owner: None, record: None });
     link.closed(NOW, ConnId(2), Unsent::Unreachable);
     assert!(
@@ -487,12 +493,12 @@ fn of_two_connections_calls_use_the_one_that_answers() {
     link.take(at, ConnId(2), 1 << 20, &mut bytes);
     assert!(matches!(Frame::decode(bytes.leak()), Ok(Some((Frame::Call(_), _)))));
 
-    let looks = std::iter::successors(Some(at), |at| Some(*at + Duration::from_millis(100)));
-    let mut looks = looks.map(|at| {
+    let checks = std::iter::successors(Some(at), |at| Some(*at + Duration::from_millis(100)));
+    let mut checks = checks.map(|at| {
         answers(&mut link, at);
         (at, link.expire(at).1)
     });
-    let (given_up, silent) = looks.find(|(_, silent)| silent.is_some()).unwrap();
+    let (given_up, silent) = checks.find(|(_, silent)| silent.is_some()).unwrap();
     assert!(silent == Some(ConnId(1)) && given_up < later, "the first was silent for too long");
     assert_eq!(link.closed(given_up, ConnId(1), Unsent::Unreachable).lost, ["lost"]);
     assert_eq!(link.preferred(), Some(ConnId(2)));

@@ -49,14 +49,21 @@ struct Node {
     side: usize,
 }
 
+/// A message between two nodes, given by their numbers.
+struct Packet {
+    from: usize,
+    to: usize,
+    message: Message,
+}
+
 struct Cluster {
     now: Instant,
     nodes: Vec<Node>,
-    in_flight: Vec<(usize, usize, Message)>,
+    in_flight: Vec<Packet>,
     /// Each list that any node has adopted.
     chosen: BTreeMap<Edition, Vec<Voter>>,
     /// The share of messages that are lost, and of those that are doubled, in millionths.
-    mishaps: u32,
+    fault_rate: u32,
     rng: Rng,
 }
 
@@ -72,7 +79,7 @@ impl Cluster {
             nodes: Vec::new(),
             in_flight: Vec::new(),
             chosen: BTreeMap::new(),
-            mishaps: 0,
+            fault_rate: 0,
             rng: Rng::new(seed),
         };
         for number in 0..count {
@@ -127,11 +134,11 @@ impl Cluster {
     fn deliver(&mut self) {
         let mut messages = std::mem::take(&mut self.in_flight);
         self.rng.shuffle(&mut messages);
-        for (from, to, message) in messages {
-            if self.rng.chance(self.mishaps) {
-                self.in_flight.push((from, to, message.clone()));
+        for Packet { from, to, message } in messages {
+            if self.rng.chance(self.fault_rate) {
+                self.in_flight.push(Packet { from, to, message: message.clone() });
             }
-            let arrives = self.nodes[from].side == self.nodes[to].side && !self.rng.chance(self.mishaps);
+            let arrives = self.nodes[from].side == self.nodes[to].side && !self.rng.chance(self.fault_rate);
             let node = &mut self.nodes[to];
             if arrives && node.view.is_candidate(id(from)) {
                 node.rule.handle_message(self.now, &node.view, id(from), message);
@@ -141,14 +148,14 @@ impl Cluster {
 
     fn step(&mut self, number: usize) {
         let node = &mut self.nodes[number];
-        if let Some(written) = node.writing.take_if(|_| !self.rng.chance(self.mishaps)) {
+        if let Some(written) = node.writing.take_if(|_| !self.rng.chance(self.fault_rate)) {
             node.disk = Some(written.clone());
             node.rule.handle_stored(written);
         }
         node.rule.handle_timeout(self.now, &node.view);
         node.writing = node.rule.poll_unstored().or(node.writing.take());
         while let Some((to, message)) = node.rule.poll_transmit() {
-            self.in_flight.push((number, to.to_u128() as usize, message));
+            self.in_flight.push(Packet { from: number, to: to.to_u128() as usize, message });
         }
         if let Some(voters) = &node.rule.state.voters {
             let chosen = self.chosen.entry(voters.edition).or_insert(voters.members.clone());
@@ -174,7 +181,7 @@ impl Cluster {
 fn run_schedule(seed: u64) {
     let mut cluster = Cluster::start(3 + seed as usize % 5, seed);
     let count = cluster.nodes.len();
-    cluster.mishaps = cluster.rng.below(300_000) as u32;
+    cluster.fault_rate = cluster.rng.below(300_000) as u32;
     for _ in 0..3 {
         for _ in 0..40 {
             let number = cluster.rng.index(count);
@@ -198,7 +205,7 @@ fn run_schedule(seed: u64) {
             cluster.run(STEP * 16);
         }
     }
-    cluster.mishaps = 0;
+    cluster.fault_rate = 0;
     cluster.cut(&vec![0; count]);
     cluster.run(Duration::from_secs(10));
     assert_eq!(cluster.with_lease().len(), count, "seed {seed}");

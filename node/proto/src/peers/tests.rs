@@ -1,3 +1,5 @@
+//! Which connections are dialled, kept, replaced and closed.
+
 use super::*;
 
 fn peer(number: u128) -> Peer {
@@ -199,7 +201,7 @@ fn a_seed_that_is_needed_during_its_retry_wait_is_dialled_afterwards() {
     low.handle_timeout(later);
     let up = PeersEvent::Up { peer: peer(2), conn: ConnId(2), dialled: Some(seed) };
     assert_eq!(low.poll_event(), Some(up), "messages for the seed use that connection");
-    assert_eq!(low.poll_command(), None, "messages for the seed use that connection");
+    assert_eq!(low.poll_command(), None);
 }
 
 #[test]

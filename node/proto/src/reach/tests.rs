@@ -1,3 +1,5 @@
+//! When a node may take keys, and when it gives them up, as other members succeed or fail to dial it.
+
 use super::*;
 
 const OTHERS: ClusterState = ClusterState { has_others: true, is_owned: true };

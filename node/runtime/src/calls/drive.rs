@@ -166,7 +166,7 @@ impl<'a> Driver<'a> {
         };
         self.call.runs_here(view.fence());
         let parts = CallParts { key: payload.key.clone(), hash, scope, context: payload.context.clone() };
-        let mut request = parts.request(payload.body.clone(), calls.me, (now, deadline), view);
+        let mut request = parts.request(payload.body.clone(), calls.me, now, deadline, view);
         request.duplex = self.duplex.as_ref().map(|duplex| duplex.ends.clone()).unwrap_or_default();
         self.has_begun = true;
         tokio::select! {

@@ -26,7 +26,7 @@ use crate::transport::stream_limits::{DUPLEX_BYTES, DUPLEX_MAX};
 /// The stream error code for a body that was cut off.
 const CUT_OFF: VarInt = VarInt::from_u32(1);
 
-/// The sending half of a stream. Its drop resets the stream, so that data that nobody waits for is not sent.
+/// The sending half of a stream. Its drop resets the stream, so that data for an abandoned call is not sent.
 pub(super) struct Sending(SendStream);
 
 impl Sending {

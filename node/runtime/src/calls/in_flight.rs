@@ -27,10 +27,10 @@ impl Counts {
     }
 
     /// Whether at least `count` calls are in flight.
-    pub(super) fn has_at_least(&self, most: u64) -> bool {
+    pub(super) fn has_at_least(&self, count: u64) -> bool {
         // Counted twice: if this thread is paused while it counts, it misses the calls that end meanwhile but not those
         // that begin, and the result is too high.
-        self.in_flight() >= most && self.in_flight() >= most
+        self.in_flight() >= count && self.in_flight() >= count
     }
 
     /// Returns the number of calls in flight, never too low.

@@ -30,9 +30,11 @@ pub(super) const BATCH: usize = 64 * 1_024;
 const BUFFER: usize = 2 * (PREFIX_BYTES + HEADER_BYTES_MAX + LANE_BODY_BYTES_MAX);
 /// Number of groups in which awaited responses are handled. With several groups, both ends work at the same time.
 const GROUPS: usize = 8;
-/// Fewest and most frames in a group. Other tasks wait for the link's lock meanwhile. But the calls that follow a group of
-/// responses share packets, and a packet costs both ends more than a call does.
-const GROUP: (usize, usize) = (32, 64);
+/// Fewest frames in a group. The calls that follow a group of responses share packets, and a packet costs both ends more
+/// than a call does.
+const GROUP_FRAMES_MIN: usize = 32;
+/// Most frames in a group. Other tasks wait for the link's lock meanwhile.
+const GROUP_FRAMES_MAX: usize = 64;
 
 /// Lets all tasks that are ready run first. Unlike tokio's `yield_now`, it does not wait until the runtime has polled
 /// the sockets.
@@ -166,7 +168,7 @@ async fn read(lane: &Lane, mut recv: RecvStream) {
 }
 
 /// What a group of frames asks for. Kept on the stack, because glibc's allocator is slow for blocks of more than 1 KB.
-type Arrivals<'a> = SmallVec<[Arrival<'a, Token, &'a [u8]>; GROUP.0]>;
+type Arrivals<'a> = SmallVec<[Arrival<'a, Token, &'a [u8]>; GROUP_FRAMES_MIN]>;
 
 /// Handles the next complete frames. Returns how many bytes they took.
 fn take_frames(lane: &Lane, buffer: &[u8], reader: &mut Reader) -> Result<usize, Malformed> {
@@ -196,7 +198,7 @@ fn take_frames(lane: &Lane, buffer: &[u8], reader: &mut Reader) -> Result<usize,
 
 /// Returns how many frames to handle under one lock of the link while `awaited` responses are outstanding.
 fn group_size(awaited: usize) -> usize {
-    (awaited / GROUPS).clamp(GROUP.0, GROUP.1)
+    (awaited / GROUPS).clamp(GROUP_FRAMES_MIN, GROUP_FRAMES_MAX)
 }
 
 /// Passes the next complete frames to the link.

@@ -163,7 +163,7 @@ impl Calls {
         let deadline = now + options.timeout;
         let Payload { key, body, context, scope, .. } = &mut options.payload;
         let parts = CallParts { key: take(key), hash, scope: *scope, context: take(context) };
-        let mut request = Some(parts.request(take(body), self.me, (now, deadline), Arc::clone(view)));
+        let mut request = Some(parts.request(take(body), self.me, now, deadline, Arc::clone(view)));
         match cache.handles.begin(entry, &mut request) {
             Begun::Done(result) => {
                 LocalStart::Finished(fence, within_limit(result.map_err(|error| error.0), self.body_bytes_max))

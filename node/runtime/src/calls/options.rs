@@ -1,4 +1,4 @@
-//! What to call and how.
+//! The options of one outbound call: its payload, its target, its timeout, and whether it may be retried.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -35,11 +35,14 @@ impl CallOptions {
         body: impl Into<Bytes>,
         timeout: Duration,
     ) -> Self {
-        let service = service.into();
-        let key = key.into();
-        let body = body.into();
-        let context = Bytes::new();
-        let payload = Payload { service, key, body, scope: Scope::Owner, context, duplex: false };
+        let payload = Payload {
+            service: service.into(),
+            key: key.into(),
+            body: body.into(),
+            scope: Scope::Owner,
+            context: Bytes::new(),
+            duplex: false,
+        };
         Self { payload, at: None, hash: None, timeout, idempotent: false, duplex: None }
     }
 

@@ -182,7 +182,7 @@ fn admit(lane: &Lane, read: Instant, header: CallHeader<'_>, lookup: Lookup, bod
     let ticket = Ticket { permit, span, entry: Arc::clone(entry), fence: view.fence(), deadline };
     let (Ticket { permit, span, entry, .. }, parts, body) = match (body, reader) {
         (Body::Received(body), Some(reader)) if in_place => {
-            let mut request = Some(parts.request(body, lane.from, (now, latest), view));
+            let mut request = Some(parts.request(body, lane.from, now, latest, view));
             let Some(ticket) = reader.begin(now, ticket, &mut request) else { return };
             let Request { key, context, body, .. } = request.expect("a call that has not begun leaves its request");
             (ticket, CallParts { key, hash, scope, context }, Body::Received(body))
@@ -248,7 +248,7 @@ async fn run(call: Admitted, body: Body) {
         return refuse(&link, on, read, seq, why, owner);
     }
     let fence = view.fence();
-    let request = parts.request(body, slot.permit().caller(), (now, latest), view);
+    let request = parts.request(body, slot.permit().caller(), now, latest, view);
     if sabotage::calls_run_twice()
         && let Ok(again) = service::ready(&entry).await
     {
