@@ -53,9 +53,9 @@ pub(crate) struct Gone {
     pub(crate) state: State,
 }
 
-/// What the tasks of one connection share.
+/// One established connection, and what the tasks of its streams share.
 #[derive(Clone)]
-pub(super) struct Lane {
+pub(super) struct Session {
     pub(super) calls: Arc<Calls>,
     pub(super) link: Arc<PeerLink>,
     pub(super) conn: ConnId,
@@ -296,20 +296,20 @@ impl Calls {
         }
         link.wake();
         let peer = hello.peer;
-        let lane = Lane { calls: Arc::clone(self), link, conn: id, from: instance, writers, connection };
-        self.spawn(send_large(lane.clone()));
-        self.spawn(receive_large(lane.clone()));
-        self.spawn(open_lanes(lane.clone(), asked.is_some()));
+        let session = Session { calls: Arc::clone(self), link, conn: id, from: instance, writers, connection };
+        self.spawn(send_large(session.clone()));
+        self.spawn(receive_large(session.clone()));
+        self.spawn(open_lanes(session.clone(), asked.is_some()));
         let calls = Arc::clone(self);
         self.tasks.spawn_to_end(async move {
             tokio::select! {
                 biased;
-                () = keep_lane(&lane, send, recv) => {}
-                _ = lane.connection.closed() => {}
+                () = keep_lane(&session, send, recv) => {}
+                _ = session.connection.closed() => {}
                 () = calls.tasks.ended() => {}
             }
-            lane.connection.close(close_code(Goodbye::Gone), b"");
-            calls.on_closed(id, peer, &lane.link);
+            session.connection.close(close_code(Goodbye::Gone), b"");
+            calls.on_closed(id, peer, &session.link);
         });
     }
 

@@ -14,7 +14,7 @@ use swimring_proto::link::{Arrival, Opening};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::connections::Lane;
+use super::connections::Session;
 use super::lanes::{close_malformed, on_arrival};
 use super::large_bodies::{LARGE_TIMEOUT, read_body, read_response};
 use super::links::Unacknowledged;
@@ -45,34 +45,34 @@ impl Drop for Sending {
 }
 
 /// Sends each duplex call on its own stream.
-pub(super) async fn send_duplex(lane: Lane) {
+pub(super) async fn send_duplex(session: Session) {
     let permits = Arc::new(Semaphore::new(DUPLEX_MAX));
     loop {
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         // The call is taken only once it has a stream. Until then its caller can withdraw it.
-        let Ok((send, recv)) = lane.connection.open_bi().await else { return };
+        let Ok((send, recv)) = session.connection.open_bi().await else { return };
         let opening = loop {
-            if let Some(opening) = lane.link.lock().take_duplex(lane.calls.clock.now(), lane.conn) {
+            if let Some(opening) = session.link.lock().take_duplex(session.calls.clock.now(), session.conn) {
                 break opening;
             }
             // The link may have to check the connection first, with a frame in a lane.
-            lane.writers.lanes.notify_one();
+            session.writers.lanes.notify_one();
             tokio::select! {
                 biased;
-                () = lane.writers.duplex.notified() => {}
-                _ = lane.connection.closed() => return,
+                () = session.writers.duplex.notified() => {}
+                _ = session.connection.closed() => return,
             }
         };
-        let Some(call) = lane.link.duplex.lock().remove(&opening.seq) else { continue };
-        let calls = Arc::clone(&lane.calls);
-        let lane = lane.clone();
+        let Some(call) = session.link.duplex.lock().remove(&opening.seq) else { continue };
+        let calls = Arc::clone(&session.calls);
+        let session = session.clone();
         calls.spawn(async move {
             let _permit = permit;
             tokio::select! {
                 biased;
-                result = exchange(&lane, opening, &call, Sending(send), recv) => {
+                result = exchange(&session, opening, &call, Sending(send), recv) => {
                     if let Err(problem) = result {
-                        close_malformed(&lane, problem);
+                        close_malformed(&session, problem);
                     }
                 }
                 () = call.over.cancelled() => {}
@@ -83,7 +83,7 @@ pub(super) async fn send_duplex(lane: Lane) {
 
 /// Runs the caller's side of one attempt, from the opening body to the final response.
 async fn exchange(
-    lane: &Lane,
+    session: &Session,
     opening: Opening<Bytes>,
     call: &DuplexCall,
     mut send: Sending,
@@ -97,10 +97,10 @@ async fn exchange(
     let Some(frame @ Frame::Begun { .. }) = prefix.frame(&header)? else {
         return Err(Malformed::OutOfRange("the first frame of a duplex response"));
     };
-    let ends = lane.link.queue(|link| {
+    let ends = session.link.queue(|link| {
         // Taken under the link's lock, like the report of a lost attempt: an attempt that was reported lost must not
         // take the bodies, because its retry needs them.
-        let arrival = link.handle(lane.calls.clock.now(), lane.conn, frame, ());
+        let arrival = link.handle(session.calls.clock.now(), session.conn, frame, ());
         match arrival {
             Arrival::Begun(begun) if begun == seq => call.ends.take(),
             _ => None,
@@ -124,10 +124,10 @@ async fn exchange(
     let Some(frame @ (Frame::Ok { .. } | Frame::Executed { .. })) = prefix.frame(&header)? else {
         return Err(Malformed::OutOfRange("the last frame of a duplex response"));
     };
-    if let Some((frame, body)) = read_response(lane, &mut recv, frame, prefix.body_bytes, || true).await {
-        let arrival = lane.link.queue(|link| link.handle(lane.calls.clock.now(), lane.conn, frame, body));
-        on_arrival(lane, arrival, false, None);
-        lane.calls.connections.close_finished(&lane.link);
+    if let Some((frame, body)) = read_response(session, &mut recv, frame, prefix.body_bytes, || true).await {
+        let arrival = session.link.queue(|link| link.handle(session.calls.clock.now(), session.conn, frame, body));
+        on_arrival(session, arrival, false, None);
+        session.calls.connections.close_finished(&session.link);
     }
     Ok(())
 }
@@ -218,45 +218,45 @@ async fn pump_out_until(mut reader: BodyReader, send: &mut Sending, ended: &Canc
 }
 
 /// Accepts the duplex calls and long streams of the peer.
-pub(super) async fn receive_duplex(lane: Lane) {
-    while let Ok((send, recv)) = lane.connection.accept_bi().await {
-        let calls = Arc::clone(&lane.calls);
-        let lane = lane.clone();
+pub(super) async fn receive_duplex(session: Session) {
+    while let Ok((send, recv)) = session.connection.accept_bi().await {
+        let calls = Arc::clone(&session.calls);
+        let session = session.clone();
         calls.spawn(async move {
-            if let Err(problem) = on_stream(&lane, send, recv).await {
-                close_malformed(&lane, problem);
+            if let Err(problem) = on_stream(&session, send, recv).await {
+                close_malformed(&session, problem);
             }
         });
     }
 }
 
-async fn on_stream(lane: &Lane, send: SendStream, mut recv: RecvStream) -> Result<(), Malformed> {
+async fn on_stream(session: &Session, send: SendStream, mut recv: RecvStream) -> Result<(), Malformed> {
     // Without a timeout: the peer keeps a stream for its next duplex call, and this end sees that one once a later stream is used.
     let Some((prefix, header)) = read_head(&mut recv, LANE_BODY_BYTES_MAX).await? else { return Ok(()) };
     if let Some(header) = StreamHeader::decode(&prefix, &header)? {
-        on_long_stream(lane, header, send, recv).await;
+        on_long_stream(session, header, send, recv).await;
         return Ok(());
     }
     let send = Sending(send);
     let Some(Frame::Call(call)) = prefix.frame(&header)? else {
         return Err(Malformed::OutOfRange("the first frame of a duplex call"));
     };
-    if lane.link.lock().is_over_soft_limit() {
-        turn_away(lane, &call);
+    if session.link.lock().is_over_soft_limit() {
+        turn_away(session, &call);
         return Ok(());
     }
     let opening = tokio::time::timeout(LARGE_TIMEOUT, read_body(&mut recv, prefix.body_bytes, || true));
     let Ok(Some(opening)) = opening.await else { return Ok(()) };
-    let exchange = Exchange { lane: lane.clone(), send, recv };
+    let exchange = Exchange { session: session.clone(), send, recv };
     // Covers the buffers of the stream as well, but never more than the longest body.
-    let bytes = (opening.len() + DUPLEX_BYTES).min(lane.calls.body_bytes_max).max(opening.len());
-    on_call(lane, call, Body::Opening(opening.into(), Box::new(exchange), bytes), None);
+    let bytes = (opening.len() + DUPLEX_BYTES).min(session.calls.body_bytes_max).max(opening.len());
+    on_call(session, call, Body::Opening(opening.into(), Box::new(exchange), bytes), None);
     Ok(())
 }
 
 /// The stream of an inbound duplex call.
 pub(super) struct Exchange {
-    lane: Lane,
+    session: Session,
     send: Sending,
     recv: RecvStream,
 }
@@ -272,7 +272,7 @@ impl Exchange {
         let (to_handler, reader) = body();
         let (writer, of_handler) = body();
         let ended = CancellationToken::new();
-        let Self { lane, send, recv } = self;
+        let Self { session, send, recv } = self;
         let running = async {
             let result = handler(Duplex::new(reader, writer)).await;
             ended.cancel();
@@ -290,21 +290,21 @@ impl Exchange {
                 read = pump_in(recv, to_handler, Then::Nothing) => match read {
                     // The caller cut the body off, or the handler stopped reading.
                     Ok(None) => _ = recv.stop(CUT_OFF),
-                    Ok(Some(_)) => close_malformed(lane, Malformed::OutOfRange("the frame after the body of a duplex call")),
-                    Err(problem) => close_malformed(lane, problem),
+                    Ok(Some(_)) => close_malformed(session, Malformed::OutOfRange("the frame after the body of a duplex call")),
+                    Err(problem) => close_malformed(session, problem),
                 },
             }
         };
         tokio::select! {
             biased;
             (result, ..) = async { tokio::join!(running, sending, receiving) } => Some(result),
-            _ = lane.connection.closed() => None,
+            _ = session.connection.closed() => None,
         }
     }
 
     /// Sends the final response, frees the call's slot, and waits until the peer has acknowledged the response.
     pub(super) async fn answer(mut self, frame: &Frame<'_>, body: Bytes, slot: CallSlot) {
-        let _counted = Unacknowledged::count(&self.lane.calls);
+        let _counted = Unacknowledged::count(&self.session.calls);
         let written = self.send.write(frame, body).await.is_ok() && self.send.0.finish().is_ok();
         drop(slot);
         if written {

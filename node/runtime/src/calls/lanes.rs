@@ -15,7 +15,7 @@ use swimring_proto::hello::Class;
 use swimring_proto::link::{Arrival, Link};
 use swimring_proto::peers::{ConnId, Goodbye};
 
-use super::connections::Lane;
+use super::connections::Session;
 use super::duplex::{receive_duplex, send_duplex};
 use super::reader::Reader;
 use super::serving::{Body, on_call, on_cancel, turn_away};
@@ -51,73 +51,73 @@ pub fn yield_once() -> impl Future<Output = ()> {
 }
 
 /// Opens the remaining lanes, or accepts them if the peer dialled. Then handles the streams of duplex calls.
-pub(super) async fn open_lanes(lane: Lane, dialled: bool) {
+pub(super) async fn open_lanes(session: Session, dialled: bool) {
     for _ in 1..LANES {
-        let streams = if dialled { lane.connection.open_bi().await } else { lane.connection.accept_bi().await };
+        let streams = if dialled { session.connection.open_bi().await } else { session.connection.accept_bi().await };
         let Ok((mut send, recv)) = streams else { return };
         if dialled {
             // The peer sees a stream only once it carries data.
             let mut bytes = Vec::new();
-            Frame::Clock { sent: lane.calls.clock.now().as_nanos() }.encode(&[], &mut bytes);
+            Frame::Clock { sent: session.calls.clock.now().as_nanos() }.encode(&[], &mut bytes);
             if send.write_all(&bytes).await.is_err() {
                 return;
             }
         }
-        let calls = Arc::clone(&lane.calls);
-        let lane = lane.clone();
-        calls.spawn(async move { keep_lane(&lane, send, recv).await });
+        let calls = Arc::clone(&session.calls);
+        let session = session.clone();
+        calls.spawn(async move { keep_lane(&session, send, recv).await });
     }
     // Started last, because the peer expects the first streams to be lanes.
-    lane.writers.has_lanes.store(true, Ordering::Release);
-    let calls = Arc::clone(&lane.calls);
-    calls.spawn(send_duplex(lane.clone()));
-    receive_duplex(lane).await;
+    session.writers.has_lanes.store(true, Ordering::Release);
+    let calls = Arc::clone(&session.calls);
+    calls.spawn(send_duplex(session.clone()));
+    receive_duplex(session).await;
 }
 
 /// Reads and writes one lane until it ends.
-pub(super) async fn keep_lane(lane: &Lane, send: SendStream, recv: RecvStream) {
+pub(super) async fn keep_lane(session: &Session, send: SendStream, recv: RecvStream) {
     // Above the streams of large bodies, which get the bandwidth that lanes leave.
     _ = send.set_priority(1);
     // Biased, so that replies to the frames just read are written in the same poll.
-    tokio::join!(biased; read(lane, recv), write(lane, send));
+    tokio::join!(biased; read(session, recv), write(session, send));
 }
 
 /// Writes the frames that wait for the lanes, in batches.
-async fn write(lane: &Lane, mut send: SendStream) {
+async fn write(session: &Session, mut send: SendStream) {
     loop {
         let mut batch = Vec::new();
         let (more, refused) = {
-            let mut link = lane.link.lock();
-            link.take(lane.calls.clock.now(), lane.conn, BATCH, &mut batch);
+            let mut link = session.link.lock();
+            link.take(session.calls.clock.now(), session.conn, BATCH, &mut batch);
             if !link.is_over_soft_limit() {
-                lane.link.room.notify_waiters();
+                session.link.room.notify_waiters();
             }
-            let more = link.has_work() || link.has_replies_on(lane.conn);
+            let more = link.has_work() || link.has_replies_on(session.conn);
             // If more waits, some of the refusals may not be in this batch.
-            (more, if more || batch.is_empty() { Vec::new() } else { lane.link.refusals.take() })
+            (more, if more || batch.is_empty() { Vec::new() } else { session.link.refusals.take() })
         };
         if batch.is_empty() {
             tokio::select! {
                 biased;
-                () = lane.writers.lanes.notified() => {}
-                _ = lane.connection.closed() => return,
+                () = session.writers.lanes.notified() => {}
+                _ = session.connection.closed() => return,
             }
-            if lane.writers.expects_calls.swap(false, Ordering::Relaxed) {
-                lane.calls.corks.next_removed().await;
-            } else if !lane.link.lock().has_frames() {
+            if session.writers.expects_calls.swap(false, Ordering::Relaxed) {
+                session.calls.corks.next_removed().await;
+            } else if !session.link.lock().has_frames() {
                 // Only calls wait. Other tasks that are ready may add calls to the same packet.
                 yield_once().await;
             }
             continue;
         }
         if more {
-            lane.writers.lanes.notify_one();
+            session.writers.lanes.notify_one();
         }
         if send.write_chunk(batch.into()).await.is_err() {
             return;
         }
         if !refused.is_empty() {
-            let now = lane.calls.clock.now();
+            let now = session.calls.clock.now();
             for (read, count) in refused {
                 metrics::refused(now.since(read), count);
             }
@@ -126,8 +126,8 @@ async fn write(lane: &Lane, mut send: SendStream) {
 }
 
 /// Reads frames until the lane ends or carries invalid data.
-async fn read(lane: &Lane, mut recv: RecvStream) {
-    let mut reader = Reader::new(lane.clone());
+async fn read(session: &Session, mut recv: RecvStream) {
+    let mut reader = Reader::new(session.clone());
     let mut buffer = vec![0; BUFFER];
     // `buffer[from..to]` was read and not handled yet.
     let mut from = 0;
@@ -139,17 +139,17 @@ async fn read(lane: &Lane, mut recv: RecvStream) {
         });
         match read.await {
             // A lane must not end before its connection.
-            Ok(0) => return close_malformed(lane, Malformed::Truncated),
+            Ok(0) => return close_malformed(session, Malformed::Truncated),
             Ok(bytes) => to += bytes,
             Err(_) => return,
         }
         reader.note_read();
         loop {
             reader.start_turn();
-            match take_frames(lane, &buffer[from..to], &mut reader) {
+            match take_frames(session, &buffer[from..to], &mut reader) {
                 Ok(0) => break,
                 Ok(taken) => from += taken,
-                Err(problem) => return close_malformed(lane, problem),
+                Err(problem) => return close_malformed(session, problem),
             }
             if from < to && reader.has_waiting() {
                 // What these calls wait for, such as copies, has to leave before the next group begins. Then both ends work at the same time.
@@ -171,27 +171,27 @@ async fn read(lane: &Lane, mut recv: RecvStream) {
 type Arrivals<'a> = SmallVec<[Arrival<'a, Token, &'a [u8]>; GROUP_FRAMES_MIN]>;
 
 /// Handles the next complete frames. Returns how many bytes they took.
-fn take_frames(lane: &Lane, buffer: &[u8], reader: &mut Reader) -> Result<usize, Malformed> {
-    let now = lane.calls.clock.now();
+fn take_frames(session: &Session, buffer: &[u8], reader: &mut Reader) -> Result<usize, Malformed> {
+    let now = session.calls.clock.now();
     reader.note_handling(now);
     let mut taken = 0;
     let mut arrivals = Arrivals::new();
-    let (problem, over, mut over_soft_limit) = lane.link.queue(|link| {
-        let problem = handle_group(link, now, lane.conn, buffer, &mut taken, &mut arrivals).err();
+    let (problem, over, mut over_soft_limit) = session.link.queue(|link| {
+        let problem = handle_group(link, now, session.conn, buffer, &mut taken, &mut arrivals).err();
         (problem, link.over().next().is_some(), link.is_over_soft_limit())
     });
     for arrival in arrivals.drain(..) {
-        on_arrival(lane, arrival, over_soft_limit, Some(reader));
+        on_arrival(session, arrival, over_soft_limit, Some(reader));
         if reader.has_responses(BATCH) {
             over_soft_limit = reader.answer();
         }
     }
     if reader.has_waiting() && reader.has_responses(1) {
-        lane.writers.expects_calls.store(true, Ordering::Relaxed);
+        session.writers.expects_calls.store(true, Ordering::Relaxed);
     }
     reader.answer();
     if over {
-        lane.calls.connections.close_finished(&lane.link);
+        session.calls.connections.close_finished(&session.link);
     }
     problem.map_or(Ok(taken), Err)
 }
@@ -222,12 +222,12 @@ fn handle_group<'a>(
 }
 
 /// Closes a connection whose peer broke the protocol.
-pub(super) fn close_malformed(lane: &Lane, problem: Malformed) {
+pub(super) fn close_malformed(session: &Session, problem: Malformed) {
     metrics::malformed(Class::Calls);
-    if lane.calls.connections.port().should_log(lane.connection.remote_address(), &problem) {
-        tracing::warn!(%problem, node = %lane.from.node, "closed a connection for calls: the node at the other end sent invalid data");
+    if session.calls.connections.port().should_log(session.connection.remote_address(), &problem) {
+        tracing::warn!(%problem, node = %session.from.node, "closed a connection for calls: the node at the other end sent invalid data");
     }
-    lane.connection.close(close_code(Goodbye::Malformed), b"no frame");
+    session.connection.close(close_code(Goodbye::Malformed), b"no frame");
 }
 
 /// A body that may be kept for long.
@@ -248,14 +248,14 @@ impl From<Vec<u8>> for OwnedBody {
 
 /// Carries out what a frame asks for.
 pub(super) fn on_arrival<P: Into<OwnedBody>>(
-    lane: &Lane,
+    session: &Session,
     arrival: Arrival<'_, Token, P>,
     over_soft_limit: bool,
     reader: Option<&mut Reader>,
 ) {
     match arrival {
-        Arrival::Call(header, _) if over_soft_limit => turn_away(lane, &header),
-        Arrival::Call(header, body) => on_call(lane, header, Body::Received(body.into().0), reader),
+        Arrival::Call(header, _) if over_soft_limit => turn_away(session, &header),
+        Arrival::Call(header, body) => on_call(session, header, Body::Received(body.into().0), reader),
         Arrival::Ran(token, result, fence) => {
             let result = result.map(|body| body.into().0).map_err(|body| body.into().0);
             let _ = token.send(Report::Ran(result, fence));
@@ -263,9 +263,9 @@ pub(super) fn on_arrival<P: Into<OwnedBody>>(
         Arrival::Refused(token, why, owner, record) => {
             let _ = token.send(Report::Refused(why, owner, record));
         }
-        Arrival::Cancel(seq) => on_cancel(lane, seq),
+        Arrival::Cancel(seq) => on_cancel(session, seq),
         Arrival::Goodbye(back) => {
-            lane.link.room.notify_waiters();
+            session.link.room.notify_waiters();
             for (token, proof) in back {
                 let _ = token.send(Report::Unsent(proof));
             }

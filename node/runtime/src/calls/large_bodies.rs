@@ -9,7 +9,7 @@ use swimring_forwarder::wire::{Frame, PREFIX_BYTES, Prefix};
 use swimring_membership::codec::Malformed;
 use tokio::sync::Semaphore;
 
-use super::connections::Lane;
+use super::connections::Session;
 use super::lanes::{close_malformed, on_arrival};
 use super::links::Unacknowledged;
 use super::peer_link::PeerLink;
@@ -24,29 +24,29 @@ const RESERVED_BYTES_MAX: usize = 1 << 20;
 pub(super) const LARGE_TIMEOUT: Duration = CALL_TIMEOUT_MAX;
 
 /// Sends each frame with a large body on its own stream.
-pub(super) async fn send_large(lane: Lane) {
+pub(super) async fn send_large(session: Session) {
     let permits = Arc::new(Semaphore::new(LARGE_BODIES_MAX));
     loop {
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         // The frame is taken only once it has a stream. Until then its caller can withdraw it.
-        let stream = lane.connection.open_uni().await;
+        let stream = session.connection.open_uni().await;
         let Ok(mut stream) = stream else { return };
         let large = loop {
-            let large = lane.link.lock().take_large(lane.calls.clock.now(), lane.conn);
+            let large = session.link.lock().take_large(session.calls.clock.now(), session.conn);
             // The link may have to check the connection first, with a frame in a lane.
-            lane.writers.lanes.notify_one();
+            session.writers.lanes.notify_one();
             if let Some(large) = large {
                 break large;
             }
             tokio::select! {
                 biased;
-                () = lane.writers.large.notified() => {}
-                _ = lane.connection.closed() => return,
+                () = session.writers.large.notified() => {}
+                _ = session.connection.closed() => return,
             }
         };
-        lane.link.room.notify_waiters();
-        let counted = Unacknowledged::count(&lane.calls);
-        lane.calls.spawn(async move {
+        session.link.room.notify_waiters();
+        let counted = Unacknowledged::count(&session.calls);
+        session.calls.spawn(async move {
             let _permit = permit;
             let _counted = counted;
             let sending = async {
@@ -60,21 +60,21 @@ pub(super) async fn send_large(lane: Lane) {
 }
 
 /// Receives the frames with large bodies.
-pub(super) async fn receive_large(lane: Lane) {
-    while let Ok(stream) = lane.connection.accept_uni().await {
-        let calls = Arc::clone(&lane.calls);
-        let lane = lane.clone();
+pub(super) async fn receive_large(session: Session) {
+    while let Ok(stream) = session.connection.accept_uni().await {
+        let calls = Arc::clone(&session.calls);
+        let session = session.clone();
         calls.spawn(async move {
             // If the body ends early or takes too long, its caller gets a timeout.
-            if let Ok(Err(problem)) = tokio::time::timeout(LARGE_TIMEOUT, on_stream(&lane, stream)).await {
-                close_malformed(&lane, problem);
+            if let Ok(Err(problem)) = tokio::time::timeout(LARGE_TIMEOUT, on_stream(&session, stream)).await {
+                close_malformed(&session, problem);
             }
         });
     }
 }
 
 /// Reads the header of a frame first, so that an unwanted body is not received.
-async fn on_stream(lane: &Lane, mut stream: RecvStream) -> Result<(), Malformed> {
+async fn on_stream(session: &Session, mut stream: RecvStream) -> Result<(), Malformed> {
     let mut bytes = [0; PREFIX_BYTES];
     if stream.read_exact(&mut bytes).await.is_err() {
         return Ok(());
@@ -86,27 +86,29 @@ async fn on_stream(lane: &Lane, mut stream: RecvStream) -> Result<(), Malformed>
         return Ok(());
     }
     match prefix.frame(&header)? {
-        Some(Frame::Call(header)) if lane.link.lock().is_over_soft_limit() => {
-            turn_away(lane, &header);
+        Some(Frame::Call(header)) if session.link.lock().is_over_soft_limit() => {
+            turn_away(session, &header);
             _ = stream.stop(VarInt::from_u32(0));
         }
-        Some(Frame::Call(header)) => on_call(lane, header, Body::Streamed(stream, prefix.body_bytes), None),
-        Some(frame @ (Frame::Ok { seq, .. } | Frame::Executed { seq, .. })) if lane.link.lock().is_pending(seq) => {
-            let Some(_claimed) = Arriving::claim(&lane.link, seq) else {
+        Some(Frame::Call(header)) => on_call(session, header, Body::Streamed(stream, prefix.body_bytes), None),
+        Some(frame @ (Frame::Ok { seq, .. } | Frame::Executed { seq, .. })) if session.link.lock().is_pending(seq) => {
+            let Some(_claimed) = Arriving::claim(&session.link, seq) else {
                 return Err(Malformed::OutOfRange("the number of responses to one attempt"));
             };
             // Every part counts as a sign of life: a busy peer may leave clock requests unanswered while it sends.
             let on_progress = || {
-                lane.link.queue(|link| {
-                    link.hear(lane.calls.clock.now(), lane.conn);
+                session.link.queue(|link| {
+                    link.hear(session.calls.clock.now(), session.conn);
                     link.is_pending(seq)
                 })
             };
-            if let Some((frame, body)) = read_response(lane, &mut stream, frame, prefix.body_bytes, on_progress).await {
-                let now = lane.calls.clock.now();
-                let arrival = lane.link.queue(|link| link.handle(now, lane.conn, frame, body));
-                on_arrival(lane, arrival, false, None);
-                lane.calls.connections.close_finished(&lane.link);
+            if let Some((frame, body)) =
+                read_response(session, &mut stream, frame, prefix.body_bytes, on_progress).await
+            {
+                let now = session.calls.clock.now();
+                let arrival = session.link.queue(|link| link.handle(now, session.conn, frame, body));
+                on_arrival(session, arrival, false, None);
+                session.calls.connections.close_finished(&session.link);
             }
         }
         _ => {
@@ -120,14 +122,14 @@ async fn on_stream(lane: &Lane, mut stream: RecvStream) -> Result<(), Malformed>
 /// Reads a response of `length` bytes. If it is too long for this node, returns an `Executed` error instead, because
 /// the handler has run.
 pub(super) async fn read_response<'a>(
-    lane: &Lane,
+    session: &Session,
     stream: &mut RecvStream,
     response: Frame<'a>,
     length: usize,
     on_progress: impl Fn() -> bool,
 ) -> Option<(Frame<'a>, Vec<u8>)> {
     match response {
-        Frame::Ok { seq, fence } | Frame::Executed { seq, fence } if length > lane.calls.body_bytes_max => {
+        Frame::Ok { seq, fence } | Frame::Executed { seq, fence } if length > session.calls.body_bytes_max => {
             _ = stream.stop(VarInt::from_u32(0));
             Some((Frame::Executed { seq, fence }, ANSWER_TOO_LONG.to_vec()))
         }

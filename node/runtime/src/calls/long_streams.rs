@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::pump::{Pump, Transport};
 use super::Calls;
-use super::connections::Lane;
+use super::connections::Session;
 use crate::bodies::{LongStream, body};
 use crate::publisher::Published;
 use crate::telemetry::metrics;
@@ -294,7 +294,7 @@ impl Calls {
 }
 
 /// Accepts a long stream of the peer.
-pub(super) async fn on_long_stream(lane: &Lane, header: StreamHeader<'_>, send: SendStream, recv: RecvStream) {
-    lane.link.long_streams.raise_limits(&lane.connection);
-    lane.calls.accept_stream(header, lane.from, Transport::new(send, recv)).await;
+pub(super) async fn on_long_stream(session: &Session, header: StreamHeader<'_>, send: SendStream, recv: RecvStream) {
+    session.link.long_streams.raise_limits(&session.connection);
+    session.calls.accept_stream(header, session.from, Transport::new(send, recv)).await;
 }

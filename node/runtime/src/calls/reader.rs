@@ -7,7 +7,7 @@ use bytes::Bytes;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::Instant;
 
-use super::connections::Lane;
+use super::connections::Session;
 use super::lanes::BATCH;
 use super::reply_of;
 use super::serving::end_in_task;
@@ -22,7 +22,7 @@ const RESPONSES_CAPACITY: usize = 4 * 1_024;
 
 /// What the reading task of a lane keeps from one frame to the next.
 pub(super) struct Reader {
-    lane: Lane,
+    session: Session,
     waiting: Waiting,
     handles: Handles,
     /// How much longer it may begin calls in place in this turn.
@@ -36,9 +36,9 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(lane: Lane) -> Self {
+    pub(super) fn new(session: Session) -> Self {
         Self {
-            lane,
+            session,
             waiting: Waiting::default(),
             handles: Handles::default(),
             time_left: Duration::ZERO,
@@ -76,14 +76,14 @@ impl Reader {
     /// Begins a call in place that was admitted at `from`. Returns it if a layer of its service is not ready.
     pub(super) fn begin(&mut self, from: Instant, ticket: Ticket, request: &mut Option<Request>) -> Option<Ticket> {
         let begun = self.handles.begin(&ticket.entry, request);
-        let now = self.lane.calls.clock.now();
+        let now = self.session.calls.clock.now();
         self.time_left = self.time_left.saturating_sub(ticket.entry.began_in_place(from, now));
         self.now = Some(now);
         match begun {
             // Completed with the time of its admission: it ran without waiting.
             Begun::Done(result) => self.respond(from, ticket, result.map_err(|error| error.0)),
             Begun::Waiting(rest) if now + WAITS_MAX < ticket.deadline => self.waiting.add(now, ticket, rest),
-            Begun::Waiting(rest) => end_in_task(&self.lane, ticket, service::end(rest)),
+            Begun::Waiting(rest) => end_in_task(&self.session, ticket, service::end(rest)),
             Begun::NotReady => return Some(ticket),
         }
         None
@@ -91,9 +91,9 @@ impl Reader {
 
     /// Buffers a short response. A long one gets a task.
     fn respond(&mut self, now: Instant, ticket: Ticket, result: Result<Bytes, Bytes>) {
-        let calls = &self.lane.calls;
+        let calls = &self.session.calls;
         if result.as_ref().map_or_else(Bytes::len, Bytes::len) > LANE_BODY_BYTES_MAX.min(calls.body_bytes_max) {
-            return end_in_task(&self.lane, ticket, std::future::ready(result));
+            return end_in_task(&self.session, ticket, std::future::ready(result));
         }
         if self.responses.capacity() == 0 {
             self.responses.reserve(RESPONSES_CAPACITY);
@@ -108,10 +108,10 @@ impl Reader {
         if self.waiting.is_empty() {
             return;
         }
-        let mut now = self.lane.calls.clock.now();
+        let mut now = self.session.calls.clock.now();
         let mut needs_tasks = self.waiting.poll_overdue(now, context);
         while !needs_tasks && let Some((ticket, result)) = self.waiting.poll_ended(context) {
-            let from = std::mem::replace(&mut now, self.lane.calls.clock.now());
+            let from = std::mem::replace(&mut now, self.session.calls.clock.now());
             ticket.entry.began_in_place(from, now);
             self.respond(now, ticket, result);
             // Tasks wait for a peer that does not read.
@@ -124,7 +124,7 @@ impl Reader {
 
     fn start_tasks(&mut self) {
         for (ticket, rest) in self.waiting.take() {
-            end_in_task(&self.lane, ticket, service::end(rest));
+            end_in_task(&self.session, ticket, service::end(rest));
         }
     }
 
@@ -136,8 +136,8 @@ impl Reader {
     /// Queues the buffered responses. Returns whether the peer leaves too many unread.
     pub(super) fn answer(&mut self) -> bool {
         !self.responses.is_empty()
-            && self.lane.link.queue(|link| {
-                link.reply_encoded(self.lane.conn, &mut self.responses);
+            && self.session.link.queue(|link| {
+                link.reply_encoded(self.session.conn, &mut self.responses);
                 link.is_over_soft_limit()
             })
     }

@@ -19,7 +19,7 @@ use swimring_ring::KeyHash;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-use super::connections::Lane;
+use super::connections::Session;
 use super::control_plane::MERGE_TIMEOUT;
 use super::duplex::Exchange;
 use super::large_bodies::read_body;
@@ -72,8 +72,8 @@ impl Body {
 }
 
 /// Handles an inbound call. Runs it in place if `reader` has time for that.
-pub(super) fn on_call(lane: &Lane, header: CallHeader<'_>, body: Body, reader: Option<&mut Reader>) {
-    let calls = &lane.calls;
+pub(super) fn on_call(session: &Session, header: CallHeader<'_>, body: Body, reader: Option<&mut Reader>) {
+    let calls = &session.calls;
     let read = reader.as_ref().and_then(|reader| reader.read).unwrap_or_else(|| calls.clock.now());
     let hash = calls.hash(header.key.0);
     // A view that is known to be old must not refuse a call: the caller may have sent a newer record, or an update may
@@ -85,31 +85,31 @@ pub(super) fn on_call(lane: &Lane, header: CallHeader<'_>, body: Body, reader: O
         && lookup.ownership != Ownership::Mine
         && let Some(permit) = calls.inbound.try_reserve_merge()
     {
-        admit_later(lane, read, header, hash, body, permit);
+        admit_later(session, read, header, hash, body, permit);
     } else {
-        admit(lane, read, header, lookup, body, reader);
+        admit(session, read, header, lookup, body, reader);
     }
 }
 
 /// Spawns a task that waits for the view to catch up, and then decides about the call.
 #[cold]
 fn admit_later(
-    lane: &Lane,
+    session: &Session,
     read: Instant,
     header: CallHeader<'_>,
     hash: KeyHash,
     body: Body,
     merge_permit: OwnedSemaphorePermit,
 ) {
-    let lane = lane.clone();
+    let session = session.clone();
     let service = header.service.to_owned();
     let key = header.key.0.to_vec();
     let context = header.context.0.to_vec();
     let record = header.record.map(|record| record.0.to_vec());
     let CallHeader { seq, floor, process_id, deadline, error_us, hop, scope, .. } = header;
-    let calls = Arc::clone(&lane.calls);
+    let calls = Arc::clone(&session.calls);
     calls.spawn(async move {
-        lane.calls.control.catch_up(lane.from.node, record, MERGE_TIMEOUT).await;
+        session.calls.control.catch_up(session.from.node, record, MERGE_TIMEOUT).await;
         drop(merge_permit);
         let service = service.as_str();
         let key = Slice(&key);
@@ -117,8 +117,8 @@ fn admit_later(
         let context = Slice(&context);
         let header =
             CallHeader { seq, floor, process_id, deadline, error_us, hop, service, key, record, scope, context };
-        let lookup = Lookup::now(&lane.calls, hash, scope);
-        admit(&lane, read, header, lookup, body, None);
+        let lookup = Lookup::now(&session.calls, hash, scope);
+        admit(&session, read, header, lookup, body, None);
     });
 }
 
@@ -148,25 +148,32 @@ impl Lookup {
     }
 }
 
-fn admit(lane: &Lane, read: Instant, header: CallHeader<'_>, lookup: Lookup, body: Body, reader: Option<&mut Reader>) {
-    let calls = &lane.calls;
+fn admit(
+    session: &Session,
+    read: Instant,
+    header: CallHeader<'_>,
+    lookup: Lookup,
+    body: Body,
+    reader: Option<&mut Reader>,
+) {
+    let calls = &session.calls;
     let scope = header.scope;
     let Lookup { hash, view, ownership } = lookup;
     let now = reader.as_ref().and_then(|reader| reader.now).unwrap_or_else(|| calls.clock.now());
-    let incoming = Incoming { caller: lane.from, header: &header, body_bytes: body.len() };
+    let incoming = Incoming { caller: session.from, header: &header, body_bytes: body.len() };
     let confirmed = calls.is_confirmed(&view, now);
     let verdict = calls.inbound.admission().admit(now, incoming, confirmed, || ownership);
     let permit = match verdict {
         Verdict::Run(permit) => permit,
         Verdict::Refuse(why, owner) => {
-            refuse(&lane.link, lane.conn, read, header.seq, why, owner);
+            refuse(&session.link, session.conn, read, header.seq, why, owner);
             return body.refuse();
         }
         Verdict::Ignore => return body.refuse(),
     };
     let Some(entry) = calls.services.find(header.service, scope) else {
         calls.inbound.admission().complete(now, permit);
-        refuse(&lane.link, lane.conn, read, header.seq, Refusal::NoService, None);
+        refuse(&session.link, session.conn, read, header.seq, Refusal::NoService, None);
         return body.refuse();
     };
     let span = trace::of_owner(header.service, header.context.0);
@@ -182,39 +189,39 @@ fn admit(lane: &Lane, read: Instant, header: CallHeader<'_>, lookup: Lookup, bod
     let ticket = Ticket { permit, span, entry: Arc::clone(entry), fence: view.fence(), deadline };
     let (Ticket { permit, span, entry, .. }, parts, body) = match (body, reader) {
         (Body::Received(body), Some(reader)) if in_place => {
-            let mut request = Some(parts.request(body, lane.from, now, latest, view));
+            let mut request = Some(parts.request(body, session.from, now, latest, view));
             let Some(ticket) = reader.begin(now, ticket, &mut request) else { return };
             let Request { key, context, body, .. } = request.expect("a call that has not begun leaves its request");
             (ticket, CallParts { key, hash, scope, context }, Body::Received(body))
         }
         (body, ..) => (ticket, parts, body),
     };
-    let call = Admitted { slot: CallSlot::new(lane, permit, span), entry, parts, read, latest };
-    spawn_call(lane, seq, deadline, Box::pin(run(call, body)));
+    let call = Admitted { slot: CallSlot::new(session, permit, span), entry, parts, read, latest };
+    spawn_call(session, seq, deadline, Box::pin(run(call, body)));
 }
 
 /// Gives a call that began in place a task for its `rest`.
 pub(super) fn end_in_task(
-    lane: &Lane,
+    session: &Session,
     ticket: Ticket,
     rest: impl Future<Output = Result<Bytes, Bytes>> + Send + 'static,
 ) {
     let Ticket { permit, span, fence, deadline, .. } = ticket;
     let seq = permit.seq();
-    let slot = CallSlot::new(lane, permit, span);
-    spawn_call(lane, seq, deadline, Box::pin(async move { finish(slot, fence, rest.await).await }));
+    let slot = CallSlot::new(session, permit, span);
+    spawn_call(session, seq, deadline, Box::pin(async move { finish(slot, fence, rest.await).await }));
 }
 
 /// Spawns the rest of a call. The task ends with the call, its cancellation or its deadline.
-fn spawn_call(lane: &Lane, seq: u64, deadline: Instant, call: Pin<Box<dyn Future<Output = ()> + Send>>) {
-    let Some(entry) = TaskEntry::add(&lane.link, seq) else {
+fn spawn_call(session: &Session, seq: u64, deadline: Instant, call: Pin<Box<dyn Future<Output = ()> + Send>>) {
+    let Some(entry) = TaskEntry::add(&session.link, seq) else {
         // The cancellation has arrived already, on another lane. The application's layers may panic when they are
         // dropped, which must not end the reading task.
         return service::drop_catching(call);
     };
-    let clock = lane.calls.clock.clone();
+    let clock = session.calls.clock.clone();
     let cancelled = entry.cancelled.clone();
-    lane.calls.spawn(async move {
+    session.calls.spawn(async move {
         let _entry = entry;
         tokio::select! {
             biased;
@@ -308,21 +315,21 @@ fn refuse(link: &PeerLink, on: ConnId, read: Instant, seq: u64, why: Refusal, ow
 /// Refuses a call because the peer leaves too many responses unread. If it does not read refusals either, the call is
 /// ignored, and ends as `Unknown` at its caller.
 #[cold]
-pub(super) fn turn_away(lane: &Lane, header: &CallHeader<'_>) {
-    if lane.link.lock().is_over_hard_limit() {
+pub(super) fn turn_away(session: &Session, header: &CallHeader<'_>) {
+    if session.link.lock().is_over_hard_limit() {
         return metrics::dropped("call");
     }
-    let now = lane.calls.clock.now();
-    let refusal = lane.calls.inbound.admission().turn_away(now, lane.from, header);
+    let now = session.calls.clock.now();
+    let refusal = session.calls.inbound.admission().turn_away(now, session.from, header);
     if let Some(why) = refusal {
-        refuse(&lane.link, lane.conn, now, header.seq, why, None);
+        refuse(&session.link, session.conn, now, header.seq, why, None);
     }
 }
 
 /// Cancels a call whose caller no longer waits.
-pub(super) fn on_cancel(lane: &Lane, seq: u64) {
-    lane.calls.inbound.admission().cancel(lane.from, seq);
-    lane.link.running.lock().cancel(seq);
+pub(super) fn on_cancel(session: &Session, seq: u64) {
+    session.calls.inbound.admission().cancel(session.from, seq);
+    session.link.running.lock().cancel(seq);
 }
 
 /// The slot that admission holds for an inbound call. Freed when it is dropped.
@@ -337,10 +344,10 @@ pub(super) struct CallSlot {
 }
 
 impl CallSlot {
-    fn new(lane: &Lane, permit: Permit, span: CallSpan) -> Self {
-        let calls = Arc::clone(&lane.calls);
-        let link = Arc::clone(&lane.link);
-        Self { calls, link, on: lane.conn, permit: Some(permit), _span: span }
+    fn new(session: &Session, permit: Permit, span: CallSpan) -> Self {
+        let calls = Arc::clone(&session.calls);
+        let link = Arc::clone(&session.link);
+        Self { calls, link, on: session.conn, permit: Some(permit), _span: span }
     }
 
     fn permit(&self) -> &Permit {

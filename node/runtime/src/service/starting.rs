@@ -12,10 +12,10 @@ use tower::Service;
 
 use super::{Entry, Request, ServiceError, Unfulfilled};
 
-type Answer = Result<Bytes, ServiceError>;
+type HandlerResult = Result<Bytes, ServiceError>;
 
 /// The rest of a call that has to wait.
-pub(crate) type Remaining = Pin<Box<dyn Future<Output = Answer> + Send>>;
+pub(crate) type Remaining = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
 
 /// Begins calls of one service, one after another.
 pub(crate) type Handle = Box<dyn Starter>;
@@ -27,7 +27,7 @@ pub(crate) trait Starter: Send {
 
     /// Begins a call once the service is ready. Returns its answer, or the rest if it has to wait. Takes the request as late as it can, because
     /// each move copies it.
-    fn begin(&mut self, request: &mut Option<Request>, context: &mut Context<'_>) -> Result<Answer, Remaining>;
+    fn begin(&mut self, request: &mut Option<Request>, context: &mut Context<'_>) -> Result<HandlerResult, Remaining>;
 
     /// Both of these without waiting, in one dynamic dispatch.
     fn begin_if_ready(&mut self, request: &mut Option<Request>) -> Result<Begun, ServiceError> {
@@ -52,7 +52,7 @@ type Slot<F> = Pin<Box<Option<F>>>;
 
 /// Drops the future as soon as it is ready, because a layer may hold a resource until then, or panic then.
 #[inline(always)]
-fn poll_slot<F: Future<Output = Answer>>(slot: &mut Slot<F>, context: &mut Context<'_>) -> Poll<Answer> {
+fn poll_slot<F: Future<Output = HandlerResult>>(slot: &mut Slot<F>, context: &mut Context<'_>) -> Poll<HandlerResult> {
     let answer = ready!(slot.as_mut().as_pin_mut().map_or(Poll::Pending, |future| future.poll(context)));
     slot.set(None);
     if answer.as_ref().is_err_and(|error| Unfulfilled::Unknown.is(&error.0)) {
@@ -81,7 +81,7 @@ where
     }
 
     #[inline(always)]
-    fn begin(&mut self, request: &mut Option<Request>, context: &mut Context<'_>) -> Result<Answer, Remaining> {
+    fn begin(&mut self, request: &mut Option<Request>, context: &mut Context<'_>) -> Result<HandlerResult, Remaining> {
         let slot = self.slot.get_or_insert_with(|| Box::pin(None));
         let mut service = self.next.take().expect("the service is ready");
         let future = service.call(request.take().expect("a call begins only once"));
@@ -98,7 +98,7 @@ where
 /// How far a call came without waiting.
 pub(crate) enum Begun {
     /// It has ended.
-    Done(Answer),
+    Done(HandlerResult),
     /// It has begun and has to wait.
     Waiting(Remaining),
     /// It has not begun, because a layer of the service is not ready. The request is untouched.
