@@ -2,7 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use rustdoc_types::{Crate, Id, Item, ItemEnum, ItemKind, Module, Use};
+use rustdoc_types::{Attribute, Crate, Id, Item, ItemEnum, ItemKind, Module, Use};
+
+/// The crates that programs reach only through `swimring`. Their own paths are not public, nor is what they hide from the
+/// documentation.
+pub(crate) const INTERNAL_CRATES: [&str; 4] =
+    ["swimring_proto", "swimring_redis", "swimring_runtime", "swimring_values"];
 
 /// An item among all crates. rustdoc's ids count within one crate.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -23,12 +28,25 @@ pub(crate) struct Api {
     crates: Vec<Crate>,
     /// Items by where they are defined, which is how other crates refer to them.
     definitions: HashMap<(Vec<String>, ItemKind), ItemId>,
-    /// The public paths of each item, the shortest first.
-    paths: BTreeMap<ItemId, Vec<String>>,
+    paths: Paths,
 }
 
-/// The names that a module offers. A name may stand for a type and for a value.
-type Scope = BTreeSet<(String, ItemId)>;
+/// The paths by which a program can name each item, the shortest first.
+#[derive(Default)]
+struct Paths {
+    public: BTreeMap<ItemId, Vec<String>>,
+    /// Paths that lead through an internal item. They get no statements, but a public signature may need one.
+    internal: BTreeMap<ItemId, Vec<String>>,
+}
+
+/// A name that a module offers. The same name may stand for a type and for a value.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Export {
+    name: String,
+    item: ItemId,
+    /// Whether an internal crate hides the item or a re-export on the way to it.
+    is_internal: bool,
+}
 
 impl Api {
     pub(crate) fn new(crates: Vec<Crate>) -> Self {
@@ -38,22 +56,24 @@ impl Api {
                 definitions.insert((summary.path.clone(), summary.kind), ItemId { krate, id: *id });
             }
         }
-        let mut api = Self { crates, definitions, paths: BTreeMap::new() };
-        let mut paths = BTreeMap::new();
+        let mut api = Self { crates, definitions, paths: Paths::default() };
+        let mut paths = Paths::default();
         for (krate, documentation) in api.crates.iter().enumerate() {
             let root = ItemId { krate, id: documentation.root };
-            api.walk(root, api.name(root), &mut paths);
+            if !api.is_in_internal_crate(root) {
+                api.walk(root, api.name(root), false, &mut paths);
+            }
         }
-        for paths in paths.values_mut() {
+        for paths in paths.public.values_mut().chain(paths.internal.values_mut()) {
             paths.sort_by_key(|path| (path.matches("::").count(), path.clone()));
         }
         api.paths = paths;
         api
     }
 
-    /// All items that a program can name, with their paths.
+    /// All items that the release promises, with their paths.
     pub(crate) fn public_items(&self) -> impl Iterator<Item = (ItemId, &[String])> {
-        self.paths.iter().map(|(id, paths)| (*id, &**paths))
+        self.paths.public.iter().map(|(id, paths)| (*id, &**paths))
     }
 
     /// The description of an item that its own crate mentions.
@@ -65,9 +85,22 @@ impl Api {
         self.item(id).name.as_deref().unwrap_or_default()
     }
 
-    /// The shortest public path of an item of the release.
+    /// Whether an internal crate marks this item, member or re-export `#[doc(hidden)]`.
+    pub(crate) fn is_internal(&self, id: ItemId) -> bool {
+        let is_hidden = |attribute: &Attribute| matches!(attribute, Attribute::Other(text) if text == "#[doc(hidden)]");
+        self.is_in_internal_crate(id) && self.item(id).attrs.iter().any(is_hidden)
+    }
+
+    fn is_in_internal_crate(&self, id: ItemId) -> bool {
+        let root = id.mentions(self.crates[id.krate].root);
+        INTERNAL_CRATES.contains(&self.name(root))
+    }
+
+    /// The shortest path of an item of the release: a public one, if it has any.
     pub(crate) fn public_path(&self, id: ItemId) -> Option<&str> {
-        Some(&self.paths.get(&self.resolve(id)?)?[0])
+        let id = self.resolve(id)?;
+        let paths = self.paths.public.get(&id).or_else(|| self.paths.internal.get(&id))?;
+        Some(&paths[0])
     }
 
     /// Where an item of the standard library or of a dependency is defined. Its module may be private.
@@ -94,30 +127,44 @@ impl Api {
         }
     }
 
-    fn walk(&self, module: ItemId, path: &str, found: &mut BTreeMap<ItemId, Vec<String>>) {
-        for (name, id) in self.scope(module) {
-            let path = format!("{path}::{name}");
-            if self.module(id).is_some() {
-                self.walk(id, &path, found);
+    fn walk(&self, module: ItemId, path: &str, is_internal: bool, found: &mut Paths) {
+        for export in self.exports(module) {
+            let path = format!("{path}::{}", export.name);
+            let is_internal = is_internal || export.is_internal;
+            if self.module(export.item).is_some() {
+                self.walk(export.item, &path, is_internal, found);
             }
-            found.entry(id).or_default().push(path);
+            let paths = if is_internal { &mut found.internal } else { &mut found.public };
+            paths.entry(export.item).or_default().push(path);
         }
     }
 
-    fn scope(&self, module: ItemId) -> Scope {
+    fn exports(&self, module: ItemId) -> BTreeSet<Export> {
         let items = &self.module(module).expect("only modules are walked or imported by globs").items;
-        let mut named = Scope::new();
-        let mut by_globs = Scope::new();
+        let mut named = BTreeSet::new();
+        let mut by_globs = BTreeSet::new();
         for id in items.iter().map(|id| module.mentions(*id)) {
+            let is_internal = self.is_internal(id);
             match &self.item(id).inner {
-                ItemEnum::Use(import) if import.is_glob => by_globs.extend(self.scope(self.imported(id, import))),
-                ItemEnum::Use(import) => _ = named.insert((import.name.clone(), self.imported(id, import))),
+                ItemEnum::Use(import) if import.is_glob => {
+                    for mut export in self.exports(self.imported(id, import)) {
+                        export.is_internal |= is_internal;
+                        by_globs.insert(export);
+                    }
+                }
+                ItemEnum::Use(import) => {
+                    let item = self.imported(id, import);
+                    let is_internal = is_internal || self.is_internal(item);
+                    named.insert(Export { name: import.name.clone(), item, is_internal });
+                }
                 ItemEnum::Module(module) if module.is_stripped => {}
                 ItemEnum::Impl(_) => {}
-                _ => _ = named.insert((self.name(id).to_owned(), id)),
+                _ => {
+                    named.insert(Export { name: self.name(id).to_owned(), item: id, is_internal });
+                }
             }
         }
-        by_globs.retain(|(name, _)| named.iter().all(|(shadow, _)| shadow != name));
+        by_globs.retain(|export| named.iter().all(|shadow| shadow.name != export.name));
         &named | &by_globs
     }
 

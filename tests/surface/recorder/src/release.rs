@@ -10,6 +10,7 @@ use rustdoc_types::Crate;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::api::INTERNAL_CRATES;
 use crate::record::Record;
 use crate::statements::Statement;
 
@@ -19,7 +20,7 @@ const SIMULATOR: &str = "swimring-sim";
 const SIMULATOR_FEATURE: &str = "sim";
 /// `default` only names another feature, and `sabotage` is for our own tests.
 const FEATURES_LEFT_OUT: [&str; 2] = ["default", "sabotage"];
-/// What is hidden from the documentation is public all the same.
+/// What is hidden from the documentation is public all the same, except in the internal crates.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format json --document-hidden-items --cap-lints allow";
 
 /// The same for all releases, so that they share the builds of their dependencies.
@@ -30,7 +31,7 @@ pub(crate) struct Release {
     sources: PathBuf,
     /// Shared by all releases, so that dependencies are built once.
     target: PathBuf,
-    /// The packages that programs can depend on.
+    /// The published packages.
     packages: Vec<Package>,
 }
 
@@ -44,6 +45,12 @@ struct Package {
     name: String,
     manifest_path: PathBuf,
     features: BTreeMap<String, Value>,
+}
+
+impl Package {
+    fn is_internal(&self) -> bool {
+        INTERNAL_CRATES.contains(&&*crate_name(&self.name))
+    }
 }
 
 /// One way to depend on the release.
@@ -97,7 +104,7 @@ impl Release {
 
     /// The library without features, with each feature alone, and the simulator.
     pub(crate) fn builds(&self) -> Vec<Build> {
-        let libraries = self.packages.iter().filter(|package| package.name != SIMULATOR);
+        let libraries = self.packages.iter().filter(|package| package.name != SIMULATOR && !package.is_internal());
         let crates: Vec<String> = libraries.map(|package| crate_name(&package.name)).collect();
         let mut builds = vec![Build { feature: None, crates: crates.clone() }];
         for feature in self.features() {
@@ -107,7 +114,8 @@ impl Release {
         builds
     }
 
-    /// The documentation of all crates in a build.
+    /// The documentation of all crates in a build. The internal ones are among them, because rustdoc does not inline what
+    /// `swimring` re-exports.
     pub(crate) fn document(&self, build: &Build) -> anyhow::Result<Vec<Crate>> {
         let has_simulator = build.feature.as_deref() == Some(SIMULATOR_FEATURE);
         let packages: Vec<&Package> =
@@ -117,7 +125,9 @@ impl Release {
             let mut cargo = self.cargo();
             cargo.args(["doc", "--quiet", "--locked", "--lib", "--no-deps", "--no-default-features"]);
             cargo.args(packages.iter().flat_map(|package| ["--package", &package.name]));
-            if let Some(feature) = build.feature.as_ref().filter(|_| !has_simulator) {
+            if let Some(feature) = &build.feature
+                && !has_simulator
+            {
                 cargo.args(["--features", &format!("{LIBRARY}/{feature}")]);
             }
             output_of(cargo.env("RUSTDOCFLAGS", RUSTDOC_FLAGS))?;
@@ -164,7 +174,7 @@ impl Release {
     fn manifest(&self, record: &Record) -> anyhow::Result<String> {
         let mut manifest =
             String::from("[workspace]\n[package]\nname = \"statements\"\nedition = \"2024\"\n[dependencies]\n");
-        for package in &self.packages {
+        for package in self.packages.iter().filter(|package| !package.is_internal()) {
             let features = if package.name == LIBRARY { self.features() } else { Vec::new() };
             let path = package.manifest_path.with_file_name("");
             manifest += &format!("{} = {{ path = {path:?}, features = {features:?} }}\n", package.name);
@@ -191,7 +201,9 @@ impl Release {
         let mut errors = BTreeMap::new();
         for line in String::from_utf8(output.stdout)?.lines() {
             let message = &serde_json::from_str::<Value>(line)?["message"];
-            if let Some(line_number) = outermost_line(&message["spans"][0]).filter(|_| message["level"] == "error") {
+            if message["level"] == "error"
+                && let Some(line_number) = outermost_line(&message["spans"][0])
+            {
                 // Lines count from 1, and the first holds no statement.
                 errors.insert(line_number - 2, message["message"].to_string());
             }

@@ -212,7 +212,7 @@ impl<'a> Writer<'a> {
     }
 
     fn lifetime(self, lifetime: &'a str) -> &'a str {
-        self.elided.filter(|_| lifetime == "'_").unwrap_or(lifetime)
+        if lifetime == "'_" { self.elided.unwrap_or(lifetime) } else { lifetime }
     }
 
     fn trait_object(self, object: &DynTrait) -> Written {

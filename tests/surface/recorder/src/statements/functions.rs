@@ -67,7 +67,7 @@ fn receiver_lifetime(function: &Function) -> Option<&str> {
 /// The arguments are named `a`, `b` and so on, so that a renamed one does not make a new statement.
 fn inputs(writer: Writer<'_>, function: &Function) -> Written {
     let inputs = each(function.sig.inputs.iter().zip('a'..), |((name, type_), letter)| {
-        let elided = receiver_lifetime(function).filter(|_| name == "self");
+        let elided = if name == "self" { receiver_lifetime(function) } else { None };
         Ok(format!("{letter}: {}", writer.with_elided(elided).type_(type_)?))
     })?;
     Ok(inputs.join(", "))

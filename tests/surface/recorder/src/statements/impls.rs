@@ -19,8 +19,9 @@ impl Subject<'_> {
         // Traits that a type has under the same bounds share a line.
         let mut traits: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for id in impls {
-            let ItemEnum::Impl(block) = &self.api.item(self.id.mentions(*id)).inner else { continue };
-            if block.is_negative || block.blanket_impl.is_some() {
+            let id = self.id.mentions(*id);
+            let ItemEnum::Impl(block) = &self.api.item(id).inner else { continue };
+            if block.is_negative || block.blanket_impl.is_some() || self.api.is_internal(id) {
                 continue;
             }
             self.attempt(|subject| {
@@ -67,6 +68,9 @@ impl Subject<'_> {
     fn state_members(&mut self, prefix: &str, members: &[Id], owner: &Owner) {
         for id in members {
             let id = self.id.mentions(*id);
+            if self.api.is_internal(id) {
+                continue;
+            }
             let path = format!("{prefix}::{}", self.api.name(id));
             self.attempt(|subject| match &subject.api.item(id).inner {
                 ItemEnum::Function(function) => subject.state_function(&path, function, Some(owner)),
@@ -104,6 +108,9 @@ impl Subject<'_> {
         let mut all = Vec::new();
         for id in trait_.items.iter().map(|id| self.id.mentions(*id)) {
             let ItemEnum::Function(function) = &self.api.item(id).inner else { continue };
+            if function.has_body && self.api.is_internal(id) {
+                continue;
+            }
             let method = implementation(self.writer(), self.api.name(id), function)?;
             if !function.has_body {
                 required.push(method.clone());

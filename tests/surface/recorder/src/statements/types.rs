@@ -60,7 +60,9 @@ impl<'a> Subject<'a> {
         self.state_impls(&enumeration.impls);
         self.state_defaults(&enumeration.generics)?;
         let generic = self.generic(&enumeration.generics)?;
-        let variants: Vec<ItemId> = enumeration.variants.iter().map(|id| self.id.mentions(*id)).collect();
+        let mut variants: Vec<ItemId> = enumeration.variants.iter().map(|id| self.id.mentions(*id)).collect();
+        variants.retain(|id| !self.api.is_internal(*id));
+        let has_internal_variants = variants.len() < enumeration.variants.len();
         let mut units = Vec::new();
         for id in variants.iter().copied() {
             let path = format!("{}::{}", self.path, self.api.name(id));
@@ -75,12 +77,12 @@ impl<'a> Subject<'a> {
             };
             self.attempt(|subject| subject.state_fields(&generic, id, &path, &fields));
         }
-        if units == variants {
+        if units == variants && !has_internal_variants {
             self.state_discriminants(&variants);
         } else if !units.is_empty() {
             self.state_variants("unit_variants", &generic, &units);
         }
-        if !self.may_grow(self.id) {
+        if !self.may_grow(self.id) && !has_internal_variants {
             self.state_variants("all_variants", &generic, &variants);
         }
         Ok(())
@@ -107,22 +109,26 @@ impl<'a> Subject<'a> {
     fn state_fields(&mut self, generic: &Generic, id: ItemId, path: &str, fields: &Fields<'_>) -> Stated {
         let mut patterns = Vec::new();
         let mut bindings: Vec<(String, Id)> = Vec::new();
+        let is_public = |field: &Id| !self.api.is_internal(id.mentions(*field));
         let is_complete = !self.may_grow(id)
             && match fields {
-                Fields::Positional(fields) => fields.iter().all(Option::is_some),
-                Fields::Named { has_private, .. } => !has_private,
+                Fields::Positional(fields) => fields.iter().all(|field| field.as_ref().is_some_and(is_public)),
+                Fields::Named { public, has_private } => !has_private && public.iter().all(is_public),
             };
         match fields {
             Fields::Positional(fields) => {
                 for ((position, field), letter) in fields.iter().enumerate().zip('a'..) {
-                    let Some(field) = field else { continue };
+                    let Some(field) = field.filter(is_public) else { continue };
                     patterns.push(if is_complete { letter.into() } else { format!("{position}: {letter}") });
-                    bindings.push((letter.into(), *field));
+                    bindings.push((letter.into(), field));
                 }
             }
             Fields::Named { public, .. } => {
-                bindings.extend(public.iter().map(|field| (self.api.name(id.mentions(*field)).into(), *field)));
-                patterns.extend(bindings.iter().map(|(name, _)| name.clone()));
+                for field in public.iter().copied().filter(is_public) {
+                    let name = self.api.name(id.mentions(field));
+                    patterns.push(name.into());
+                    bindings.push((name.into(), field));
+                }
             }
         }
         let pattern = match fields {
