@@ -192,7 +192,9 @@ pub struct Change {
 /// If the sources cannot be copied.
 pub fn run(trial: &Trial, mutants: &[Mutant], json: bool) -> Result<ExitCode, MutantsError> {
     let scratch = trial.sources.join("target/mutants");
-    SOURCES.iter().try_for_each(|name| copy(&trial.sources.join(name), &scratch.join("sources").join(name)))?;
+    for name in SOURCES {
+        copy(&trial.sources.join(name), &scratch.join("sources").join(name))?;
+    }
     let mut table = Table::default();
     for mutant in mutants {
         let row = match attempt(trial, mutant, &scratch) {
@@ -203,13 +205,13 @@ pub fn run(trial: &Trial, mutants: &[Mutant], json: bool) -> Result<ExitCode, Mu
                 continue;
             }
         };
-        let detected = row.is_some();
+        let is_detected = row.is_some();
         let (oracle, seeds) = row.as_ref().map_or(("MISSED", trial.seeds), |row| (&*row.oracle, row.seeds));
         if !json {
             say!("{:<44} {oracle:<9} {seeds:>5} seeds   {}", mutant.name, mutant.about);
         }
         table.rows.extend(row);
-        if !detected {
+        if !is_detected {
             table.survivors.push(mutant.name.clone());
         }
     }
@@ -233,14 +235,18 @@ pub fn run(trial: &Trial, mutants: &[Mutant], json: bool) -> Result<ExitCode, Mu
 fn attempt(trial: &Trial, mutant: &Mutant, scratch: &Path) -> Result<Option<Row>, MutantsError> {
     let copied = scratch.join("sources");
     let changes = mutant.changes(&trial.sources)?;
-    changes.iter().try_for_each(|change| write(&copied.join(&change.path), &change.after))?;
+    for change in &changes {
+        write(&copied.join(&change.path), &change.after)?;
+    }
     let result = match mutant.detector.clone().unwrap_or_else(|| Detector::Profile(trial.profile.clone())) {
         Detector::Profile(profile) => sweep(trial, mutant, scratch, ["sweep", "--profile"], profile.into()),
         Detector::Plan(plan) => sweep(trial, mutant, scratch, ["sweep", "--plan"], trial.sources.join(plan).into()),
         Detector::Scenarios(family) => sweep(trial, mutant, scratch, ["scenarios", "--family"], family.into()),
         Detector::Test { package, name } => test(mutant, scratch, &package, &name),
     };
-    changes.iter().try_for_each(|change| write(&copied.join(&change.path), &change.before))?;
+    for change in &changes {
+        write(&copied.join(&change.path), &change.before)?;
+    }
     result
 }
 
@@ -262,22 +268,24 @@ fn cargo(scratch: &Path, command: &str, arguments: &[&str]) -> Result<Output, Mu
 
 fn build(mutant: &Mutant, scratch: &Path, command: &str, arguments: &[&str]) -> Result<(), MutantsError> {
     let output = cargo(scratch, command, arguments)?;
-    let said = || String::from_utf8_lossy(&output.stderr).into_owned();
-    if output.status.success() { Ok(()) } else { Err(MutantsError::Build(mutant.name.clone(), said())) }
+    if !output.status.success() {
+        return Err(MutantsError::Build(mutant.name.clone(), String::from_utf8_lossy(&output.stderr).into_owned()));
+    }
+    Ok(())
 }
 
 /// Runs the unit test that the patch names. It is an error if the test does not exist or does not run.
 fn test(mutant: &Mutant, scratch: &Path, package: &str, name: &str) -> Result<Option<Row>, MutantsError> {
     build(mutant, scratch, "test", &["--package", package, "--lib", "--no-run"])?;
     let output = cargo(scratch, "test", &["--package", package, "--lib", name, "--", "--exact"])?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    if said.contains("0 passed; 1 failed") {
+    let printed = String::from_utf8_lossy(&output.stdout);
+    if printed.contains("0 passed; 1 failed") {
         return Ok(Some(Row { mutant: mutant.name.clone(), oracle: BY_TEST.into(), seeds: 1 }));
     }
-    if said.contains("1 passed; 0 failed") {
+    if printed.contains("1 passed; 0 failed") {
         Ok(None)
     } else {
-        Err(MutantsError::Test(mutant.name.clone(), said.into()))
+        Err(MutantsError::Test(mutant.name.clone(), printed.into()))
     }
 }
 
@@ -328,6 +336,7 @@ fn sweep(
 /// Copies only files that differ, so that Cargo rebuilds only these.
 fn copy(from: &Path, to: &Path) -> Result<(), MutantsError> {
     if from.is_dir() {
+        remove_stale(from, to)?;
         for entry in std::fs::read_dir(from).map_err(failed(from))? {
             let name = entry.map_err(failed(from))?.file_name();
             if name != "target" {
@@ -340,8 +349,26 @@ fn copy(from: &Path, to: &Path) -> Result<(), MutantsError> {
     if std::fs::read(to).is_ok_and(|held| held == text) { Ok(()) } else { write(to, text) }
 }
 
+/// Removes what an earlier run has copied and the sources no longer have. A module that moved would otherwise exist twice.
+fn remove_stale(from: &Path, to: &Path) -> Result<(), MutantsError> {
+    if !to.is_dir() {
+        return Ok(());
+    }
+    for entry in std::fs::read_dir(to).map_err(failed(to))? {
+        let name = entry.map_err(failed(to))?.file_name();
+        if !from.join(&name).exists() {
+            let stale = to.join(&name);
+            let removed = if stale.is_dir() { std::fs::remove_dir_all(&stale) } else { std::fs::remove_file(&stale) };
+            removed.map_err(failed(&stale))?;
+        }
+    }
+    Ok(())
+}
+
 fn write(path: &Path, text: impl AsRef<[u8]>) -> Result<(), MutantsError> {
-    path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed(path))?;
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder).map_err(failed(path))?;
+    }
     std::fs::write(path, text).map_err(failed(path))
 }
 
@@ -364,5 +391,18 @@ mod tests {
             let changes = mutant.changes(&sources).expect("the patch applies to the current sources");
             assert!(changes.iter().all(|change| change.before != change.after), "{}", mutant.name);
         }
+    }
+
+    #[test]
+    fn a_copy_loses_the_files_that_the_sources_no_longer_have() {
+        let folder = std::env::temp_dir().join(format!("swimring-mutants-{}", std::process::id()));
+        let sources = folder.join("sources");
+        let copied = folder.join("copy");
+        write(&sources.join("proto.rs"), "moved").expect("the folder is writable");
+        write(&copied.join("proto/mod.rs"), "moved").expect("the folder is writable");
+        copy(&sources, &copied).expect("the folder is writable");
+        assert!(copied.join("proto.rs").exists());
+        assert!(!copied.join("proto").exists());
+        std::fs::remove_dir_all(folder).expect("the folder is writable");
     }
 }
