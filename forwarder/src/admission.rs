@@ -509,7 +509,8 @@ mod tests {
         admission.cancel(next, 1);
         admission.forget(CALLER);
         admission.forget(next);
-        assert_eq!((admission.remembered().callers, admission.by_peer.len()), (1, 1), "one of its calls runs");
+        assert_eq!(admission.remembered().callers, 1);
+        assert_eq!(admission.by_peer.len(), 1, "one of its calls runs");
         admission.complete(NOW, running);
         admission.forget(CALLER);
         assert!(admission.callers.is_empty() && admission.by_peer.is_empty());

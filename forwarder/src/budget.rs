@@ -126,7 +126,8 @@ mod tests {
             assert_eq!(at_once.left(why), later.left(why));
         }
         later.count(u64::MAX);
-        assert_eq!((later.left(Repeat::Trouble), later.left(Repeat::Moving)), (10, 1_000), "the buckets hold no more");
+        assert_eq!(later.left(Repeat::Trouble), 10);
+        assert_eq!(later.left(Repeat::Moving), 1_000, "the buckets hold no more");
     }
 
     #[test]

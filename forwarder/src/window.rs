@@ -106,7 +106,8 @@ mod tests {
     fn gaps_are_bounded() {
         let mut window = Window::default();
         let admitted = (0..10_000u64).filter(|number| window.admit(number * 2, 0)).count();
-        assert_eq!((admitted, window.runs()), (10_000, RUNS_MAX), "a caller that leaves gaps is still served");
+        assert_eq!(admitted, 10_000);
+        assert_eq!(window.runs(), RUNS_MAX, "a caller that leaves gaps is still served");
         assert!(!window.admit(1, 0), "the lowest gaps are closed");
         assert!(window.admit(19_997, 0), "later ones are not");
     }

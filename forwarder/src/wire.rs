@@ -65,7 +65,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Whether a retry a little later may succeed.
+    /// Whether the refusal is transient: a retry a little later may succeed.
     pub fn is_passing(self) -> bool {
         match self {
             Self::Unconfirmed | Self::NotOwner | Self::Overloaded { .. } => true,

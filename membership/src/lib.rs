@@ -57,7 +57,7 @@ pub use record::{
     WEIGHT_MAX, ZONE_BYTES_MAX,
 };
 pub use rng::Rng;
-pub(crate) use roster::supersedes;
+pub(crate) use roster::Rank;
 pub use roster::{Admitted, Member, Roster, State};
 pub use time::Instant;
 pub use timers::Timers;

@@ -34,7 +34,7 @@ struct Run<T> {
     items: Arc<[T]>,
 }
 
-/// An item with a place in the order of ids.
+/// An item that is sorted by id.
 trait Ordered: Clone {
     /// The highest id in the item.
     fn last(&self) -> NodeId;
@@ -76,18 +76,18 @@ impl Members {
 
     /// The members with ids from `low` to `high`, both inclusive.
     pub fn range(&self, low: NodeId, high: NodeId) -> impl Iterator<Item = (NodeId, &Member)> {
-        let rows = self.runs[place(&self.runs, low)..].iter().flat_map(|run| run.items.iter());
+        let rows = self.runs[position(&self.runs, low)..].iter().flat_map(|run| run.items.iter());
         let rows = rows.skip_while(move |rows| rows.last < low).flat_map(|rows| rows.items.iter());
         let rows = rows.skip_while(move |(id, _)| *id < low).take_while(move |(id, _)| *id <= high);
         rows.map(|(id, member)| (*id, member))
     }
 
-    /// The member at index `place` in the order of ids.
-    pub(crate) fn nth(&self, mut place: usize) -> Option<(NodeId, &Member)> {
+    /// The member at `index` in the order of ids.
+    pub(crate) fn nth(&self, mut index: usize) -> Option<(NodeId, &Member)> {
         for rows in self.runs.iter().flat_map(|run| run.items.iter()) {
-            match rows.items.get(place) {
+            match rows.items.get(index) {
                 Some((id, member)) => return Some((*id, member)),
-                None => place -= rows.items.len(),
+                None => index -= rows.items.len(),
             }
         }
         None
@@ -107,14 +107,14 @@ impl Members {
     pub(crate) fn insert(&mut self, id: NodeId, member: Member) -> Option<Member> {
         if self.get(id).is_none() {
             self.len += 1;
-            self.change(id, |rows, place| rows.insert(place, (id, member)));
+            self.change(id, |rows, index| rows.insert(index, (id, member)));
             return None;
         }
-        let run = place(&self.runs, id);
+        let run = position(&self.runs, id);
         let lists = Arc::make_mut(&mut self.runs[run].items);
-        let list = place(lists, id);
+        let list = position(lists, id);
         let rows = Arc::make_mut(&mut lists[list].items);
-        let row = place(rows, id);
+        let row = position(rows, id);
         Some(core::mem::replace(&mut rows[row].1, member))
     }
 
@@ -122,18 +122,18 @@ impl Members {
     pub(crate) fn remove(&mut self, id: NodeId) -> Option<Member> {
         self.get(id)?;
         self.len -= 1;
-        let (_, member) = self.change(id, |rows, place| rows.remove(place));
+        let (_, member) = self.change(id, |rows, index| rows.remove(index));
         Some(member)
     }
 
-    /// Calls `change` with the run of rows for `id` and the place of `id` in it.
+    /// Calls `change` with the run of rows for `id` and the index of `id` in it.
     fn change<R>(&mut self, id: NodeId, change: impl FnOnce(&mut Vec<Row>, usize) -> R) -> R {
         // An id above all others goes into the last run.
-        let run = place(&self.runs, id).min(self.runs.len().saturating_sub(1));
+        let run = position(&self.runs, id).min(self.runs.len().saturating_sub(1));
         let mut lists = self.runs.get(run).map_or_else(Vec::new, |run| run.items.to_vec());
-        let list = place(&lists, id).min(lists.len().saturating_sub(1));
+        let list = position(&lists, id).min(lists.len().saturating_sub(1));
         let mut rows = lists.get(list).map_or_else(Vec::new, |list| list.items.to_vec());
-        let row = place(&rows, id);
+        let row = position(&rows, id);
         let result = change(&mut rows, row);
         settle(&mut lists, list, rows);
         settle(&mut self.runs, run, lists);
@@ -152,40 +152,40 @@ fn settle<T: Ordered>(runs: &mut Vec<Run<T>>, index: usize, mut items: Vec<T>) {
 }
 
 /// The index of the item that contains `id`, if any does: the first whose last id is not below it.
-fn place<T: Ordered>(items: &[T], id: NodeId) -> usize {
+fn position<T: Ordered>(items: &[T], id: NodeId) -> usize {
     items.partition_point(|item| item.last() < id)
 }
 
 /// The item that may contain `id`, and the last id before that item. All ids of the items are from `low` to `high`.
 fn find<T: Ordered>(items: &[T], id: NodeId, low: NodeId, high: NodeId) -> Option<(&T, NodeId)> {
-    let place = first_from(guess(id, low, high, items.len()), items.len(), |place| items[place].last() < id);
-    let before = place.checked_sub(1).map_or(low, |before| items[before].last());
-    items.get(place).map(|item| (item, before))
+    let index = first_from(guess(id, low, high, items.len()), items.len(), |index| items[index].last() < id);
+    let before = index.checked_sub(1).map_or(low, |before| items[before].last());
+    items.get(index).map(|item| (item, before))
 }
 
 /// The estimated index of `id` among `count` items from `low` to `high`. Ids are hashes, so they are evenly
 /// distributed.
 fn guess(id: NodeId, low: NodeId, high: NodeId, count: usize) -> usize {
     // Division is faster when the quotient is small.
-    let [id, low, high] = [id, low, high].map(|id| (id.to_u128() >> (64 + COUNT_BITS)) as u64);
-    let span = high.saturating_sub(low).max(1);
-    (id.saturating_sub(low).min(span) * count as u64 / span) as usize
+    let prefix = |id: NodeId| (id.to_u128() >> (64 + COUNT_BITS)) as u64;
+    let span = prefix(high).saturating_sub(prefix(low)).max(1);
+    (prefix(id).saturating_sub(prefix(low)).min(span) * count as u64 / span) as usize
 }
 
-/// The first of `count` places that is not below the wanted one. Starts at a guess, and uses binary search if that is
+/// The first of `count` indices that is not below the wanted one. Starts at a guess, and uses binary search if that is
 /// more than a few steps off.
 fn first_from(guess: usize, count: usize, is_below: impl Fn(usize) -> bool) -> usize {
-    let mut place = guess;
+    let mut index = guess;
     for _ in 0..STEPS_MAX {
-        if place < count && is_below(place) {
-            place += 1;
-        } else if place > 0 && !is_below(place - 1) {
-            place -= 1;
+        if index < count && is_below(index) {
+            index += 1;
+        } else if index > 0 && !is_below(index - 1) {
+            index -= 1;
         } else {
-            return place;
+            return index;
         }
     }
-    let (mut low, mut high) = if place < count && is_below(place) { (place + 1, count) } else { (0, place) };
+    let (mut low, mut high) = if index < count && is_below(index) { (index + 1, count) } else { (0, index) };
     while low < high {
         let middle = low.midpoint(high);
         (low, high) = if is_below(middle) { (middle + 1, high) } else { (low, middle) };
@@ -248,8 +248,8 @@ mod tests {
             let expected = |tree: BTreeMap<NodeId, u32>| tree.into_iter().collect::<Vec<_>>();
             let (low, high) = (id(ends.0.min(ends.1)), id(ends.0.max(ends.1)));
             let range: Vec<NodeId> = members.range(low, high).map(|(id, _)| id).collect();
-            let by_place: Vec<NodeId> = (0..=members.len()).map_while(|place| members.nth(place)).map(|(id, _)| id).collect();
-            prop_assert_eq!(by_place, tree.keys().copied().collect::<Vec<_>>());
+            let by_index: Vec<NodeId> = (0..=members.len()).map_while(|index| members.nth(index)).map(|(id, _)| id).collect();
+            prop_assert_eq!(by_index, tree.keys().copied().collect::<Vec<_>>());
             prop_assert_eq!(range, tree.range(low..=high).map(|(id, _)| *id).collect::<Vec<_>>());
             let is_filled = |run: &Run<Run<Row>>| {
                 let lengths = run.items.iter().map(|rows| rows.items.len()).chain([run.items.len()]);

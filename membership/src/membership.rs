@@ -31,7 +31,7 @@ use self::detours::Detours;
 use self::fence::Fences;
 use self::health::LastHeard;
 use self::identity::LocalNode;
-use self::join::Joiner;
+use self::join::{Joiner, ListPart};
 pub use self::loss::Loss;
 use self::observer_reports::ObserverReports;
 use self::overlay::Overlay;
@@ -320,7 +320,7 @@ impl Membership {
             Message::JoinRequest { record } => return self.on_join_request(now, from, record),
             Message::JoinReply { list, part, parts, settled, fence, rows } => {
                 self.note_seed_fence(from.id, fence);
-                self.on_join_reply(now, from, (list, part, parts), settled, rows);
+                self.on_join_reply(now, from, ListPart { list, part, parts }, settled, rows);
                 self.note_fence(from.id, fence);
             }
             Message::JoinHeld { incarnation } => self.on_join_held(now, from, incarnation),
@@ -576,9 +576,9 @@ mod tests {
     #[test]
     fn a_new_member_probes_a_node_from_a_refused_call_before_listing_it() {
         let mut local = node("a");
-        let [caller, owner] = [("b", 2), ("c", 3)].map(|(name, port)| {
-            Record::mint(&cluster(), &profile(name, port), Incarnation::new(1, 0), Phase::Ready, 1)
-        });
+        let mint = |name, port| Record::mint(&cluster(), &profile(name, port), Incarnation::new(1, 0), Phase::Ready, 1);
+        let caller = mint("b", 2);
+        let owner = mint("c", 3);
         local.join(Instant::ORIGIN, &[]);
         local.admit_and_spread(Instant::ORIGIN, caller.clone());
         let lists = |local: &mut Membership, at| {

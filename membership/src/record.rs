@@ -304,12 +304,12 @@ fn hash(bytes: &[u8]) -> u128 {
 /// A function with the result of [`Record::parse`], for example one with a cache.
 pub type Reader = fn(&Name, Vec<u8>) -> Result<Record, Malformed>;
 
-/// The number of places in the cache.
+/// The number of slots in the cache.
 const CACHED_RECORDS: usize = 2_048;
 
 /// A cache of parsed records. A rumour arrives many times, and need not be parsed and hashed each time.
 ///
-/// Each record has one place in the cache, and replaces the previous record there.
+/// Each record has one slot in the cache, and replaces the previous record there.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecordCache {
     records: Vec<Option<Record>>,
@@ -317,9 +317,9 @@ pub(crate) struct RecordCache {
     pub(crate) reader: Option<Reader>,
 }
 
-/// The place of a record in the cache. Hashes all bytes, eight at a time, because records of one node differ in only a
+/// The slot of a record in the cache. Hashes all bytes, eight at a time, because records of one node differ in only a
 /// few.
-fn place(bytes: &[u8]) -> usize {
+fn slot(bytes: &[u8]) -> usize {
     let mix = |sum: u64, word: u64| (sum.rotate_left(23) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let (words, rest) = bytes.as_chunks::<8>();
     let mixed = words.iter().fold(bytes.len() as u64, |sum, word| mix(sum, u64::from_le_bytes(*word)));
@@ -341,7 +341,7 @@ impl RecordCache {
         if self.records.is_empty() {
             self.records.resize(CACHED_RECORDS, None);
         }
-        let held = &mut self.records[place(&bytes)];
+        let held = &mut self.records[slot(&bytes)];
         if let Some(known) = held.as_ref().filter(|known| known.0.bytes == bytes) {
             return Ok(known.clone());
         }
@@ -363,7 +363,9 @@ mod tests {
         bytes.extend_from_slice(b"a field of a later release");
         let read = Record::parse(&cluster(), bytes.clone()).unwrap();
         assert_eq!(read.profile(), minted.profile());
-        assert_eq!((read.incarnation(), read.phase(), read.process_id()), (Incarnation::new(3, 4), Phase::Ready, 9));
+        assert_eq!(read.incarnation(), Incarnation::new(3, 4));
+        assert_eq!(read.phase(), Phase::Ready);
+        assert_eq!(read.process_id(), 9);
         assert_eq!(read.bytes(), bytes);
         assert_ne!(read.hash(), minted.hash(), "the hash covers fields that this release does not know");
     }
@@ -379,7 +381,8 @@ mod tests {
             let (_, mut appended): (Body, _) = codec::decode_prefix(bytes).unwrap();
             codec::decode_appended::<u32>(&mut appended)
         };
-        assert_eq!((field(&later), field(first)), (42, 0));
+        assert_eq!(field(&later), 42);
+        assert_eq!(field(first), 0);
     }
 
     #[test]

@@ -53,9 +53,13 @@ impl Member {
     }
 
     /// The weight and zone of an owner, or `None` if the member owns no keys.
-    fn ownership(&self) -> Option<(u16, Option<&str>)> {
+    fn ownership(&self) -> Option<Ownership<'_>> {
         let profile = self.record.profile();
-        self.owns().then_some((profile.weight, profile.zone.as_deref()))
+        self.owns().then_some(Ownership { weight: profile.weight, zone: profile.zone.as_deref() })
+    }
+
+    fn rank(&self) -> Rank {
+        Rank::of(self.state, self.incarnation)
     }
 
     fn belief(&self) -> (State, Incarnation) {
@@ -88,17 +92,22 @@ pub enum Admitted {
     Unknown,
 }
 
-/// Whether `new` replaces `held`.
+/// A belief about a member in the order of precedence: the greater one replaces the other.
 ///
 /// A higher incarnation replaces a lower one. At the same incarnation, the more final state wins. After a member has
 /// left, nothing else counts for that boot.
-pub(crate) fn supersedes(new: (State, Incarnation), held: (State, Incarnation)) -> bool {
-    rank(new) > rank(held)
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Rank {
+    boot: u32,
+    has_left: bool,
+    count: u32,
+    state: State,
 }
 
-/// The total order of beliefs. Leaving ranks above everything else of the same boot.
-fn rank((state, incarnation): (State, Incarnation)) -> (u32, bool, u32, State) {
-    (incarnation.boot, state == State::Left, incarnation.count, state)
+impl Rank {
+    pub(crate) fn of(state: State, incarnation: Incarnation) -> Self {
+        Self { boot: incarnation.boot, has_left: state == State::Left, count: incarnation.count, state }
+    }
 }
 
 /// All members that this node knows, this node included.
@@ -188,12 +197,13 @@ impl Roster {
     /// Admits a record, which says that its subject is alive at its incarnation.
     pub fn admit_record(&mut self, now: Instant, record: &Record) -> Admitted {
         let id = record.id();
-        let new = (State::Alive, record.incarnation());
+        let incarnation = record.incarnation();
+        let rank = Rank::of(State::Alive, incarnation);
         let before = self.belief(id);
         match self.members.get(id) {
-            Some(member) if supersedes(new, member.belief()) => {
+            Some(member) if rank > member.rank() => {
                 let since = if member.state == State::Alive { member.since } else { now };
-                let row = Member { record: record.clone(), state: State::Alive, incarnation: new.1, since };
+                let row = Member { record: record.clone(), state: State::Alive, incarnation, since };
                 self.replace(id, row);
                 Admitted::Changed(before)
             }
@@ -205,9 +215,9 @@ impl Roster {
                 Admitted::Changed(before)
             }
             Some(_) => Admitted::Nothing,
-            None if before.is_none_or(|held| supersedes(new, held)) => {
+            None if before.is_none_or(|(state, held)| rank > Rank::of(state, held)) => {
                 self.tombstones.remove(&id);
-                let row = Member { record: record.clone(), state: State::Alive, incarnation: new.1, since: now };
+                let row = Member { record: record.clone(), state: State::Alive, incarnation, since: now };
                 self.replace(id, row);
                 Admitted::Changed(before)
             }
@@ -218,9 +228,10 @@ impl Roster {
     /// Admits that `id` is suspect, down or left at `incarnation`.
     pub fn admit_state(&mut self, now: Instant, id: NodeId, state: State, incarnation: Incarnation) -> Admitted {
         debug_assert!(state != State::Alive, "an alive member is admitted with its record");
+        let rank = Rank::of(state, incarnation);
         let Some(member) = self.members.get(id) else {
             return match self.tombstones.get_mut(&id) {
-                Some(tombstone) if supersedes((state, incarnation), (tombstone.state, tombstone.incarnation)) => {
+                Some(tombstone) if rank > Rank::of(tombstone.state, tombstone.incarnation) => {
                     // That the member has left says nothing about a later boot.
                     tombstone.state = if state.is_present() { State::Down } else { state };
                     tombstone.incarnation = tombstone.incarnation.max(incarnation);
@@ -230,7 +241,7 @@ impl Roster {
                 None => Admitted::Unknown,
             };
         };
-        if !supersedes((state, incarnation), member.belief()) {
+        if rank <= member.rank() {
             return Admitted::Nothing;
         }
         let before = Some(member.belief());
@@ -261,8 +272,8 @@ impl Roster {
         let before = self.members.get(id).and_then(Member::ownership);
         let after = row.ownership();
         if before != after {
-            let [before, after] = [before, after].map(|owner| owner.map_or(0, |owner| owner_hash(id, owner)));
-            self.owners = self.owners.wrapping_sub(before).wrapping_add(after);
+            let hash = |ownership: Option<Ownership<'_>>| ownership.map_or(0, |ownership| owner_hash(id, ownership));
+            self.owners = self.owners.wrapping_sub(hash(before)).wrapping_add(hash(after));
         }
         if row.state.is_present() {
             self.digest = self.digest.wrapping_add(row.record.hash());
@@ -284,8 +295,15 @@ impl Roster {
     }
 }
 
+/// What decides, besides its id, which keys a member owns.
+#[derive(Copy, Clone, PartialEq, Eq)]
+struct Ownership<'a> {
+    weight: u16,
+    zone: Option<&'a str>,
+}
+
 /// The hash of one owner in the digest of all owners.
-fn owner_hash(id: NodeId, (weight, zone): (u16, Option<&str>)) -> u128 {
+fn owner_hash(id: NodeId, Ownership { weight, zone }: Ownership<'_>) -> u128 {
     let mut hasher = blake3::Hasher::new_derive_key("swimring 1 owner");
     hasher.update(&id.to_bytes()).update(&weight.to_le_bytes()).update(zone.unwrap_or_default().as_bytes());
     let mut out = [0; 16];
@@ -390,7 +408,10 @@ mod tests {
         assert!(changes(&roster), "its weight has changed");
         roster.admit_record(
             now,
-            &says(4, Phase::Ready, |profile| (profile.weight, profile.zone) = (9, Some("z".into()))),
+            &says(4, Phase::Ready, |profile| {
+                profile.weight = 9;
+                profile.zone = Some("z".into());
+            }),
         );
         assert!(changes(&roster), "its zone has changed");
         roster.admit_state(now, id, State::Down, Incarnation::new(1, 4));

@@ -32,14 +32,27 @@ struct Rumour {
     sends: u32,
 }
 
+impl Rumour {
+    fn priority(&self, number: u64) -> Priority {
+        Priority { sends: self.sends, severity: self.key.severity, number }
+    }
+}
+
+/// A rumour's position in the queue. The least is sent next.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Priority {
+    sends: u32,
+    severity: u8,
+    number: u64,
+}
+
 /// The queue of rumours.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rumours {
     /// By number, in the order of arrival.
     rumours: BTreeMap<u64, Rumour>,
     by_key: BTreeMap<Key, u64>,
-    /// (sends, severity, number). The first one is sent next.
-    order: BTreeSet<(u32, u8, u64)>,
+    order: BTreeSet<Priority>,
     /// The number of the next rumour.
     next_number: u64,
     /// The rumours in the message that the driver is sending now.
@@ -66,14 +79,14 @@ impl Rumours {
         self.forget_older(key, incarnation);
         let bytes = update_bytes(&update, &mut self.scratch);
         if self.rumours.len() >= RUMOURS_MAX
-            && let Some(&(_, _, last)) = self.order.last()
+            && let Some(last) = self.order.last()
         {
-            self.remove(last);
+            self.remove(last.number);
             self.dropped += 1;
         }
         let number = self.next_number;
         self.next_number += 1;
-        self.order.insert((0, key.severity, number));
+        self.order.insert(Priority { sends: 0, severity: key.severity, number });
         self.by_key.insert(key, number);
         self.rumours.insert(number, Rumour { key, update, incarnation, bytes, sends: 0 });
     }
@@ -98,7 +111,7 @@ impl Rumours {
 
     fn remove(&mut self, number: u64) {
         if let Some(rumour) = self.rumours.remove(&number) {
-            self.order.remove(&(rumour.sends, rumour.key.severity, number));
+            self.order.remove(&rumour.priority(number));
             self.by_key.remove(&rumour.key);
         }
     }
@@ -110,7 +123,7 @@ impl Rumours {
         self.last_filled.clear();
         let mut updates = Vec::new();
         let mut left = budget;
-        for &(_, _, number) in self.order.iter().take(most + SKIPPED_MAX) {
+        for &Priority { number, .. } in self.order.iter().take(most + SKIPPED_MAX) {
             let rumour = &self.rumours[&number];
             if rumour.bytes <= left {
                 left -= rumour.bytes;
@@ -130,7 +143,8 @@ impl Rumours {
     /// Drops the rumours that were sent often enough. Runs before a fill, so that a refund after it still finds its
     /// rumours.
     fn remove_sent(&mut self, limit: u32) {
-        let sent: Vec<u64> = self.order.range((limit, 0, 0)..).map(|&(_, _, number)| number).collect();
+        let first = Priority { sends: limit, severity: SEVERE, number: 0 };
+        let sent: Vec<u64> = self.order.range(first..).map(|priority| priority.number).collect();
         for number in sent {
             self.remove(number);
         }
@@ -150,9 +164,9 @@ impl Rumours {
 
     fn count(&mut self, number: u64, change: impl Fn(u32) -> u32) {
         if let Some(rumour) = self.rumours.get_mut(&number) {
-            self.order.remove(&(rumour.sends, rumour.key.severity, number));
+            self.order.remove(&rumour.priority(number));
             rumour.sends = change(rumour.sends);
-            self.order.insert((rumour.sends, rumour.key.severity, number));
+            self.order.insert(rumour.priority(number));
         }
     }
 
@@ -163,7 +177,7 @@ impl Rumours {
 
     /// Whether any rumour was sent fewer than `limit` times.
     pub(crate) fn has_news(&self, limit: u32) -> bool {
-        self.order.first().is_some_and(|&(sends, _, _)| sends < limit)
+        self.order.first().is_some_and(|first| first.sends < limit)
     }
 
     #[cfg(test)]
@@ -273,6 +287,7 @@ mod tests {
     fn the_queue_is_bounded_and_dropped_rumours_are_counted() {
         let updates: Vec<_> = (0..RUMOURS_MAX as u128 + 10).map(|subject| down(subject, 0)).collect();
         let rumours = queue(&updates);
-        assert_eq!((rumours.len(), rumours.dropped), (RUMOURS_MAX, 10));
+        assert_eq!(rumours.len(), RUMOURS_MAX);
+        assert_eq!(rumours.dropped, 10);
     }
 }

@@ -24,8 +24,8 @@ impl<K: Ord + Copy> Timers<K> {
         if let Some(old) = self.deadlines.insert(key, at) {
             self.forget(old, key);
         }
-        let (Ok(place) | Err(place)) = self.order.binary_search(&(at, key));
-        self.order.insert(place, (at, key));
+        let (Ok(index) | Err(index)) = self.order.binary_search(&(at, key));
+        self.order.insert(index, (at, key));
     }
 
     /// Sets the deadline of `key`, unless the current one is as early or earlier.
@@ -43,8 +43,8 @@ impl<K: Ord + Copy> Timers<K> {
     }
 
     fn forget(&mut self, at: Instant, key: K) {
-        if let Ok(place) = self.order.binary_search(&(at, key)) {
-            self.order.remove(place);
+        if let Ok(index) = self.order.binary_search(&(at, key)) {
+            self.order.remove(index);
         }
     }
 

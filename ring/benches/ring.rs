@@ -157,7 +157,9 @@ fn changes() {
             }
         }
         let ratios = (0..ROUNDS).map(|round| joins[round].max(leaves[round]) / builds[round]).collect();
-        let [join, leave] = [moves[0], moves[1]].map(|(moved, ideal)| format!("{moved} / {ideal}"));
+        let describe = |(moved, ideal)| format!("{moved} / {ideal}");
+        let join = describe(moves[0]);
+        let leave = describe(moves[1]);
         println!(
             "| {nodes} | {:.1} | {:.2} | {:.2} | {:.3} | {kib} | {join} | {leave} |",
             median(builds),
@@ -322,7 +324,7 @@ fn nanos(depends: bool, look: impl Fn(usize) -> usize) -> f64 {
         for number in 0..KEYS {
             let answer = look((number + last) % KEYS);
             sum = sum.wrapping_add(answer);
-            // This is always 0, because no owner's number has this bit. But the processor only knows that once it has the
+            // This is always 0, because no owner's number has this bit. But the CPU only knows that once it has the
             // answer.
             last = (black_box(answer) & UNUSED_BIT) >> UNUSED_BIT.ilog2();
         }
@@ -408,7 +410,8 @@ fn lookup() {
             let pairs = [(HASHED, LOAD, "1.5"), (KEYED, KEYED_LOAD, "1.5"), (FAST, "anchorhash", "1.2")];
             let slower = ["hashring", "consistent_hash_ring", "maglev", "jumphash"].map(|peer| (KEYED, peer, "1"));
             for (one, other, most) in pairs.into_iter().chain(slower) {
-                let (Some(ones), Some(others)) = (rounds.get(one), rounds.get(other)) else { continue };
+                let Some(ones) = rounds.get(one) else { continue };
+                let Some(others) = rounds.get(other) else { continue };
                 let ratios: Vec<f64> = ones.iter().zip(others).map(|(one, other)| one / other).collect();
                 // The targets are for independent lookups at 1,000 nodes.
                 let most = if nodes == 1_000 && !depends { most } else { "-" };

@@ -49,6 +49,6 @@ impl Ring {
         // With fewer members the last arcs are won later, which makes later joins more expensive. The lower count
         // triggers a new race earlier.
         let race_size = self.race_size.min(new.len());
-        Self::assembled(placement, new, table, (latest, race_size))
+        Self::assembled(placement, new, table, latest, race_size)
     }
 }

@@ -9,7 +9,7 @@ use twox_hash::XxHash3_64;
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 1_024;
 
-/// The hash of a key, which is its place on the circle.
+/// The hash of a key, which is its position on the circle.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct KeyHash(pub u64);

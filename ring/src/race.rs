@@ -25,10 +25,18 @@ const ROUNDS: usize = 3;
 /// The order and the times of one member's darts in one chunk.
 #[derive(Copy, Clone, Debug)]
 struct Darts {
-    /// The odd multiplier of each round, its inverse, and the addend.
-    rounds: [(u32, u32, u32); ROUNDS],
+    rounds: [Round; ROUNDS],
     /// How far each dart's time lies between two logarithms, in units of 2^-16.
     phase: u16,
+}
+
+/// One round of the permutation that maps darts to arcs.
+#[derive(Copy, Clone, Debug)]
+struct Round {
+    /// Odd, so that it has an inverse.
+    multiplier: u32,
+    inverse: u32,
+    addend: u32,
 }
 
 /// A member in the race.
@@ -62,8 +70,8 @@ impl Racer {
                 constants.fill(&mut bytes);
                 let word = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
                 let rounds = core::array::from_fn(|round| {
-                    let odd = word(4 + 8 * round) | 1;
-                    (odd, inverse(odd), word(8 + 8 * round))
+                    let multiplier = word(4 + 8 * round) | 1;
+                    Round { multiplier, inverse: inverse(multiplier), addend: word(8 + 8 * round) }
                 });
                 Darts { rounds, phase: word(0) as u16 }
             })
@@ -97,8 +105,8 @@ impl Racer {
 
     /// The arc that the `dart`-th dart hits.
     fn arc_of(&self, darts: &Darts, dart: u32) -> u32 {
-        darts.rounds.iter().fold(dart, |slot, (odd, _, add)| {
-            let slot = slot.wrapping_mul(*odd).wrapping_add(*add) & self.mask;
+        darts.rounds.iter().fold(dart, |slot, round| {
+            let slot = slot.wrapping_mul(round.multiplier).wrapping_add(round.addend) & self.mask;
             slot ^ (slot >> self.half)
         })
     }
@@ -106,9 +114,9 @@ impl Racer {
     /// The dart that hits this arc: the inverse of [`arc_of`](Self::arc_of). The shift is at least half the width, so the
     /// xor with the own upper half is its own inverse.
     fn dart_at(&self, darts: &Darts, slot: u32) -> u32 {
-        darts.rounds.iter().rev().fold(slot, |slot, (_, inverse, add)| {
+        darts.rounds.iter().rev().fold(slot, |slot, round| {
             let slot = slot ^ (slot >> self.half);
-            slot.wrapping_sub(*add).wrapping_mul(*inverse) & self.mask
+            slot.wrapping_sub(round.addend).wrapping_mul(round.inverse) & self.mask
         })
     }
 }
@@ -295,7 +303,8 @@ mod tests {
 
     #[test]
     fn whole_logarithms_are_exact_and_the_table_rises() {
-        assert_eq!((log2(1), log2(1024)), (0, 10 << LOG_BITS));
+        assert_eq!(log2(1), 0);
+        assert_eq!(log2(1024), 10 << LOG_BITS);
         let third = log2(3) as f64 / (1u64 << LOG_BITS) as f64;
         assert!((third - 1.584_962_500_721_156).abs() < 1e-11, "{third}");
         assert!(logs(14).windows(2).all(|pair| pair[0] < pair[1]));

@@ -61,7 +61,8 @@ mod tests {
         let placement = Placement { arcs_log2: 10 };
         let earlier = Ring::build(placement, (0..9).map(member));
         let ranking = Ring::build(placement, (5..12).map(member)).ranking_of((0..9).rev().map(member));
-        assert_eq!((ranking.digest(), ranking.members()), (earlier.digest(), earlier.members()));
+        assert_eq!(ranking.digest(), earlier.digest());
+        assert_eq!(ranking.members(), earlier.members());
         for key in (0..1_000_u64).map(|step| KeyHash(step.wrapping_mul(0x9E37_79B9_7F4A_7C15))) {
             assert_eq!(ranking.owners(key, 3), earlier.owners(key, 3));
         }

@@ -65,7 +65,7 @@ pub struct ArcMove {
 impl ArcMove {
     /// Whether `arc` is one of these arcs.
     pub fn contains(&self, arc: Arc) -> bool {
-        arc.0.checked_sub(self.first.0).is_some_and(|place| place < self.count)
+        arc.0.checked_sub(self.first.0).is_some_and(|offset| offset < self.count)
     }
 
     /// Finds the move that `arc` is part of, with a binary search. `moves` must be sorted by arc, as [`Ring::diff`]
@@ -86,7 +86,7 @@ pub struct ZonedOwner<'a> {
     pub zone: Option<&'a str>,
 }
 
-/// A node's place in the preferences of an arc, with the reason.
+/// A node's rank in the preferences of an arc, with the reason.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Explained {
@@ -254,14 +254,15 @@ impl Ring {
             _ => race::run(&owners.racers, placement.arcs_log2),
         };
         let race_size = owners.len();
-        Self::assembled(placement, owners, table, (latest, race_size))
+        Self::assembled(placement, owners, table, latest, race_size)
     }
 
     pub(crate) fn assembled(
         placement: Placement,
         owners: Owners,
         table: Vec<u16>,
-        (latest, race_size): (Time, usize),
+        latest: Time,
+        race_size: usize,
     ) -> Self {
         let digest = digest(placement, &owners.members);
         Self { placement, owners, table, latest, race_size, digest }

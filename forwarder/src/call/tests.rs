@@ -26,7 +26,7 @@ impl Fixture {
 
     fn sent(&mut self, to: Instance, hop: u8) -> u32 {
         match self.call.step() {
-            Step::Send { attempt, to: seen, hop: taken } if (seen, taken) == (to, hop) => attempt,
+            Step::Send { attempt, to: sent_to, hop: sent_hop } if sent_to == to && sent_hop == hop => attempt,
             other => panic!("expected an attempt to {to:?}, got {other:?}"),
         }
     }
@@ -44,7 +44,7 @@ impl Fixture {
 }
 
 #[test]
-fn a_call_that_this_node_owns_runs_in_place() {
+fn a_call_that_this_node_owns_runs_locally() {
     let mut fixture = fixture(false);
     assert_eq!(fixture.call.step(), Step::Resolve);
     fixture.call.resolved(NOW, Resolution::Here);

@@ -132,7 +132,8 @@ mod tests {
         local.on_seeds(now, &[seed]);
         assert_eq!(local.absent_seed(), Some(seed));
         local.admit_and_spread(now, record("b"));
-        assert_eq!((local.absent_seed(), local.absent_seed()), (None, None));
+        assert_eq!(local.absent_seed(), None);
+        assert_eq!(local.absent_seed(), None);
         local.declare_gone(now, record("b").id(), State::Down, Incarnation::new(1, 0));
         assert_eq!(local.absent_seed(), Some(seed));
         local.admit_and_spread(now, record("c"));
@@ -169,7 +170,9 @@ mod tests {
             local.on_join_due(now);
             for (to, outgoing) in local.outbox.drain(..) {
                 assert!(matches!(outgoing, Outgoing::Stream(Message::JoinRequest { .. })), "{outgoing:?}");
-                asked.extend(matches!(to, Destination::Peer(_)).then_some(to));
+                if matches!(to, Destination::Peer(_)) {
+                    asked.push(to);
+                }
             }
         }
         assert!(contacts.iter().all(|peer| asked.contains(&Destination::Peer(*peer))), "every contact is asked");

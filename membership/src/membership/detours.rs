@@ -254,7 +254,8 @@ mod tests {
     #[test]
     fn a_member_that_answers_only_through_another_one_has_a_detour_until_it_answers_itself() {
         let (mut local, others) = node_with_others(2);
-        let [target, helper] = [&others[0], &others[1]].map(Record::peer);
+        let target = others[0].peer();
+        let helper = others[1].peer();
         local.start_probe(NOW, target, Purpose::Round);
         for turn in 1..5 {
             local.handle_timeout(NOW + Duration::from_millis(turn * 50));
@@ -268,7 +269,8 @@ mod tests {
         assert!(local.detours().eq([(target.id, helper.id)]));
         let version = local.detours_version();
         local.on_ack(NOW, target, 0, header);
-        assert_eq!((local.detours().count(), local.detours_version()), (0, version + 1));
+        assert_eq!(local.detours().count(), 0);
+        assert_eq!(local.detours_version(), version + 1);
     }
 
     #[test]

@@ -100,7 +100,8 @@ mod tests {
         let mut node = node("a");
         let member = node.id();
         node.note_fence(member, u64::MAX);
-        assert_eq!((node.fence_heard(), node.stats.implausible), (LEAP_MAX, 1));
+        assert_eq!(node.fence_heard(), LEAP_MAX);
+        assert_eq!(node.stats.implausible, 1);
         node.note_fence(member, LEAP_MAX + 7);
         assert_eq!(node.fence_heard(), LEAP_MAX + 7);
         node.note_fence(member, 3);
@@ -120,10 +121,12 @@ mod tests {
         let own = node.hold(true);
         node.note_fence(node.id(), own + 9);
         node.share_fence(own + 5);
-        assert_eq!((node.fence(), node.fence_of_view()), (own + 5, own + 5));
+        assert_eq!(node.fence(), own + 5);
+        assert_eq!(node.fence_of_view(), own + 5);
         node.restate(Instant::ORIGIN);
         node.share_fence(own + 9);
-        assert_eq!((node.fence(), node.fence_of_view()), (own + 5, 0), "the new view is not published yet");
+        assert_eq!(node.fence(), own + 5);
+        assert_eq!(node.fence_of_view(), 0, "the new view is not published yet");
         assert_eq!(node.hold(true), own + 10);
     }
 

@@ -97,7 +97,7 @@ impl Membership {
         profile.gossip = self.me.profile.gossip;
         profile.calls = self.me.profile.calls;
         if profile != self.me.profile && !self.me.stopped {
-            let moves_keys = (profile.weight, &profile.zone) != (self.me.profile.weight, &self.me.profile.zone);
+            let moves_keys = profile.weight != self.me.profile.weight || profile.zone != self.me.profile.zone;
             self.me.profile = profile;
             self.restate(now);
             if moves_keys {
@@ -218,7 +218,7 @@ impl Membership {
     /// Handles a peer's row of this node without a record, which an earlier process has left.
     pub(super) fn on_own_tombstone(&mut self, now: Instant, state: State, incarnation: Incarnation) {
         self.note_removal(state, incarnation);
-        if !crate::supersedes((state, incarnation), self.me.belief()) {
+        if crate::Rank::of(state, incarnation) <= crate::Rank::of(State::Alive, self.me.incarnation) {
             return;
         }
         let above = if state == State::Left { Incarnation::new(incarnation.boot, u32::MAX) } else { incarnation };

@@ -59,6 +59,17 @@ pub(super) fn split_rows(rows: Vec<RowBody>) -> Vec<Vec<RowBody>> {
     batches
 }
 
+/// Which part of a seed's member list a reply carries.
+#[derive(Copy, Clone, Debug)]
+pub(super) struct ListPart {
+    /// Tells the lists of one seed apart.
+    pub(super) list: u64,
+    /// The number of this part, from 0.
+    pub(super) part: u16,
+    /// How many parts the list has.
+    pub(super) parts: u16,
+}
+
 impl Joiner {
     pub(super) fn new(rng: Rng) -> Self {
         Self {
@@ -74,7 +85,7 @@ impl Joiner {
     }
 
     /// Records a part of a seed's member list. Returns whether the list is complete.
-    fn add_part(&mut self, from: Peer, list: u64, part: u16, parts: u16) -> bool {
+    fn add_part(&mut self, from: Peer, ListPart { list, part, parts }: ListPart) -> bool {
         if self.lists.len() >= LISTS_MAX && !self.lists.contains_key(&from) {
             self.lists.pop_first();
         }
@@ -327,7 +338,7 @@ impl Membership {
         &mut self,
         now: Instant,
         from: Peer,
-        (list, part, parts): (u64, u16, u16),
+        part: ListPart,
         settled: bool,
         rows: Vec<RowBody>,
     ) {
@@ -339,7 +350,7 @@ impl Membership {
             is_read &= self.on_listed(now, from.id, &row);
         }
         // A node that cannot read some members' records does not join, because it would take over their keys.
-        let whole = is_read && self.joiner.add_part(from, list, part, parts);
+        let whole = is_read && self.joiner.add_part(from, part);
         if whole {
             self.joiner.connected_at.remove(&from);
         }
@@ -399,6 +410,8 @@ mod tests {
     use super::*;
     use crate::Phase;
     use crate::testing::{address, cluster, node, profile};
+
+    const ONLY_PART: ListPart = ListPart { list: 1, part: 0, parts: 1 };
 
     #[test]
     fn a_node_started_among_members_is_like_one_that_has_met_them() {
@@ -531,7 +544,7 @@ mod tests {
         let later = node("c").record().clone();
         let mut reply = |bytes: &[u8]| {
             let rows = alloc::vec![row(&known, known.bytes()), row(&later, bytes)];
-            joiner.on_join_reply(now, known.peer(), (1, 0, 1), true, rows);
+            joiner.on_join_reply(now, known.peer(), ONLY_PART, true, rows);
             joiner.is_joined()
         };
         assert!(!reply(&[0xff; 9]), "a later release may write such a record");
@@ -551,7 +564,7 @@ mod tests {
             incarnation: other.record().incarnation(),
             record: Some(Blob(other.record().bytes().to_vec())),
         }];
-        joiner.on_join_reply(now, other.record().peer(), (1, 0, 1), true, rows);
+        joiner.on_join_reply(now, other.record().peer(), ONLY_PART, true, rows);
         assert!(joiner.is_joined());
         assert_eq!(joiner.health(), 0);
     }

@@ -43,17 +43,20 @@ mod tests {
     fn a_loss_names_the_member_and_those_that_reported_it_silent() {
         let mut local = node("a");
         let now = Instant::from_millis(1_000);
-        let [dead, other] = [("b", 2), ("c", 3)].map(|(name, port)| {
+        let mut add = |name, port| {
             let record = Record::mint(&cluster(), &profile(name, port), Incarnation::new(1, 0), Phase::Ready, 1);
             local.merge_record(now, record.id(), record.bytes()).unwrap();
             record
-        });
+        };
+        let dead = add("b", 2);
+        let other = add("c", 3);
         local.suspect(now, dead.id(), dead.incarnation(), other.id());
         assert_eq!(local.poll_loss(), None, "it may still answer");
         local.declare_gone(now, dead.id(), State::Down, dead.incarnation());
         local.declare_gone(now, other.id(), State::Left, other.incarnation());
-        let [name, by] = ["b", "c"].map(|name| Name::new(name).unwrap());
-        assert_eq!(local.poll_loss(), Some(Loss { id: dead.id(), name, by: Vec::from([by]) }));
+        let name = Name::new("b").unwrap();
+        let by = Vec::from([Name::new("c").unwrap()]);
+        assert_eq!(local.poll_loss(), Some(Loss { id: dead.id(), name, by }));
         assert_eq!(local.poll_loss(), None, "a member that leaves is not lost");
     }
 }

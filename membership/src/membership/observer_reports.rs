@@ -429,7 +429,8 @@ mod tests {
                 && observer_reports.add(id, at(1), &[8])
         );
         assert!(!observer_reports.add(id, at(0), &[9]), "the incarnation is older");
-        assert_eq!((observer_reports.marks(id, at(1)), observer_reports.marks(id, at(2))), (&[7, 8][..], &[][..]));
+        assert_eq!(observer_reports.marks(id, at(1)), &[7, 8][..]);
+        assert_eq!(observer_reports.marks(id, at(2)), &[][..]);
         assert!(observer_reports.add(id, at(2), &[9]));
         assert_eq!(observer_reports.marks(id, at(2)), [9]);
         let many: Vec<u16> = (0..100).collect();

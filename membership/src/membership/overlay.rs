@@ -287,7 +287,8 @@ mod tests {
             local.remove(id, &held);
         }
         let anew = overlay(0, &held);
-        assert_eq!((local.predecessors, local.successors), (anew.predecessors, anew.successors));
+        assert_eq!(local.predecessors, anew.predecessors);
+        assert_eq!(local.successors, anew.successors);
     }
 
     #[test]

@@ -593,9 +593,9 @@ impl Membership {
     pub(super) fn on_nack(&mut self, now: Instant, from: Peer, seq: u32, header: Header) {
         self.on_header(now, from, header);
         if let Some(probe) = self.prober.probes.get_mut(&seq)
-            && let Some(place) = probe.helpers.iter().position(|helper| *helper == from.id)
+            && let Some(index) = probe.helpers.iter().position(|helper| *helper == from.id)
         {
-            probe.helpers.swap_remove(place);
+            probe.helpers.swap_remove(index);
             probe.nacks += 1;
         }
     }
@@ -659,7 +659,7 @@ mod tests {
             local.start_probe(now, other.peer(), Purpose::Round);
             let (seq, probe) = local.prober.probes.first_key_value().map(|(seq, probe)| (*seq, probe.clone())).unwrap();
             local.on_probe_answered(now, seq, &probe);
-            assert_eq!((answer, local.health()), (answer, health));
+            assert_eq!(local.health(), health, "{answer:?}");
         }
         assert_eq!(local.prober.isolated_since, None);
     }
@@ -676,8 +676,8 @@ mod tests {
             local.merge_record(now, other.id(), other.bytes()).unwrap();
         }
         let suspect = others[0].id();
-        let well = others[1].id();
-        local.last_heard.note(now, well);
+        let healthy = others[1].id();
+        local.last_heard.note(now, healthy);
         local.suspect(now, suspect, Incarnation::new(1, 0), local.me.id);
         local.start_final_probe(now, suspect);
         let in_flight = |local: &Membership, of: NodeId| {
@@ -688,13 +688,13 @@ mod tests {
             let (seq, probe) = in_flight(local, suspect);
             local.prober.sent(seq);
             // A message that was delayed for long is heard, but proves nothing.
-            local.last_heard.note(probe.deadline, well);
+            local.last_heard.note(probe.deadline, healthy);
             local.on_probe_step(probe.deadline, probe.deadline, seq);
             local.roster.get(suspect).map(|member| member.state)
         };
         assert!((0..3).all(|_| judge(&mut local) == Some(State::Suspect)));
         let answers = |local: &mut Membership, after: u64| {
-            let (seq, control) = in_flight(local, well);
+            let (seq, control) = in_flight(local, healthy);
             local.on_probe_answered(control.started + Duration::from_millis(after), seq, &control);
         };
         answers(&mut local, 10);

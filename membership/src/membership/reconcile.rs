@@ -242,7 +242,9 @@ impl Membership {
             } else {
                 rows.extend(self.row(summary.id));
                 // The member is present there and lost here. The record has the address at which to probe it.
-                want.extend((!state.is_present()).then_some(summary.id));
+                if !state.is_present() {
+                    want.push(summary.id);
+                }
             }
         }
         for &(low, high) in in_order(ranges, |range| *range) {
@@ -331,10 +333,12 @@ impl Membership {
                 State::Alive | State::Suspect => {
                     self.on_present_row(now, from, record);
                     // The peer lists a member that is gone here. Tell it, so that it probes the member again.
-                    let behind = self.roster.belief(row.id).is_some_and(|(state, held)| {
+                    let is_behind = self.roster.belief(row.id).is_some_and(|(state, held)| {
                         !state.is_present() && held >= row.incarnation && row.id != from.id
                     });
-                    gone.extend(self.row(row.id).filter(|_| behind));
+                    if is_behind {
+                        gone.extend(self.row(row.id));
+                    }
                 }
                 State::Down | State::Left => self.on_absent_row(now, from, &row),
             }
@@ -507,7 +511,8 @@ mod tests {
                 node.merge_record(now, record.id(), record.bytes()).unwrap();
             }
         }
-        assert_eq!((local.roster().digest(), local.roster().len()), (other.roster().digest(), 1_000));
+        assert_eq!(local.roster().digest(), other.roster().digest());
+        assert_eq!(local.roster().len(), 1_000);
         let newer = record(500, true);
         assert!((200..=256).contains(&newer.bytes().len()));
         other.merge_record(now, newer.id(), newer.bytes()).unwrap();
@@ -657,7 +662,8 @@ mod tests {
     fn a_split_covers_the_range_without_gaps() {
         for (low, high) in [(0, u128::MAX), (5, 6), (7, 7), (10, 300)] {
             let parts = split(NodeId::from_u128(low), NodeId::from_u128(high));
-            assert_eq!((parts[0].0.to_u128(), parts[parts.len() - 1].1.to_u128()), (low, high));
+            assert_eq!(parts[0].0.to_u128(), low);
+            assert_eq!(parts[parts.len() - 1].1.to_u128(), high);
             assert!(parts.len() as u128 <= SPLIT);
             assert!(parts.windows(2).all(|pair| pair[0].1.to_u128() + 1 == pair[1].0.to_u128()));
         }

@@ -347,7 +347,8 @@ mod tests {
         };
         let config = Config::new(settings).unwrap();
         let min = |members| config.suspicion_timeout(members).min.as_millis();
-        assert_eq!((min(3), min(10)), (2_000, 2_000));
+        assert_eq!(min(3), 2_000);
+        assert_eq!(min(10), 2_000);
         assert!((3_990..=4_000).contains(&min(100)), "{}", min(100));
         assert_eq!(config.suspicion_timeout(3).confirmations, 0, "one other member cannot confirm twice");
         assert_eq!(config.suspicion_timeout(4).confirmations, 2);

@@ -17,12 +17,12 @@ impl Turns {
         Self { order: Vec::new(), next: 0, rng }
     }
 
-    /// Adds a new member at a random place in the current pass.
+    /// Adds a new member at a random position in the current pass.
     pub(super) fn add(&mut self, id: NodeId) {
         if !self.order.contains(&id) {
-            let place = self.rng.index(self.order.len() + 1);
-            self.order.insert(place, id);
-            if place < self.next {
+            let index = self.rng.index(self.order.len() + 1);
+            self.order.insert(index, id);
+            if index < self.next {
                 self.next += 1;
             }
         }
@@ -82,9 +82,10 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_member_keeps_its_place_and_a_removed_one_does_not() {
+    fn a_skipped_member_keeps_its_turn_and_a_removed_one_does_not() {
         let mut turns = turns(10);
-        let [silent, gone] = [3, 4].map(NodeId::from_u128);
+        let silent = NodeId::from_u128(3);
+        let gone = NodeId::from_u128(4);
         for _ in 0..40 {
             let asked = turns.next(|id| id != gone, |id| id != silent && id != gone);
             assert!(asked.is_some_and(|id| id != silent && id != gone));

@@ -75,7 +75,7 @@ impl Membership {
         }
     }
 
-    /// Whether `id` is listed or the table has room for it. A reaped member needs a new place like any other.
+    /// Whether `id` is listed or the table has room for it. A reaped member needs room like any other.
     pub(super) fn has_room_for(&mut self, id: NodeId) -> bool {
         let has_room = self.roster.get(id).is_some() || self.roster.len() < self.config.members_max;
         self.stats.members_refused += u64::from(!has_room);
@@ -202,8 +202,9 @@ impl Membership {
         let phase = member.record.phase();
         let peer = member.record.peer();
         self.events.push_back(Event::Changed { id, before, state, incarnation, phase });
-        let suspicion = (state != State::Suspect).then(|| self.suspicions.remove(&id)).flatten();
+        let mut suspicion = None;
         if state != State::Suspect {
+            suspicion = self.suspicions.remove(&id);
             self.timers.cancel(Timer::Suspicion(id));
         }
         if before.is_some_and(|(state, _)| state == State::Alive) && state != State::Alive {
@@ -325,7 +326,8 @@ mod tests {
             let record = Record::mint(&cluster(), &newcomer, Incarnation::new(1_000, 0), Phase::Ready, 1);
             local.on_record(now, teller, record);
         }
-        assert_eq!((local.roster.len(), local.stats().probes), (99, 0), "a whole cluster may have been restarted");
+        assert_eq!(local.roster.len(), 99);
+        assert_eq!(local.stats().probes, 0, "a whole cluster may have been restarted");
     }
 
     #[test]
@@ -346,7 +348,8 @@ mod tests {
             let back = Record::mint(&cluster(), record(port).profile(), Incarnation::new(2, 0), Phase::Ready, 1);
             local.on_record(now, NodeId::from_u128(7), back);
         }
-        assert_eq!((local.roster.len(), local.stats().members_refused), (3, 5));
+        assert_eq!(local.roster.len(), 3);
+        assert_eq!(local.stats().members_refused, 5);
     }
 
     #[test]

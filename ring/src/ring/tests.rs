@@ -145,7 +145,8 @@ fn a_ring_can_have_as_many_members_as_a_cluster() {
     let ring = Ring::build(Placement { arcs_log2: 8 }, (0..u64::from(u16::MAX)).map(member));
     let key = KeyHash(7);
     let owners = ring.owners(key, 3);
-    assert_eq!((owners.len(), Ok(owners[0].id)), (3, ring.owner(key)));
+    assert_eq!(owners.len(), 3);
+    assert_eq!(Ok(owners[0].id), ring.owner(key));
     assert_eq!(ring.owned_counts().iter().sum::<u32>(), 1 << 8);
 }
 
