@@ -109,7 +109,7 @@ pub struct Violation {
 
 impl Violation {
     /// The time and the nodes involved, as text.
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn location(&self) -> String {
         let nodes = if self.nodes.is_empty() { String::new() } else { format!(", {}", self.nodes.join(" ")) };
         format!("at {} ms{nodes}", self.at_ms)
     }
@@ -117,7 +117,7 @@ impl Violation {
 
 impl std::fmt::Display for Violation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}: {}", self.oracle, self.place(), self.message)
+        write!(f, "{} {}: {}", self.oracle, self.location(), self.message)
     }
 }
 

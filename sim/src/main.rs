@@ -240,8 +240,13 @@ fn run(cli: &Cli) -> Result<ExitCode, String> {
             // Print the verdict first, so that it is not lost if a file cannot be written.
             let code = print_verdict(cli.json, &world, &verdict);
             let written = world.recording().map_or(Ok(()), |recording| {
-                trace.iter().try_for_each(|path| recording.write(path)).map_err(|problem| problem.to_string())?;
-                report.iter().try_for_each(|path| write_page(&recording, path))
+                if let Some(path) = trace {
+                    recording.write(path).map_err(|problem| problem.to_string())?;
+                }
+                if let Some(path) = report {
+                    write_page(&recording, path)?;
+                }
+                Ok(())
             });
             Ok(written.map_or_else(not_written, |()| code))
         }
@@ -379,9 +384,9 @@ fn shrink(plan: &Plan, seed: u64, budget: Duration, out: Option<&Path>, json: bo
         shrunk.runs,
         if shrunk.is_minimal { "" } else { "; stopped by the time limit, so a smaller plan may exist" }
     );
-    match out.filter(|_| written.is_ok()) {
-        Some(path) => eprintln!("replay: swimring-sim run {} --seed {seed}", path.display()),
-        None => say!("{}", small.trim_end()),
+    match out {
+        Some(path) if written.is_ok() => eprintln!("replay: swimring-sim run {} --seed {seed}", path.display()),
+        _ => say!("{}", small.trim_end()),
     }
     Ok(written.map_or_else(not_written, |()| ExitCode::SUCCESS))
 }

@@ -43,7 +43,7 @@ pub enum Layer {
     Router(BTreeSet<usize>, Duration),
     /// Packets above this size in bytes are lost, for these hosts or all.
     Hole(usize, Option<BTreeSet<usize>>),
-    /// Each host has a place on a circle and can only reach the hosts near it, about half of all.
+    /// Each host has a position on a circle and can only reach the hosts near it, about half of all.
     Ring(Vec<usize>),
 }
 
@@ -72,9 +72,9 @@ impl Layer {
             }
             Self::Oneway(a, b) => a.contains(&from) && b.contains(&to),
             Self::Bridge(a, b) => a.contains(&from) && b.contains(&to) || b.contains(&from) && a.contains(&to),
-            Self::Ring(places) => places.get(from).zip(places.get(to)).is_some_and(|(a, b)| {
+            Self::Ring(positions) => positions.get(from).zip(positions.get(to)).is_some_and(|(a, b)| {
                 let apart = a.abs_diff(*b);
-                apart.min(places.len() - apart) > places.len().div_ceil(4)
+                apart.min(positions.len() - apart) > positions.len().div_ceil(4)
             }),
             Self::Loss(..) | Self::Dup(_) | Self::Reorder(_) | Self::Bursts(..) | Self::Hole(..) => false,
             // These affect new or silent connections only.
@@ -278,10 +278,12 @@ impl Network {
     /// so now.
     pub(crate) fn apart_since(&self, a: usize, b: usize, third: usize) -> Option<Instant> {
         let cuts = || self.layers.iter().filter(|applied| applied.layer.blocks(a, b) || applied.layer.blocks(b, a));
-        let is_cut = cuts().any(|applied| applied.until.is_none());
+        if cuts().all(|applied| applied.until.is_some()) {
+            return None;
+        }
         let changed = cuts().flat_map(|applied| [Some(applied.since), applied.until]).flatten().max();
         let ways = self.undisturbed_since(a, third)?.max(self.undisturbed_since(third, b)?);
-        changed.filter(|_| is_cut).map(|changed| changed.max(ways))
+        Some(changed?.max(ways))
     }
 
     /// When the last matching layer was removed, or `None` while one is active.
@@ -506,7 +508,8 @@ mod tests {
         network.fate(1, 2, 100, Carried::Streams);
         assert!(network.take_hits().is_empty(), "no packet was affected yet");
         network.fate(0, 1, 100, Carried::Streams);
-        assert_eq!((network.take_hits(), network.take_hits()), (vec!["cut"], vec![]));
+        assert_eq!(network.take_hits(), ["cut"]);
+        assert!(network.take_hits().is_empty());
         assert!(!network.passes(0, 1) && network.passes(1, 2));
         assert_eq!(network.reachable_since(0, 1), None);
         network.lift(Instant::from_millis(5), cut);
@@ -522,7 +525,9 @@ mod tests {
         assert_eq!(network.worst_loss(), 1_000_000);
         network.lift(Instant::from_millis(5), hole);
         let since = |ms| network.worst_loss_since(Instant::from_millis(ms));
-        assert_eq!((network.worst_loss(), since(4), since(5)), (0, 1_000_000, 0));
+        assert_eq!(network.worst_loss(), 0);
+        assert_eq!(since(4), 1_000_000);
+        assert_eq!(since(5), 0);
     }
 
     #[test]

@@ -114,7 +114,7 @@ pub struct World {
     /// The hosts on which each key has run.
     pub(crate) ran_at: Table<swimring::ring::KeyHash, BTreeSet<usize>>,
     pub(crate) rings: Arc<swimring::proto::view::Rings>,
-    pub(crate) rings_seen: checks::rings::Seen,
+    pub(crate) ring_history: checks::rings::RingHistory,
     pub(crate) asked: checks::probe_coverage::ProbePairs,
     pub(crate) hasher: swimring::ring::KeyHasher,
     /// Whether the final check found a disagreement and was postponed once.
@@ -177,7 +177,7 @@ impl World {
             runs: 0,
             ran_at: Table::default(),
             rings: Arc::default(),
-            rings_seen: checks::rings::Seen::default(),
+            ring_history: checks::rings::RingHistory::default(),
             asked: checks::probe_coverage::ProbePairs::default(),
             hasher: Self::sim_hasher(),
             looked_twice: false,
@@ -273,7 +273,7 @@ impl World {
             events_this_ms = if at.as_millis() == self.now.as_millis() { events_this_ms + 1 } else { 0 };
             if events_this_ms > most {
                 self.check(0, Property::L7, false, || {
-                    "time stands still: what happens in this millisecond does not end".into()
+                    "time does not advance: the events of this millisecond never end".into()
                 });
                 break;
             }
@@ -304,11 +304,11 @@ impl World {
             WorldEvent::Operate => self.begin_operation(),
             WorldEvent::ForgiveLosses => self.forgive_losses(),
             WorldEvent::Leaving(process, stage) => self.on_leaving(process, stage),
-            WorldEvent::CallsDialled(dialled) => self.on_calls_dialled(*dialled),
+            WorldEvent::CallsDialled(result) => self.on_calls_dialled(*result),
             WorldEvent::RoguePeer(rogue) => self.on_rogue_peer(rogue),
             WorldEvent::Ask(number) => self.go_on_asking(number),
             WorldEvent::Quiet => self.quiet(),
-            WorldEvent::Look => self.look(),
+            WorldEvent::CompareViews => self.compare_views(),
             WorldEvent::Over => self.over(),
             WorldEvent::RecordOwners => self.record_owners(),
         }
@@ -412,7 +412,7 @@ impl World {
         let result = control.handle_message(now, conn, bytes);
         self.count_message(index);
         let is_read = self.trace.messages.is_multiple_of(DECODE_EVERY * self.facts().crowd());
-        let header = is_read.then(|| checks::header(bytes)).flatten();
+        let header = if is_read { checks::header(bytes) } else { None };
         self.with_oracles(|oracle, facts, out| oracle.after_message(facts, index, header.as_ref(), out));
         self.check(index, Property::W1, result.is_ok() || !own, || {
             format!("refused a message of another node: {result:?}")
@@ -514,7 +514,7 @@ impl World {
             };
             any = true;
             match command {
-                Command::Dial { dial, address, expect } => self.dial(process, Class::Gossip, dial, (address, expect)),
+                Command::Dial { dial, address, expect } => self.dial(process, Class::Gossip, dial, address, expect),
                 Command::Abort { dial } => _ = self.dials.end(process, Class::Gossip, dial),
                 Command::Close { conn, why } => {
                     self.check_close(process, conn, why);

@@ -45,8 +45,10 @@ fn runs_are_equal_in_two_processes_and_a_flipped_bit_changes_the_hash() {
     let output = sim(&["--json", "determinism", "--seeds", "11..13"]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let answer = json(&output);
-    assert_eq!((&answer["seeds"], &answer["mismatches"]), (&2.into(), &0.into()));
-    assert_eq!((&answer["flips"], &answer["unseen_flips"]), (&2.into(), &0.into()));
+    assert_eq!(answer["seeds"], 2);
+    assert_eq!(answer["mismatches"], 0);
+    assert_eq!(answer["flips"], 2);
+    assert_eq!(answer["unseen_flips"], 0);
 }
 
 #[test]
@@ -94,8 +96,10 @@ fn a_shrunk_plan_is_smaller_and_still_fails() {
     let out = small.to_str().unwrap();
     let output = sim(&["--json", "shrink", path, "--seed", "1", "--out", out]);
     let answer = json(&output);
-    assert_eq!((output.status.code(), &answer["oracle"]), (Some(0), &"L4".into()));
-    assert_eq!((&answer["faults_before"], &answer["faults_after"]), (&3.into(), &0.into()));
+    assert_eq!(output.status.code(), Some(0));
+    assert_eq!(answer["oracle"], "L4");
+    assert_eq!(answer["faults_before"], 3);
+    assert_eq!(answer["faults_after"], 0);
     assert!(answer["nodes_after"].as_u64() < answer["nodes_before"].as_u64(), "{answer}");
     assert_eq!(sim(&["run", out, "--seed", "1"]).status.code(), Some(3), "the shrunk plan does not converge either");
 }
@@ -110,16 +114,15 @@ fn a_report_is_the_same_from_the_run_and_from_its_trace() {
     let [path, trace, now, later] = [&path, &trace, &now, &later].map(|path| path.to_str().unwrap());
     let plain = sim(&["--json", "run", path, "--seed", "5"]);
     let output = sim(&["--json", "run", path, "--seed", "5", "--trace", trace, "--report", now]);
-    assert_eq!((output.status.code(), json(&output)), (Some(0), json(&plain)), "recording does not change the run");
+    assert_eq!(output.status.code(), Some(0));
+    assert_eq!(json(&output), json(&plain), "recording does not change the run");
     assert_eq!(sim(&["report", trace, "--out", later]).status.code(), Some(0));
-    let [now, later] = [now, later].map(|path| std::fs::read_to_string(path).expect("the page was written"));
+    let now = std::fs::read_to_string(now).expect("the page was written");
+    let later = std::fs::read_to_string(later).expect("the page was written");
     assert!(now == later && now.contains(json(&plain)["hash"].as_str().unwrap()));
     let output = sim(&["--json", "run", path, "--seed", "5", "--report", "no/such/directory"]);
-    assert_eq!(
-        (output.status.code(), json(&output)),
-        (Some(4), json(&plain)),
-        "the verdict is printed even if the report cannot be written"
-    );
+    assert_eq!(output.status.code(), Some(4));
+    assert_eq!(json(&output), json(&plain), "the verdict is printed even if the report cannot be written");
     let output = sim(&["report", path, "--out", "never.html"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("shown.plan: line 1"), "{output:?}");

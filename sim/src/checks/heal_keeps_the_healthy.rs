@@ -17,8 +17,8 @@ const REACHABLE_FAR: Duration = Duration::from_secs(6);
 /// How long all nodes must have reached the subject in clusters that are no mesh. There a node believes the subject's observers,
 /// whose reports take this long to spread and to be refuted.
 const REACHABLE_BY_ALL: Duration = Duration::from_secs(8);
-/// How long both machines must have been well. What a machine misses during a pause has effects for about this long.
-const WELL: Duration = Duration::from_secs(60);
+/// How long both machines must have been healthy. What a machine misses during a pause has effects for about this long.
+const HEALTHY_FOR: Duration = Duration::from_secs(60);
 /// Packet loss above this share, in millionths, excuses a verdict.
 const LOSS_MAX: u32 = 20_000;
 
@@ -36,15 +36,19 @@ impl Oracle for Watch {
         else {
             return;
         };
-        // If two processes have this name, one of them has to go.
-        let mut subjects = facts.recent_with_id(*id);
-        let (Some(subject), None) = (subjects.next().filter(|_| before.is_present()), subjects.next()) else {
+        if !before.is_present() {
             return;
-        };
-        let well = |index: usize| {
+        }
+        let mut subjects = facts.recent_with_id(*id);
+        let Some(subject) = subjects.next() else { return };
+        // If two processes have this name, one of them has to go.
+        if subjects.next().is_some() {
+            return;
+        }
+        let is_healthy = |index: usize| {
             let machine = &facts.hosts[index];
-            let quiet = machine.troubled.is_none_or(|since| facts.now.since(since) > WELL);
-            quiet && !machine.is_stalled() && facts.now.since(machine.started) > WELL
+            let quiet = machine.troubled.is_none_or(|since| facts.now.since(since) > HEALTHY_FOR);
+            quiet && !machine.is_stalled() && facts.now.since(machine.started) > HEALTHY_FOR
         };
         let reached_by = |other: usize, least: Duration| {
             let since = facts.network.reachable_since(other, subject.index);
@@ -60,7 +64,7 @@ impl Oracle for Watch {
             control.membership().is_confirmed() && control.membership().record().incarnation().boot == incarnation.boot
         });
         let loss = facts.network.worst_loss_since(facts.now - lately);
-        let wrong = alive && well(host) && well(subject.index) && loss <= LOSS_MAX && reached();
+        let wrong = alive && is_healthy(host) && is_healthy(subject.index) && loss <= LOSS_MAX && reached();
         let index = subject.index;
         out.check(facts, Property::L13, &[host, index], !wrong, || {
             format!("{} is reachable and was removed", subject.name)

@@ -70,7 +70,7 @@ impl Oracle for Watch {
         if process.number != machine.life {
             // No other node has to know about a process that never joined.
             let had_joined = self.joined.get(&host).is_some_and(|(joined, _)| *joined == process.number);
-            if let Some(known) = machine.ended.and_then(|ended| process.known(ended)).filter(|_| had_joined) {
+            if had_joined && let Some(known) = machine.ended.and_then(|ended| process.known(ended)) {
                 self.before.entry(machine.id).and_modify(|before| *before = (*before).max(known)).or_insert(known);
             }
             *process = new;
@@ -109,7 +109,7 @@ const SETTLED: Duration = Duration::from_secs(10);
 impl Watch {
     /// Whether the seed that let this process join must have known of its earlier process, last `heard` at that time.
     ///
-    /// That takes a seed that has been up, well and within reach for 10 s. And no seed may answer instead that cannot know:
+    /// That takes a seed that has been up, healthy and within reach for 10 s. And no seed may answer instead that cannot know:
     /// - one that had not joined 10 s before `heard`: it may have started a new cluster, and on merging with the old one it was
     ///   told about present members only;
     /// - one that came within reach less than 10 s ago: it may not have caught up.
@@ -125,8 +125,8 @@ impl Watch {
         };
         let knew = |seed: &Host| {
             let reached = facts.network.reachable_since(host, seed.index).is_some_and(settled);
-            let well = seed.troubled.is_none_or(settled) && !seed.is_stalled() && seed.slow == 1 && !seed.leaving;
-            reached && settled(seed.started) && well
+            let is_healthy = seed.troubled.is_none_or(settled) && !seed.is_stalled() && seed.slow == 1 && !seed.leaving;
+            reached && settled(seed.started) && is_healthy
         };
         // A seed that may not have caught up yet, but may be the one that answers.
         let is_late =

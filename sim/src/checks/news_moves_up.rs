@@ -15,15 +15,15 @@ impl Oracle for Watch {
         };
         let before = *before;
         let after = (*state, *incarnation);
-        out.check(facts, Property::M2, &[host], before == after || is_above(after, before), || {
-            format!("believed {before:?} of {id:?}, then {after:?}")
-        });
+        let (held, held_at) = before;
+        let holds = before == after || is_above(*state, *incarnation, held, held_at);
+        out.check(facts, Property::M2, &[host], holds, || format!("believed {before:?} of {id:?}, then {after:?}"));
     }
 }
 
 /// The precedence of updates, written here independently of `membership`: the higher boot wins; within a boot *left* wins, then
 /// the higher count, then the more final state.
-fn is_above((state, at): (State, Incarnation), (held, held_at): (State, Incarnation)) -> bool {
+fn is_above(state: State, at: Incarnation, held: State, held_at: Incarnation) -> bool {
     if at.boot != held_at.boot {
         return at.boot > held_at.boot;
     }

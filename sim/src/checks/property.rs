@@ -90,7 +90,7 @@ properties! {
     H1 "No address is dialled, and no node reached, more often than the backoff allows."
     H2 "After a failed dial a node waits before it dials again, and longer after each further failure."
     P1 "When the run ends, two nodes keep no duplicate gossip connections."
-    P2 "A process connects neither to itself nor to strangers, disconnects faulty peers, and accepts nobody while it shuts down."
+    P2 "A process connects neither to itself nor to strangers, disconnects faulty peers, and accepts no connection while it shuts down."
     P4 "Everything that waits for a connection waits for an event that will come, such as the end of a dial."
     P5 "A node has connections to one process of a peer at most, and closes them when that process is gone."
     P6 "A connection is closed as a duplicate only while there is another one to the same node."
@@ -99,7 +99,7 @@ properties! {
     S2 "A write is acknowledged only after other nodes have as many copies as were asked for, or as there are nodes for them."
     S3 "Once the core has agreed, each key is served by its owner alone. Whenever the stores say that nothing moves, each value has all its copies."
     S4 "Once the core has agreed, a counter has each addition that was acknowledged, and none twice."
-    D1 "A node that asks all members how they are knows it within two seconds, or two probe periods if these are longer. Once the core has agreed, it misses nobody, and finds nothing wrong but the dead."
+    D1 "A node that asks all members how they are knows it within two seconds, or two probe periods if these are longer. Once the core has agreed, it misses no member, and finds nothing wrong but the dead."
     W1 "No node rejects a gossip message or the protocol version of another node."
     W2 "No node rejects a call frame or a member record of another node."
     // New properties come last, so that released ones keep their numbers.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swimring::proto::hello::Class;
-use swimring_membership::{Instance, NodeId, Settings};
+use swimring_membership::{Instance, Member, NodeId, Settings};
 
 use crate::checks::Property;
 use crate::network::Layer;
@@ -17,7 +17,7 @@ use crate::world::recording::Event;
 use crate::world::{World, WorldEvent};
 
 /// How often the views of the core are compared in the quiet phase.
-const LOOK: Duration = Duration::from_millis(100);
+const COMPARE_EVERY: Duration = Duration::from_millis(100);
 /// In how many comparisons in a row the core must agree before that counts.
 const SETTLED: u32 = 5;
 /// How long the core serves calls after it has agreed. A duplicate connection is closed before that time is over.
@@ -80,7 +80,7 @@ impl World {
             }
         }
         self.agreed = 0;
-        self.schedule(self.now + LOOK, WorldEvent::Look);
+        self.schedule(self.now + COMPARE_EVERY, WorldEvent::CompareViews);
     }
 
     /// Puts the nodes outside the core into the state that the plan names. A process that has the name of a core node always
@@ -136,14 +136,14 @@ impl World {
     }
 
     /// Compares the views of the core. It agrees when each of its nodes sees exactly the nodes of the core.
-    pub(crate) fn look(&mut self) {
+    pub(crate) fn compare_views(&mut self) {
         let Some(core) = &self.core else { return };
         let first = core.first().copied().unwrap_or(0);
         let agreed = self.disagreement(core).is_none();
         self.check_open_calls();
         self.agreed = if agreed { self.agreed + 1 } else { 0 };
         if self.agreed == SETTLED {
-            let lasted = self.now.since(self.quiet_at) - LOOK * (SETTLED - 1);
+            let lasted = self.now.since(self.quiet_at) - COMPARE_EVERY * (SETTLED - 1);
             self.converged_after = Some(lasted);
             if lasted <= self.plan.expect.converged {
                 self.check(first, Property::L4, true, String::new);
@@ -153,7 +153,7 @@ impl World {
             self.schedule(self.now + SERVED - STATUS_BEFORE_END, asks);
             self.schedule(self.now + GRACE, WorldEvent::Call(CallEvent::Ask(0)));
         } else {
-            self.schedule(self.now + LOOK, WorldEvent::Look);
+            self.schedule(self.now + COMPARE_EVERY, WorldEvent::CompareViews);
         }
     }
 
@@ -245,9 +245,9 @@ impl World {
             let now = host.local(self.now);
             let roster = control.membership().roster();
             let has_gone_rows = roster.present_count() < roster.len();
-            let rows = roster.iter().filter(|_| has_gone_rows);
-            let old = rows.filter(|(_, row)| !row.state.is_present() && now.since(row.since) > listed);
-            let old = old.map(|(_, row)| row.record.profile().name.to_string()).next();
+            let is_old = |row: &&Member| !row.state.is_present() && now.since(row.since) > listed;
+            let old = if has_gone_rows { roster.iter().map(|(_, row)| row).find(is_old) } else { None };
+            let old = old.map(|row| row.record.profile().name.to_string());
             self.check(*index, Property::B5, old.is_none(), || {
                 format!("still lists {}, which is gone", old.unwrap_or_default())
             });

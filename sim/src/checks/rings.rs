@@ -24,7 +24,7 @@ const DEVIATIONS: f64 = 6.0;
 
 /// The rings and views that were seen so far.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct RingHistory {
     /// Digests of the rings by which calls were routed.
     used: BTreeSet<u128>,
     /// The digest of the owners for each view that was checked, by the view's digest.
@@ -57,8 +57,8 @@ fn unfair_share(ring: &Ring) -> Option<String> {
 impl World {
     /// Checks a view that a node publishes: its ring holds the members that can own keys, and equal views have equal rings.
     pub(crate) fn check_owners(&mut self, host: usize, view: &View) {
-        self.rings_seen.views += 1;
-        if !self.rings_seen.views.is_multiple_of(CHECKED_EVERY * self.facts().crowd()) {
+        self.ring_history.views += 1;
+        if !self.ring_history.views.is_multiple_of(CHECKED_EVERY * self.facts().crowd()) {
             return;
         }
         let can = view.members().filter(|member| {
@@ -68,22 +68,23 @@ impl World {
         let same = can.map(ring_member).eq(view.ring_members().iter().cloned());
         self.check(host, Property::R6, same, || "has others on its ring than those in its view who own keys".into());
         let digest = Ring::digest_of(view.placement(), view.ring_members());
-        let held = *self.rings_seen.of_views.entry(view.digest()).or_insert(digest);
-        self.check(host, Property::R2, held == digest, || "has another ring than somebody with the same view".into());
+        let held = *self.ring_history.of_views.entry(view.digest()).or_insert(digest);
+        self.check(host, Property::R2, held == digest, || "has another ring than a node with the same view".into());
     }
 
     /// Checks the view by which a process routes a call. If it differs from the last one, it is newer, and only keys that had to
     /// move have changed their owner.
     pub(crate) fn check_routing(&mut self, host: usize, view: &Arc<View>) {
         let process = self.hosts[host].process();
-        if self.rings_seen.routed.get(&process).is_some_and(|before| Arc::ptr_eq(before, view)) {
+        if self.ring_history.routed.get(&process).is_some_and(|before| Arc::ptr_eq(before, view)) {
             return;
         }
         self.check_ring(host, view);
-        let Some(before) = self.rings_seen.routed.insert(process, Arc::clone(view)) else { return };
+        let Some(before) = self.ring_history.routed.insert(process, Arc::clone(view)) else { return };
         let later = view.version() >= before.version() && view.fence() >= before.fence();
         self.check(host, Property::R8, later, || {
-            let [was, is] = [&before, view].map(|view| (view.version(), view.fence()));
+            let was = (before.version(), before.fence());
+            let is = (view.version(), view.fence());
             format!("goes by version and fence {is:?} after {was:?}")
         });
         let old = before.ring();
@@ -92,13 +93,13 @@ impl World {
             return;
         }
         // Many nodes see the same change: it is checked the first time and then now and then.
-        let is_new = self.rings_seen.changes.insert((old.digest(), new.digest()));
+        let is_new = self.ring_history.changes.insert((old.digest(), new.digest()));
         if !is_new && !view.version().is_multiple_of(CHECKED_EVERY) {
             return;
         }
         let weight = |ring: &Ring, id: NodeId| {
-            let place = ring.members().binary_search_by_key(&id, |member| member.id).ok()?;
-            Some(ring.members()[place].weight)
+            let position = ring.members().binary_search_by_key(&id, |member| member.id).ok()?;
+            Some(ring.members()[position].weight)
         };
         let had_to = |moved: &ArcMove| {
             let lost = moved.from.is_none_or(|from| weight(new, from) < weight(old, from));
@@ -108,11 +109,12 @@ impl World {
         let needless = Ring::diff(old, new).into_iter().find(|moved| !had_to(moved));
         self.check(host, Property::R3, needless.is_none(), || format!("moved for nothing: {needless:?}"));
         let key = self.hasher.hash(&view.version().to_le_bytes());
-        let [two, three] = [2, 3].map(|count| new.owners(key, count));
+        let two = new.owners(key, 2);
+        let three = new.owners(key, 3);
         let distinct: BTreeSet<NodeId> = three.iter().map(|owner| owner.id).collect();
         let first = new.owner(key).ok() == three.first().map(|owner| owner.id);
         let all = three.len() == new.members().len().min(3) && distinct.len() == three.len();
-        let placed = three.iter().enumerate().all(|(place, owner)| new.place(key, owner.id) == Some(place));
+        let placed = three.iter().enumerate().all(|(rank, owner)| new.position(key, owner.id) == Some(rank));
         self.check(host, Property::R5, first && all && placed && three.starts_with(&two), || {
             format!("three owners of a key are {three:?}, two are {two:?}")
         });
@@ -122,7 +124,7 @@ impl World {
     /// time.
     fn check_ring(&mut self, host: usize, view: &View) {
         let ring = view.ring();
-        if self.rings_seen.used.insert(ring.digest()) && self.rings_seen.used.len().is_multiple_of(REBUILT_EVERY) {
+        if self.ring_history.used.insert(ring.digest()) && self.ring_history.used.len().is_multiple_of(REBUILT_EVERY) {
             let anew = Ring::build(ring.placement(), view.ring_members().iter().cloned());
             let arcs = 0..ring.arcs();
             let same = arcs.map(swimring::ring::Arc).all(|arc| anew.owner_of_arc(arc) == ring.owner_of_arc(arc));

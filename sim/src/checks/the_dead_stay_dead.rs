@@ -6,11 +6,12 @@ use swimring::proto::control::ControlEvent;
 use swimring_membership::{Event, Incarnation, NodeId, State};
 
 use super::{Facts, Findings, Oracle, Property};
+use crate::network::connections::Process;
 
 #[derive(Default)]
 pub(super) struct Watch {
-    /// The last state and incarnation of members that are gone, by the observing host, its process number, and the member.
-    gone: BTreeMap<(usize, u32, NodeId), (State, Incarnation)>,
+    /// The last state and incarnation of members that are gone, by the observing process and the member.
+    gone: BTreeMap<(Process, NodeId), (State, Incarnation)>,
 }
 
 impl Oracle for Watch {
@@ -18,7 +19,7 @@ impl Oracle for Watch {
         let ControlEvent::Membership(Event::Changed { id, state, incarnation, .. }) = event else {
             return;
         };
-        let key = (host, facts.hosts[host].life, *id);
+        let key = (facts.hosts[host].process(), *id);
         if state.is_present() {
             if let Some((was, at)) = self.gone.get(&key) {
                 let higher = if *was == State::Left { incarnation.boot > at.boot } else { incarnation > at };

@@ -8,6 +8,7 @@ use swimring::proto::control::ControlEvent;
 use swimring_membership::{Event, Instant, NodeId, State};
 
 use super::{Facts, Findings, Oracle, Property};
+use crate::network::connections::Process;
 
 /// Suspicions within this time are counted together.
 const WINDOW: Duration = Duration::from_secs(30);
@@ -22,11 +23,11 @@ const LOSS_MAX: u32 = 20_000;
 #[derive(Default)]
 pub(super) struct Watch {
     /// The members that each process has suspected lately, the oldest first.
-    accused: BTreeMap<(usize, u32), VecDeque<(Instant, NodeId)>>,
+    accused: BTreeMap<Process, VecDeque<(Instant, NodeId)>>,
     /// The host and the member of the last failed probe, if that was the event just before this one.
     silent: Option<(usize, NodeId)>,
     /// When each process last heard that other nodes suspect a member.
-    heard: BTreeMap<(usize, u32, NodeId), Instant>,
+    heard: BTreeMap<(Process, NodeId), Instant>,
 }
 
 impl Oracle for Watch {
@@ -47,18 +48,22 @@ impl Oracle for Watch {
             _ => return,
         };
         if silent != Some((host, *id)) {
-            self.heard.insert((host, observer.life, *id), facts.now);
+            self.heard.insert((observer.process(), *id), facts.now);
             return;
         }
         let recent = |since: Option<Instant>| since.is_some_and(|since| facts.now.since(since) <= WINDOW);
-        let asked = recent(self.heard.get(&(host, observer.life, *id)).copied());
+        let asked = recent(self.heard.get(&(observer.process(), *id)).copied());
         let troubled = !asked && (observer.is_stalled() || observer.slow > 1 || recent(observer.troubled));
-        let mut subjects = facts.recent_with_id(*id);
-        let (Some(subject), None) = (subjects.next().filter(|_| troubled), subjects.next()) else {
+        if !troubled {
             return;
-        };
+        }
+        let mut subjects = facts.recent_with_id(*id);
+        let Some(subject) = subjects.next() else { return };
+        if subjects.next().is_some() {
+            return;
+        }
         let reached = facts.network.reachable_since(host, subject.index);
-        let well = subject.is_up()
+        let is_healthy = subject.is_up()
             && !subject.leaving
             && !subject.is_stalled()
             && subject.slow == 1
@@ -66,10 +71,10 @@ impl Oracle for Watch {
             && !recent(Some(subject.started))
             && reached.is_some_and(|since| facts.now.since(since) > REACHABLE)
             && facts.network.worst_loss() <= LOSS_MAX;
-        if !well {
+        if !is_healthy {
             return;
         }
-        let accused = self.accused.entry((host, observer.life)).or_default();
+        let accused = self.accused.entry(observer.process()).or_default();
         accused.retain(|(at, of)| facts.now.since(*at) <= WINDOW && of != id);
         accused.push_back((facts.now, *id));
         let count = accused.len();

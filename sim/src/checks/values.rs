@@ -85,7 +85,7 @@ struct Operation {
 
 /// How an operation has ended.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum OperationResult {
     /// The key has no value, or had none to delete.
     Absent,
     /// The version that was read.
@@ -100,19 +100,26 @@ pub(crate) enum Answer {
     Unknown,
 }
 
-async fn operate(node: Swimring, key: Key, kind: Kind, copies: u8, value: u64) -> Answer {
+async fn operate(node: Swimring, key: Key, kind: Kind, copies: u8, value: u64) -> OperationResult {
     let copies = if copies == 0 { Copies::None } else { Copies::Before(copies) };
     let map = node.map::<str, u64>(MAP).copies(copies).timeout(DEADLINE);
     let name = key.name();
-    let found = |found: Option<(u64, u64)>| found.map_or(Answer::Absent, |(_, version)| Answer::Found(version));
-    let counted = |count: i64| Answer::Counted(count as u64);
+    let found = |found: Option<(u64, u64)>| {
+        found.map_or(OperationResult::Absent, |(_, version)| OperationResult::Found(version))
+    };
+    let counted = |count: i64| OperationResult::Counted(count as u64);
     let answer = match kind {
         Kind::Get => map.get_with_version(name).await.map(found),
-        Kind::Put => map.put(name, &value).await.map(Answer::Stored),
-        Kind::Delete => map.delete(name).await.map(|existed| if existed { Answer::Deleted } else { Answer::Absent }),
+        Kind::Put => map.put(name, &value).await.map(OperationResult::Stored),
+        Kind::Delete => map
+            .delete(name)
+            .await
+            .map(|existed| if existed { OperationResult::Deleted } else { OperationResult::Absent }),
         Kind::Add => key.increment(&node, DEADLINE).await.map(counted).map_err(MapError::from),
     };
-    answer.unwrap_or_else(|error| if error.is_not_executed() { Answer::NotExecuted } else { Answer::Unknown })
+    answer.unwrap_or_else(
+        |error| if error.is_not_executed() { OperationResult::NotExecuted } else { OperationResult::Unknown },
+    )
 }
 
 impl World {
@@ -136,7 +143,10 @@ impl World {
     /// Begins an operation on a random key at a random node, and schedules the next one.
     pub(crate) fn begin_operation(&mut self) {
         let is_over = self.converged_after.is_some_and(|after| self.now > self.quiet_at + after + SERVED);
-        let Some(load) = self.plan.data.filter(|_| !is_over) else { return };
+        if is_over {
+            return;
+        }
+        let Some(load) = self.plan.data else { return };
         self.check_stores_at_rest();
         self.values.operations_so_far += 1;
         let id = self.values.operations_so_far;
@@ -146,7 +156,10 @@ impl World {
         let caller = rng.index(self.hosts.len());
         let host = &self.hosts[caller];
         let must_be_answered = self.must_be_answered(caller);
-        let Some(whole) = host.whole.as_ref().filter(|_| !host.is_stalled() && self.keeps_values(host)) else { return };
+        let Some(whole) = &host.whole else { return };
+        if host.is_stalled() || !self.keeps_values(host) {
+            return;
+        }
         let key = rng.index(self.values.keys.len());
         let known = &mut self.values.keys[key];
         let kind = [Kind::Put, Kind::Put, Kind::Put, Kind::Get, Kind::Get, Kind::Delete][rng.index(6)];
@@ -160,51 +173,56 @@ impl World {
     }
 
     /// Checks the answer to an operation, and enters it into the ledger.
-    pub(crate) fn on_answer(&mut self, id: u64, answer: Answer) {
+    pub(crate) fn on_answer(&mut self, id: u64, answer: OperationResult) {
         let Some(operation) = self.values.in_flight.remove(&id) else { return };
         let Operation { caller, key, kind, made, .. } = operation;
         let took = self.now.since(made);
         self.trace.note_value(self.now, caller, 5, &answer);
         self.say(|| format!("n{:<4} {kind:?} k{key}: {answer:?} after {took:?}", caller + 1));
         if operation.must_be_answered {
-            self.check(caller, Property::L5, !matches!(answer, Answer::NotExecuted | Answer::Unknown), || {
-                format!("{kind:?} of k{key} ended {answer:?}, long after the cluster had agreed")
-            });
+            self.check(
+                caller,
+                Property::L5,
+                !matches!(answer, OperationResult::NotExecuted | OperationResult::Unknown),
+                || format!("{kind:?} of k{key} ended {answer:?}, long after the cluster had agreed"),
+            );
         }
         self.check_freshness(&operation, answer);
         let known = &mut self.values.keys[key];
         match (kind, answer) {
-            (_, Answer::Stored(version)) => self.on_stored(&operation, version),
-            (_, Answer::Deleted) => self.on_deleted(&operation),
-            (_, Answer::Counted(_)) => self.on_counted(&operation),
-            // In a gap, the deletion of an absent key is stored.
-            (Kind::Delete, Answer::Absent) if !self.is_orderly => {
+            (_, OperationResult::Stored(version)) => self.on_stored(&operation, version),
+            (_, OperationResult::Deleted) => self.on_deleted(&operation),
+            (_, OperationResult::Counted(_)) => self.on_counted(&operation),
+            // In a gap, deleting an absent key leaves a tombstone.
+            (Kind::Delete, OperationResult::Absent) if !self.is_orderly => {
                 known.deleted_until = known.deleted_until.max(Some(self.now))
             }
-            (Kind::Add, Answer::NotExecuted) => known.additions -= 1,
-            (Kind::Delete, Answer::Unknown) => known.deleted_until = known.deleted_until.max(Some(made + DEADLINE)),
+            (Kind::Add, OperationResult::NotExecuted) => known.additions -= 1,
+            (Kind::Delete, OperationResult::Unknown) => {
+                known.deleted_until = known.deleted_until.max(Some(made + DEADLINE))
+            }
             _ => {}
         }
     }
 
     /// Without failures a key has one owner at a time, so an operation sees all that was acknowledged before it began.
-    fn check_freshness(&mut self, operation: &Operation, answer: Answer) {
+    fn check_freshness(&mut self, operation: &Operation, answer: OperationResult) {
         let Operation { caller, key, kind, before, .. } = *operation;
         if !self.is_orderly || self.may_be_lost(operation) {
             return;
         }
         let is_fresh = match answer {
-            Answer::Absent => self.may_be_absent(key, before),
-            Answer::Found(version) => version >= before.least,
-            Answer::Stored(new) | Answer::Counted(new) => new > before.least,
-            Answer::Deleted | Answer::NotExecuted | Answer::Unknown => return,
+            OperationResult::Absent => self.may_be_absent(key, before),
+            OperationResult::Found(version) => version >= before.least,
+            OperationResult::Stored(new) | OperationResult::Counted(new) => new > before.least,
+            OperationResult::Deleted | OperationResult::NotExecuted | OperationResult::Unknown => return,
         };
         self.check(caller, Property::S1, is_fresh, || {
             format!("{kind:?} of k{key} ended {answer:?}, and {} was acknowledged before", before.least)
         });
     }
 
-    /// Whether a deletion may have replaced what was acknowledged. Stores forget deletions after a while.
+    /// Whether a deletion may have replaced what was acknowledged. Stores drop tombstones after a while.
     fn may_be_absent(&self, key: usize, acknowledged: Acknowledged) -> bool {
         let margin = if self.is_orderly { Duration::ZERO } else { SIMULTANEOUS };
         acknowledged.least == 0
@@ -236,8 +254,8 @@ impl World {
         let until = &mut self.values.keys[operation.key].deleted_until;
         *until = Some(self.now).max(*until);
         // The caller is not told the version of a deletion.
-        if let Some(deletion) = self.latest(operation.key).filter(|held| held.is_deleted) {
-            self.note_version(operation, deletion.version);
+        if let Some(tombstone) = self.latest(operation.key).filter(|held| held.is_deleted) {
+            self.note_version(operation, tombstone.version);
         }
     }
 

@@ -81,7 +81,9 @@ pub(super) fn run(extent: &Extent<'_>, json: bool) -> Result<ExitCode, Experimen
         let settings = format!("{:?}", Settings::preset(Preset::Lan));
         crate::say!("{}", serde_json::json!({ "rows": lines, "model": { "swimring": settings } }));
     } else {
-        lines.iter().for_each(print_line);
+        for line in &lines {
+            print_line(line);
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -24,11 +24,11 @@ const SLOW: [usize; 9] = [1, 4, 8, 12, 16, 20, 24, 28, 32];
 /// How long they are blocked at a time, in milliseconds.
 const ANOMALY_MS: [u64; 6] = [128, 512, 2_048, 8_192, 16_384, 32_768];
 /// How long they run between two blocks, in milliseconds.
-const WELL_MS: [u64; 8] = [1, 4, 16, 64, 256, 1_024, 4_096, 16_384];
+const INTERVAL_MS: [u64; 8] = [1, 4, 16, 64, 256, 1_024, 4_096, 16_384];
 /// The least length of a run.
 const LASTS: Duration = Duration::from_secs(120);
 /// The cells of the Interval experiment. Those of Threshold follow them.
-const INTERVAL_CELLS: usize = SLOW.len() * ANOMALY_MS.len() * WELL_MS.len();
+const INTERVAL_CELLS: usize = SLOW.len() * ANOMALY_MS.len() * INTERVAL_MS.len();
 const CELLS: usize = INTERVAL_CELLS + SLOW.len() * ANOMALY_MS.len();
 const MEMBERS: usize = 128;
 /// How long the cluster runs before members become slow. All members know each other from the start.
@@ -113,8 +113,8 @@ struct Schedule {
 
 impl Schedule {
     fn of(cell: usize, rng: &mut Rng) -> Self {
-        let interval = cell < INTERVAL_CELLS;
-        let index = if interval { cell } else { cell - INTERVAL_CELLS };
+        let is_interval_cell = cell < INTERVAL_CELLS;
+        let index = if is_interval_cell { cell } else { cell - INTERVAL_CELLS };
         let slow = SLOW[index % SLOW.len()];
         let rest = index / SLOW.len();
         let anomaly = Duration::from_millis(ANOMALY_MS[rest % ANOMALY_MS.len()]);
@@ -122,14 +122,14 @@ impl Schedule {
         rng.shuffle(&mut members);
         members.truncate(slow);
         let mut blocks = vec![(Duration::ZERO, anomaly)];
-        if interval {
-            let well = Duration::from_millis(WELL_MS[rest / ANOMALY_MS.len()]);
+        if is_interval_cell {
+            let interval = Duration::from_millis(INTERVAL_MS[rest / ANOMALY_MS.len()]);
             while let Some((_, end)) = blocks.last().copied().filter(|(_, end)| *end < LASTS) {
-                blocks.push((end + well, end + well + anomaly));
+                blocks.push((end + interval, end + interval + anomaly));
             }
         }
-        let end = if interval { blocks[blocks.len() - 1].1 } else { LASTS };
-        Self { slow: members, blocks, end, until_healthy: !interval }
+        let end = if is_interval_cell { blocks[blocks.len() - 1].1 } else { LASTS };
+        Self { slow: members, blocks, end, until_healthy: !is_interval_cell }
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct Model {
     pub confirmations: u32,
     /// The highest local health score.
     pub health_max: u32,
-    /// A helper that has reached nobody says so after this share of the probe timeout, in percent.
+    /// A helper that has not reached the target says so after this share of the probe timeout, in percent.
     pub nack_percent: u64,
     /// The time between two rounds of gossip.
     pub gossip_interval_ms: u64,
@@ -442,9 +442,9 @@ impl Cluster {
         let fits = |other: Id, row: &Row| other != id && fits(other, row);
         let mut found: Vec<Id> =
             rows.filter_map(|(other, row)| row.as_ref().filter(|row| fits(other, row)).map(|_| other)).collect();
-        for place in 0..count.min(found.len()) {
-            let other = place + self.rng.index(found.len() - place);
-            found.swap(place, other);
+        for position in 0..count.min(found.len()) {
+            let other = position + self.rng.index(found.len() - position);
+            found.swap(position, other);
         }
         found.truncate(count);
         found

@@ -9,13 +9,13 @@ use swimring_membership::Instant;
 use crate::network::flow::Flow;
 use crate::world::host::Input;
 
-/// A process, identified by its host and its place among the processes of that host.
+/// A process, identified by its host and its number among the processes of that host.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Process {
     /// Index of the host.
     pub host: usize,
-    /// Place among the processes that the host has started, from 1.
+    /// Counts the processes that the host has started, from 1.
     pub life: u32,
 }
 
@@ -159,7 +159,8 @@ impl Conns {
         let mut counts = BTreeMap::new();
         let whole = |conn: &&Conn| conn.class == class && conn.ends.iter().all(|end| end.open);
         for conn in self.slots.iter().filter_map(Option::as_deref).filter(whole) {
-            let [one, other] = [conn.ends[0].process, conn.ends[1].process];
+            let one = conn.ends[0].process;
+            let other = conn.ends[1].process;
             *counts.entry((one.min(other), one.max(other))).or_insert(0) += 1;
         }
         counts

@@ -15,7 +15,7 @@ use std::time::Duration;
 use swimring::proto::hello::Class;
 use swimring_membership::Instant;
 
-use self::assembly::{Assembly, PAYLOAD_BYTES, Place};
+use self::assembly::{Assembly, LanePosition, PAYLOAD_BYTES};
 pub(crate) use self::assembly::{LANES, Piece};
 
 /// Bytes of the IPv4, UDP and short QUIC headers and the QUIC authentication tag.
@@ -114,7 +114,7 @@ pub(crate) struct Flow {
     // State of the sender.
     next: u64,
     next_frame: u32,
-    next_place: [u32; LANES],
+    next_number_on_lane: [u32; LANES],
     unacked: VecDeque<Sent>,
     in_flight: usize,
     acks: VecDeque<(Instant, Vec<u64>)>,
@@ -135,7 +135,7 @@ pub(crate) struct Flow {
     heard: Instant,
     /// Whether an acknowledgement may arrive after the retransmission timeout, or never.
     ack_may_be_late: bool,
-    /// When the sender next looks for an acknowledgement.
+    /// When the sender next checks for an acknowledgement.
     next_check: Option<Instant>,
     /// When the retransmission timer fires, if it is set.
     pub(crate) timer: Option<Instant>,
@@ -152,12 +152,12 @@ pub(crate) struct Flow {
 
 /// What the sender's timer has to do.
 #[derive(Debug)]
-pub(crate) enum Look {
+pub(crate) enum TimerAction {
     /// Nothing, because all packets were acknowledged.
     Idle,
     /// Fire at this time.
     Wait(Instant),
-    /// Send this packet even if the window is full, then look again.
+    /// Send this packet even if the window is full, then poll again.
     Probe(Packet),
 }
 
@@ -167,7 +167,7 @@ impl Flow {
             class,
             next: 0,
             next_frame: 0,
-            next_place: [0; LANES],
+            next_number_on_lane: [0; LANES],
             unacked: VecDeque::new(),
             in_flight: 0,
             acks: VecDeque::new(),
@@ -218,11 +218,11 @@ impl Flow {
 
     /// Queues a frame, either on a lane, which keeps its order, or on a stream of its own.
     pub(crate) fn push_frame(&mut self, lane: Option<usize>, bytes: &[u8]) {
-        let place = lane.map(|lane| {
-            self.next_place[lane] += 1;
-            Place { lane: lane as u8, number: self.next_place[lane] - 1 }
+        let position = lane.map(|lane| {
+            self.next_number_on_lane[lane] += 1;
+            LanePosition { lane: lane as u8, number: self.next_number_on_lane[lane] - 1 }
         });
-        self.pieces.extend(Piece::cut(self.next_frame, place, bytes));
+        self.pieces.extend(Piece::cut(self.next_frame, position, bytes));
         self.next_frame += 1;
     }
 
@@ -266,19 +266,19 @@ impl Flow {
     }
 
     /// Reads the acknowledgements that have arrived, and returns what the retransmission timer has to do.
-    pub(crate) fn look(&mut self, now: Instant) -> Look {
+    pub(crate) fn poll_timer(&mut self, now: Instant) -> TimerAction {
         self.resolve(now);
         let Some(oldest) = self.unacked.front() else {
-            return Look::Idle;
+            return TimerAction::Idle;
         };
         let due = self.last_sent + self.pto;
         if now < due {
-            return Look::Wait(due);
+            return TimerAction::Wait(due);
         }
         self.backoff = (self.backoff + 1).min(BACKOFF_MAX);
         let content = oldest.piece.clone().map_or(Content::Probe, Content::Piece);
         self.update_pto();
-        Look::Probe(self.send(now, content))
+        TimerAction::Probe(self.send(now, content))
     }
 
     /// When the retransmission timer would fire, if anything is unacknowledged.
@@ -428,11 +428,14 @@ impl Flow {
         self.ack_due
     }
 
-    /// When the sender must look for the next acknowledgement, if it waits for one and has no earlier look scheduled.
+    /// When the sender must check for the next acknowledgement, if it waits for one and has no earlier check scheduled.
     /// An overdue acknowledgement is ignored, because the receiver is stalled.
     pub(crate) fn next_ack(&mut self, now: Instant) -> Option<Instant> {
+        if !self.wants_acks() {
+            return None;
+        }
         let coming = self.acks.iter().map(|(at, _)| *at).find(|at| *at > now);
-        let next = self.ack_due.into_iter().chain(coming).filter(|at| *at > now).min().filter(|_| self.wants_acks())?;
+        let next = self.ack_due.into_iter().chain(coming).filter(|at| *at > now).min()?;
         if self.next_check.is_some_and(|next_check| now < next_check && next_check <= next) {
             return None;
         }
@@ -455,8 +458,8 @@ impl Flow {
         self.ack_due = None;
         if let Some(at) = arrives {
             let numbers = std::mem::take(&mut self.pending_acks);
-            let place = self.acks.iter().rposition(|(other, _)| *other <= at).map_or(0, |index| index + 1);
-            self.acks.insert(place, (at, numbers));
+            let position = self.acks.iter().rposition(|(other, _)| *other <= at).map_or(0, |index| index + 1);
+            self.acks.insert(position, (at, numbers));
         }
         true
     }
@@ -483,12 +486,12 @@ mod tests {
         let mut flow = Flow::new(Class::Gossip, at(0));
         flow.push_frame(None, b"list");
         let _lost = flow.poll(at(0)).expect("there is a frame");
-        let Look::Wait(due) = flow.look(at(1)) else { panic!("it waits for an acknowledgement") };
-        let Look::Probe(again) = flow.look(due) else { panic!("the timeout causes a packet") };
+        let TimerAction::Wait(due) = flow.poll_timer(at(1)) else { panic!("it waits for an acknowledgement") };
+        let TimerAction::Probe(again) = flow.poll_timer(due) else { panic!("the timeout causes a packet") };
         assert_eq!(read(&mut flow, due, again.clone()), [b"list"]);
         assert!(read(&mut flow, due, again).is_empty(), "a duplicate is not delivered again");
         flow.acknowledge(Some(due + TRIP));
-        assert!(matches!(flow.look(due + TRIP), Look::Idle | Look::Wait(_)));
+        assert!(matches!(flow.poll_timer(due + TRIP), TimerAction::Idle | TimerAction::Wait(_)));
     }
 
     #[test]
@@ -496,8 +499,8 @@ mod tests {
         let mut flow = Flow::new(Class::Gossip, at(0));
         flow.push_datagram(b"ping");
         let _lost = flow.poll(at(0)).expect("there is a datagram");
-        let Look::Wait(due) = flow.look(at(0)) else { panic!("it waits for an acknowledgement") };
-        let Look::Probe(probe) = flow.look(due) else { panic!("the timeout causes a packet") };
+        let TimerAction::Wait(due) = flow.poll_timer(at(0)) else { panic!("it waits for an acknowledgement") };
+        let TimerAction::Probe(probe) = flow.poll_timer(due) else { panic!("the timeout causes a packet") };
         assert!(read(&mut flow, due, probe).is_empty());
     }
 
@@ -510,17 +513,20 @@ mod tests {
         let mut waits = Vec::new();
         let mut last = None;
         for _ in 0..4 {
-            let Look::Wait(due) = flow.look(now) else { panic!("it waits for an acknowledgement") };
+            let TimerAction::Wait(due) = flow.poll_timer(now) else { panic!("it waits for an acknowledgement") };
             waits.push(due.since(now));
             now = due;
-            let Look::Probe(probe) = flow.look(now) else { panic!("the timeout causes a packet") };
+            let TimerAction::Probe(probe) = flow.poll_timer(now) else { panic!("the timeout causes a packet") };
             last = Some(probe);
         }
         assert!(waits.windows(2).all(|pair| pair[1] == pair[0] * 2), "{waits:?}");
         let last = last.expect("the loop sent probes");
         read(&mut flow, now, last);
         flow.acknowledge(Some(now));
-        assert!(matches!(flow.look(now), Look::Idle), "the acknowledgement of a probe settles all packets before it");
+        assert!(
+            matches!(flow.poll_timer(now), TimerAction::Idle),
+            "the acknowledgement of a probe settles all packets before it"
+        );
         assert_eq!(flow.in_flight, 0);
     }
 
@@ -556,7 +562,8 @@ mod tests {
             now = now + TRIP;
             flow.resolve(now);
         }
-        assert_eq!((packets, whole), (87, vec![body]));
+        assert_eq!(packets, 87);
+        assert_eq!(whole, vec![body]);
         assert!(now >= at(30), "only {now:?}, but the window requires several round trips");
     }
 

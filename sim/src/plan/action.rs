@@ -201,12 +201,18 @@ impl Action {
     /// Calls `change` with the number of every node that the action names.
     pub(crate) fn for_each_node(&mut self, change: &mut dyn FnMut(&mut usize)) {
         match self {
-            Self::Cut(Cut::Groups(groups)) => groups.iter_mut().flatten().for_each(&mut *change),
+            Self::Cut(Cut::Groups(groups)) => {
+                for node in groups.iter_mut().flatten() {
+                    change(node);
+                }
+            }
             Self::Bridge(_, through, _) => change(through),
             _ => {}
         }
         if let Some(Select::Nodes(nodes)) = self.selects() {
-            nodes.iter_mut().for_each(&mut *change);
+            for node in nodes {
+                change(node);
+            }
         }
         for side in self.sides() {
             if let Side::Node(node) = side {
@@ -436,7 +442,8 @@ impl fmt::Display for Action {
             Self::Dup(rate) => write!(f, "dup {}", print::percent(*rate)),
             Self::Reorder(span) => write!(f, "reorder {}", print::time(*span)),
             Self::Bursts(Bursts { loss, share, length }) => {
-                let [loss, share] = [loss, share].map(|rate| print::percent(*rate));
+                let loss = print::percent(*loss);
+                let share = print::percent(*share);
                 write!(f, "bursts {loss} share={share} length={}", print::time(*length))
             }
             Self::Hole(bytes, who) => write!(f, "hole {bytes}{}", of(who)),

@@ -13,8 +13,8 @@ mod run;
 
 /// Files that lag behind by less look like those of an ordinary power cut.
 const NOTICED_AFTER: Duration = Duration::from_secs(45);
-/// By then, the stores have forgotten deletions unless a member is missing.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(150);
+/// By then, the stores have dropped their tombstones unless a member is missing.
+const TOMBSTONES_DROPPED_AFTER: Duration = Duration::from_secs(150);
 
 pub(super) struct Scenario {
     setup: Setup,
@@ -58,7 +58,7 @@ enum Step {
     Settle,
     /// Reads all keys while the cluster starts. Reads may fail.
     ReadEarly,
-    /// Waits until the nodes serve, as an operator who runs `data resume` if they wait for long, and reads all keys.
+    /// Waits until the nodes serve, and reads all keys. If they wait for long, it runs `data resume` as an operator would.
     Check,
 }
 
@@ -136,7 +136,7 @@ impl Generator {
         self.add_churn();
         let may_have_gaps = self.faults.len() + self.cut_off.len() + usize::from(self.has_late_nodes) > 1;
         if percent(&mut self.random, if self.faults.is_empty() { 10 } else { 35 }) {
-            self.steps.push(Step::Wait(FORGOTTEN_AFTER));
+            self.steps.push(Step::Wait(TOMBSTONES_DROPPED_AFTER));
         } else if may_have_gaps {
             self.steps.push(Step::Wait(NOTICED_AFTER));
         }
@@ -149,7 +149,8 @@ impl Generator {
     fn add_outage(&mut self) -> Vec<usize> {
         let is_whole = !self.cut_off.is_empty() || percent(&mut self.random, 65);
         let some = self.faults.len().max(1 + self.random.index(2));
-        let down = self.order[..if is_whole { self.setup.nodes } else { some }].to_vec();
+        let count = if is_whole { self.setup.nodes } else { some };
+        let down = self.order[..count].to_vec();
         self.steps.push(Step::PowerCut(down.clone()));
         self.steps.extend(self.faults.iter().map(|(node, fault)| Step::Spoil(*node, *fault)));
         if !is_whole && percent(&mut self.random, 60) {
@@ -195,7 +196,7 @@ impl Generator {
         self.steps.push(Step::Write { at: self.intact(), percent: 25 });
         self.add_churn();
         if percent(&mut self.random, 50) {
-            self.steps.push(Step::Wait(FORGOTTEN_AFTER));
+            self.steps.push(Step::Wait(TOMBSTONES_DROPPED_AFTER));
         }
         self.add_start(&mut late);
         self.steps.push(Step::Check);
@@ -206,7 +207,9 @@ impl Generator {
         for node in nodes {
             let pause = MILLISECOND * pick(&mut self.random, &[0, 5, 700, 2_000]);
             self.steps.push(Step::Start(*node));
-            self.steps.extend((!pause.is_zero()).then_some(Step::Wait(pause)));
+            if !pause.is_zero() {
+                self.steps.push(Step::Wait(pause));
+            }
         }
     }
 }

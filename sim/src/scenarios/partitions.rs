@@ -185,7 +185,7 @@ impl Generator {
             50..88 => self.add_wait(20, 26),
             // A lone node of a larger cluster waits up to a minute before it takes all keys.
             88..97 => self.add_wait(60, 70),
-            // Longer than deletions are usually remembered.
+            // Longer than tombstones are usually kept.
             _ => self.add_wait(130, 150),
         }
     }

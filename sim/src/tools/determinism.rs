@@ -34,7 +34,7 @@ pub enum DeterminismError {
 }
 
 #[derive(Serialize)]
-struct Answer {
+struct Comparison {
     seeds: usize,
     mismatches: usize,
     mismatched: Vec<u64>,
@@ -58,7 +58,7 @@ pub fn compare(extent: &Extent, expect: Option<&Path>, json: bool) -> Result<Exi
     let mismatched: Vec<u64> =
         here.iter().filter(|(seed, hash)| there.get(seed) != Some(hash)).map(|(seed, _)| *seed).collect();
     let (flips, unseen) = flipped(extent, &here);
-    let answer = Answer {
+    let comparison = Comparison {
         seeds: here.len(),
         mismatches: mismatched.len(),
         mismatched,
@@ -67,17 +67,17 @@ pub fn compare(extent: &Extent, expect: Option<&Path>, json: bool) -> Result<Exi
         unseen,
     };
     if json {
-        crate::say!("{}", serde_json::to_string(&answer).expect("the answer's keys are strings"));
+        crate::say!("{}", serde_json::to_string(&comparison).expect("the answer's keys are strings"));
     } else {
-        crate::say!("{} seeds, {} mismatches {:?}", answer.seeds, answer.mismatches, answer.mismatched);
+        crate::say!("{} seeds, {} mismatches {:?}", comparison.seeds, comparison.mismatches, comparison.mismatched);
         crate::say!(
             "{} runs with a flipped bit or an extra random draw, {} of them with an unchanged hash {:?}",
-            answer.flips,
-            answer.unseen_flips,
-            answer.unseen
+            comparison.flips,
+            comparison.unseen_flips,
+            comparison.unseen
         );
     }
-    let same = answer.mismatches == 0 && answer.unseen_flips == 0;
+    let same = comparison.mismatches == 0 && comparison.unseen_flips == 0;
     Ok(if same { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 

@@ -9,13 +9,13 @@ use crate::world::recording::{ARCS, Believed, Event, Recording};
 
 const PAGE: &str = include_str!("report.html");
 /// The text in the page that the data replaces.
-const PLACE: &str = "/*DATA*/null";
+const PLACEHOLDER: &str = "/*DATA*/null";
 
 /// The HTML page of a recording.
 pub fn page(recording: &Recording) -> String {
     let data = data(recording).to_string();
     // Nothing in the data may end the element that holds it.
-    PAGE.replacen(PLACE, &data.replace("</", "<\\/"), 1)
+    PAGE.replacen(PLACEHOLDER, &data.replace("</", "<\\/"), 1)
 }
 
 fn data(recording: &Recording) -> Value {
@@ -118,7 +118,7 @@ mod tests {
         world.run(None);
         let hash = world.trace.hash();
         let page = page(&world.recording().expect("it was recorded"));
-        assert!(page.contains(&hash) && !page.contains(PLACE));
+        assert!(page.contains(&hash) && !page.contains(PLACEHOLDER));
         for outside in ["http://", "https://", "src=", "@import", "url("] {
             assert!(!page.contains(outside), "{outside}");
         }

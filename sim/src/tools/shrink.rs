@@ -213,7 +213,11 @@ impl Search<'_> {
             self.change(|plan| plan.links[index].latency = Latency::Const(Duration::from_millis(1)));
         }
         if self.plan.load.is_some() {
-            let load = |plan: &mut Plan, change: fn(&mut crate::plan::Load)| plan.load.iter_mut().for_each(change);
+            let load = |plan: &mut Plan, change: fn(&mut crate::plan::Load)| {
+                if let Some(load) = &mut plan.load {
+                    change(load);
+                }
+            };
             self.change(|plan| load(plan, |load| load.body = 1));
             self.change(|plan| load(plan, |load| load.keys = Keys::Uniform(1)));
             self.change(|plan| load(plan, |load| load.idempotent = 0));
@@ -302,7 +306,8 @@ mod tests {
                     at 20s pause n3 for 5s\nat 40s loss 20% for 5s\nquiet at 60s core=70%\nexpect converged<=0s\n";
         let plan = Plan::parse(text).expect("the plan is right");
         let shrunk = shrink(&plan, 1, &|| false).expect("it fails");
-        assert_eq!((shrunk.failure, shrunk.is_minimal), (Failure::Broken(Property::L4), true));
+        assert_eq!(shrunk.failure, Failure::Broken(Property::L4));
+        assert!(shrunk.is_minimal);
         assert!(shrunk.plan.steps.is_empty() && shrunk.plan.load.is_none(), "{}", shrunk.plan);
         assert!(shrunk.plan.world.nodes <= 2, "{}", shrunk.plan);
         assert_eq!(failure(&shrunk.plan, 1).map(|(failure, _)| failure), Some(Failure::Broken(Property::L4)));

@@ -106,7 +106,7 @@ pub fn run(
         let failure = sum.add(seed, extent.source.replay(seed), &world);
         sum.wall_s = before + now;
         Step {
-            say: failure.filter(|_| !json).map(|failure| failure.to_string()),
+            say: if json { None } else { failure.map(|failure| failure.to_string()) },
             remark: format!("{} failed, ", sum.failed()),
             is_enough: until_failure && !sum.is_clean(),
         }

@@ -30,7 +30,7 @@ use crate::world::host::{Home, peers_config};
 use crate::world::table::Table;
 
 pub(crate) use self::ledger::Ledger;
-use self::links::Links;
+use self::links::{Links, Upkeep};
 pub(crate) use self::serving::call_of;
 
 mod connections;
@@ -271,7 +271,7 @@ impl App {
         let runs = |life| callers().any(|caller| caller.life == life);
         let view = self.view.as_deref();
         let may_return = |to| view.is_none_or(|view| view.may_return(to));
-        let (in_use, ready, obsolete) = self.links.keep(now, runs, may_return);
+        let Upkeep { in_use, ready, obsolete } = self.links.keep(now, runs, may_return);
         for to in obsolete {
             self.links.remove(to);
             self.admission.forget(to);
@@ -304,7 +304,8 @@ impl App {
         &mut self,
         now: Instant,
         hello: &Hello,
-        (certified, dial): (NodeId, Option<DialId>),
+        certified: NodeId,
+        dial: Option<DialId>,
         fingerprint: &[u8; 16],
     ) -> Result<(), hello::Refusal> {
         let view = self.view.as_deref();
@@ -451,7 +452,7 @@ impl World {
             return;
         };
         match input {
-            CallInput::Call(id, key, spec, at) => self.begin_load_call(index, id, (key, spec, at)),
+            CallInput::Call(id, key, spec, at) => self.begin_load_call(index, id, key, spec, at),
             CallInput::Question(id, node, spec, question) => {
                 app.started_calls += 1;
                 let payload = Payload {
@@ -488,7 +489,7 @@ impl World {
     }
 
     /// Begins a call of the load.
-    fn begin_load_call(&mut self, index: usize, id: u64, (key, spec, at): (Vec<u8>, CallSpec, Option<NodeId>)) {
+    fn begin_load_call(&mut self, index: usize, id: u64, key: Vec<u8>, spec: CallSpec, at: Option<NodeId>) {
         let Some(app) = &mut self.hosts[index].app else { return };
         let load = self.plan.load.as_ref().map_or(0, |load| load.body);
         // If bodies are large, some are small, which may overtake them, and some exceed the limit.
@@ -540,9 +541,11 @@ impl World {
     pub(crate) fn view(&mut self, index: usize) -> Arc<View> {
         let host = &mut self.hosts[index];
         let now = host.local(self.now);
-        let (Some(control), Some(app)) = (&mut host.control, &mut host.app) else {
-            return Arc::clone(&host.whole.as_ref().expect("only running processes have views").view);
-        };
+        if let Some(whole) = &host.whole {
+            return Arc::clone(&whole.view);
+        }
+        let control = host.control.as_mut().expect("only running processes have views");
+        let app = host.app.as_mut().expect("only running processes have views");
         let Some(edition) = app.publishing.next(now, control) else {
             return Arc::clone(app.view.as_ref().expect("the first call of this function publishes a view"));
         };

@@ -89,7 +89,10 @@ impl World {
 
     /// Checks that a connection closed as a duplicate was not the only one to its peer.
     pub(crate) fn check_close(&mut self, process: Process, conn: ConnId, why: Goodbye) {
-        let Some(held) = self.network.conns.get(conn.0).filter(|_| why == Goodbye::Duplicate) else { return };
+        if why != Goodbye::Duplicate {
+            return;
+        }
+        let Some(held) = self.network.conns.get(conn.0) else { return };
         let Some(other) = held.ends.iter().map(|end| end.process).find(|other| *other != process) else { return };
         let class = held.class;
         let address = self.hosts[other.host].address;
@@ -120,7 +123,7 @@ impl World {
     /// Checks that no gossip connection is left to a process that was removed from the view.
     pub(crate) fn check_gone(&mut self, host: usize, peer: Peer, life: u64) {
         let Some(peers) = self.hosts[host].peers(Class::Gossip) else { return };
-        let held = peers.connections().any(|(_, other, process)| (other, process) == (peer, life));
+        let held = peers.connections().any(|(_, other, process)| other == peer && process == life);
         self.check(host, Property::P5, !held, || format!("is still connected to {}, which is gone", peer.address));
     }
 
@@ -141,7 +144,7 @@ impl World {
         };
         let holds = waiting == 0 || !is_idle();
         self.check(index, Property::P4, holds, || {
-            format!("{waiting} wait for a connection of {class:?}, and nobody dials")
+            format!("{waiting} wait for a connection of {class:?}, and no dial is in flight")
         });
     }
 

@@ -53,8 +53,9 @@ impl World {
         let host = &mut self.hosts[relay];
         let now = host.local(self.now);
         let passes_on = host.is_up() && !host.is_stalled() && host.ways.detours.may_relay(now, bytes);
-        let Some(first) = there.arrivals[0].filter(|_| passes_on) else {
-            return Fate { arrivals: [None; 2], dropped: Some("relay") };
+        let first = match there.arrivals[0] {
+            Some(first) if passes_on => first,
+            _ => return Fate { arrivals: [None; 2], dropped: Some("relay") },
         };
         let mut fate = self.network.fate(relay, to, bytes, carried);
         for after in fate.arrivals.iter_mut().flatten() {

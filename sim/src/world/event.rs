@@ -9,6 +9,14 @@ use crate::network::connections::Process;
 use crate::network::flow::Packet;
 use crate::world::host::Input;
 
+/// How a process's dial for calls has ended.
+#[derive(Copy, Clone, Debug)]
+pub(crate) struct DialResult {
+    pub(crate) process: Process,
+    pub(crate) peer: Peer,
+    pub(crate) reached: bool,
+}
+
 /// A scheduled event.
 #[derive(Clone, Debug)]
 pub(crate) enum WorldEvent {
@@ -44,16 +52,16 @@ pub(crate) enum WorldEvent {
     ForgiveLosses,
     /// A leaving process takes its next step.
     Leaving(Process, crate::world::leaving::Stage),
-    /// The control plane learns how a dial for calls has ended: the process, the peer, and whether it was reached.
-    CallsDialled(Box<(Process, Peer, bool)>),
+    /// The control plane learns how a dial for calls has ended.
+    CallsDialled(Box<DialResult>),
     /// An action of a rogue peer.
     RoguePeer(crate::world::rogue_peers::RoguePeer),
-    /// A node that asks others how they are goes on.
+    /// A node takes the next step of its status survey.
     Ask(usize),
     /// The faults end, and the core is healed.
     Quiet,
     /// The world checks whether the core agrees.
-    Look,
+    CompareViews,
     /// The core has served calls for long enough, so the final checks are due.
     Over,
     /// The owners of some arcs are recorded.

@@ -143,7 +143,8 @@ impl World {
         };
         match action {
             Action::Oneway(from, to) => {
-                let [from, to] = [from, to].map(|side| self.network.hosts(side));
+                let from = self.network.hosts(from);
+                let to = self.network.hosts(to);
                 self.selected.extend(from.union(&to));
                 Layer::Oneway(from, to)
             }
@@ -153,7 +154,8 @@ impl World {
                     hosts.remove(&(through - 1));
                     hosts
                 };
-                let [a, b] = [side(a), side(b)];
+                let a = side(a);
+                let b = side(b);
                 self.selected.extend(a.union(&b));
                 Layer::Bridge(a, b)
             }
@@ -204,9 +206,9 @@ impl World {
     fn cut(&mut self, cut: &Cut, until: swimring_membership::Instant) -> usize {
         let count = self.hosts.len();
         if *cut == Cut::Ring {
-            let mut places: Vec<usize> = (0..count).collect();
-            self.rng.shuffle(&mut places);
-            return self.lay(Layer::Ring(places), until);
+            let mut positions: Vec<usize> = (0..count).collect();
+            self.rng.shuffle(&mut positions);
+            return self.lay(Layer::Ring(positions), until);
         }
         let mut groups = vec![0; count];
         match cut {
@@ -369,9 +371,9 @@ impl World {
         }
         host.paused = false;
         host.troubled = Some(now);
-        let still = host.paused_since.take().map_or(Duration::ZERO, |since| now.since(since));
+        let paused_for = host.paused_since.take().map_or(Duration::ZERO, |since| now.since(since));
         let limit = host.control.as_ref().map(|control| control.membership().stall_limit());
-        host.may_be_removed = limit.is_some_and(|limit| still > limit * 2 + STALL_MARGIN);
+        host.may_be_removed = limit.is_some_and(|limit| paused_for > limit * 2 + STALL_MARGIN);
         // The operating system decides whether the timer or the socket is served first.
         if sees_timers_first {
             host.inbox.push_front(Input::Wake);
@@ -447,7 +449,8 @@ mod tests {
     #[test]
     fn a_node_that_is_rolled_twice_restarts_once() {
         let world = run_three_nodes("at 10s roll n2\nat 10100ms roll n2", 60);
-        assert_eq!((world.hosts[1].life, world.hosts[1].is_up()), (2, true));
+        assert_eq!(world.hosts[1].life, 2);
+        assert!(world.hosts[1].is_up());
     }
 
     #[test]

@@ -52,7 +52,8 @@ impl World {
         dialler: Process,
         class: Class,
         dial: DialId,
-        (address, expect): (SocketAddr, Option<NodeId>),
+        address: SocketAddr,
+        expect: Option<NodeId>,
     ) {
         let machine = &self.hosts[dialler.host];
         let closed = machine.closed;
@@ -133,7 +134,8 @@ impl World {
     /// dialled the peer.
     pub(crate) fn judge(
         &mut self,
-        (host, class): (usize, Class),
+        host: usize,
+        class: Class,
         hello: &Hello,
         certified: NodeId,
         dial: Option<DialId>,
@@ -147,7 +149,7 @@ impl World {
             }
             Class::Calls => {
                 let fingerprint = machine.home.fingerprint();
-                machine.app.as_mut().map_or(gone, |app| app.judge(now, hello, (certified, dial), &fingerprint))
+                machine.app.as_mut().map_or(gone, |app| app.judge(now, hello, certified, dial, &fingerprint))
             }
         }
     }
@@ -167,15 +169,15 @@ impl World {
         let there = handshake.there;
         let (from, to) = if handshake.stage.is_multiple_of(2) { (here, there) } else { (there, here) };
         let flight = self.flight(handshake.class, from, to, FLIGHTS[usize::from(handshake.stage)]);
-        match flight.filter(|_| self.network.lets_in(there, handshake.class)) {
-            Some(after) => {
+        match flight {
+            Some(after) if self.network.lets_in(there, handshake.class) => {
                 let at = self.now + after;
                 self.schedule(
                     at,
                     WorldEvent::Handshake(Box::new(Handshake { stage: handshake.stage + 1, tries: 0, ..handshake })),
                 );
             }
-            None if handshake.tries < 6 => {
+            _ if handshake.tries < 6 => {
                 let wait = HANDSHAKE_RETRY * (1 << handshake.tries);
                 self.schedule(
                     self.now + wait,
@@ -183,7 +185,7 @@ impl World {
                 );
             }
             // The answer never arrives. The dialler gives up and closes the connection that the other end has accepted.
-            None => {
+            _ => {
                 if let Some(conn) = handshake.conn {
                     self.close(conn, handshake.dialler);
                 }
@@ -217,18 +219,17 @@ impl World {
             }
             3 => self.on_hello(there, handshake),
             4 => {
-                let (Some(hello), Some(conn)) = (self.hello(there, handshake.class), handshake.conn) else {
-                    return;
-                };
+                let Some(hello) = self.hello(there, handshake.class) else { return };
+                let Some(conn) = handshake.conn else { return };
                 if self.open_end(conn, here).is_none() {
                     // The other end has closed the connection, and that news has overtaken the answer.
                     return self.dialled(&handshake, Err(Refusal::Leaving));
                 }
                 let hello = self.read_hello(there, &hello);
-                let at = (here.host, handshake.class);
                 let certified = self.hosts[there].id;
-                let judged =
-                    hello.and_then(|hello| self.judge(at, &hello, certified, Some(handshake.dial)).map(|()| hello));
+                let judged = hello.and_then(|hello| {
+                    self.judge(here.host, handshake.class, &hello, certified, Some(handshake.dial)).map(|()| hello)
+                });
                 if judged.is_err() {
                     self.close(conn, here);
                 }
@@ -249,7 +250,7 @@ impl World {
         let hello = Hello { replaces_connection: handshake.replaces_connection, ..hello };
         let acceptor = self.hosts[there].process();
         let id = self.hosts[here.host].id;
-        let judged = self.read_hello(here.host, &hello).and_then(|hello| self.judge((there, class), &hello, id, None));
+        let judged = self.read_hello(here.host, &hello).and_then(|hello| self.judge(there, class, &hello, id, None));
         self.check(there, Property::W1, judged != Err(Refusal::Version), || {
             format!("refused the version of n{}", here.host + 1)
         });

@@ -122,10 +122,10 @@ impl World {
         let lately = |at: Instant| self.now.since(at) <= ANSWERED;
         let crashed =
             others().any(|other| !other.yielded_name && other.ended.is_some_and(lately)) && self.core.is_none();
-        self.check(index, Property::M8, has_it || crashed, || "gave its name up, and nobody else has it".into());
+        self.check(index, Property::M8, has_it || crashed, || "gave its name up, and no other process has it".into());
         let robbed = self.lost_name_while_healthy(index);
         self.check(index, Property::M8, !robbed, || {
-            "lost its name to a process that asked for it while it was well and could be reached".into()
+            "lost its name to a process that asked for it while it was healthy and could be reached".into()
         });
         if let Some(core) = &mut self.core {
             core.retain(|host| *host != index);
@@ -142,7 +142,7 @@ impl World {
             None => self.now,
         };
         let troubled = machine.troubled.unwrap_or(Instant::ORIGIN);
-        let well_since =
+        let healthy_since =
             (0..self.hosts.len()).filter(|other| *other != index).map(reached).fold(troubled, Instant::max);
         // A seed that has just started knows no members, and a stalled or slow one gets answers too late. Both may
         // admit a rival.
@@ -151,14 +151,14 @@ impl World {
             troubled => seed.started.max(troubled.unwrap_or(Instant::ORIGIN)),
         };
         let seeds = self.hosts.iter().take(self.plan.world.seeds).map(knows_since);
-        let well_since = seeds.fold(well_since.max(machine.started), Instant::max);
-        let is_late = |other: usize| self.hosts[other].started.since(well_since) > KNOWN_TO_ALL;
-        let well = joined && !machine.leaving && !machine.is_stalled() && machine.slow == 1;
+        let healthy_since = seeds.fold(healthy_since.max(machine.started), Instant::max);
+        let is_late = |other: usize| self.hosts[other].started.since(healthy_since) > KNOWN_TO_ALL;
+        let is_healthy = joined && !machine.leaving && !machine.is_stalled() && machine.slow == 1;
         let rivals = || self.namesakes(index).filter(|other| self.hosts[*other].is_up());
         // Probes since the start of the first rival may have been lost.
         let asked_since = rivals().map(|other| self.hosts[other].started).min();
         let passes = |since: Instant| self.network.worst_loss_since(since) <= LOSS_MAX;
-        well && asked_since.is_some_and(passes) && rivals().all(is_late)
+        is_healthy && asked_since.is_some_and(passes) && rivals().all(is_late)
     }
 
     /// The other hosts with the same node name.

@@ -21,7 +21,7 @@ const AFTERWARDS: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
     /// Checks whether the next shutdown step can be taken.
-    Look(Box<Shutdown>),
+    Poll(Box<Shutdown>),
     /// Ends the process.
     Exit,
 }
@@ -36,7 +36,7 @@ impl World {
                 return whole.leave(GRACE);
             }
             let now = self.hosts[host].local(self.now);
-            self.on_leaving(process, Stage::Look(Box::new(Shutdown::new(now, GRACE))));
+            self.on_leaving(process, Stage::Poll(Box::new(Shutdown::new(now, GRACE))));
         }
     }
 
@@ -51,12 +51,14 @@ impl World {
     pub(crate) fn quit(&mut self, host: usize) {
         let machine = &mut self.hosts[host];
         let now = machine.local(self.now);
-        let still = machine.is_stalled();
-        if let Some(control) = machine.control.as_mut().filter(|_| !still && !machine.leaving) {
+        if machine.is_stalled() || machine.leaving {
+            return;
+        }
+        if let Some(control) = &mut machine.control {
             control.command(now, |membership| membership.leave(now));
             self.pump(host);
             self.kill(host);
-        } else if let Some(whole) = machine.whole.as_ref().filter(|_| !still && !machine.leaving) {
+        } else if let Some(whole) = &machine.whole {
             machine.leaving = true;
             whole.leave(Duration::ZERO);
         }
@@ -66,11 +68,13 @@ impl World {
     pub(crate) fn drain(&mut self, host: usize) {
         let machine = &mut self.hosts[host];
         let now = machine.local(self.now);
-        let still = machine.is_stalled();
-        if let Some(control) = machine.control.as_mut().filter(|_| !still) {
+        if machine.is_stalled() {
+            return;
+        }
+        if let Some(control) = &mut machine.control {
             control.take_keys(now, false);
             self.pump(host);
-        } else if let Some(whole) = machine.whole.as_ref().filter(|_| !still) {
+        } else if let Some(whole) = &machine.whole {
             whole.spawn(|node| async move { node.cordon(true).await });
         }
     }
@@ -79,11 +83,15 @@ impl World {
     pub(crate) fn undrain(&mut self, host: usize) {
         let machine = &mut self.hosts[host];
         let now = machine.local(self.now);
-        let drained = |control: &&mut Control| control.membership().record().phase() == Phase::Draining;
-        if let Some(control) = machine.control.as_mut().filter(|_| !machine.leaving).filter(drained) {
+        if machine.leaving {
+            return;
+        }
+        if let Some(control) = &mut machine.control
+            && control.membership().record().phase() == Phase::Draining
+        {
             control.take_keys(now, true);
             self.pump(host);
-        } else if let Some(whole) = machine.whole.as_ref().filter(|_| !machine.leaving) {
+        } else if let Some(whole) = &machine.whole {
             whole.spawn(|node| async move { node.cordon(false).await });
         }
     }
@@ -99,9 +107,10 @@ impl World {
             return self.schedule(self.now + LOOK_EVERY, WorldEvent::Leaving(process, stage));
         }
         let local = machine.local(self.now);
-        let (Some(control), Some(app)) = (&mut machine.control, &mut machine.app) else { return };
+        let Some(control) = &mut machine.control else { return };
+        let Some(app) = &mut machine.app else { return };
         let mut shutdown = match stage {
-            Stage::Look(shutdown) => shutdown,
+            Stage::Poll(shutdown) => shutdown,
             Stage::Exit => return self.exit(process),
         };
         let step = shutdown.next(local, app.unfinished(), app.peers.len());
@@ -128,7 +137,7 @@ impl World {
         }
         let (wait, stage) = match step {
             ShutdownStep::Close => (AFTERWARDS, Stage::Exit),
-            _ => (LOOK_EVERY, Stage::Look(shutdown)),
+            _ => (LOOK_EVERY, Stage::Poll(shutdown)),
         };
         self.schedule(self.now + wait, WorldEvent::Leaving(process, stage));
     }

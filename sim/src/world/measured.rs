@@ -41,7 +41,7 @@ impl fmt::Display for Measured {
         write!(
             f,
             "from {:.0} s to {:.0} s: {:.0} nodes, each sent {:.0} bytes in {:.1} packets a second, got {:.0} bytes, and \
-             began {:.1} handshakes an hour; declared down {} times, of them {} somebody who was up",
+             began {:.1} handshakes an hour; declared down {} times, of them {} a node that was up",
             self.from_s,
             self.to_s,
             self.nodes,

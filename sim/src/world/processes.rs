@@ -24,7 +24,10 @@ impl World {
     pub(crate) fn form(&mut self) {
         if self.has_whole_nodes() {
             // A whole node knows no members before it has joined.
-            return (0..self.hosts.len()).for_each(|index| self.start(index, Memory::Kept));
+            for index in 0..self.hosts.len() {
+                self.start(index, Memory::Kept);
+            }
+            return;
         }
         let mut all = Roster::default();
         for index in 0..self.hosts.len() {
@@ -93,14 +96,16 @@ impl World {
     pub(crate) fn weigh(&mut self, index: usize, weight: u16) {
         let host = &mut self.hosts[index];
         let now = host.local(self.now);
-        let still = host.is_stalled();
-        if let Some(control) = host.control.as_mut().filter(|_| !still) {
+        if host.is_stalled() {
+            return;
+        }
+        if let Some(control) = &mut host.control {
             host.weight = weight;
             let change = |profile: &mut Profile| profile.weight = weight;
             let told = control.command(now, |membership| membership.update_profile(now, change));
             told.expect("the plan parser limits weights");
             self.pump(index);
-        } else if let Some(whole) = host.whole.as_ref().filter(|_| !still) {
+        } else if let Some(whole) = &host.whole {
             host.weight = weight;
             whole.spawn(|node| async move {
                 node.update_profile(move |profile| profile.weight = weight)

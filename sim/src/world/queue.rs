@@ -28,13 +28,13 @@ const NONE: u32 = u32::MAX;
 pub(crate) struct Queue<T> {
     /// The current time. No event is earlier.
     now: u64,
-    /// The events of the current tick: time, order of arrival, and index.
-    near: BinaryHeap<Reverse<(u64, u64, u32)>>,
+    /// The events of the current tick.
+    near: BinaryHeap<Reverse<NearEvent>>,
     /// Number of events that were added to `near` so far.
     near_count: u64,
     /// Times and links of the events. They are stored apart from the values, because moving an event between levels
     /// needs only them.
-    places: Vec<Place>,
+    links: Vec<Link>,
     values: Vec<Option<T>>,
     /// First entry of the list of unused indices.
     free: u32,
@@ -44,9 +44,17 @@ pub(crate) struct Queue<T> {
 }
 
 #[derive(Copy, Clone, Debug)]
-struct Place {
+struct Link {
     at: u64,
     next: u32,
+}
+
+/// An event of the current tick. Events with the same time run in the order of their arrival.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct NearEvent {
+    at: u64,
+    arrival: u64,
+    index: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -100,29 +108,35 @@ impl<T> Default for Queue<T> {
     fn default() -> Self {
         let level = Level { words: 0, occupied: [0; WORDS], slots: [EMPTY; SLOTS] };
         let levels = vec![level; LEVELS].into_boxed_slice().try_into().expect("the vector has LEVELS elements");
-        let near = BinaryHeap::new();
-        let places = Vec::new();
-        let values = Vec::new();
-        Self { now: 0, near, near_count: 0, places, values, free: NONE, occupied_levels: 0, levels }
+        Self {
+            now: 0,
+            near: BinaryHeap::new(),
+            near_count: 0,
+            links: Vec::new(),
+            values: Vec::new(),
+            free: NONE,
+            occupied_levels: 0,
+            levels,
+        }
     }
 }
 
 impl<T> Queue<T> {
     /// Adds an event. An event in the past is due at once.
     pub(crate) fn push(&mut self, at: Instant, value: T) {
-        let place = Place { at: at.as_nanos().max(self.now), next: NONE };
+        let link = Link { at: at.as_nanos().max(self.now), next: NONE };
         let index = if self.free == NONE {
-            self.places.push(place);
+            self.links.push(link);
             self.values.push(Some(value));
-            u32::try_from(self.places.len() - 1).expect("memory is exhausted before indices are")
+            u32::try_from(self.links.len() - 1).expect("memory is exhausted before indices are")
         } else {
             let index = self.free;
-            self.free = self.places[index as usize].next;
-            self.places[index as usize] = place;
+            self.free = self.links[index as usize].next;
+            self.links[index as usize] = link;
             self.values[index as usize] = Some(value);
             index
         };
-        self.insert(index, place.at);
+        self.insert(index, link.at);
     }
 
     /// Takes the earliest event, unless it is later than `end`.
@@ -130,9 +144,12 @@ impl<T> Queue<T> {
         while self.near.is_empty() {
             self.advance(end)?;
         }
-        let &Reverse((at, _, index)) = self.near.peek().filter(|Reverse((at, ..))| *at <= end.as_nanos())?;
+        let Reverse(NearEvent { at, index, .. }) = *self.near.peek()?;
+        if at > end.as_nanos() {
+            return None;
+        }
         self.near.pop();
-        self.places[index as usize].next = self.free;
+        self.links[index as usize].next = self.free;
         self.free = index;
         self.now = at;
         Some((
@@ -149,7 +166,7 @@ impl<T> Queue<T> {
         let slot = wheel.first_occupied();
         // Ticks in one slot agree in all digits from this level upwards.
         let below = TICK_BITS + DIGIT_BITS * level;
-        let begin = self.places[wheel.slots[slot].first as usize].at >> below << below;
+        let begin = self.links[wheel.slots[slot].first as usize].at >> below << below;
         if begin > end.as_nanos() {
             return None;
         }
@@ -157,9 +174,9 @@ impl<T> Queue<T> {
         let mut index = wheel.empty(slot).first;
         self.occupied_levels &= !(u32::from(wheel.words == 0) << level);
         while index != NONE {
-            let place = &mut self.places[index as usize];
-            let at = place.at;
-            let next = std::mem::replace(&mut place.next, NONE);
+            let link = &mut self.links[index as usize];
+            let at = link.at;
+            let next = std::mem::replace(&mut link.next, NONE);
             self.insert(index, at);
             index = next;
         }
@@ -175,7 +192,7 @@ impl<T> Queue<T> {
     fn insert(&mut self, index: u32, at: u64) {
         let apart = (at ^ self.now) >> TICK_BITS;
         if apart == 0 {
-            self.near.push(Reverse((at, self.near_count, index)));
+            self.near.push(Reverse(NearEvent { at, arrival: self.near_count, index }));
             self.near_count += 1;
             return;
         }
@@ -183,7 +200,7 @@ impl<T> Queue<T> {
         let slot = (at >> (TICK_BITS + level * DIGIT_BITS)) as usize % SLOTS;
         self.occupied_levels |= 1 << level;
         if let Some(last) = self.levels[level as usize].append(slot, index) {
-            self.places[last as usize].next = index;
+            self.links[last as usize].next = index;
         }
     }
 }
@@ -213,10 +230,12 @@ mod tests {
         }
 
         fn pop(&mut self, end: u64) -> Option<(u64, u64)> {
-            let due = self.heap.peek().is_some_and(|Reverse((at, _))| *at <= end);
-            let popped = due.then(|| self.heap.pop()).flatten().map(|Reverse(entry)| entry);
-            self.now = popped.map_or(self.now, |(at, _)| at);
-            popped
+            let Reverse((at, _)) = *self.heap.peek()?;
+            if at > end {
+                return None;
+            }
+            self.now = at;
+            self.heap.pop().map(|Reverse(entry)| entry)
         }
     }
 
@@ -273,6 +292,6 @@ mod tests {
             queue.push(Instant::from_nanos(round * 1_000), round);
             assert_eq!(queue.pop(Instant::from_nanos(u64::MAX)).map(|(_, round)| round), Some(round));
         }
-        assert_eq!(queue.places.len(), 1);
+        assert_eq!(queue.links.len(), 1);
     }
 }

@@ -220,12 +220,28 @@ pub(crate) struct Recorder {
     views: BTreeMap<u128, usize>,
     held: BTreeMap<usize, u128>,
     by_id: BTreeMap<NodeId, usize>,
-    /// Send times of packets in flight, by connection, receiving end and packet number.
-    sent: BTreeMap<(u64, usize, u64), Instant>,
-    /// The packet that is being handled: its receiver, its sender, and when it was sent.
-    reading: Option<(usize, usize, Instant)>,
+    /// Send times of packets in flight.
+    sent: BTreeMap<PacketId, Instant>,
+    /// The packet that is being handled.
+    reading: Option<Delivery>,
     steps: VecDeque<Step>,
     violations: usize,
+}
+
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct PacketId {
+    conn: u64,
+    /// The receiving end.
+    end: usize,
+    number: u64,
+}
+
+/// Between which hosts a packet has travelled, and since when.
+#[derive(Copy, Clone, Debug)]
+struct Delivery {
+    from: usize,
+    to: usize,
+    sent: Instant,
 }
 
 /// The longest time that a packet can be in flight, including the wait for a paused receiver.
@@ -240,8 +256,8 @@ impl World {
     pub fn record(&mut self) {
         self.recorder = Some(Box::default());
         let end = self.plan.end() + crate::checks::recovery::SERVED;
-        for look in 1..=OWNER_SAMPLES {
-            self.schedule(Instant::ORIGIN + end * look / OWNER_SAMPLES, crate::world::WorldEvent::RecordOwners);
+        for sample in 1..=OWNER_SAMPLES {
+            self.schedule(Instant::ORIGIN + end * sample / OWNER_SAMPLES, crate::world::WorldEvent::RecordOwners);
         }
     }
 
@@ -332,8 +348,8 @@ impl World {
         for (index, host) in self.hosts.iter().enumerate().filter(|(_, host)| host.home == Home::Here) {
             let whole = host.whole.as_ref().map(|whole| &*whole.view);
             let Some(view) = host.app.as_ref().and_then(crate::world::calls::App::view).or(whole) else { continue };
-            for (place, owners) in claims.iter_mut().enumerate() {
-                let arc = swimring::ring::Arc((place as u64 * arcs / u64::from(ARCS)) as u32);
+            for (position, owners) in claims.iter_mut().enumerate() {
+                let arc = swimring::ring::Arc((position as u64 * arcs / u64::from(ARCS)) as u32);
                 if view.ring().owner_of_arc(arc) == Some(host.id) {
                     owners.push(index);
                 }
@@ -346,7 +362,7 @@ impl World {
     pub(crate) fn note_sent(&mut self, conn: u64, end: usize, number: u64) {
         let now = self.now;
         if let Some(recorder) = &mut self.recorder {
-            recorder.sent.insert((conn, end, number), now);
+            recorder.sent.insert(PacketId { conn, end, number }, now);
             if recorder.sent.len() > SEND_TIMES_MAX {
                 // Lost packets are never read, so only their age tells that they can be forgotten.
                 recorder.sent.retain(|_, sent| now.since(*sent) < IN_FLIGHT_MAX);
@@ -357,7 +373,8 @@ impl World {
     /// Records that `to` handles a packet from `from`.
     pub(crate) fn note_reading(&mut self, conn: u64, end: usize, number: u64, [from, to]: [usize; 2]) {
         if let Some(recorder) = &mut self.recorder {
-            recorder.reading = recorder.sent.remove(&(conn, end, number)).map(|sent| (to, from, sent));
+            recorder.reading =
+                recorder.sent.remove(&PacketId { conn, end, number }).map(|sent| Delivery { from, to, sent });
         }
     }
 
@@ -401,7 +418,7 @@ impl Recorder {
     }
 
     fn step(&mut self, now: Instant, node: usize, what: String) {
-        let from = self.reading.filter(|(to, ..)| *to == node).map(|(_, from, sent)| (from, ms(sent)));
+        let from = self.reading.filter(|packet| packet.to == node).map(|packet| (packet.from, ms(packet.sent)));
         self.steps.push_back(Step { at_ms: ms(now), node, what, from });
         if self.steps.len() > RECENT_STEPS_MAX {
             self.steps.pop_front();

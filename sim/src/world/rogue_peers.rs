@@ -98,9 +98,7 @@ impl World {
                 if self.is_running(at) && self.hosts[at.host].inbox.is_empty() =>
             {
                 let held = self.peer_of(at.host, class, conn).is_some();
-                self.check(at.host, Property::P2, !held, || {
-                    "somebody who broke the protocol is still connected".into()
-                });
+                self.check(at.host, Property::P2, !held, || "a peer that broke the protocol is still connected".into());
             }
             RoguePeer::Disconnects { at, class, conn, since } => {
                 if self.is_running(at) {
@@ -131,7 +129,7 @@ impl World {
             _ => Trick::Silent,
         };
         let (certified, hello) = rogue_hello(&mut rng, class, number, trick);
-        let refused = self.judge((at.host, class), &hello, certified, None).is_err();
+        let refused = self.judge(at.host, class, &hello, certified, None).is_err();
         if matches!(trick, Trick::OtherClass | Trick::OtherCluster | Trick::BorrowedName) {
             return self.check(at.host, Property::P2, refused, || format!("let a stranger in: {trick:?}"));
         }
@@ -169,10 +167,7 @@ impl World {
         let life = if rng.chance(250_000) { life + 1 } else { life };
         let hop = rng.below(5) as u8;
         let key = Slice(key.as_bytes());
-        let service = "sim";
-        let record = None;
-        let scope = Scope::Owner;
-        let context = Slice(&[]);
+
         let header = CallHeader {
             seq: 1,
             floor: 0,
@@ -180,11 +175,11 @@ impl World {
             deadline,
             error_us: 0,
             hop,
-            service,
+            service: "sim",
             key,
-            record,
-            scope,
-            context,
+            record: None,
+            scope: Scope::Owner,
+            context: Slice(&[]),
         };
         let mut bytes = Vec::new();
         Frame::Call(header).encode(&u64::MAX.to_le_bytes(), &mut bytes);

@@ -33,15 +33,15 @@ pub(crate) fn reset() {
 /// The observers of `subject`, computed once for each view.
 pub(crate) fn observers(subject: NodeId, roster: &Roster) -> Vec<NodeId> {
     OBSERVERS.with_borrow_mut(|found| {
-        let place = (subject, roster.digest());
-        if let Some(known) = found.get(&place) {
+        let key = (subject, roster.digest());
+        if let Some(known) = found.get(&key) {
             return known.clone();
         }
         if found.len() >= OBSERVERS_MAX {
             *found = Observers::default();
         }
         let observers = swimring_membership::observers(subject, roster);
-        found.insert(place, observers.clone());
+        found.insert(key, observers.clone());
         observers
     })
 }

@@ -130,9 +130,7 @@ impl World {
     fn start_round(&mut self, index: usize, round: Round, purpose: Purpose) {
         let Round { after, timeout, questions } = round;
         let process = self.hosts[index].process();
-        let open = 0;
-        let answers = Answers::new();
-        self.statuses.rounds.push(Asking { process, questions, timeout, open, answers, purpose });
+        self.statuses.rounds.push(Asking { process, questions, timeout, open: 0, answers: Answers::new(), purpose });
         self.schedule(self.now + after, WorldEvent::Ask(self.statuses.rounds.len() - 1));
     }
 
@@ -271,7 +269,8 @@ impl World {
     fn report_of(&mut self, index: usize) -> Report {
         let view = self.view(index);
         let host = &self.hosts[index];
-        let (Some(control), Some(app)) = (&host.control, &host.app) else { return Report::default() };
+        let Some(control) = &host.control else { return Report::default() };
+        let Some(app) = &host.app else { return Report::default() };
         let now = host.local(self.now);
         let unreached =
             [("gossip", control.unreached(now).into_iter().collect()), ("calls", app.peers.unreached(now).collect())];
@@ -321,7 +320,8 @@ mod tests {
     #[test]
     fn a_thousand_members_answer_within_a_megabyte_and_two_seconds() {
         for status in found(1_000, "at 5s status n1\nat 6s status n1") {
-            assert_eq!((status.members, status.answered), (1_000, 1_000), "{status}");
+            assert_eq!(status.members, 1_000, "{status}");
+            assert_eq!(status.answered, 1_000, "{status}");
             assert!(status.bytes <= 1_000_000 && status.took_ms < 2_000.0, "{status}");
         }
     }

@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use swimring_membership::Instant;
 use twox_hash::XxHash3_128;
 
-/// Bytes that are hashed at once. Smaller batches cost more, and larger ones do not stay in the processor's cache.
+/// Bytes that are hashed at once. Smaller batches cost more, and larger ones do not stay in the CPU's cache.
 const BATCH: usize = 8 * 1_024;
 
 /// A deliberate change to a run, to test that the hash detects it.

@@ -11,7 +11,7 @@ use super::WorldEvent;
 use super::{IDLE_TIMEOUT, IDLE_TIMEOUT_PER_NODE, World};
 use crate::network::Fate;
 use crate::network::connections::{Conn, Process};
-use crate::network::flow::{Content, Look, OVERHEAD_BYTES, Packet};
+use crate::network::flow::{Content, OVERHEAD_BYTES, Packet, TimerAction};
 use crate::plan::Carried;
 use crate::world::calls::CallInput;
 use crate::world::draws::For;
@@ -82,8 +82,8 @@ impl World {
         self.set_timer(conn, mine);
     }
 
-    /// Schedules the sender's next look if it waits for an acknowledgement. Acknowledgements are computed only when a
-    /// sender looks for them.
+    /// Schedules the sender's next check if it waits for an acknowledgement. Acknowledgements are computed only when a
+    /// sender checks for them.
     fn wait_for_ack(&mut self, conn: u64, mine: usize) {
         let now = self.now;
         let Some(held) = self.network.conns.get_mut(conn) else { return };
@@ -110,10 +110,10 @@ impl World {
     fn set_timer(&mut self, conn: u64, mine: usize) {
         let now = self.now;
         let Some(held) = self.network.conns.get_mut(conn).filter(|held| held.ends[mine].open) else { return };
-        match held.flows[mine].look(now) {
-            Look::Idle => {}
-            Look::Wait(due) => self.ensure_timer(conn, mine, Some(due)),
-            Look::Probe(packet) => {
+        match held.flows[mine].poll_timer(now) {
+            TimerAction::Idle => {}
+            TimerAction::Wait(due) => self.ensure_timer(conn, mine, Some(due)),
+            TimerAction::Probe(packet) => {
                 self.put_on_wire(conn, mine, packet);
                 self.set_timer(conn, mine);
             }
@@ -234,7 +234,8 @@ impl World {
         let now = self.now;
         let Some(held) = self.network.conns.get(conn) else { return };
         if let Some(due) = held.flows[mine].ack_due().filter(|due| *due <= now) {
-            let [to, from] = [mine, 1 - mine].map(|end| held.ends[end].process.host);
+            let to = held.ends[mine].process.host;
+            let from = held.ends[1 - mine].process.host;
             let after = held.flows[mine].ack_after();
             if self.acknowledges(conn, mine) {
                 self.network.count(from, to, OVERHEAD_BYTES, after.is_some());
@@ -258,7 +259,8 @@ impl World {
     fn schedule_ack(&mut self, conn: u64, mine: usize) {
         let now = self.now;
         let Some(held) = self.network.conns.get_mut(conn) else { return };
-        let [to, from] = [mine, 1 - mine].map(|end| held.ends[end].process.host);
+        let to = held.ends[mine].process.host;
+        let from = held.ends[1 - mine].process.host;
         let class = held.class;
         let flow = &mut held.flows[mine];
         if flow.must_ack_now() {

@@ -17,7 +17,7 @@ use super::calls::whole::with_service;
 use super::draws::For;
 use super::host::{Input, TAG};
 use super::{World, WorldEvent};
-use crate::checks::values::Answer;
+use crate::checks::values::OperationResult;
 use crate::network::Traffic;
 use crate::plan::Memory;
 
@@ -50,7 +50,7 @@ impl RefUnwindSafe for WholeNode {}
 #[derive(Debug)]
 pub(crate) enum Report {
     /// An operation on a value has ended.
-    Answered(u64, Answer),
+    Answered(u64, OperationResult),
     /// The handler of a call has begun.
     Ran(u64),
     /// A call has ended.

@@ -6,7 +6,7 @@ use swimring::Swimring;
 use swimring::test_kit::driven::values::{Held, is_at_rest};
 use swimring_membership::Instant;
 
-use super::{Acknowledged, Answer, Operation};
+use super::{Acknowledged, Operation, OperationResult};
 use crate::checks::Property;
 use crate::world::host::{Home, Host};
 use crate::world::whole::WholeNode;
@@ -44,10 +44,15 @@ impl World {
         let holders: Vec<&WholeNode> =
             all.filter(|whole| key.held_by(whole.node()).is_some_and(|held| held.version >= version)).collect();
         // The writer is one of them. If its ring has changed meanwhile, it is not known how many nodes it had for copies.
-        let members = |whole: &&WholeNode| match whole.ring_since < operation.made {
-            true => whole.view.ring().members().len(),
-            false if self.is_orderly => whole.view.ring().members().len().min(2),
-            false => 1,
+        let members = |whole: &&WholeNode| {
+            let members = whole.view.ring().members().len();
+            if whole.ring_since < operation.made {
+                members
+            } else if self.is_orderly {
+                members.min(2)
+            } else {
+                1
+            }
         };
         let wanted = holders.iter().map(members).min().unwrap_or(1).min(usize::from(self.copies()) + 1);
         let held = holders.len() + self.ended_since(operation.made);
@@ -63,7 +68,7 @@ impl World {
         }
         let own = self.values.in_flight.iter().filter(|(_, operation)| operation.caller == index);
         for id in own.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.on_answer(id, Answer::Unknown);
+            self.on_answer(id, OperationResult::Unknown);
         }
         self.values.ended.push(self.now);
         if !self.is_orderly && self.ended_since(self.now) > self.copies().into() {
@@ -134,8 +139,8 @@ impl World {
 
     /// The host that considers itself the owner of a key, and its node.
     fn owner_of(&self, key: usize) -> Option<(usize, Swimring)> {
-        let place = self.hasher.hash(self.values.keys[key].key.name().as_bytes());
-        let owner = self.keepers().find(|(host, whole)| whole.view.ring().owner(place) == Ok(self.hosts[*host].id));
+        let hash = self.hasher.hash(self.values.keys[key].key.name().as_bytes());
+        let owner = self.keepers().find(|(host, whole)| whole.view.ring().owner(hash) == Ok(self.hosts[*host].id));
         owner.map(|(host, whole)| (host, whole.node().clone()))
     }
 

@@ -2,21 +2,28 @@
 
 use super::Update;
 
+#[derive(Debug)]
+struct Broadcast {
+    update: Update,
+    sends: u32,
+    /// Its position in the order of arrival.
+    turn: u64,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Broadcasts {
-    /// Each update, how often it was sent, and its position in the order of arrival.
-    queue: Vec<(Update, u32, u64)>,
+    queue: Vec<Broadcast>,
     turn: u64,
 }
 
 impl Broadcasts {
     /// Adds an update. It replaces an older one about the same member.
     pub(super) fn push(&mut self, update: Update) {
-        if let Some(place) = self.queue.iter().position(|(held, ..)| held.about == update.about) {
-            self.queue.remove(place);
+        if let Some(position) = self.queue.iter().position(|held| held.update.about == update.about) {
+            self.queue.remove(position);
         }
         self.turn += 1;
-        self.queue.push((update, 0, self.turn));
+        self.queue.push(Broadcast { update, sends: 0, turn: self.turn });
     }
 
     /// Takes as many updates as fit into `room` bytes. An update is dropped once it was taken `limit` times.
@@ -24,18 +31,18 @@ impl Broadcasts {
         if self.queue.is_empty() {
             return Vec::new();
         }
-        self.queue.sort_by_key(|(_, sent, turn)| (*sent, std::cmp::Reverse(*turn)));
+        self.queue.sort_by_key(|held| (held.sends, std::cmp::Reverse(held.turn)));
         let mut left = room;
         let mut taken = Vec::new();
-        for (update, sent, _) in &mut self.queue {
-            let bytes = size(update);
+        for held in &mut self.queue {
+            let bytes = size(&held.update);
             if bytes <= left {
                 left -= bytes;
-                *sent += 1;
-                taken.push(*update);
+                held.sends += 1;
+                taken.push(held.update);
             }
         }
-        self.queue.retain(|(_, sent, _)| *sent < limit);
+        self.queue.retain(|held| held.sends < limit);
         taken
     }
 

@@ -78,8 +78,8 @@ impl Cluster {
         let row = Row { claim: Claim::Alive, incarnation: update.incarnation, since: now, suspicion: None };
         let known = member.rows[update.about].replace(row).is_some();
         if !known {
-            let place = self.rng.index(member.order.len() + 1);
-            member.order.insert(place, update.about);
+            let position = self.rng.index(member.order.len() + 1);
+            member.order.insert(position, update.about);
         }
         member.broadcasts.push(update);
     }
@@ -180,9 +180,12 @@ impl Cluster {
     fn state(&self, id: Id) -> Vec<Update> {
         let member = &self.members[id];
         let known = member.rows.iter().enumerate().filter_map(|(about, row)| Some((about, row.as_ref()?)));
-        let rows = known.map(|(about, row)| match about == id {
-            true => Update { about, claim: Claim::Alive, incarnation: member.incarnation, by: id },
-            false => Update { about, claim: row.claim, incarnation: row.incarnation, by: id },
+        let rows = known.map(|(about, row)| {
+            if about == id {
+                Update { about, claim: Claim::Alive, incarnation: member.incarnation, by: id }
+            } else {
+                Update { about, claim: row.claim, incarnation: row.incarnation, by: id }
+            }
         });
         rows.collect()
     }

@@ -11,7 +11,7 @@ pub(super) const PAYLOAD_BYTES: usize = 1_150;
 
 /// The position of a frame on its lane.
 #[derive(Copy, Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct LanePosition {
     pub(super) lane: u8,
     pub(super) number: u32,
 }
@@ -22,16 +22,16 @@ pub(crate) struct Piece {
     frame: u32,
     index: u16,
     pieces: u16,
-    place: Option<Place>,
+    position: Option<LanePosition>,
     bytes: Arc<[u8]>,
 }
 
 impl Piece {
     /// Splits a frame into pieces. An empty frame has one piece.
-    pub(super) fn cut(frame: u32, place: Option<Place>, bytes: &[u8]) -> impl Iterator<Item = Self> + use<> {
+    pub(super) fn cut(frame: u32, position: Option<LanePosition>, bytes: &[u8]) -> impl Iterator<Item = Self> + use<> {
         let bytes: Arc<[u8]> = bytes.into();
         let pieces = bytes.len().div_ceil(PAYLOAD_BYTES).max(1) as u16;
-        (0..pieces).map(move |index| Self { frame, index, pieces, place, bytes: Arc::clone(&bytes) })
+        (0..pieces).map(move |index| Self { frame, index, pieces, position, bytes: Arc::clone(&bytes) })
     }
 
     /// The bytes of the frame, if this piece is all of it.
@@ -103,8 +103,8 @@ impl Assembly {
         } else {
             self.complete_early.insert(piece.frame);
         }
-        match piece.place {
-            Some(place) => self.lanes[usize::from(place.lane)].deliver(place.number, piece.bytes, ready),
+        match piece.position {
+            Some(position) => self.lanes[usize::from(position.lane)].deliver(position.number, piece.bytes, ready),
             None => ready.push(piece.bytes),
         }
     }

@@ -55,7 +55,9 @@ fn blocks(bytes: &[u8]) -> Vec<Range<usize>> {
     while let Some(length) = bytes.get(at + LENGTH_AT..).and_then(<[u8]>::first_chunk) {
         let content = at + HEADER_BYTES..at + HEADER_BYTES + u32::from_be_bytes(*length) as usize;
         at = content.end;
-        blocks.extend((at <= bytes.len()).then_some(content));
+        if content.end <= bytes.len() {
+            blocks.push(content);
+        }
     }
     blocks
 }

@@ -10,7 +10,7 @@ use crate::scenarios::report::{Property, Report};
 /// The last acknowledged write of a key.
 #[derive(Debug)]
 pub(super) struct Written {
-    /// `None`: a deletion.
+    /// `None` if the write deleted the key.
     value: Option<String>,
     /// When the value expires, at the earliest and at the latest.
     expires: Option<Range<Duration>>,
@@ -58,7 +58,7 @@ impl Model {
         self.keys.insert(key, written);
     }
 
-    /// `running`: the nodes that survive it.
+    /// Notes which values outlive the first outage in the memory of the nodes that keep `running`.
     pub(super) fn on_first_outage(&mut self, running: &[usize]) {
         for written in self.keys.values_mut() {
             written.is_present = written.holders.iter().any(|holder| running.contains(holder));

@@ -50,9 +50,17 @@ pub(in crate::scenarios) async fn run(scenario: &Scenario, sim: Sim, report: &mu
     // Until then, a node may still be writing its first files.
     sleep(4 * SECOND).await;
     let random = sim.random();
-    let model = Model::default();
-    let mut run =
-        Run { setup, sim, cluster, random, report, model, backups: Vec::new(), has_had_outage: false, writes: 0 };
+    let mut run = Run {
+        setup,
+        sim,
+        cluster,
+        random,
+        report,
+        model: Model::default(),
+        backups: Vec::new(),
+        has_had_outage: false,
+        writes: 0,
+    };
     for step in &scenario.steps {
         if !run.report.violations.is_empty() {
             break;
@@ -112,9 +120,16 @@ impl Run<'_> {
         self.writes += 1;
         let value = (!deletes).then(|| format!("<write {}>", self.writes));
         // A store that evicts may drop any value that expires.
-        let ttl = [Some(SESSION_LASTS), Some(SESSION_LASTS), Some(LOCK_LASTS)].get(number % 10).copied().flatten();
-        let ttl = ttl.filter(|_| !self.setup.evicts && !deletes);
-        let map = ttl.map_or_else(|| self.map(node), |ttl| self.map(node).expires_after(ttl));
+        let may_expire = !self.setup.evicts && !deletes;
+        let ttl = match number % 10 {
+            0 | 1 if may_expire => Some(SESSION_LASTS),
+            2 if may_expire => Some(LOCK_LASTS),
+            _ => None,
+        };
+        let mut map = self.map(node);
+        if let Some(ttl) = ttl {
+            map = map.expires_after(ttl);
+        }
         let result = match &value {
             Some(value) => map.put(&key, value).await.map(drop),
             None => map.delete(&key).await.map(drop),
@@ -166,7 +181,8 @@ impl Run<'_> {
             self.sim.fail_disk(*node, None);
         }
         self.sim.heal();
-        if !std::mem::replace(&mut self.has_had_outage, true) {
+        if !self.has_had_outage {
+            self.has_had_outage = true;
             self.model.on_first_outage(&self.sim.numbers());
         }
         self.report.count("power cuts", 1);

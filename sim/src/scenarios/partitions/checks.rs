@@ -55,7 +55,7 @@ fn stays_deleted(key: &KeyHistory<'_>, deletion: &Operation) -> bool {
     last.may_follow(deletion) || deletion.found_nothing() && was_absent
 }
 
-/// `counted`: by how much the stores' count of lost writes has risen.
+/// Checks that the stores have `counted` a lost write for each key that has certainly lost one.
 pub(super) fn check_losses_are_counted(
     mode: Mode,
     history: &History,

@@ -45,7 +45,10 @@ pub(super) async fn run(node: &Swimring, key: Key, action: Action, number: u64) 
         (_, Kind::List) => write_list(node, key, action, number).await,
         _ => write_map(node, key, action, number).await,
     };
-    found_nothing.map_or_else(|failure| failure, |found_nothing| Outcome::Done { found_nothing })
+    match found_nothing {
+        Ok(found_nothing) => Outcome::Done { found_nothing },
+        Err(failure) => failure,
+    }
 }
 
 pub(super) async fn read(node: &Swimring, key: Key) -> Result<Value, Outcome> {

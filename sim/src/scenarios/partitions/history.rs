@@ -117,7 +117,7 @@ impl Partition {
         let side = self.cut.sides.iter().position(|side| side.nodes.contains(&operation.node));
         // In a cut one way, the requests of the second side arrive, and only their answers do not.
         let may_have_crossed = self.cut.shape == Shape::OneWay && side == Some(1) && !operation.is_done();
-        side.filter(|_| is_within && self.cut.shape != Shape::Bridge && !may_have_crossed)
+        if is_within && self.cut.shape != Shape::Bridge && !may_have_crossed { side } else { None }
     }
 }
 
@@ -128,7 +128,7 @@ pub(super) struct Sighting {
     pub(super) at: Duration,
 }
 
-/// One round.
+/// What has happened in one round.
 #[derive(Debug, Default)]
 pub(super) struct History {
     pub(super) operations: Vec<Operation>,
@@ -142,7 +142,7 @@ pub(super) struct KeyHistory<'a> {
     pub(super) key: Key,
     pub(super) before: &'a Value,
     pub(super) after: &'a Value,
-    /// Those that may have taken effect.
+    /// The writes that may have taken effect.
     pub(super) writes: Vec<&'a Operation>,
 }
 

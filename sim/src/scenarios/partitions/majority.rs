@@ -7,9 +7,9 @@ use super::history::{Action, History, KeyHistory, Operation, Outcome, Partition,
 use super::{Shape, Side, Size, client};
 use crate::scenarios::report::{Property, Report};
 
-/// So long after a cut, the small side has stopped.
+/// The small side has to stop within this time after a cut.
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
-/// So long after a cut, the large side serves all keys that it has.
+/// The large side has to serve all its keys within this time after a cut.
 const SERVES_WITHIN: Duration = Duration::from_secs(15);
 
 pub(super) fn check(history: &History, keys: &[KeyHistory<'_>], report: &mut Report) {

@@ -123,7 +123,9 @@ impl Run<'_> {
         for key in Key::all() {
             let value = client::read(&node, key).await;
             self.report.check(Property::Recovers, value.is_ok(), || format!("a read of {key:?} ends as {value:?}"));
-            values.extend(value.ok().map(|value| (key, value)));
+            if let Ok(value) = value {
+                values.insert(key, value);
+            }
         }
         values
     }
@@ -148,7 +150,9 @@ impl Run<'_> {
         } else {
             sim.partition(first, second);
         }
-        if let Some(third) = cut.sides.get(2).filter(|_| cut.shape == Shape::Complete) {
+        if cut.shape == Shape::Complete
+            && let Some(third) = cut.sides.get(2)
+        {
             sim.partition(first, &third.nodes);
             sim.partition(second, &third.nodes);
         }

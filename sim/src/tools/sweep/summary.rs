@@ -98,7 +98,7 @@ impl Summary {
             Verdict::Violation => {
                 self.violations += 1;
                 let first = &world.findings.violations[0];
-                Some(failure(first.oracle.name(), format!("{}: {}", first.place(), first.message)))
+                Some(failure(first.oracle.name(), format!("{}: {}", first.location(), first.message)))
             }
             Verdict::NotConverged => {
                 self.nonconverged += 1;

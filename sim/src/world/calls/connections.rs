@@ -14,6 +14,7 @@ use swimring_membership::{Instance, Instant, Peer};
 use super::{BATCH, CallEvent};
 use crate::checks::Property;
 use crate::network::connections::Process;
+use crate::world::event::DialResult;
 use crate::world::{World, WorldEvent};
 
 /// A connection on which nothing was answered for this long must not get further calls.
@@ -121,7 +122,7 @@ impl World {
             if let Some(command) = app.peers.poll_command() {
                 match command {
                     Command::Dial { dial, address, expect } => {
-                        self.dial(process, Class::Calls, dial, (address, expect));
+                        self.dial(process, Class::Calls, dial, address, expect);
                     }
                     Command::Abort { dial } => _ = self.dials.end(process, Class::Calls, dial),
                     Command::Close { conn, why } => {
@@ -152,7 +153,7 @@ impl World {
                 self.write(process, conn, &bytes);
             }
             if handed_over {
-                self.check_heard(index, (to, conn), &bytes);
+                self.check_heard(index, to, conn, &bytes);
                 self.check_silence(process, conn);
             }
         }
@@ -162,7 +163,7 @@ impl World {
     }
 
     /// Checks that a call that may not run twice was handed over only on a connection that was heard recently.
-    fn check_heard(&mut self, index: usize, (to, conn): (Instance, ConnId), frames: &[u8]) {
+    fn check_heard(&mut self, index: usize, to: Instance, conn: ConnId, frames: &[u8]) {
         let host = &self.hosts[index];
         let heard = host.app.as_ref().and_then(|app| app.heard.get(&conn)).copied().unwrap_or(Instant::ORIGIN);
         let silent = host.local(self.now).since(heard);
@@ -173,7 +174,9 @@ impl World {
             rest = tail;
             let Ok(Some((Frame::Call(_), body))) = Frame::decode(frame) else { continue };
             let call = body.first_chunk().map_or(u64::MAX, |call| u64::from_le_bytes(*call));
-            careless = careless.or(self.ledger.get(call).filter(|entry| !entry.idempotent).map(|_| call));
+            if careless.is_none() && self.ledger.get(call).is_some_and(|entry| !entry.idempotent) {
+                careless = Some(call);
+            }
         }
         self.check(index, Property::F15, careless.is_none(), || {
             format!("hands call {careless:?}, which may not run twice, to {to:?} after {silent:?} of silence")
@@ -186,9 +189,11 @@ impl World {
         let held = self.network.conns.get(conn.0);
         let heard = held.and_then(|held| held.end_of(process).map(|end| held.heard(end))).unwrap_or(now);
         let host = &mut self.hosts[process.host];
-        let troubled = host.slow > 1 || host.is_stalled();
+        if host.slow > 1 || host.is_stalled() {
+            return;
+        }
         let since = host.troubled.unwrap_or(Instant::ORIGIN);
-        let Some(app) = host.app.as_mut().filter(|_| !troubled) else { return };
+        let Some(app) = &mut host.app else { return };
         let (first, last) = app.unanswered.of_or(conn, || (now, now));
         // After a pause this counts as a new attempt, because the process was heard on another connection.
         if *first <= heard || now.since(*last) > SILENCE_MAX {
@@ -214,10 +219,10 @@ impl World {
 
     fn report_dial(&mut self, index: usize, peer: Peer, reached: bool) {
         let process = self.hosts[index].process();
-        self.schedule(self.now, WorldEvent::CallsDialled(Box::new((process, peer, reached))));
+        self.schedule(self.now, WorldEvent::CallsDialled(Box::new(DialResult { process, peer, reached })));
     }
 
-    pub(crate) fn on_calls_dialled(&mut self, (process, peer, reached): (Process, Peer, bool)) {
+    pub(crate) fn on_calls_dialled(&mut self, DialResult { process, peer, reached }: DialResult) {
         let host = &mut self.hosts[process.host];
         let now = host.local(self.now);
         if host.process() == process

@@ -68,7 +68,7 @@ impl World {
         });
     }
 
-    /// Since when two hosts have been unable to reach each other although a third one reaches both, and all three are well.
+    /// Since when two hosts have been unable to reach each other although a third one reaches both, and all three are healthy.
     fn apart_since(&self, one: usize, other: usize) -> Option<Instant> {
         let ends = self.healthy_since(one)?.max(self.healthy_since(other)?);
         // In a large cluster, a node asks only its neighbours for a way.

@@ -134,10 +134,10 @@ impl World {
     pub(super) fn expire(&mut self, index: usize, to: Instance) {
         let now = self.hosts[index].local(self.now);
         let link = self.hosts[index].app.as_mut().and_then(|app| app.links.get_mut(to));
-        let Some(((over, silent), unheard)) = link.map(|link| (link.expire(now), link.lacks_contact(now))) else {
-            return;
-        };
-        if let Some(control) = self.hosts[index].control.as_mut().filter(|_| unheard) {
+        let Some(link) = link else { return };
+        let (over, silent) = link.expire(now);
+        let lacks_contact = link.lacks_contact(now);
+        if lacks_contact && let Some(control) = &mut self.hosts[index].control {
             control.command(now, |membership| membership.find_detour(now, to.node));
             self.pump(index);
         }
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// Runs the handler in place, because the caller's own node owns the key. The call is refused if the node may have
+    /// Runs the handler locally, because the caller's own node owns the key. The call is refused if the node may have
     /// been removed from the cluster.
     fn run_here(&mut self, index: usize, id: u64, view: &View) {
         let now = self.hosts[index].local(self.now);
@@ -208,7 +208,10 @@ impl World {
         let link = app.links.to(now, to);
         let hop = outbound.hop;
         match link.enqueue(outbound, token) {
-            Ok(seq) => (active.sent, active.hop) = (Some((to, seq)), hop),
+            Ok(seq) => {
+                active.sent = Some((to, seq));
+                active.hop = hop;
+            }
             Err((_, proof)) => {
                 let mut caller = CallerState::new(now, view, &mut app.budget);
                 return active.call.report(&mut caller, token.attempt, Report::Unsent(proof));
@@ -216,9 +219,12 @@ impl World {
         }
         let is_connected = link.is_connected();
         self.watch_link(index, to);
-        let Some(app) = self.hosts[index].app.as_mut().filter(|_| !is_connected) else { return };
-        match view.member(to.node).map(|member| (member.record.peer(), member.record.profile().calls)) {
-            Some((peer, address)) => app.peers.connect(now, peer, address, to),
+        if is_connected {
+            return;
+        }
+        let Some(app) = &mut self.hosts[index].app else { return };
+        match view.member(to.node) {
+            Some(member) => app.peers.connect(now, member.record.peer(), member.record.profile().calls, to),
             None => self.give_back(index, to, Unsent::Unreachable),
         }
     }

@@ -87,7 +87,7 @@ impl World {
         let longest = handled + way * round_trips(load) + allowance;
         self.check(index, Property::F14, took <= longest, || {
             format!(
-                "call {id} took {took:?}, its handler {handled:?} of it, though n{} and n{} and their link of {way:?} are well",
+                "call {id} took {took:?}, its handler {handled:?} of it, though n{} and n{} and their link of {way:?} are healthy",
                 index + 1,
                 other + 1
             )
@@ -98,7 +98,7 @@ impl World {
     pub(super) fn check_given_up(&mut self, index: usize, to: Instance) {
         let other = self.host_of(to).filter(|other| self.network.round_trip(index, *other).is_some());
         let is_wrong = other.is_some_and(|other| self.are_healthy(index, other, self.now, HEALTHY_FOR_LONG));
-        self.check(index, Property::F16, !is_wrong, || format!("gives up a connection to {to:?}, which is well"));
+        self.check(index, Property::F16, !is_wrong, || format!("gives up a connection to {to:?}, which is healthy"));
     }
 
     /// The host on which a process runs, if it still runs.

@@ -82,16 +82,16 @@ impl Ledger {
     }
 
     pub(super) fn get(&self, call: u64) -> Option<&Entry> {
-        self.entries.get(place(call)?)
+        self.entries.get(index_of(call)?)
     }
 
     pub(super) fn get_mut(&mut self, call: u64) -> Option<&mut Entry> {
-        self.entries.get_mut(place(call)?)
+        self.entries.get_mut(index_of(call)?)
     }
 }
 
 /// The index of a call's entry. Rogue peers send invalid numbers, so there may be none.
-fn place(call: u64) -> Option<usize> {
+fn index_of(call: u64) -> Option<usize> {
     usize::try_from(call.checked_sub(1)?).ok()
 }
 
@@ -140,6 +140,6 @@ impl World {
         let run = of_others
             .fold(InFlight::default(), |run, bytes| InFlight { calls: run.calls + 1, bytes: run.bytes + bytes });
         let held = app.admission.running();
-        self.check(index, Property::F10, held == run, || format!("holds places for {held:?}, and runs {run:?}"));
+        self.check(index, Property::F10, held == run, || format!("holds permits for {held:?}, and runs {run:?}"));
     }
 }

@@ -27,9 +27,19 @@ pub(crate) struct Links {
 
 /// Inserts a process id into a sorted list. The lists are short, so a tree would cost more.
 fn add(process_id: u64, into: &mut Vec<u64>) {
-    if let Err(place) = into.binary_search(&process_id) {
-        into.insert(place, process_id);
+    if let Err(position) = into.binary_search(&process_id) {
+        into.insert(position, process_id);
     }
+}
+
+/// What the maintenance of all links has found.
+pub(crate) struct Upkeep {
+    /// The connections that must stay open.
+    pub(crate) in_use: Vec<ConnId>,
+    /// The peers of links that have something to write.
+    pub(crate) ready: Vec<Instance>,
+    /// The peers of links that can be removed.
+    pub(crate) obsolete: Vec<Instance>,
 }
 
 impl Links {
@@ -59,15 +69,14 @@ impl Links {
         self.process_ids.iter().filter_map(|process_id| self.by_process_id.get(process_id)).map(|link| &**link)
     }
 
-    /// Maintains every link. Returns the connections that must stay open, the peers of links that have something to
-    /// write, and the peers of links that are obsolete. `runs` tells whether a call of a process runs here, and
-    /// `may_return` whether a process may connect again.
+    /// Maintains every link. `runs` tells whether a call of a process runs here, and `may_return` whether a process may connect
+    /// again.
     pub(crate) fn keep(
         &mut self,
         now: Instant,
         runs: impl Fn(u64) -> bool,
         may_return: impl Fn(Instance) -> bool,
-    ) -> (Vec<ConnId>, Vec<Instance>, Vec<Instance>) {
+    ) -> Upkeep {
         let mut in_use = Vec::new();
         let mut ready = Vec::new();
         let mut obsolete = Vec::new();
@@ -83,7 +92,7 @@ impl Links {
                 obsolete.push(link.to());
             }
         }
-        (in_use, ready, obsolete)
+        Upkeep { in_use, ready, obsolete }
     }
 
     pub(crate) fn remove(&mut self, to: Instance) {

@@ -27,6 +27,18 @@ const DROPPED_SHARE: u32 = 30_000;
 /// Limit on the calls a second, overload included.
 const RATE_MAX: u32 = 1_000_000;
 
+/// A call that a host is about to make.
+struct PlannedCall {
+    key: Vec<u8>,
+    idempotent: bool,
+    /// The time until its deadline.
+    within: Duration,
+    /// Whether its body is small, whatever the plan's load says.
+    is_short: bool,
+    /// The member that is to run it, if not the key's owner.
+    at: Option<NodeId>,
+}
+
 impl World {
     /// Schedules the first call and the first operation on a value, if the plan has any.
     pub(crate) fn start_load(&mut self) {
@@ -50,7 +62,8 @@ impl World {
         let pick = self.load_rng.index(self.hosts.len());
         let key = draw_key(&mut self.load_rng, load.keys);
         let idempotent = self.load_rng.chance(load.idempotent);
-        let Some(call) = self.make_call(pick, key, (idempotent, load.deadline), false, None) else { return };
+        let planned = PlannedCall { key, idempotent, within: load.deadline, is_short: false, at: None };
+        let Some(call) = self.make_call(pick, planned) else { return };
         if self.load_rng.chance(DROPPED_SHARE) {
             let at = self.now + self.load_rng.span(Duration::ZERO, load.deadline);
             self.schedule(at, WorldEvent::Call(CallEvent::Drop(self.hosts[pick].process(), call)));
@@ -59,9 +72,19 @@ impl World {
 
     /// Calls a key from a host of the core, and schedules the next key. The hosts take turns.
     pub(super) fn call_key(&mut self, key: u64) {
-        let Some(core) = self.core.as_ref().filter(|_| self.plan.expect.served && key < FINAL_KEYS) else { return };
+        if !self.plan.expect.served || key >= FINAL_KEYS {
+            return;
+        }
+        let Some(core) = &self.core else { return };
         let pick = core[key as usize % core.len()];
-        self.make_call(pick, format!("k{key}").into_bytes(), (true, FINAL_KEYS_DEADLINE), true, None);
+        let planned = PlannedCall {
+            key: format!("k{key}").into_bytes(),
+            idempotent: true,
+            within: FINAL_KEYS_DEADLINE,
+            is_short: true,
+            at: None,
+        };
+        self.make_call(pick, planned);
         self.schedule(self.now + FINAL_KEYS_INTERVAL, WorldEvent::Call(CallEvent::Ask(key + 1)));
     }
 
@@ -73,21 +96,16 @@ impl World {
         idempotent: bool,
         within: Duration,
     ) -> Option<u64> {
-        self.make_call(pick, b"across".to_vec(), (idempotent, within), true, Some(self.hosts[other].id))
+        let at = Some(self.hosts[other].id);
+        self.make_call(pick, PlannedCall { key: b"across".to_vec(), idempotent, within, is_short: true, at })
     }
 
     /// Makes a call from a host. Returns `None` if its process cannot make calls now.
-    fn make_call(
-        &mut self,
-        pick: usize,
-        key: Vec<u8>,
-        (idempotent, within): (bool, Duration),
-        is_short: bool,
-        at: Option<NodeId>,
-    ) -> Option<u64> {
+    fn make_call(&mut self, pick: usize, planned: PlannedCall) -> Option<u64> {
+        let PlannedCall { key, idempotent, within, is_short, at } = planned;
         let host = &self.hosts[pick];
-        let calls = host.whole.is_some() || host.app.as_ref().is_some_and(|app| !app.stopped_calling);
-        if !host.is_up() || host.is_stalled() || !calls || host.home == Home::Foreign {
+        let may_call = host.whole.is_some() || host.app.as_ref().is_some_and(|app| !app.stopped_calling);
+        if !host.is_up() || host.is_stalled() || !may_call || host.home == Home::Foreign {
             return None;
         }
         let process = host.process();

@@ -98,7 +98,7 @@ impl World {
         };
         app.heard.insert(conn, now);
         match link.handle_frame(now, conn, bytes) {
-            Ok(Arrival::Call(header, body)) => self.on_incoming(index, (from, conn), header, body.to_vec()),
+            Ok(Arrival::Call(header, body)) => self.on_incoming(index, from, conn, header, body.to_vec()),
             Ok(Arrival::Ran(token, result, fence)) => {
                 let result = result.map(Arc::from).map_err(Arc::from);
                 self.report(index, token, Report::Ran(result, fence));
@@ -187,7 +187,7 @@ impl World {
     }
 
     /// Handles a call from another process.
-    fn on_incoming(&mut self, index: usize, (from, on): (Instance, ConnId), header: CallHeader<'_>, body: Vec<u8>) {
+    fn on_incoming(&mut self, index: usize, from: Instance, on: ConnId, header: CallHeader<'_>, body: Vec<u8>) {
         let hash = self.hasher.hash(header.key.0);
         if let Some(record) = header.record
             && self.view(index).ownership(hash, header.scope) != Ownership::Mine
@@ -220,7 +220,7 @@ impl World {
                         format!("remembers {remembered:?}")
                     });
                 }
-                self.schedule_handler(index, &header, (permit, on), body);
+                self.schedule_handler(index, &header, permit, on, body);
             }
             Verdict::Refuse(why, owner) => {
                 self.say(|| format!("n{:<4} refuses number {} of {from:?}: {why}", index + 1, header.seq));
@@ -250,13 +250,7 @@ impl World {
     }
 
     /// Schedules the handler of an admitted call, at once or after a delay.
-    fn schedule_handler(
-        &mut self,
-        index: usize,
-        header: &CallHeader<'_>,
-        (permit, on): (Permit, ConnId),
-        body: Vec<u8>,
-    ) {
+    fn schedule_handler(&mut self, index: usize, header: &CallHeader<'_>, permit: Permit, on: ConnId, body: Vec<u8>) {
         let call = call_of(&body);
         let error = Duration::from_micros(u64::from(header.error_us));
         let admitted = AdmittedCall { key: header.key.0.to_vec(), scope: header.scope, latest: header.latest(), error };
@@ -305,8 +299,10 @@ impl World {
 
     /// The distribution of the time that the handler of a call takes.
     fn handler(&self, call: u64) -> plan::Latency {
-        let load = self.plan.load.as_ref().filter(|_| !self.statuses.has_asked(call));
-        load.map_or(plan::Latency::Const(Duration::ZERO), |load| load.handler)
+        match &self.plan.load {
+            Some(load) if !self.statuses.has_asked(call) => load.handler,
+            _ => plan::Latency::Const(Duration::ZERO),
+        }
     }
 
     /// Whether `caller` still waits for the answer to an attempt at `at`.
@@ -351,7 +347,7 @@ impl World {
         let has_others = host.control.as_ref().is_some_and(|control| control.membership().roster().present_count() > 1);
         let sure = view.is_confirmed() && !(host.may_be_removed && has_others);
         self.check(index, Property::O7, sure, || {
-            format!("ran call {call} after it had stood still, before anybody confirmed it")
+            format!("ran call {call} after a pause, before another node confirmed it")
         });
         if scope == Scope::Owner {
             self.check_fence(index, hash, view.fence());
@@ -417,9 +413,8 @@ impl World {
         }
         let settled = self.converged_after.is_some() && self.is_settled();
         let core = self.core.as_ref().filter(|core| settled && core.binary_search(&index).is_ok());
-        let (Some(core), Some(ran_at)) = (core, self.ran_at.get(&key)) else {
-            return;
-        };
+        let Some(core) = core else { return };
+        let Some(ran_at) = self.ran_at.get(&key) else { return };
         let others = ran_at.iter().filter(|host| **host != index && core.binary_search(host).is_ok());
         let others = others.filter_map(|host| self.hosts[*host].app.as_ref());
         let most = others.filter_map(|app| app.held.get(&key)).max().copied().unwrap_or(0);
@@ -547,7 +542,7 @@ impl World {
             Outcome::Ok(_) | Outcome::Executed(_) => false,
         };
         self.check(index, Property::F11, !(orderly && enough && failed), || {
-            format!("call {id} ended {}, and nodes only came and went in good order", describe(outcome))
+            format!("call {id} ended {}, and nodes only came and went gracefully", describe(outcome))
         });
         let right = match outcome {
             Outcome::Ok(body) => body.starts_with(&id.to_le_bytes()) && (!fails(body) || self.statuses.has_asked(id)),
@@ -567,9 +562,10 @@ impl World {
     pub(crate) fn check_open_calls(&mut self) {
         for index in 0..self.hosts.len() {
             let host = &self.hosts[index];
-            let Some(app) = host.app.as_ref().filter(|_| !host.is_stalled() && host.slow == 1) else {
+            if host.is_stalled() || host.slow != 1 {
                 continue;
-            };
+            }
+            let Some(app) = &host.app else { continue };
             let open: Vec<u64> = app.open_calls().collect();
             for id in open {
                 let late = self.ledger.get(id).is_some_and(|entry| self.now > entry.deadline + LATE_MAX * 50);

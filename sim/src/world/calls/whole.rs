@@ -30,8 +30,9 @@ pub(crate) fn with_service(builder: Builder, reporter: Sender<Report>) -> Builde
 
 impl World {
     pub(super) fn begin_whole_call(&mut self, index: usize, call: u64, key: Vec<u8>) {
-        let (Some(whole), Some(entry)) = (&self.hosts[index].whole, self.ledger.get(call)) else { return };
-        let load = self.plan.load.as_ref().filter(|_| !entry.is_short);
+        let Some(whole) = &self.hosts[index].whole else { return };
+        let Some(entry) = self.ledger.get(call) else { return };
+        let load = if entry.is_short { None } else { self.plan.load.as_ref() };
         let takes = load.map_or(Duration::ZERO, |load| draw(&mut self.load_rng, load.handler));
         let mut body = [call, takes.as_micros() as u64].map(u64::to_le_bytes).concat();
         body.resize(body.len() + load.map_or(0, |load| load.body), 0);
