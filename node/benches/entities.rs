@@ -149,19 +149,52 @@ impl Cluster {
         }
     }
 
-    /// Of this process, and of the five together: bytes of memory, and the share of one processor that they use in the next 5 s.
-    async fn usage(&self) -> [(f64, f64); 2] {
-        let sides = [vec![std::process::id()], self.processes.iter().flatten().map(Child::id).collect()];
-        let field = |id: &u32, field: usize| {
-            let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).expect("this is Linux");
-            stat.split(' ').nth(field).and_then(|number| number.parse::<f64>().ok()).expect("the field is a number")
+    /// What this process and the five others use during the next 5 s.
+    async fn usage(&self) -> ClusterUsage {
+        const SPAN: Duration = Duration::from_secs(5);
+        let caller = [std::process::id()];
+        let owners: Vec<u32> = self.processes.iter().flatten().map(Child::id).collect();
+        let caller_before = cpu_seconds(&caller);
+        let owners_before = cpu_seconds(&owners);
+        sleep(SPAN).await;
+        let usage = |processes: &[u32], before: f64| Usage {
+            bytes: resident_bytes(processes),
+            cpu_share: (cpu_seconds(processes) - before) / SPAN.as_secs_f64(),
         };
-        let sum = |side: usize, number| sides[side].iter().map(|id| field(id, number)).sum::<f64>();
-        let seconds = |side| (sum(side, 13) + sum(side, 14)) / 100.0;
-        let before = [0, 1].map(seconds);
-        sleep(Duration::from_secs(5)).await;
-        [0, 1].map(|side| (sum(side, 23) * 4_096.0, (seconds(side) - before[side]) / 5.0))
+        ClusterUsage { caller: usage(&caller, caller_before), owners: usage(&owners, owners_before) }
     }
+}
+
+struct ClusterUsage {
+    caller: Usage,
+    owners: Usage,
+}
+
+/// What some processes use together.
+struct Usage {
+    bytes: f64,
+    /// 1 is one whole CPU.
+    cpu_share: f64,
+}
+
+fn cpu_seconds(processes: &[u32]) -> f64 {
+    const USER_TICKS: usize = 13;
+    const SYSTEM_TICKS: usize = 14;
+    (sum_of_stat(processes, USER_TICKS) + sum_of_stat(processes, SYSTEM_TICKS)) / 100.0
+}
+
+fn resident_bytes(processes: &[u32]) -> f64 {
+    const RESIDENT_PAGES: usize = 23;
+    sum_of_stat(processes, RESIDENT_PAGES) * 4_096.0
+}
+
+/// Adds up one field of `/proc/PID/stat`.
+fn sum_of_stat(processes: &[u32], field: usize) -> f64 {
+    let read = |id: &u32| {
+        let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).expect("this is Linux");
+        stat.split(' ').nth(field).and_then(|number| number.parse::<f64>().ok()).expect("the field is a number")
+    };
+    processes.iter().map(read).sum()
 }
 
 impl Drop for Cluster {
@@ -200,23 +233,28 @@ async fn under_load(
     let mut took = load.await.expect("no call panics").expect("no call fails");
     took.sort_unstable();
     *made += took.len() as u64;
-    let [p50, p99, p999, max] = [500, 990, 999, 1_000].map(|of| took[(took.len() - 1) * of / 1_000].as_millis());
-    json!({ "calls": took.len(), "p50_ms": p50, "p99_ms": p99, "p999_ms": p999, "max_ms": max })
+    let ms_at = |per_mille: usize| took[(took.len() - 1) * per_mille / 1_000].as_millis();
+    json!({ "calls": took.len(), "p50_ms": ms_at(500), "p99_ms": ms_at(990), "p999_ms": ms_at(999), "max_ms": ms_at(1_000) })
 }
 
 async fn idle_watchers(cluster: &Cluster, map: &Map<str, First>, count: u64) -> Value {
     let before = cluster.usage().await;
     let mut watchers = JoinSet::new();
-    for (key, map) in (0..count).map(|key| (key.to_string(), map.clone())) {
+    for key in 0..count {
+        let key = key.to_string();
+        let map = map.clone();
         watchers.spawn(async move { map.wait_for(ABOVE, &key, &u64::MAX).await });
     }
     sleep(Duration::from_secs(2)).await;
     let after = cluster.usage().await;
     assert!(watchers.try_join_next().is_none(), "all still wait");
-    let [here, owners] = [0, 1].map(|side| {
-        let percent = [before, after].map(|usage| (usage[side].1 * 1e3).round() / 10.0);
-        json!({ "bytes_each": ((after[side].0 - before[side].0) / count as f64).round(), "processor_percent_without_and_with": percent })
-    });
+    let cost = |before: &Usage, after: &Usage| {
+        let bytes_each = ((after.bytes - before.bytes) / count as f64).round();
+        let percent = [before, after].map(|usage| (usage.cpu_share * 1e3).round() / 10.0);
+        json!({ "bytes_each": bytes_each, "processor_percent_without_and_with": percent })
+    };
+    let here = cost(&before.caller, &after.caller);
+    let owners = cost(&before.owners, &after.owners);
     json!({ "count": count, "their_node": here, "owners": owners })
 }
 
@@ -254,8 +292,12 @@ async fn main() {
     };
     note("kills", under_load(&map, &arguments, &mut made, kills).await);
     let begun = Instant::now();
-    let calls = all.iter().map(|(key, _)| (key.clone(), map.clone()));
-    let calls: JoinSet<_> = calls.map(|(key, map)| async move { map.call(COUNT, &key, &()).await }).collect();
+    let mut calls = JoinSet::new();
+    for (key, _) in &all {
+        let key = key.clone();
+        let map = map.clone();
+        calls.spawn(async move { map.call(COUNT, &key, &()).await });
+    }
     for called in calls.join_all().await {
         called.expect("no call fails");
     }
@@ -263,7 +305,7 @@ async fn main() {
     let read = map.get_many(all.iter().map(|(key, _)| &**key)).await.into_iter().zip(0..);
     let calls_of = |user| 1 + made / arguments.entities + u64::from(user < made % arguments.entities);
     let wrong = read
-        .filter(|(read, user)| !matches!(read, Ok(Some(read)) if (read.user, read.calls) == (*user, calls_of(*user))));
+        .filter(|(read, user)| !matches!(read, Ok(Some(read)) if read.user == *user && read.calls == calls_of(*user)));
     note("wrong_entities", json!(wrong.count()));
     if arguments.json {
         println!("{figures}");

@@ -149,28 +149,28 @@ fn pause_and_resume(nodes: &[Node]) -> Value {
     stopped.signal(Signal::CONT);
     let since = Instant::now();
     let mut believed_ms = None;
-    let mut well_ms = None;
+    let mut recovered_ms = None;
     let mut downs = 0;
     while since.elapsed() < TIMEOUT {
         let now = since.elapsed().as_millis() as u64;
         let seen = member_states(stopped);
         downs += seen.iter().filter(|(_, state)| state == "down").count();
         if seen.len() == nodes.len() && seen.iter().all(|(_, state)| state == "alive") {
-            well_ms.get_or_insert(now);
+            recovered_ms.get_or_insert(now);
         } else {
-            well_ms = None;
+            recovered_ms = None;
         }
         let believe = |node: &Node| node.status_of(&name).is_some_and(|(state, _)| state == "alive");
         if believed_ms.is_none() && others.iter().all(believe) {
             believed_ms = Some(now);
         }
-        if believed_ms.is_some() && well_ms.is_some_and(|well| now > well + 3_000) {
+        if believed_ms.is_some() && recovered_ms.is_some_and(|recovered| now > recovered + 3_000) {
             break;
         }
         std::thread::park_timeout(Duration::from_millis(20));
     }
     json!({
-        "held_down_by": held_down, "believed_by_all_ms": believed_ms, "its_own_suspicions_over_ms": well_ms,
+        "held_down_by": held_down, "believed_by_all_ms": believed_ms, "its_own_suspicions_over_ms": recovered_ms,
         "held_down_by_it": downs,
     })
 }

@@ -250,10 +250,9 @@ fn resident() -> usize {
 
 fn main() {
     let arguments = Arguments::parse();
-    let (rounds, span, mib) = match arguments.bench {
-        true => (arguments.rounds, Duration::from_secs(1), arguments.mib),
-        false => (1, Duration::from_millis(50), 1),
-    };
+    let rounds = if arguments.bench { arguments.rounds } else { 1 };
+    let span = Duration::from_millis(if arguments.bench { 1_000 } else { 50 });
+    let mib = if arguments.bench { arguments.mib } else { 1 };
     let pair = Pair::start();
     let redis = redis_get::Redis::start();
     if redis.is_none() {

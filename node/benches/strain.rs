@@ -2,7 +2,7 @@
 //! it can handle.
 //!
 //! `cargo bench -p swimring --bench strain -- [--json]`. All nodes are in this process, each with its own runtime, and share
-//! its processors. Rounds without and with trouble alternate. Prints every round, and the median of the ratios.
+//! its CPUs. Rounds without and with trouble alternate. Prints every round, and the median of the ratios.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -119,14 +119,20 @@ impl Trouble {
         }
     }
 
-    /// The number of callers, the service that they call, and the size of their bodies in bytes.
-    fn calls(self) -> (usize, &'static str, usize) {
+    fn load(self) -> Load {
         match self {
-            Self::StuckOwner => (1_000, "stuck", BODY),
-            Self::HotKey => (200, "slow", BODY),
-            Self::GiganticBodies => (1, "echo", 16 << 20),
+            Self::StuckOwner => Load { callers: 1_000, service: "stuck", body_bytes: BODY },
+            Self::HotKey => Load { callers: 200, service: "slow", body_bytes: BODY },
+            Self::GiganticBodies => Load { callers: 1, service: "echo", body_bytes: 16 << 20 },
         }
     }
+}
+
+/// The calls that cause a trouble.
+struct Load {
+    callers: usize,
+    service: &'static str,
+    body_bytes: usize,
 }
 
 /// Four nodes. The first makes all calls. The others each own one of `keys`: for the measured calls, for the trouble, and for
@@ -210,12 +216,11 @@ impl Cluster {
     /// Starts the trouble. It ends when the returned flag is set.
     fn start_trouble(&self, trouble: Trouble) -> Arc<AtomicBool> {
         let over = Arc::new(AtomicBool::new(false));
-        let (callers, service, bytes) = trouble.calls();
+        let Load { callers, service, body_bytes } = trouble.load();
         for caller in 0..callers {
-            let body = bytes::Bytes::from(vec![caller as u8; bytes]);
+            let body = bytes::Bytes::from(vec![caller as u8; body_bytes]);
             let node = self.caller.clone();
             let key = self.keys[1].clone();
-            let body = body.clone();
             let over = Arc::clone(&over);
             self.runtimes[0].spawn(async move {
                 while !over.load(Ordering::Relaxed) {

@@ -160,7 +160,8 @@ fn with_few_neighbours_all_members_learn_of_a_crash_and_only_neighbours_dial_the
         at 61s measure for 19s
         quiet at 80s core=100%";
     let measured = &run_clean(plan, 3).measured[0];
-    assert_eq!((measured.downs, measured.false_downs), (99, 0), "{measured}");
+    assert_eq!(measured.downs, 99, "{measured}");
+    assert_eq!(measured.false_downs, 0, "{measured}");
     // The twenty neighbours of the dead node and their helpers dial it until it is removed. Then about ten pairs become new
     // neighbours. All other members learn of the crash from rumours, without dialling.
     assert!(measured.handshakes_per_node_h < 200.0, "{measured}");
@@ -441,7 +442,8 @@ fn members_that_stall_repeatedly_do_not_cause_a_storm_of_probes() {
     );
     let measured = &run_clean(&plan, 1).measured[0];
     assert!(measured.sent_packets_per_node_s < 75.0, "{measured}");
-    assert_eq!((measured.downs, measured.handshakes_per_node_h), (0, 0.0), "{measured}");
+    assert_eq!(measured.downs, 0, "{measured}");
+    assert_eq!(measured.handshakes_per_node_h, 0.0, "{measured}");
 }
 
 #[test]
@@ -558,7 +560,8 @@ fn whole_nodes_keep_values_and_counters_through_faults_and_repeat_their_run() {
         at 8s cut isolate n1 for 60s
         at 30s crash n2 ; restart after=1s
         quiet at 70s core=100%";
-    let [one, two] = [run_clean(plan, 1), run_clean(plan, 1)];
+    let one = run_clean(plan, 1);
+    let two = run_clean(plan, 1);
     assert_eq!(one.trace.hash(), two.trace.hash());
     for property in [Property::S1, Property::S2, Property::S3, Property::S4, Property::S5] {
         assert!(one.findings.checks.of(property) > 0, "{property} was never checked");

@@ -5,8 +5,7 @@
 //! | contender | what it is |
 //! |---|---|
 //! | `swimring` | a call from one node to another, with mutual TLS |
-//! | `futures` | raw quinn: frames on long-lived streams, as many and batched in the same way as ours, with a future per
-//! request |
+//! | `futures` | raw quinn: frames on long-lived streams, as many and batched in the same way as ours, with a future per request |
 //! | `batched` | raw quinn: the same frames without a future per request; each answered frame is replaced by a new one |
 //! | `tonic` | unary gRPC calls without TLS, with tonic's defaults |
 //! | `redis` | `redis-benchmark` GET without pipelining or TLS; skipped with a message if Redis is not installed |
@@ -54,8 +53,8 @@ type Measure = Box<dyn Fn(usize, Duration) -> Figures>;
 
 fn main() {
     let arguments = Arguments::parse();
-    let (rounds, span) =
-        if arguments.bench { (arguments.rounds, Duration::from_secs(1)) } else { (1, Duration::from_millis(50)) };
+    let rounds = if arguments.bench { arguments.rounds } else { 1 };
+    let span = Duration::from_millis(if arguments.bench { 1_000 } else { 50 });
     let contenders: Vec<(&str, Measure)> = NAMES
         .into_iter()
         .filter(|name| arguments.only.is_empty() || arguments.only.iter().any(|only| only == name))
@@ -115,8 +114,9 @@ fn compared(in_flight: usize, contenders: &[(&str, Measure)], taken: &[Vec<Figur
     for ((name, _), figures) in contenders.iter().zip(taken) {
         row[*name] = figures.iter().map(Figures::json).collect();
         let ours = &taken[0];
-        let [per_second, p99, cpu] = [|f: &Figures| Some(f.per_second), |f: &Figures| f.p99_us, |f: &Figures| f.cpu_us]
-            .map(|pick| median_ratio(ours, figures, pick));
+        let per_second = median_ratio(ours, figures, |round| Some(round.per_second));
+        let p99 = median_ratio(ours, figures, |round| round.p99_us);
+        let cpu = median_ratio(ours, figures, |round| round.cpu_us);
         row["ratios"][*name] = json!({ "per_second": per_second, "p99": p99, "cpu": cpu });
         if !json && *name != contenders[0].0 {
             let or_dash = |ratio: Option<f64>| ratio.map_or("-".into(), |ratio| format!("{ratio:.2}"));

@@ -46,10 +46,10 @@ impl Redis {
 
     /// Runs `redis-benchmark` with `requests` commands of one kind over `in_flight` connections.
     fn benchmark(&self, kind: &str, in_flight: usize, requests: usize) -> Option<Figures> {
-        let [port, size, in_flight, requests] =
-            [usize::from(self.port), BODY, in_flight, requests].map(|number| number.to_string());
         let ran = Command::new("redis-benchmark")
-            .args(["-p", &port, "-t", kind, "-c", &in_flight, "-n", &requests, "-d", &size, "--csv"])
+            .args(["-p", &self.port.to_string(), "-t", kind])
+            .args(["-c", &in_flight.to_string(), "-n", &requests.to_string()])
+            .args(["-d", &BODY.to_string(), "--csv"])
             .output()
             .ok()?;
         let said = String::from_utf8(ran.stdout).ok()?;

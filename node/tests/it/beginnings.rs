@@ -1,4 +1,4 @@
-//! Beginnings, restarts and ends that are in order: `swimring status` says that all is well, and `events` tells each of them.
+//! Orderly starts, restarts and stops: `swimring status` finds no problem, and `events` lists each of them.
 
 use std::io::Write;
 use std::net::UdpSocket;
@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, text, wait_for_agreement};
-use crate::incidents::{status, wait_for_first_line, wait_until_well};
+use crate::incidents::{status, wait_for_first_line, wait_until_healthy};
 
 /// Starts a node at an address, with the same seeds as all others.
 fn start(testbed: &Testbed, name: &str, seeds: &[String], listen: &str) -> Node {
@@ -36,7 +36,7 @@ fn events_about(node: &Node, name: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_new_cluster_is_well_as_soon_as_it_serves() {
+fn a_new_cluster_is_healthy_as_soon_as_it_serves() {
     let testbed = Testbed::new();
     let seeds = addresses::<5>();
     let mut nodes = vec![start(&testbed, "n0", &seeds, &seeds[0])];
@@ -45,10 +45,10 @@ fn a_new_cluster_is_well_as_soon_as_it_serves() {
     for number in 1..seeds.len() {
         nodes.push(start(&testbed, &format!("n{number}"), &seeds, &seeds[number]));
         wait_for_agreement(&nodes.iter().collect::<Vec<_>>(), number + 1);
-        wait_until_well(&nodes[0], number + 1);
+        wait_until_healthy(&nodes[0], number + 1);
     }
     for node in &nodes {
-        wait_until_well(node, seeds.len());
+        wait_until_healthy(node, seeds.len());
         let (shown, _) = status(node);
         assert!(!shown.contains("refused"), "handshakes that crossed are no refusals: {shown}");
         let admin = node.admin.to_string_lossy().into_owned();
@@ -68,11 +68,11 @@ fn a_member_that_came_back_and_left_is_not_called_dead() {
     a.wait_for_state("c", "down");
     let mut c = testbed.start("c", &[&a]);
     wait_for_agreement(&[&a, &b, &c], 3);
-    wait_until_well(&a, 3);
+    wait_until_healthy(&a, 3);
     c.signal(Signal::TERM);
     assert_eq!(c.wait_for_exit(), Some(0));
     a.wait_for_state("c", "left");
-    wait_until_well(&a, 2);
+    wait_until_healthy(&a, 2);
     assert_eq!(events_about(&a, "c"), ["joined", "down", "joined", "left"]);
 }
 
@@ -89,7 +89,7 @@ fn each_death_and_each_return_is_an_event() {
         c.signal(Signal::CONT);
         wait_for_agreement(&[&a, &b, &c], 3);
     }
-    // This one is back before anybody has missed it.
+    // This one is back before any node has missed it.
     drop(c);
     let c = testbed.start("c", &[&a]);
     wait_for_agreement(&[&a, &b, &c], 3);
@@ -100,7 +100,7 @@ fn each_death_and_each_return_is_an_event() {
         (seen.len() >= expected.len()).then_some(())
     });
     assert_eq!(seen, expected);
-    wait_until_well(&a, 3);
+    wait_until_healthy(&a, 3);
 }
 
 #[test]

@@ -22,7 +22,8 @@ fn large_bodies_reach_the_owner_and_return() {
         for (owner, hops) in [(&pair.one, 0), (&pair.two, 1)] {
             let response = pair.call(CallRequest::new("echo", pair.key_owned_by(owner), body.clone()));
             assert!(response.outcome == Outcome::Ok(body.clone()), "{size} bytes: {response:?}");
-            assert_eq!((response.hops, response.owner), (hops, Some(id_of(owner))));
+            assert_eq!(response.hops, hops);
+            assert_eq!(response.owner, Some(id_of(owner)));
         }
     }
     let response = pair.call(CallRequest::new("echo", "k", vec![0; (16 << 20) + 1]));

@@ -46,9 +46,18 @@ impl Client {
     }
 }
 
-/// Increments a key at any of the nodes until `is_over`, and never repeats a command. Returns how often the answer was a number, how
-/// often the connection ended instead, and all other answers.
-fn count(key: &str, nodes: &[String], is_over: &AtomicBool) -> (usize, usize, Vec<String>) {
+/// How the increments of one client have ended.
+struct Increments {
+    /// The answer was a number.
+    counted: usize,
+    /// The connection ended before the answer.
+    cut_off: usize,
+    /// All other answers.
+    errors: Vec<String>,
+}
+
+/// Increments a key at any of the nodes until `is_over`, and never repeats a command.
+fn count(key: &str, nodes: &[String], is_over: &AtomicBool) -> Increments {
     let mut counted = 0;
     let mut cut_off = 0;
     let mut errors = Vec::new();
@@ -65,7 +74,7 @@ fn count(key: &str, nodes: &[String], is_over: &AtomicBool) -> (usize, usize, Ve
             None => cut_off += 1,
         }
     }
-    (counted, cut_off, errors)
+    Increments { counted, cut_off, errors }
 }
 
 /// Starts a node again after it has ended, at the same addresses.
@@ -98,7 +107,7 @@ fn no_client_gets_an_error_while_all_nodes_are_restarted() {
     }
     is_over.store(true, SeqCst);
     for (client, thread) in clients.into_iter().enumerate() {
-        let (counted, cut_off, errors) = thread.join().expect("the client does not panic");
+        let Increments { counted, cut_off, errors } = thread.join().expect("the client does not panic");
         assert!(errors.is_empty(), "{errors:?}");
         let stored = talk(&a, &format!("GET count:{client}"));
         let stored: usize = stored.split(' ').next_back().and_then(|count| count.parse().ok()).expect("it is a number");
@@ -143,19 +152,19 @@ fn a_client_that_asks_for_it_is_told_to_move_before_the_node_stops() {
     assert_eq!(a.wait_for_exit(), Some(0), "{}", a.log());
 }
 
-/// Lets the first two descriptors that a service manager would pass be this listener.
+/// Wraps a command so that it inherits this listener as descriptors 3 and 4, as from a service manager.
 pub(crate) fn pass(listener: &TcpListener, command: &Command) -> Command {
-    let mut passing = Command::new("sh");
-    passing.args(["-c", "exec 3<&0 4<&0 </dev/null; export LISTEN_PID=$$; exec \"$@\"", "sh"]);
-    passing.arg(command.get_program()).args(command.get_args()).env("LISTEN_FDS", "1").env("LISTEN_FDNAMES", "redis");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "exec 3<&0 4<&0 </dev/null; export LISTEN_PID=$$; exec \"$@\"", "sh"]);
+    shell.arg(command.get_program()).args(command.get_args()).env("LISTEN_FDS", "1").env("LISTEN_FDNAMES", "redis");
     for (name, value) in command.get_envs() {
         match value {
-            Some(value) => passing.env(name, value),
-            None => passing.env_remove(name),
+            Some(value) => shell.env(name, value),
+            None => shell.env_remove(name),
         };
     }
-    passing.stdin(Stdio::from(OwnedFd::from(listener.try_clone().expect("the socket can be passed on"))));
-    passing
+    shell.stdin(Stdio::from(OwnedFd::from(listener.try_clone().expect("the socket can be passed on"))));
+    shell
 }
 
 #[test]
@@ -206,7 +215,8 @@ fn a_passed_socket_that_no_option_uses_is_an_error() {
 #[cfg(target_os = "linux")]
 fn is_kept_alive(client: &TcpStream) -> bool {
     let port = |address: std::io::Result<std::net::SocketAddr>| format!(":{:04X}", address.expect("it is open").port());
-    let (client, server) = (port(client.local_addr()), port(client.peer_addr()));
+    let server = port(client.peer_addr());
+    let client = port(client.local_addr());
     let table = std::fs::read_to_string("/proc/net/tcp").expect("Linux has this table");
     let rows = table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>());
     // The number before the colon is the kind of the timer.

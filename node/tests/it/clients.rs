@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::doors::restart;
+use crate::client_ports::restart;
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
 use crate::redis::{start, talk};
 
@@ -70,7 +70,8 @@ impl Clients {
 fn restarts_cost_libraries_for_node_js_no_error() {
     let mut clients = Clients::new();
     clients.run("npm", &["install", "--no-audit", "--no-fund", "--loglevel=error"]);
-    let [first, second] = [0, 1].map(|at: usize| clients.ports[at].clone());
+    let first = clients.ports[0].clone();
+    let second = clients.ports[1].clone();
     clients.run_during_restarts("node", &["restarts.mjs", &first, &second], &format!("redis5:{second}:3"));
 }
 
@@ -80,7 +81,8 @@ fn restarts_cost_redis_py_no_error() {
     let mut clients = Clients::new();
     clients.run("python3", &["-m", "venv", "venv"]);
     clients.run("venv/bin/pip", &["install", "--quiet", "--requirement", "requirements.txt"]);
-    let [first, second] = [0, 1].map(|at: usize| clients.ports[at].clone());
+    let first = clients.ports[0].clone();
+    let second = clients.ports[1].clone();
     let key = format!("redis-py:{second}:7");
     clients.run_during_restarts("venv/bin/python", &["restarts.py", &first, &second], &key);
 }

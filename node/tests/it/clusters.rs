@@ -19,7 +19,9 @@ fn a_single_node_serves_before_another_joins_and_after_it_dies() {
     b.kill();
     a.wait_for_state("b", "down");
     let lost = a.admin_get("/health").map(|health| health["lost"][0].clone()).expect("the node answers");
-    assert_eq!((&lost["name"], &lost["by"], &lost["is_back"]), (&"b".into(), &["a"].as_slice().into(), &false.into()));
+    assert_eq!(lost["name"], "b");
+    assert_eq!(lost["by"], serde_json::json!(["a"]));
+    assert_eq!(lost["is_back"], false);
     for number in 0..10 {
         assert_eq!(a.put(&format!("k{number}"), "v"), 204);
     }
@@ -57,7 +59,8 @@ fn a_node_behind_forwarded_ports_is_reached_at_its_advertised_address() {
         let address = socket.local_addr().expect("the socket is bound");
         (socket, address)
     };
-    let [(gossip, advertised), (calls, advertised_calls)] = [bind(), bind()];
+    let (gossip, advertised) = bind();
+    let (calls, advertised_calls) = bind();
     let inside = [bind(), bind()].map(|(_, address)| address);
     map_port(gossip, inside[0]);
     map_port(calls, inside[1]);

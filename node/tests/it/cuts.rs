@@ -62,7 +62,8 @@ fn a_node_that_can_be_cut_off() {
         let line = line.expect("commands are text");
         let mut words = line.split(' ');
         let command = words.next();
-        let addresses: BTreeSet<SocketAddr> = words.map(|place| place.parse().expect("the address is valid")).collect();
+        let addresses: BTreeSet<SocketAddr> =
+            words.map(|address| address.parse().expect("the address is valid")).collect();
         assert!(matches!(command, Some("cut" | "mute" | "heal")), "{line}");
         *blocked.write().expect("no thread panics") = (addresses, command == Some("mute"));
         eprintln!("{APPLIED} {line}");

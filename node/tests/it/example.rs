@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::harness::{TIMEOUT, Testbed, eventually, http_request, text};
+use crate::harness::{Response, TIMEOUT, Testbed, eventually, http_request, text};
 
 struct Instance {
     process: Child,
@@ -39,17 +39,16 @@ impl Instance {
         Self { process, http, gossip: words[2].to_owned() }
     }
 
-    /// Lets the instance end in good order.
+    /// Stops the instance gracefully.
     fn stop(mut self) {
         kill_process(Pid::from_child(&self.process), Signal::TERM).expect("the process runs");
         let ended = eventually("the instance ends", TIMEOUT, || self.process.try_wait().ok().flatten());
         assert!(ended.success());
     }
 
-    fn request(&self, method: &str, path: &str, cookie: &str) -> (u16, String, String) {
+    fn request(&self, method: &str, path: &str, cookie: &str) -> Response {
         let stream = std::net::TcpStream::connect(&self.http).expect("the HTTP port accepts connections");
-        let answer = http_request(stream, method, path, &[("cookie", cookie)], b"").expect("the instance answers");
-        (answer.status, answer.head, text(&answer.body))
+        http_request(stream, method, path, &[("cookie", cookie)], b"").expect("the instance answers")
     }
 }
 
@@ -74,15 +73,16 @@ fn a_user_stays_logged_in_while_every_instance_is_restarted() {
     let testbed = Testbed::new();
     let a = Instance::start(&testbed, "a", None);
     let b = Instance::start(&testbed, "b", Some(&a));
-    let (status, head, _) = a.request("POST", "/login/ada", "");
-    let id = head.split("session=").nth(1).and_then(|rest| rest.split(';').next()).expect("there is a cookie");
+    let login = a.request("POST", "/login/ada", "");
+    let id = login.head.split("session=").nth(1).and_then(|rest| rest.split(';').next()).expect("there is a cookie");
     let cookie = format!("session={id}");
-    assert_eq!(status, 200);
+    assert_eq!(login.status, 200);
     let mut visits = 0;
     let mut visit = |instance: &Instance| {
         visits += 1;
-        let (status, _, body) = instance.request("GET", "/", &cookie);
-        assert_eq!((status, body), (200, format!("ada, this is visit {visits}\n")));
+        let page = instance.request("GET", "/", &cookie);
+        assert_eq!(page.status, 200);
+        assert_eq!(text(&page.body), format!("ada, this is visit {visits}\n"));
     };
     visit(&a);
     visit(&b);
@@ -92,6 +92,6 @@ fn a_user_stays_logged_in_while_every_instance_is_restarted() {
     visit(&c);
     b.stop();
     visit(&c);
-    assert_eq!(c.request("POST", "/logout", &cookie).0, 200);
-    assert_eq!(c.request("GET", "/", &cookie).0, 401);
+    assert_eq!(c.request("POST", "/logout", &cookie).status, 200);
+    assert_eq!(c.request("GET", "/", &cookie).status, 401);
 }

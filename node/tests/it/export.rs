@@ -93,7 +93,8 @@ fn a_cluster_with_another_ca_gets_everything_and_keeps_what_it_has_unless_told_o
     assert!((0..20).all(|key| a.put(&format!("plain{key}"), "value") == 204));
     let file = old.path_to("backup.rdb");
     assert_eq!(report(&a.admin, &["export", &file], 0), json!({ "redis_keys": 103, "other_values": 20 }));
-    assert_eq!((fs::metadata(&file).unwrap().permissions().mode() & 0o777, drafts(&old)), (0o600, 0));
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(drafts(&old), 0);
 
     talk(&c, "SET k1 mine");
     let imported = report(&c.admin, &["import", &file], 0);
@@ -231,7 +232,8 @@ fn an_export_that_fails_or_is_interrupted_leaves_the_last_file() {
     eventually("the export begins", TIMEOUT, || (drafts(&testbed) == 1).then_some(()));
     kill_process(Pid::from_child(&export), Signal::INT).unwrap();
     assert_fails(&export.wait_with_output().unwrap(), 1, "interrupted");
-    assert_eq!((&*fs::read_to_string(&file).unwrap(), drafts(&testbed)), ("last", 0));
+    assert_eq!(fs::read_to_string(&file).unwrap(), "last");
+    assert_eq!(drafts(&testbed), 0);
 }
 
 /// A Redis that keeps `dump.rdb` in a testbed.
@@ -299,7 +301,8 @@ fn redis_has_the_same_data_after_a_trip_through_a_cluster() {
     assert_eq!(redis.ask(&["SAVE"]), "OK\n");
     let imported = report(&a.admin, &["import", &here.path_to("dump.rdb")], 1);
     println!("{imported}");
-    assert_eq!((a.put("not-for-redis", "v"), talk(&b, "HGET hash9 4")), (204, "$3 200".into()));
+    assert_eq!(a.put("not-for-redis", "v"), 204);
+    assert_eq!(talk(&b, "HGET hash9 4"), "$3 200");
     assert_eq!(report(&b.admin, &["export", &there.path_to("dump.rdb")], 0)["redis_keys"], imported["imported"]);
     let loaded = Redis::start(&there);
     assert_eq!(loaded.ask(&["DEBUG", "DIGEST"]), digest);

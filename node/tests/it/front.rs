@@ -9,7 +9,7 @@ use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
 mod app;
 mod bodies;
 mod clients;
-mod fields;
+mod headers;
 mod http2;
 mod library;
 mod logins;
@@ -23,7 +23,7 @@ mod wire;
 /// A cluster whose nodes all have a front door, and the same options.
 struct Site {
     nodes: Vec<Node>,
-    /// Those of the first nodes. Each has the name of its node.
+    /// The instances at the first nodes. Each has the name of its node.
     apps: Vec<App>,
     options: Vec<String>,
     testbed: Testbed,
@@ -42,7 +42,7 @@ impl Site {
         site
     }
 
-    /// One instance, and two doors: requests at the second one cross a hop.
+    /// One instance, and two proxies: requests at the second one cross a hop.
     fn near_and_far(options: &[&str]) -> Self {
         let mut site = Self::new(1, options);
         site.add_node(&[]);
@@ -70,7 +70,7 @@ impl Site {
         }
     }
 
-    /// Waits until all nodes have heard how the application at `name` is.
+    /// Waits until all nodes know this health of the application at `name`.
     fn wait_for_health(&self, name: &str, health: &str) {
         let says = |member: &Value| member["name"] == name && member["tags"]["swimring.app"] == health;
         for node in &self.nodes {
@@ -92,24 +92,24 @@ impl Site {
 }
 
 /// The head of a request. `line` is its method and target.
-fn head(line: &str, fields: &[&str]) -> String {
-    let fields: String = fields.iter().map(|field| format!("{field}\r\n")).collect();
-    format!("{line} HTTP/1.1\r\nhost: shop.test\r\n{fields}\r\n")
+fn head(line: &str, headers: &[&str]) -> String {
+    let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
+    format!("{line} HTTP/1.1\r\nhost: shop.test\r\n{headers}\r\n")
 }
 
-/// Opens a connection to a door, and sends these bytes.
-fn send(door: &Node, bytes: impl AsRef<[u8]>) -> Wire {
-    let mut client = Wire::connect(door.front.as_ref().expect("the node has a front door"));
+/// Opens a connection to a proxy, and sends these bytes.
+fn send(proxy: &Node, bytes: impl AsRef<[u8]>) -> Wire {
+    let mut client = Wire::connect(proxy.front.as_ref().expect("the node has a front door"));
     client.send(bytes);
     client
 }
 
 /// Sends a request without a body on a new connection, and reads its answer.
-fn ask(door: &Node, line: &str, fields: &[&str]) -> Message {
-    send(door, head(line, fields)).message()
+fn ask(proxy: &Node, line: &str, headers: &[&str]) -> Message {
+    send(proxy, head(line, headers)).message()
 }
 
 /// Sends the head of a request that the test answers in place of `app`. Returns the client's end and the application's.
-fn hold(door: &Node, app: &App, line: &str, fields: &[&str]) -> (Wire, Held) {
-    (send(door, head(line, &[fields, &[app::HOLD]].concat())), app.held())
+fn hold(proxy: &Node, app: &App, line: &str, headers: &[&str]) -> (Wire, Held) {
+    (send(proxy, head(line, &[headers, &[app::HOLD]].concat())), app.held())
 }

@@ -65,7 +65,7 @@ impl Testbed {
         let path = std::env::temp_dir().join(format!("swimring-it-{}-{number}", std::process::id()));
         std::fs::create_dir_all(&path).expect("the directory can be created");
         let testbed = Self { path };
-        testbed.create_authority("ca", "test");
+        testbed.create_ca("ca", "test");
         testbed
     }
 
@@ -73,35 +73,28 @@ impl Testbed {
         self.path.join(name).to_string_lossy().into_owned()
     }
 
-    pub(crate) fn create_authority(&self, directory: &str, cluster: &str) {
+    pub(crate) fn create_ca(&self, directory: &str, cluster: &str) {
         let output = run(&["certs", "ca", "--cluster", cluster, "--out", &self.path_to(directory)]);
         assert!(output.status.success(), "{}", text(&output.stderr));
     }
 
     /// Issues an identity for the node `name` into `directory`.
-    pub(crate) fn issue(&self, authority: &str, name: &str, directory: &str, days: &str) {
-        let ca = self.path_to(authority);
+    pub(crate) fn issue(&self, ca: &str, name: &str, directory: &str, days: &str) {
+        let ca = self.path_to(ca);
         let out = self.path_to(directory);
         let output = run(&["certs", "issue", "--ca", &ca, "--name", name, "--out", &out, "--days", days]);
         assert!(output.status.success(), "{}", text(&output.stderr));
     }
 
     /// Issues an identity for a node of another cluster that uses the same CA.
-    pub(crate) fn issue_for_cluster(&self, authority: &str, cluster: &str, name: &str, directory: &str) {
-        self.issue(authority, name, directory, "2");
-        self.replace_certificate(authority, cluster, name, directory, Duration::from_secs(86_400));
+    pub(crate) fn issue_for_cluster(&self, ca: &str, cluster: &str, name: &str, directory: &str) {
+        self.issue(ca, name, directory, "2");
+        self.replace_certificate(ca, cluster, name, directory, Duration::from_secs(86_400));
     }
 
     /// Replaces the certificate in `directory` by one that expires after `valid`.
-    pub(crate) fn replace_certificate(
-        &self,
-        authority: &str,
-        cluster: &str,
-        name: &str,
-        directory: &str,
-        valid: Duration,
-    ) {
-        let read = |file: &str| std::fs::read_to_string(self.path.join(authority).join(file)).expect("the file exists");
+    pub(crate) fn replace_certificate(&self, ca: &str, cluster: &str, name: &str, directory: &str, valid: Duration) {
+        let read = |file: &str| std::fs::read_to_string(self.path.join(ca).join(file)).expect("the file exists");
         let key = KeyPair::from_pem(&read("ca.key")).expect("the key is valid");
         let issuer = Issuer::from_ca_cert_pem(&read("ca.pem"), key).expect("the CA certificate is valid");
         let own = std::fs::read_to_string(self.path.join(directory).join("node.key")).expect("the file exists");
@@ -226,7 +219,7 @@ impl Node {
             return None;
         };
         // Keeps reading, so that the process never blocks on a full pipe.
-        std::thread::spawn(move || lines.for_each(drop));
+        std::thread::spawn(move || for _line in lines {});
         let field = |key: &str| announced[key].as_str().map(str::to_owned);
         let gossip = field("gossip").expect("every node listens for gossip");
         Some(Self {

@@ -227,10 +227,11 @@ fn a_client_without_a_valid_certificate_is_refused_on_both_ports() {
     scene.testbed.issue("ca", "late", "late", "-1");
     // A valid certificate, followed by a chain that is too long to verify.
     scene.testbed.issue("ca", "long", "long", "2");
-    let [late, long] = ["late", "long"].map(|name| scene.testbed.path.join(name));
-    let [own, authority] =
-        ["node.pem", "ca.pem"].map(|file| std::fs::read_to_string(long.join(file)).expect("the file exists"));
-    std::fs::write(long.join("node.pem"), own + &authority.repeat(5)).expect("the file is writable");
+    let late = scene.testbed.path.join("late");
+    let long = scene.testbed.path.join("long");
+    let own = std::fs::read_to_string(long.join("node.pem")).expect("the file exists");
+    let ca = std::fs::read_to_string(long.join("ca.pem")).expect("the file exists");
+    std::fs::write(long.join("node.pem"), own + &ca.repeat(5)).expect("the file is writable");
     for (address, alpn, class) in [(&scene.a.gossip, GOSSIP, "gossip"), (&scene.a.addresses[1], CALLS, "calls")] {
         for (identity, count) in [(None, 1), (Some(late.as_path()), 2), (Some(long.as_path()), 3)] {
             let refused = scene.runtime.block_on(async {

@@ -64,7 +64,7 @@ fn identity_files_load_with_any_line_breaks_quotes_indentation_and_encoding() {
 fn a_second_ca_certificate_appended_without_a_line_break_is_trusted() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");
-    testbed.create_authority("next", "test");
+    testbed.create_ca("next", "test");
     let read = |file: &str| std::fs::read_to_string(testbed.path_to(file)).expect("the file exists");
     let both = format!("{}{}", read("ca/ca.pem").trim_end(), read("next/ca.pem"));
     assert!(both.contains("-----END CERTIFICATE----------BEGIN CERTIFICATE-----"));

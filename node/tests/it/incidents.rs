@@ -33,7 +33,7 @@ pub(crate) fn wait_for_first_line(node: &Node, parts: &[&str]) {
     panic!("the first line does not have {parts:?}: {seen}");
 }
 
-pub(crate) fn wait_until_well(node: &Node, members: usize) {
+pub(crate) fn wait_until_healthy(node: &Node, members: usize) {
     let well = format!("all well: {members} members");
     let mut seen = String::new();
     let begun = std::time::Instant::now();
@@ -44,7 +44,7 @@ pub(crate) fn wait_until_well(node: &Node, members: usize) {
         }
         seen = shown;
     }
-    panic!("it is not well again: {seen}");
+    panic!("it is not healthy again: {seen}");
 }
 
 /// Two ordinary nodes, and one whose sockets can drop packets.
@@ -53,7 +53,7 @@ fn with_firewall(testbed: &Testbed) -> [Node; 3] {
     let b = testbed.start("b", &[&a]);
     let c = start(testbed, "c", Some(&a), IDLE_TIMEOUT);
     wait_for_agreement(&[&a, &b, &c], 3);
-    wait_until_well(&a, 3);
+    wait_until_healthy(&a, 3);
     [a, b, c]
 }
 
@@ -81,7 +81,7 @@ fn status_shows_the_release_of_each_member_that_answers() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
     let b = testbed.start("b", &[&a]);
-    wait_until_well(&a, 2);
+    wait_until_healthy(&a, 2);
     let (table, _) = status(&a);
     assert_eq!(table.lines().filter(|line| line.ends_with(RELEASE)).count(), 2, "{table}");
 
@@ -112,19 +112,20 @@ fn a_blocked_port_for_calls_is_named() {
     send_command(&c, &format!("cut {} {}", a.addresses[1], b.addresses[1]));
     wait_for_first_line(&a, &["c cannot be reached for calls", &c.addresses[1]]);
     send_command(&c, "heal");
-    wait_until_well(&a, 3);
+    wait_until_healthy(&a, 3);
 }
 
 #[test]
-fn an_authority_that_some_members_do_not_accept_is_named() {
+fn a_ca_that_some_members_do_not_accept_is_named() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
-    let [b, c] = ["b", "c"].map(|name| testbed.start(name, &[&a]));
+    let b = testbed.start("b", &[&a]);
+    let c = testbed.start("c", &[&a]);
     wait_for_agreement(&[&a, &b, &c], 3);
-    testbed.create_authority("next", "test");
-    let authorities = ["ca", "next"].map(|authority| std::fs::read(testbed.path.join(authority).join("ca.pem")));
-    let authorities = authorities.map(|read| read.expect("each authority has a certificate")).concat();
-    std::fs::write(testbed.path.join("c/ca.pem"), authorities).expect("the file is writable");
+    testbed.create_ca("next", "test");
+    let bundle = ["ca", "next"].map(|ca| std::fs::read(testbed.path.join(ca).join("ca.pem")));
+    let bundle = bundle.map(|read| read.expect("each authority has a certificate")).concat();
+    std::fs::write(testbed.path.join("c/ca.pem"), bundle).expect("the file is writable");
     let renewed = run(&["certs", "renew", "--ca", &testbed.path_to("next"), "--identity", &testbed.path_to("c")]);
     assert!(renewed.status.success(), "{}", text(&renewed.stderr));
     let process = Pid::from_child(&c.process);

@@ -81,7 +81,8 @@ fn nodes_with_custom_hashing_settings_agree_on_owners() {
     assert_eq!(pair.one.view().ring().arcs(), 1 << 12);
     assert_eq!(pair.one.hash(b"k"), pair.two.hash(b"k"));
     let response = pair.call(CallRequest::new("echo", pair.key_owned_by(&pair.two), "x"));
-    assert_eq!((response.outcome, response.hops), (Outcome::Ok("x".into()), 1));
+    assert_eq!(response.outcome, Outcome::Ok("x".into()));
+    assert_eq!(response.hops, 1);
 }
 
 #[test]
@@ -93,7 +94,8 @@ fn a_node_is_a_tower_service_and_accepts_a_precomputed_hash() {
         CallRequest::new("echo", key, "x").hashed(hash)
     });
     let response = pair.runtime.block_on(node.oneshot(key)).expect("a node is always ready for calls");
-    assert_eq!((response.outcome, response.hops), (Outcome::Ok("x".into()), 1));
+    assert_eq!(response.outcome, Outcome::Ok("x".into()));
+    assert_eq!(response.hops, 1);
 }
 
 #[test]
@@ -366,7 +368,8 @@ fn an_application_is_told_which_arcs_its_node_may_gain_and_which_it_has_gained()
         let ArcEvent::Expected { lose, win } = next().await else {
             panic!("the suspicion did not announce the arcs that may be gained")
         };
-        assert_eq!((count(&lose), count(&win)), (0, ring.owned_count(id_of(&pair.two))));
+        assert_eq!(count(&lose), 0);
+        assert_eq!(count(&win), ring.owned_count(id_of(&pair.two)));
         let ArcEvent::Won { arcs, fence: later } = next().await else { panic!("the removal did not assign the arcs") };
         assert!(arcs == win && later > fence, "{fence} and {later}");
         assert_eq!(next().await, ArcEvent::Expected { lose: Vec::new(), win: Vec::new() });
@@ -444,7 +447,7 @@ fn a_permit_that_a_tower_layer_holds_is_released_after_each_call() {
     for owner in [&pair.one, &pair.two] {
         let response = pair.call(CallRequest::new("queueing", pair.key_owned_by(owner), "x"));
         assert_eq!(response.outcome, Outcome::Executed("too many".into()));
-        eventually("the place in the queue is released", TIMEOUT, || (held.load(Ordering::Relaxed) == 0).then_some(()));
+        eventually("the permit is released", TIMEOUT, || (held.load(Ordering::Relaxed) == 0).then_some(()));
     }
 }
 
@@ -475,8 +478,8 @@ fn a_call_is_answered_even_if_its_future_panics_when_it_is_dropped() {
     }
 }
 
-/// A service that takes a place in a queue when it is polled, and then refuses the call. Dropping the service releases the
-/// place.
+/// A service that takes a permit when it is polled, and then refuses the call. Dropping the service releases the
+/// permit.
 struct Queueing {
     held: Arc<AtomicUsize>,
     waits: bool,

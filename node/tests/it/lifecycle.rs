@@ -115,7 +115,8 @@ fn a_connection_survives_the_runtime_of_the_caller_that_opened_it() {
     assert_eq!(short.block_on(pair.one.call(request.clone())).outcome, Outcome::Ok("x".into()));
     drop(short);
     let response = pair.call(request);
-    assert_eq!((response.outcome, response.repeats), (Outcome::Ok("x".into()), 0));
+    assert_eq!(response.outcome, Outcome::Ok("x".into()));
+    assert_eq!(response.repeats, 0);
 }
 
 #[test]
@@ -143,19 +144,6 @@ fn a_node_releases_its_ports_when_it_leaves_even_if_handles_remain() {
     pair.runtime.block_on(again.ready()).expect("the new node starts its own cluster");
 }
 
-/// A cluster of a node in its own process and a node in this process.
-fn cluster_with_a_process() -> (Testbed, Node, tokio::runtime::Runtime, Swimring) {
-    let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    testbed.issue("ca", "app", "app", "2");
-    let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
-    let listen = "127.0.0.1:0".parse().expect("the address is valid");
-    let builder = Swimring::builder(testbed.path_to("app")).listen(listen).preset(Preset::Local).seed(&a.gossip);
-    let app = runtime.block_on(builder.start()).expect("the node starts");
-    wait_for_agreement(&[&a], 2);
-    (testbed, a, runtime, app)
-}
-
 #[test]
 fn a_node_releases_its_ports_when_its_runtime_ends_even_if_handles_remain() {
     let Pair { runtime, one, two, testbed: _testbed } = echo();
@@ -177,7 +165,14 @@ fn a_node_releases_its_ports_when_its_runtime_ends_even_if_handles_remain() {
 
 #[test]
 fn a_node_is_removed_from_the_cluster_when_its_runtime_ends() {
-    let (_testbed, a, runtime, app) = cluster_with_a_process();
+    let testbed = Testbed::new();
+    let a = testbed.start("a", &[]);
+    testbed.issue("ca", "app", "app", "2");
+    let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
+    let listen = "127.0.0.1:0".parse().expect("the address is valid");
+    let builder = Swimring::builder(testbed.path_to("app")).listen(listen).preset(Preset::Local).seed(&a.gossip);
+    let app = runtime.block_on(builder.start()).expect("the node starts");
+    wait_for_agreement(&[&a], 2);
     drop(app);
     runtime.shutdown_background();
     a.wait_for_state("app", "down");
@@ -186,9 +181,9 @@ fn a_node_is_removed_from_the_cluster_when_its_runtime_ends() {
 #[test]
 fn a_node_is_reachable_at_a_new_address_that_it_advertises() {
     let pair = Pair::new(|builder| {
-        let [listen, address] = ["0.0.0.0:0", "127.0.0.1:0"].map(|address| address.parse::<SocketAddr>().unwrap());
+        let listen = SocketAddr::from(([0, 0, 0, 0], 0));
         let echo = handler(async |request: Request| Ok(request.body));
-        builder.listen(listen).advertise(address.ip()).service("echo", echo)
+        builder.listen(listen).advertise([127, 0, 0, 1].into()).service("echo", echo)
     });
     let before = pair.two.gossip_address();
     assert!(pair.runtime.block_on(pair.two.advertise([0; 4].into())).is_err(), "an unspecified address was accepted");

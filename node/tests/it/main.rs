@@ -3,10 +3,10 @@
 mod beginnings;
 mod blocking;
 mod bodies;
+mod client_ports;
 mod clients;
 mod clusters;
 mod cuts;
-mod doors;
 mod example;
 mod export;
 mod firewall;

@@ -199,7 +199,8 @@ fn a_key_with_an_unescaped_question_mark_is_refused() {
     let admin = UnixStream::connect(&a.admin).expect("the admin socket accepts connections");
     assert_eq!(http_request(admin, "PUT", "/kv/session?id=1", &[], b"lost").expect("the node answers").status, 400);
     assert_eq!(a.get("session").as_deref(), Some("kept"));
-    assert_eq!((a.put("session%3Fid=1", "1"), a.put("session%3Fid=2", "2")), (204, 204));
+    assert_eq!(a.put("session%3Fid=1", "1"), 204);
+    assert_eq!(a.put("session%3Fid=2", "2"), 204);
     assert_eq!(a.get("session%3Fid=1").as_deref(), Some("1"));
 }
 
@@ -241,11 +242,10 @@ fn health_shows_which_problems_also_fail_the_readiness_probe() {
     let a = testbed.start_with("a", "a", &[], &["--expect", "2"]).expect("the node starts");
     eventually("the readiness probe succeeds", TIMEOUT, || (a.http("GET", "/readyz", b"").status == 200).then_some(()));
     let health = a.admin_get("/health").expect("the node answers");
-    assert_eq!((&health["ready"], &health["readyz"]["ready"]), (&false.into(), &true.into()), "{health}");
-    assert_eq!(
-        (health["missing"].as_array().map(Vec::len), &health["readyz"]["missing"]),
-        (Some(1), &serde_json::json!([]))
-    );
+    assert_eq!(health["ready"], false, "{health}");
+    assert_eq!(health["readyz"]["ready"], true, "{health}");
+    assert_eq!(health["missing"].as_array().map(Vec::len), Some(1));
+    assert_eq!(health["readyz"]["missing"], serde_json::json!([]));
     let shown = || text(&run(&["health", "--admin", &a.admin.to_string_lossy()]).stdout);
     assert!(shown().contains("1 of 2 expected members are seen (/readyz does not count this)"), "{}", shown());
     assert!(run(&["cordon", "--force", "--admin", &a.admin.to_string_lossy()]).status.success());

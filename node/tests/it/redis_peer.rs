@@ -18,7 +18,7 @@ use crate::redis::start;
 mod client;
 mod grammar;
 
-/// The server with the right answers. It ends with this value.
+/// The reference server. Dropping this value stops it.
 struct Peer(Child);
 
 impl Peer {
@@ -92,9 +92,11 @@ impl Comparison {
     }
 
     fn compare(&self, name: &str, ours: &Answer, theirs: &Answer) -> Result<(), String> {
-        let [ours, theirs] = [ours, theirs].map(|answer| answer.clone().comparable(name, self.is_peer_old));
-        let seconds = ours.number().zip(theirs.number()).filter(|_| name == "TTL");
-        let is_close = seconds.is_some_and(|(ours, theirs)| ours.min(theirs) > 40 && (ours - theirs).abs() <= 1);
+        let ours = ours.clone().comparable(name, self.is_peer_old);
+        let theirs = theirs.clone().comparable(name, self.is_peer_old);
+        let seconds = ours.number().zip(theirs.number());
+        let is_close =
+            name == "TTL" && seconds.is_some_and(|(ours, theirs)| ours.min(theirs) > 40 && (ours - theirs).abs() <= 1);
         if ours == theirs || is_close { Ok(()) } else { Err(format!("{name}: {ours:?} instead of {theirs:?}")) }
     }
 
@@ -130,7 +132,7 @@ impl Comparison {
         }
     }
 
-    /// Runs so many commands, and returns the differences.
+    /// Runs the given number of commands, and returns the differences.
     fn run_all(&mut self, mut grammar: Grammar, commands: usize) -> Vec<String> {
         let mut history = Vec::<Vec<String>>::new();
         let mut differences = Vec::new();

@@ -10,7 +10,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 
-use crate::doors::pass;
+use crate::client_ports::pass;
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, text, wait_for_agreement};
 use crate::redis::talk;
 
@@ -157,7 +157,8 @@ fn a_renewed_certificate_is_used_while_old_connections_go_on() {
         std::fs::rename(testbed.path.join("link"), testbed.path.join(file)).expect("the link can be renamed");
     }
     let mut late = eventually("the new certificate", TIMEOUT, || Client::connect(&a, &new, &TLS13));
-    assert_eq!((late.ask(&["INCR", "k"]), early.ask(&["INCR", "k"])), (":2".into(), ":3".into()));
+    assert_eq!(late.ask(&["INCR", "k"]), ":2");
+    assert_eq!(early.ask(&["INCR", "k"]), ":3");
 }
 
 #[test]
@@ -215,7 +216,8 @@ fn a_passed_socket_serves_tls_with_files_from_variables_and_the_configuration() 
     let mut command = pass(&listener, &testbed.node_command("a", "a", &[], &["--config", &testbed.path_to("a.toml")]));
     command.env("LISTEN_FDNAMES", "redis-tls").env("SWIMRING_TLS_KEY", testbed.path_to("tls.key"));
     let a = Node::start(command, testbed.path.join("a.log")).expect("the node starts");
-    assert_eq!((&a.redis, &a.redis_tls), (&None, &listener.local_addr().ok().map(|address| address.to_string())));
+    assert_eq!(a.redis, None);
+    assert_eq!(a.redis_tls, listener.local_addr().ok().map(|address| address.to_string()));
     let mut client = Client::connect(&a, &issued, &TLS13).expect("the handshake succeeds");
     assert!(client.ask(&["GET", "k"]).starts_with("-NOAUTH"));
     assert_eq!(client.ask(&["AUTH", "pw"]), "+OK");

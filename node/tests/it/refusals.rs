@@ -51,7 +51,7 @@ fn a_node_does_not_start_with_a_certificate_that_its_peers_would_refuse() {
     let (code, output) = exit_code_and_stderr(&["node", "--identity", &testbed.path_to("late")]);
     assert!(code == Some(3) && output.contains("node.pem: the certificate expired 2 days ago"), "{code:?} {output}");
     testbed.issue("ca", "a", "a", "2");
-    testbed.create_authority("other-ca", "test");
+    testbed.create_ca("other-ca", "test");
     std::fs::copy(testbed.path.join("other-ca/ca.pem"), testbed.path.join("a/ca.pem")).expect("the file can be copied");
     let (code, output) = exit_code_and_stderr(&["node", "--identity", &testbed.path_to("a")]);
     assert!(
@@ -64,9 +64,9 @@ fn a_node_does_not_start_with_a_certificate_that_its_peers_would_refuse() {
 fn a_node_with_the_wrong_certificate_or_cluster_secret_cannot_join_and_logs_why() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
-    testbed.create_authority("other-ca", "test");
+    testbed.create_ca("other-ca", "test");
     testbed.issue("other-ca", "stranger", "stranger", "2");
-    testbed.create_authority("elsewhere-ca", "elsewhere");
+    testbed.create_ca("elsewhere-ca", "elsewhere");
     testbed.issue("elsewhere-ca", "foreign", "foreign", "2");
     testbed.issue("ca", "keyless", "keyless", "2");
     std::fs::copy(testbed.path.join("other-ca/cluster.key"), testbed.path.join("keyless/cluster.key"))
@@ -182,7 +182,8 @@ fn the_readiness_probe_fails_before_a_node_joins_and_while_it_leaves_but_still_s
     let silent_socket = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
     let seed = silent_socket.local_addr().expect("the socket is bound").to_string();
     let alone = testbed.start_with("a", "a", &[seed], &[]).expect("the node starts");
-    assert_eq!((alone.http("GET", "/readyz", b"").status, alone.http("GET", "/livez", b"").status), (503, 200));
+    assert_eq!(alone.http("GET", "/readyz", b"").status, 503);
+    assert_eq!(alone.http("GET", "/livez", b"").status, 200);
 
     testbed.issue("ca", "b", "b", "2");
     let b = testbed.start_with("b", "b", &[], &["--linger", "600"]).expect("the node starts");
@@ -220,7 +221,8 @@ fn metrics_and_readiness_can_have_their_own_port() {
         http_request(stream, "GET", path, &[], b"").expect("the node answers")
     };
     assert!(text(&get("/metrics").body).contains("swimring_"));
-    assert_eq!((get("/readyz").status, get("/kv/key").status), (200, 404));
+    assert_eq!(get("/readyz").status, 200);
+    assert_eq!(get("/kv/key").status, 404);
 }
 
 #[test]
@@ -372,19 +374,20 @@ fn the_admin_endpoint_on_tcp_requires_its_token_and_a_local_host_header() {
     let mode = std::fs::metadata(&token_file).expect("the token is stored").permissions().mode() & 0o777;
     assert_eq!(mode, 0o600, "the existing token file kept its old mode");
     let token = std::fs::read_to_string(&token_file).expect("the response is readable");
-    let place = a.admin.display().to_string();
+    let address = a.admin.display().to_string();
     let ask = |token: &str, host: &str| {
-        let stream = TcpStream::connect(&place).expect("the port accepts connections");
+        let stream = TcpStream::connect(&address).expect("the port accepts connections");
         let headers = [("authorization", format!("Bearer {token}"))];
         let headers: Vec<(&str, &str)> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
         http_request_to_host(stream, host, "GET", "/health", &headers, b"").expect("the node answers").status
     };
-    assert_eq!((ask(&token, "localhost"), ask(&token, &place)), (200, 200));
+    assert_eq!(ask(&token, "localhost"), 200);
+    assert_eq!(ask(&token, &address), 200);
     for (token, host) in [("wrong", "localhost"), (&*token, "localhost.evil.example"), (&*token, "evil.example")] {
         assert_eq!(ask(token, host), 401, "{token} {host}");
     }
     let file = token_file.display().to_string();
-    let (code, output) = exit_code_and_stderr(&["members", "--admin", &place, "--admin-token", &file]);
+    let (code, output) = exit_code_and_stderr(&["members", "--admin", &address, "--admin-token", &file]);
     assert_eq!(code, Some(0), "{output}");
 }
 
@@ -398,8 +401,10 @@ fn a_web_page_that_lets_its_name_lead_to_this_machine_reaches_no_keys() {
             TcpStream::connect(a.http.as_ref().expect("it serves HTTP")).expect("the port accepts connections");
         http_request_to_host(stream, host, method, "/kv/key", &[], b"value").expect("the node answers").status
     };
-    assert_eq!((ask("127.0.0.1:8080", "PUT"), ask("localhost", "GET")), (204, 200));
-    assert_eq!((ask("page.example:8080", "PUT"), ask("page.example", "GET")), (421, 421));
+    assert_eq!(ask("127.0.0.1:8080", "PUT"), 204);
+    assert_eq!(ask("localhost", "GET"), 200);
+    assert_eq!(ask("page.example:8080", "PUT"), 421);
+    assert_eq!(ask("page.example", "GET"), 421);
 }
 
 #[test]
@@ -424,7 +429,8 @@ fn keys_and_values_beyond_their_limits_are_refused() {
     assert_eq!(unfit.status, 405);
     assert!(unfit.head.contains("allow: get, head, put, delete"), "{}", unfit.head);
     let head = a.http("HEAD", "/kv/ttl", b"");
-    assert_eq!((head.status, &*head.body), (200, &b""[..]));
+    assert_eq!(head.status, 200);
+    assert_eq!(&head.body[..], b"");
     assert!(head.head.contains("content-length: 1"), "{}", head.head);
     assert_eq!(a.http("GET", "/kv/absent", b"").status, 404);
     assert_eq!(a.http("GET", "/kv/%zz", b"").status, 400);
@@ -449,9 +455,12 @@ fn a_value_expires_after_its_time_to_live() {
         let headers = [("x-ttl-s", ttl)];
         http_request_to_host(a.http_stream(), "h", "PUT", "/kv/k", &headers, b"v").expect("HTTP answers").status
     };
-    assert_eq!((put("0"), put("soon"), a.get("k")), (400, 400, None));
+    assert_eq!(put("0"), 400);
+    assert_eq!(put("soon"), 400);
+    assert_eq!(a.get("k"), None);
     a.wait_for_metric("swimring_http_refused_total", &[("reason", "ttl")], 2);
-    assert_eq!((put("3600"), a.get("k")), (204, Some("v".into())));
+    assert_eq!(put("3600"), 204);
+    assert_eq!(a.get("k"), Some("v".into()));
     assert_eq!(put("1"), 204);
     eventually("the value expires", TIMEOUT, || a.get("k").is_none().then_some(()));
 }

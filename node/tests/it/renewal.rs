@@ -44,8 +44,8 @@ fn wait_for_members(node: &Swimring, count: usize) {
     eventually(&format!("{count} members"), TIMEOUT, || (present(node) == count).then_some(()));
 }
 
-fn renew(testbed: &Testbed, authority: &str, name: &str) {
-    let renewed = run(&["certs", "renew", "--ca", &testbed.path_to(authority), "--identity", &testbed.path_to(name)]);
+fn renew(testbed: &Testbed, ca: &str, name: &str) {
+    let renewed = run(&["certs", "renew", "--ca", &testbed.path_to(ca), "--identity", &testbed.path_to(name)]);
     assert!(renewed.status.success(), "{}", text(&renewed.stderr));
 }
 
@@ -65,7 +65,7 @@ fn a_ca_is_replaced_while_its_nodes_run() {
     assert!(!nodes.renew_identity(&one), "the node reported a renewal although no file changed");
 
     // A second CA for the same cluster. A node that trusts only the new CA cannot join yet.
-    testbed.create_authority("next", "test");
+    testbed.create_ca("next", "test");
     nodes.write("next/cluster.key", &["ca/cluster.key"]);
     testbed.issue("next", "new", "new", "2");
     let new = nodes.start("new", Some(&one));
@@ -154,11 +154,10 @@ fn sighup_reloads_the_identity_and_updates_its_metrics() {
 fn only_a_ca_that_the_identity_trusts_can_renew_it() {
     let testbed = Testbed::new();
     testbed.issue("ca", "one", "one", "2");
-    testbed.create_authority("next", "test");
-    testbed.create_authority("other", "another");
-    let refused = |authority: &str| {
-        let renewed =
-            run(&["certs", "renew", "--ca", &testbed.path_to(authority), "--identity", &testbed.path_to("one")]);
+    testbed.create_ca("next", "test");
+    testbed.create_ca("other", "another");
+    let refused = |ca: &str| {
+        let renewed = run(&["certs", "renew", "--ca", &testbed.path_to(ca), "--identity", &testbed.path_to("one")]);
         assert!(!renewed.status.success());
         text(&renewed.stderr)
     };
@@ -166,7 +165,9 @@ fn only_a_ca_that_the_identity_trusts_can_renew_it() {
     assert!(refused("other").contains("is for cluster test, but the authority is for another"));
     // The owner of an identity directory could replace `node.key` by a symbolic link, to make the CA's user overwrite its
     // target.
-    let [key, kept, secret] = ["one/node.key", "one/kept.key", "ca/ca.key"].map(|path| testbed.path_to(path));
+    let key = testbed.path_to("one/node.key");
+    let kept = testbed.path_to("one/kept.key");
+    let secret = testbed.path_to("ca/ca.key");
     let held = std::fs::read(&secret).expect("the file exists");
     std::fs::rename(&key, &kept).expect("the key can be moved");
     std::os::unix::fs::symlink(&secret, &key).expect("the link can be created");

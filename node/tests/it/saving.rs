@@ -30,7 +30,8 @@ fn start(testbed: &Testbed, name: &str, seeds: &[&Node]) -> Node {
 
 fn start_all(testbed: &Testbed) -> [Node; 3] {
     let a = start(testbed, "alpha", &[]);
-    let [b, c] = ["bravo", "charlie"].map(|name| start(testbed, name, &[&a]));
+    let b = start(testbed, "bravo", &[&a]);
+    let c = start(testbed, "charlie", &[&a]);
     [a, b, c]
 }
 
@@ -95,7 +96,9 @@ fn fill_and_kill(testbed: &Testbed) {
     for node in &nodes {
         node.signal(Signal::STOP);
     }
-    nodes.iter_mut().for_each(Node::kill);
+    for node in &mut nodes {
+        node.kill();
+    }
     // A node without seeds would first look for the members that it remembers, for 20 s.
     fs::remove_dir_all(testbed.path.join("alpha/state")).expect("the node has a state directory");
 }
@@ -119,14 +122,16 @@ fn assert_refused(testbed: &Testbed, command: Command, parts: &[&str]) {
 }
 
 #[test]
-fn a_stop_of_all_nodes_in_good_order_loses_nothing() {
+fn a_graceful_stop_of_all_nodes_loses_nothing() {
     let testbed = Testbed::new();
     let mut nodes = filled(&testbed);
     assert_eq!(nodes[1].put("page", "text"), 204);
     assert_eq!(talk(&nodes[2], "SET deleted 1\nDEL deleted\nSET expired 1 PX 1\nINCR n"), "+OK :1 +OK :1");
     stop(&mut nodes);
     let nodes = start_all(&testbed);
-    nodes.iter().for_each(assert_filled);
+    for node in &nodes {
+        assert_filled(node);
+    }
     assert_eq!(served(&nodes[0], "GET deleted\nGET expired\nGET n"), "$-1 $-1 $1 1");
     assert_eq!(nodes[0].get("page").as_deref(), Some("text"));
 }
@@ -142,10 +147,14 @@ fn a_killed_cluster_waits_for_its_nodes_and_then_serves_its_values() {
         assert!(talk(&a, command).starts_with("-LOADING"), "{command}");
     }
     assert!(talk(&a, "INFO persistence").contains("loading:1"));
-    assert_eq!((a.http("GET", "/kv/page", b"").status, a.put("page", "text"), readiness(&a)), (503, 503, 503));
+    assert_eq!(a.http("GET", "/kv/page", b"").status, 503);
+    assert_eq!(a.put("page", "text"), 503);
+    assert_eq!(readiness(&a), 503);
 
     let others = ["bravo", "charlie"].map(|name| start(&testbed, name, &[&a]));
-    others.iter().chain([&a]).for_each(assert_filled);
+    for node in others.iter().chain([&a]) {
+        assert_filled(node);
+    }
     assert_eq!(served(&a, "GET deleted"), "$-1");
     eventually("the node is ready", TIMEOUT, || (readiness(&a) == 200).then_some(()));
 }
@@ -179,13 +188,15 @@ fn a_node_whose_disk_fails_serves_on_and_says_so() {
     assert_eq!(a.put("large", &"x".repeat(500_000)), 204);
     let status = wait_for_problem(&a, "not_saved");
     assert!(status.contains(&testbed.path_to("a.saved")), "{status}");
-    assert_eq!((talk(&a, "SET meanwhile 2\nGET before"), readiness(&a)), ("+OK $1 1".into(), 200));
+    assert_eq!(talk(&a, "SET meanwhile 2\nGET before"), "+OK $1 1");
+    assert_eq!(readiness(&a), 200);
 
     assert!(a.http("DELETE", "/kv/large", b"").status < 300);
     eventually("the node saves again", TIMEOUT, || (!has_problem(&a, "not_saved")).then_some(()));
     a.kill();
     let a = start(&testbed, "a", &[]);
-    assert_eq!((served(&a, "MGET before meanwhile"), a.get("large")), ("*2 $1 1 $1 2".into(), None));
+    assert_eq!(served(&a, "MGET before meanwhile"), "*2 $1 1 $1 2");
+    assert_eq!(a.get("large"), None);
 }
 
 #[test]
@@ -212,7 +223,7 @@ fn a_node_refuses_the_files_of_another_cluster_and_leaves_them_intact() {
     let a = start(&testbed, "a", &[]);
     assert_eq!(served(&a, "SET n 1"), "+OK");
     stop(&mut [a]);
-    testbed.create_authority("other-ca", "other");
+    testbed.create_ca("other-ca", "other");
     testbed.issue("other-ca", "a", "stranger", "2");
     assert_refused(&testbed, command(&testbed, "stranger", "a.saved", &[], &[]), &["a.saved", "cluster.key"]);
     assert_eq!(served(&start(&testbed, "a", &[]), "GET n"), "$1 1");

@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
+use crate::harness::{TIMEOUT, Testbed, eventually, wait_for_agreement};
 use crate::redis::start;
 
 /// Clients that write at the same time.
 const WRITERS: usize = 16;
 const CRASHES: usize = 5;
 
-/// Sends one command as a line, and returns the first line of the answer, or the text if it is one.
+/// Sends one command as a line, and returns the first line of the answer, or the content of a bulk string.
 fn ask(stream: &mut BufReader<TcpStream>, command: &str) -> Option<String> {
     stream.get_mut().write_all(format!("{command}\r\n").as_bytes()).ok()?;
     let mut line = String::new();
@@ -37,9 +37,34 @@ fn connect(address: &str) -> Option<BufReader<TcpStream>> {
     Some(BufReader::new(stream))
 }
 
-/// Writes through the server that `find` names, while `crash` kills one. Returns how many writes were acknowledged, how many of these
-/// are lost, and the longest time without an acknowledgement.
-fn write_through(find: impl Fn() -> Option<String> + Sync, crash: impl FnOnce()) -> (usize, usize, Duration) {
+/// An acknowledged `SET key number`.
+struct Acknowledged {
+    at: Instant,
+    key: String,
+    number: u32,
+}
+
+/// What the clients have seen of one crash.
+struct CrashCost {
+    acknowledged: usize,
+    /// How many of the acknowledged writes are gone.
+    lost: usize,
+    /// The longest time without an acknowledgement.
+    gap: Duration,
+}
+
+impl CrashCost {
+    fn print(&self, name: &str) {
+        let Self { acknowledged, lost, gap } = self;
+        println!(
+            "{name}: {acknowledged} writes acknowledged, {lost} of them lost, {:.1} s without any",
+            gap.as_secs_f64()
+        );
+    }
+}
+
+/// Writes through the server that `find` names, while `crash` kills one.
+fn write_through(find: impl Fn() -> Option<String> + Sync, crash: impl FnOnce()) -> CrashCost {
     let written = Mutex::new(Vec::new());
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -59,7 +84,11 @@ fn write_through(find: impl Fn() -> Option<String> + Sync, crash: impl FnOnce())
                         None => None,
                     };
                     match answer.as_deref() {
-                        Some("+OK") => written.lock().expect("no writer panics").push((Instant::now(), key, number)),
+                        Some("+OK") => written.lock().expect("no writer panics").push(Acknowledged {
+                            at: Instant::now(),
+                            key,
+                            number,
+                        }),
                         // It has moved or is gone.
                         _ => {
                             connection = find().and_then(|address| connect(&address));
@@ -75,20 +104,20 @@ fn write_through(find: impl Fn() -> Option<String> + Sync, crash: impl FnOnce())
         let before = written.lock().expect("no writer panics").len();
         crash();
         eventually("writes succeed again", TIMEOUT * 2, || {
-            let is_later = |(at, ..): &&(Instant, String, i32)| at.duration_since(crashed) > Duration::from_millis(500);
+            let is_later = |write: &&Acknowledged| write.at.duration_since(crashed) > Duration::from_millis(500);
             let written = written.lock().expect("no writer panics");
             (written.len() > before && written.iter().rev().take_while(is_later).count() > 1_000).then_some(())
         });
         is_over.store(true, Ordering::Relaxed);
     });
     let mut written = written.into_inner().expect("no writer panics");
-    written.sort();
-    let gap = written.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or_default();
+    written.sort_by_key(|write| write.at);
+    let gap = written.windows(2).map(|pair| pair[1].at - pair[0].at).max().unwrap_or_default();
     let mut connection = find().and_then(|address| connect(&address)).expect("a server is there");
-    let is_lost = |(_, key, number): &&(Instant, String, i32)| {
+    let is_lost = |Acknowledged { key, number, .. }: &&Acknowledged| {
         ask(&mut connection, &format!("GET {key}")).as_deref() != Some(&*number.to_string())
     };
-    (written.len(), written.iter().filter(is_lost).count(), gap)
+    CrashCost { acknowledged: written.len(), lost: written.iter().filter(is_lost).count(), gap }
 }
 
 /// Programs that end with the test.
@@ -107,7 +136,7 @@ fn free_port() -> u16 {
 }
 
 /// Redis with a replica, and three Sentinels that watch them as long as Swimring watches a silent member.
-fn crash_of_redis(testbed: &Testbed, round: usize) -> (usize, usize, Duration) {
+fn crash_of_redis(testbed: &Testbed, round: usize) -> CrashCost {
     let mut programs = Programs(Vec::new());
     let mut run = |arguments: &[String]| {
         let program =
@@ -147,14 +176,13 @@ fn crash_of_redis(testbed: &Testbed, round: usize) -> (usize, usize, Duration) {
     write_through(find, || killed.kill().and_then(|()| killed.wait()).map(|_| ()).expect("it can be killed"))
 }
 
-fn crash_of_swimring(testbed: &Testbed, round: usize) -> (usize, usize, Duration) {
+fn crash_of_swimring(testbed: &Testbed, round: usize) -> CrashCost {
     let name = |letter: &str| format!("{letter}{round}");
     let a = start(testbed, &name("a"), &[]);
     let b = start(testbed, &name("b"), &[&a]);
     let c = start(testbed, &name("c"), &[&a]);
     wait_for_agreement(&[&a, &b, &c], 3);
-    let address = |node: &Node| node.redis.clone();
-    write_through(|| address(&b), || c.signal(Signal::KILL))
+    write_through(|| b.redis.clone(), || c.signal(Signal::KILL))
 }
 
 #[test]
@@ -163,15 +191,10 @@ fn a_crash_loses_no_acknowledged_write() {
     let testbed = Testbed::new();
     let mut lost = 0;
     for round in 0..CRASHES {
-        for (name, run) in [("Swimring", crash_of_swimring as fn(&_, _) -> _), ("Redis with Sentinel", crash_of_redis)]
-        {
-            let (written, missing, gap) = run(&testbed, round);
-            println!(
-                "{name}: {written} writes acknowledged, {missing} of them lost, {:.1} s without any",
-                gap.as_secs_f64()
-            );
-            lost += if name == "Swimring" { missing } else { 0 };
-        }
+        let ours = crash_of_swimring(&testbed, round);
+        ours.print("Swimring");
+        lost += ours.lost;
+        crash_of_redis(&testbed, round).print("Redis with Sentinel");
     }
     assert_eq!(lost, 0);
 }

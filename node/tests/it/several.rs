@@ -52,7 +52,7 @@ fn a_call_that_hangs_does_not_block_the_rest_of_its_batch() {
     let all = [first].into_iter().chain(requests).map(|request| request.timeout(within));
     let answers = pair.runtime.block_on(pair.one.call_each(all));
     let succeeded = answers.iter().map(|response| matches!(response.outcome, Outcome::Ok(_)));
-    assert!(!answers.is_empty() && succeeded.enumerate().all(|(place, is_ok)| is_ok == (place > 0)));
+    assert!(!answers.is_empty() && succeeded.enumerate().all(|(rank, is_ok)| is_ok == (rank > 0)));
 }
 
 #[test]
@@ -62,7 +62,8 @@ fn a_call_for_several_owners_or_all_members_runs_on_exactly_those_nodes_if_the_s
             |request: Request| async move { Ok(Bytes::from(format!("{:?} {:?}", request.scope, request.caller.node))) };
         builder.service("owned", handler(told)).service_everywhere("shared", handler(told))
     });
-    let [one, two] = [id_of(&pair.one), id_of(&pair.two)];
+    let one = id_of(&pair.one);
+    let two = id_of(&pair.two);
     let ran = |scope: &str| Outcome::Ok(Bytes::from(format!("{scope} {one:?}")));
     for owner in [&pair.one, &pair.two] {
         let key = pair.key_owned_by(owner);
@@ -73,7 +74,8 @@ fn a_call_for_several_owners_or_all_members_runs_on_exactly_those_nodes_if_the_s
         assert_eq!(both.owners.iter().map(|(node, _)| *node).collect::<Vec<_>>(), first);
         for (node, response) in &both.owners {
             let response = response.as_ref().expect("a quorum of two waits for both owners");
-            assert_eq!((response.outcome.clone(), response.owner), (ran("Owners(2)"), Some(*node)));
+            assert_eq!(response.outcome.clone(), ran("Owners(2)"));
+            assert_eq!(response.owner, Some(*node));
         }
         let too_few = pair.runtime.block_on(pair.one.call_owners(shared.clone(), 3, 3));
         assert!(!too_few.is_reached() && too_few.owners.iter().all(|(_, response)| response.is_none()));
@@ -86,11 +88,8 @@ fn a_call_for_several_owners_or_all_members_runs_on_exactly_those_nodes_if_the_s
         assert!(all.iter().all(|(_, response)| response.outcome == ran("Members")), "{all:?}");
         for node in [one, two] {
             let response = pair.runtime.block_on(pair.one.call_member(node, shared.clone()));
-            assert_eq!(
-                (response.outcome, response.owner),
-                (ran("Members"), Some(node)),
-                "the call did not run on the given member"
-            );
+            assert_eq!(response.outcome, ran("Members"));
+            assert_eq!(response.owner, Some(node), "the call did not run on the given member");
         }
         assert_eq!(pair.call(shared).outcome, ran("Owner"), "a plain call did not run on the owner");
         let owned = CallRequest::new("owned", key, "x");

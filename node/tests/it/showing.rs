@@ -61,7 +61,8 @@ fn values_can_expire_and_a_node_tells_how_much_it_keeps() {
     assert_eq!(ask(&["put", "short", "lived", "--ttl", "3"]).0, Some(0));
     assert_eq!(ask(&["put", "kept", "value"]).0, Some(0));
     // Each key is stored with the name of its map.
-    assert_eq!((data()["entries"].clone(), data()["bytes"].clone()), (2.into(), 25.into()));
+    assert_eq!(data()["entries"], 2);
+    assert_eq!(data()["bytes"], 25);
     assert_eq!(ask(&["put", "a key/ü", "x"]).0, Some(0));
     assert_eq!(ask(&["keys"]).1, "a%20key/%C3%BC\nkept\nshort\n");
     assert_eq!(ask(&["del", "a key/ü"]).0, Some(0));
@@ -78,7 +79,8 @@ fn a_node_can_change_its_weight_but_the_last_owner_keeps_its_keys() {
     let admin = a.admin.to_string_lossy().into_owned();
     let weigh = |weight| run(&["weigh", weight, "--admin", &admin]).status.code();
     wait_for_agreement(&[&a], 1);
-    assert_eq!((weigh("0"), weigh("2000")), (Some(3), Some(2)));
+    assert_eq!(weigh("0"), Some(3));
+    assert_eq!(weigh("2000"), Some(2));
     let b = testbed.start("b", &[&a]);
     wait_for_agreement(&[&a, &b], 2);
     assert_eq!(weigh("3"), Some(0));
@@ -113,7 +115,8 @@ fn a_short_demo_accounts_for_every_call_and_shuts_down_cleanly() {
     assert_eq!(demo.status.code(), Some(0), "{report}");
     let count = |name: &str| report[name].as_u64().unwrap_or_else(|| panic!("{name} in {report}"));
     assert_eq!(count("calls"), count("ok") + count("executed_error") + count("not_executed") + count("unknown"));
-    assert_eq!((count("wrong_value"), count("wrong_owner")), (0, 0));
+    assert_eq!(count("wrong_value"), 0);
+    assert_eq!(count("wrong_owner"), 0);
     assert!(count("hops_max") <= 2 && count("forwarded") > count("calls") / 2);
     assert_eq!(report["left"]["errors"], 0);
 }

@@ -42,7 +42,9 @@ fn a_node_reads_its_configuration_file_under_variables_and_options() {
     let node = Node::start(command, testbed.path.join("a.log")).expect("the node prints its addresses");
     let members = node.admin_get("/members").expect("the node answers");
     let own = &members["members"][0];
-    assert_eq!((&own["weight"], &own["zone"], &own["tags"]["role"]), (&3.into(), &"variable".into(), &"web".into()));
+    assert_eq!(own["weight"], 3);
+    assert_eq!(own["zone"], "variable");
+    assert_eq!(own["tags"]["role"], "web");
     assert_eq!(node.admin_get("/data").expect("the node answers")["entries_max"], 5);
 
     let shown = swimring().args(["config", "show", "--config", &file]).env("SWIMRING_ZONE", "z").output();

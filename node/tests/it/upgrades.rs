@@ -52,7 +52,8 @@ impl Release {
             testbed.start_program(&self.program, name, seeds, &options)
         };
         let a = start("a", &[]);
-        let [b, c] = ["b", "c"].map(|name| start(name, &[&a]));
+        let b = start("b", &[&a]);
+        let c = start("c", &[&a]);
         [a, b, c]
     }
 }

@@ -31,7 +31,7 @@ struct Clients {
     is_over: AtomicBool,
     /// What went wrong.
     faults: Mutex<Vec<String>>,
-    /// The writes of which nobody knows whether they have happened, and why.
+    /// The writes whose outcome is unknown, and why.
     unknown: Mutex<Vec<String>>,
     took: Mutex<Vec<Duration>>,
 }

@@ -287,7 +287,8 @@ fn an_idempotent_duplex_call_is_not_retried_once_it_has_begun() {
             pair.two.close().await;
         };
         let (response, ()) = tokio::join!(pair.one.call(request), ending);
-        assert_eq!((response.outcome, response.repeats), (Outcome::Unknown(Unknown::Lost), 0));
+        assert_eq!(response.outcome, Outcome::Unknown(Unknown::Lost));
+        assert_eq!(response.repeats, 0);
         assert_eq!(reader.read().await, Some(Err(Cut)));
         let response = pair.one.call(again).await;
         assert!(matches!(response.outcome, Outcome::NotExecuted(no) if matches!(no.why(), Why::Invalid(_))));

@@ -40,14 +40,14 @@ impl Tally {
 
 /// Counts a run of the call with this number, and returns the total.
 const NOTE: Method<Tally, u64, u64> = Method::new("note");
-/// Notes a call later.
+/// Sets a timer that runs [`NOTE`].
 const NOTE_AFTER: Method<Tally, (Duration, u64), ()> = Method::new("note_after");
 /// Notes call 0 every second.
 const TICK: Method<Tally, (), ()> = Method::new("tick");
 const STOP: Method<Tally, (), ()> = Method::new("stop");
 /// Removes the value, and returns its total.
 const TAKE: Method<Tally, (), u64> = Method::new("take");
-/// The total, if it is above this one.
+/// Returns the total if it is above the argument.
 const ABOVE: Method<Tally, u64, Option<u64>> = Method::new("above");
 /// A call for which [`NOTE`] panics.
 const FATAL: u64 = u64::MAX;

@@ -27,7 +27,8 @@ fn values_that_are_in_use_stay_and_evicted_ones_do_not_return_after_a_crash() {
             map.put(&format!("k{number}"), &number).await.unwrap();
             map.get(&format!("k{}", number % 10)).await.unwrap();
         }
-        assert_eq!((count(&map, "k", 0..10).await, count(&map, "k", 10..200).await), (10, 0));
+        assert_eq!(count(&map, "k", 0..10).await, 10);
+        assert_eq!(count(&map, "k", 10..200).await, 0);
         let kept = count(&map, "k", 0..600).await;
         assert!((120..=165).contains(&kept), "{kept}");
         sim.kill(2).await;
@@ -49,7 +50,8 @@ fn the_volatile_policies_never_evict_values_without_expiry() {
                 expiring(1_000).put(&format!("soon{number}"), &number).await.unwrap();
             }
             let late = if policy == Eviction::VolatileTtl { 20 } else { 0 };
-            assert_eq!((count(&map, "session", 0..20).await, count(&map, "late", 0..20).await), (20, late));
+            assert_eq!(count(&map, "session", 0..20).await, 20);
+            assert_eq!(count(&map, "late", 0..20).await, late);
             let mut stored = 20;
             while map.put(&format!("session{stored}"), &0).await.is_ok() {
                 stored += 1;

@@ -36,7 +36,7 @@ async fn read_all(node: &Swimring, map: &'static str) -> Vec<Option<u64>> {
     join_all(keys().map(async |key| map.get(&key).await.expect("the side serves"))).await
 }
 
-/// Runs a Redis command for each key, which takes the place of `KEY`.
+/// Runs a Redis command once for each key, with the key substituted for `KEY`.
 async fn run_on_all(node: &Swimring, command: &[&str]) -> Vec<Reply> {
     let run = async |key: String| {
         let command: Vec<&str> = command.iter().map(|word| if *word == "KEY" { &*key } else { word }).collect();
@@ -115,7 +115,7 @@ fn a_member_that_returns_empty_closes_no_gap_while_another_has_the_values() {
 fn what_a_lone_node_begins_stays_if_nothing_contradicts_it_and_is_real_in_the_next_partition() {
     test_kit::seeds([0]).run(async |sim| {
         let nodes = sim.start(3, app).await;
-        // The others remember these deletions, which the lone node partly lacks.
+        // The others keep tombstones for these keys, which the lone node partly lacks.
         add_to_all(&nodes[0], "used", 1).await;
         let used: Map<str, u64> = nodes[0].map("used");
         join_all(keys().map(async |key| used.delete(&key).await.unwrap())).await;
@@ -207,7 +207,8 @@ fn a_map_that_refuses_in_gaps_never_calls_a_value_absent_and_refuses_nothing_aft
 
         cut(&sim, &[0], &[1, 2]).await;
         let answers = read("wallets").await;
-        let [found, refused] = [Ok(Some(BALANCE)), Err(MapError::MayBeMissing)];
+        let found = Ok(Some(BALANCE));
+        let refused = Err(MapError::MayBeMissing);
         assert!(answers.contains(&found) && answers.contains(&refused), "{answers:?}");
         assert!(answers.iter().all(|answer| [&found, &refused].contains(&answer)), "{answers:?}");
 

@@ -1,4 +1,4 @@
-//! Long streams: they outlast the deadlines of calls, have limits of their own, and end in good order.
+//! Long streams: they outlast the deadlines of calls, have limits of their own, and end gracefully.
 
 use std::time::Duration;
 

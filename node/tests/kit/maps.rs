@@ -105,7 +105,8 @@ fn a_value_expires_after_its_last_write() {
         tokio::time::sleep(Duration::from_secs(19)).await;
         assert_eq!(map.get("key").await, Ok(Some(2)));
         tokio::time::sleep(Duration::from_secs(2)).await;
-        assert_eq!((map.get("key").await, map.get("other").await), (Ok(None), Ok(Some(3))));
+        assert_eq!(map.get("key").await, Ok(None));
+        assert_eq!(map.get("other").await, Ok(Some(3)));
     });
 }
 

@@ -1,4 +1,4 @@
-//! What an operator, a disk or a clock does to saved files brings no deleted value back, and hides no missing one.
+//! Old or damaged files and wrong clocks neither revive a deleted value nor hide a missing one.
 
 use std::time::Duration;
 

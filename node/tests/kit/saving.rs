@@ -1,4 +1,4 @@
-//! Saved values come back after all nodes have stopped, and nothing comes back that should not.
+//! Saved values come back after all nodes have stopped, and deleted or replaced ones do not.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ impl Cluster {
     async fn change(&self, node: usize, round: u64) {
         let change = async |number: u64| {
             let key = format!("k{number}");
-            let value = Some(round * 1_000 + number).filter(|_| number % 4 != round % 4);
+            let value = (number % 4 != round % 4).then_some(round * 1_000 + number);
             match value {
                 Some(value) => _ = self.map(node).put(&key, &value).await.expect("it is stored"),
                 None => _ = self.map(node).delete(&key).await.expect("it is deleted"),
@@ -50,7 +50,7 @@ impl Cluster {
         join_all((0..KEYS).map(change)).await;
     }
 
-    /// The keys that have another value than they should.
+    /// The keys whose value differs from the model.
     async fn wrong(&self, node: usize) -> Vec<(String, Option<u64>)> {
         let model = self.model.borrow().clone();
         let read = async |(key, value): (String, Option<u64>)| {
@@ -161,7 +161,7 @@ fn one_lost_disk_costs_nothing_even_if_its_node_starts_first_or_never() {
         let cluster = Cluster::start(&sim).await;
         cluster.power_cut().await;
         sim.restart_without_state(0).await;
-        // It may have begun a cluster of its own, which forgets deletions meanwhile.
+        // It may have begun a cluster of its own, which drops tombstones meanwhile.
         if cluster.map(0).put("other", &1).await.is_ok() {
             cluster.map(0).delete("other").await.unwrap();
         }
@@ -222,7 +222,7 @@ fn an_operator_can_go_on_without_nodes_whose_values_come_back_with_them() {
 fn a_node_that_comes_back_into_a_living_cluster_brings_nothing_old_back() {
     test_kit::seeds([4]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
-        // Deletions are remembered for two minutes after a leave, and for an hour after a crash.
+        // Tombstones are kept for two minutes after a leave, and for an hour after a crash.
         for (round, crashes, away_s) in [(3, true, 5), (4, false, 5), (5, false, 300), (6, true, 300)] {
             sleep(SECOND).await;
             if crashes {

@@ -12,8 +12,10 @@ mod framing;
 /// Follows `bytes` in pieces whose sizes repeat those in `sizes`.
 fn follow(mut bytes: &[u8], sizes: &[usize]) -> (Option<(u64, Flaw)>, bool) {
     let mut framing = Framing::default();
-    let mut sizes = sizes.iter().cycle();
-    while let Some(size) = sizes.next().filter(|_| !bytes.is_empty()) {
+    for size in sizes.iter().cycle() {
+        if bytes.is_empty() {
+            break;
+        }
         let (piece, rest) = bytes.split_at(bytes.len().min(*size));
         framing.follow(piece);
         bytes = rest;

@@ -11,8 +11,15 @@ use swimring_membership::{
 
 use super::{bytes, hex, text};
 
-/// Incarnation, phase, process id and profile of each record in `records.txt`.
-fn records() -> Vec<(Incarnation, Phase, u64, Profile)> {
+/// What a record in `records.txt` says.
+struct Expected {
+    incarnation: Incarnation,
+    phase: Phase,
+    process_id: u64,
+    profile: Profile,
+}
+
+fn records() -> Vec<Expected> {
     let name = |name| Name::new(name).expect("the name is valid");
     let gossip = ([127, 0, 0, 1], 7_946).into();
     let calls = ([127, 0, 0, 1], 7_947).into();
@@ -26,9 +33,19 @@ fn records() -> Vec<(Incarnation, Phase, u64, Profile)> {
         ..Profile::new(name("node-12-rack-3"), gossip, calls)
     };
     vec![
-        (Incarnation::new(1, 0), Phase::Joining, 1, small.clone()),
-        (Incarnation::new(300, 70_000), Phase::Ready, u64::MAX, large),
-        (Incarnation::new(u32::MAX, u32::MAX), Phase::Draining, 0, Profile { weight: 0, ..small }),
+        Expected { incarnation: Incarnation::new(1, 0), phase: Phase::Joining, process_id: 1, profile: small.clone() },
+        Expected {
+            incarnation: Incarnation::new(300, 70_000),
+            phase: Phase::Ready,
+            process_id: u64::MAX,
+            profile: large,
+        },
+        Expected {
+            incarnation: Incarnation::new(u32::MAX, u32::MAX),
+            phase: Phase::Draining,
+            process_id: 0,
+            profile: Profile { weight: 0, ..small },
+        },
     ]
 }
 
@@ -37,10 +54,12 @@ fn records_of_the_first_release_are_decoded_completely() {
     let cluster = Name::new("test").expect("the name is valid");
     let pinned = text("records.txt");
     assert_eq!(pinned.lines().count(), records().len());
-    for (line, (incarnation, phase, process_id, profile)) in pinned.lines().zip(records()) {
+    for (line, Expected { incarnation, phase, process_id, profile }) in pinned.lines().zip(records()) {
         let [pinned, id, hash] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("bytes, id and hash: {line}") };
         let record = Record::parse(&cluster, bytes(pinned)).expect("the record is valid");
-        assert_eq!((record.incarnation(), record.phase(), record.process_id()), (incarnation, phase, process_id));
+        assert_eq!(record.incarnation(), incarnation);
+        assert_eq!(record.phase(), phase);
+        assert_eq!(record.process_id(), process_id);
         assert_eq!(record.profile(), &profile);
         assert_eq!(record.bytes(), bytes(pinned), "the record is not kept byte for byte");
         assert_eq!(record.id().to_string(), id, "the node id has changed");
@@ -56,7 +75,7 @@ fn records_of_the_first_release_are_decoded_completely() {
 fn member(name: &str, now: Instant) -> Membership {
     let config = Config::new(Settings::preset(Preset::Lan)).expect("the presets are valid");
     let name = Name::new(name).expect("the name is valid");
-    let profile = Profile { name, ..records().remove(0).3 };
+    let profile = Profile { name, ..records().remove(0).profile };
     let start =
         Start { cluster: Name::new("test").expect("the name is valid"), profile, boot: 1, process_id: 1, seed: 1 };
     let mut member = Membership::new(now, config, start).expect("the profile is valid");
@@ -103,7 +122,8 @@ fn a_record_with_unknown_fields_is_accepted_and_passed_on_unchanged() {
     let mut later = known.bytes().to_vec();
     codec::encode(&Some(42_u32), &mut later);
     let expected = Record::parse(&cluster, later.clone()).expect("the record is valid");
-    assert_eq!((expected.id(), expected.profile()), (known.id(), known.profile()));
+    assert_eq!(expected.id(), known.id());
+    assert_eq!(expected.profile(), known.profile());
     assert_ne!(expected.hash(), known.hash(), "the hash does not cover unknown fields");
 
     let mut member = member("member", now);
@@ -113,6 +133,7 @@ fn a_record_with_unknown_fields_is_accepted_and_passed_on_unchanged() {
     Message::Rumours { header }.encode(&mut rumours);
     member.handle_message(now, known.peer(), &rumours).expect("the message is valid");
     let held = member.roster().present(known.id()).expect("the sender is a member");
-    assert_eq!((held.record.bytes(), held.record.hash()), (&later[..], expected.hash()));
+    assert_eq!(held.record.bytes(), &later[..]);
+    assert_eq!(held.record.hash(), expected.hash());
     assert_eq!(passed_on(&mut member, now, known.peer(), known.id()), [Blob(later)]);
 }

@@ -36,7 +36,8 @@ fn recordings_of_the_first_release_are_read_without_losing_fields() {
     let pinned = text("everything.recording");
     assert_eq!(written.lines().count(), pinned.lines().count());
     for (now, then) in written.lines().zip(pinned.lines()) {
-        let [now, then] = [now, then].map(|line| serde_json::from_str::<Value>(line).expect("a line is JSON"));
+        let now: Value = serde_json::from_str(now).expect("a line is JSON");
+        let then: Value = serde_json::from_str(then).expect("a line is JSON");
         assert!(contains_all(&now, &then), "{then} became {now}");
     }
 }

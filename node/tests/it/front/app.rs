@@ -1,5 +1,5 @@
 //! An instance of a small application. It echoes bodies, says its name in `x-instance` and the number of the connection in `x-connection`,
-//! and adds the fields that a request has in `x-add`.
+//! and adds the headers that a request has in `x-add`.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -13,7 +13,7 @@ use tokio::net::TcpSocket;
 use super::wire::{Message, Wire};
 use crate::harness::TIMEOUT;
 
-/// The test itself answers a request with this field.
+/// The test itself answers a request with this header.
 pub(super) const HOLD: &str = "x-hold: yes";
 /// An answer for such a request.
 pub(super) const DONE: &str = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 4\r\n\r\ndone";
@@ -26,7 +26,7 @@ pub(super) struct Held {
 
 struct State {
     name: &'static str,
-    is_well: AtomicBool,
+    is_healthy: AtomicBool,
     /// The heads of all requests but health checks.
     seen: Mutex<Vec<Message>>,
     held: Sender<Held>,
@@ -54,7 +54,7 @@ impl App {
         reserved.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a port is free");
         let address = reserved.local_addr().expect("it is bound");
         let (sender, held) = channel();
-        let state = Arc::new(State { name, is_well: AtomicBool::new(true), seen: Mutex::default(), held: sender });
+        let state = Arc::new(State { name, is_healthy: AtomicBool::new(true), seen: Mutex::default(), held: sender });
         let mut app = Self { address, _reserved: reserved, listener: None, state, held };
         app.listen();
         app
@@ -80,8 +80,8 @@ impl App {
     }
 
     /// Sets what `/healthz` says.
-    pub(super) fn set_well(&self, is_well: bool) {
-        self.state.is_well.store(is_well, Relaxed);
+    pub(super) fn set_healthy(&self, is_healthy: bool) {
+        self.state.is_healthy.store(is_healthy, Relaxed);
     }
 
     pub(super) fn seen(&self) -> Vec<Message> {
@@ -104,15 +104,15 @@ impl State {
         loop {
             let request = wire.head()?;
             if request.line.starts_with("GET /healthz ") {
-                let status = if self.is_well.load(Relaxed) { "204 No Content" } else { "500 Ill" };
+                let status = if self.is_healthy.load(Relaxed) { "204 No Content" } else { "500 Ill" };
                 return wire.stream().write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).ok();
             }
             self.seen.lock().ok()?.push(request.clone());
-            if request.field("x-hold").is_some() {
+            if request.header("x-hold").is_some() {
                 return self.held.send(Held { request, wire }).ok();
             }
             let request = wire.complete(request)?;
-            let added: String = request.all("x-add").iter().map(|field| format!("{field}\r\n")).collect();
+            let added: String = request.all("x-add").iter().map(|header| format!("{header}\r\n")).collect();
             let name = self.name;
             let length = request.body.len();
             let head = format!(

@@ -10,17 +10,17 @@ use super::{Site, ask, head, hold, send};
 fn a_small_form_occupies_no_instance_until_it_has_arrived() {
     let site = Site::near_and_far(&["--app-max-requests", "1"]);
     let form = "content-type: application/x-www-form-urlencoded";
-    for door in &site.nodes {
+    for proxy in &site.nodes {
         for (length, first, rest) in
             [("content-length: 4", "mi", "lk"), ("transfer-encoding: chunked", "2\r\nmi\r\n", "2\r\nlk\r\n0\r\n\r\n")]
         {
-            let mut slow = send(door, head("POST /", &[form, length]) + first);
+            let mut slow = send(proxy, head("POST /", &[form, length]) + first);
             for _ in 0..3 {
-                assert_eq!(ask(door, "GET /", &[]).instance(), "a");
+                assert_eq!(ask(proxy, "GET /", &[]).instance(), "a");
             }
             slow.send(rest);
             assert_eq!(slow.message().body, b"milk");
-            assert_eq!(site.apps[0].last_seen().field("content-length"), Some("4"));
+            assert_eq!(site.apps[0].last_seen().header("content-length"), Some("4"));
         }
     }
 }
@@ -28,17 +28,18 @@ fn a_small_form_occupies_no_instance_until_it_has_arrived() {
 #[test]
 fn an_empty_post_arrives_with_a_length() {
     let site = Site::new(1, &[]);
-    // POST, http and / from the static table of HPACK, then the authority and one more field.
-    let fields = b"\x83\x86\x84\x01\x09shop.test\x00\x06x-hold\x03yes";
+    // POST, http and / from the static table of HPACK, then the authority and one more header.
+    let headers = b"\x83\x86\x84\x01\x09shop.test\x00\x06x-hold\x03yes";
     let over_http2 = |frames: &[u8]| [PREFACE.as_bytes(), &frame(SETTINGS, 0, 0, b""), frames].concat();
     for request in [
         head("POST /", &[HOLD]).into_bytes(),
-        over_http2(&frame(HEADERS, 5, 1, fields)),
-        over_http2(&[frame(HEADERS, 4, 1, fields), frame(DATA, 1, 1, b"")].concat()),
+        over_http2(&frame(HEADERS, 5, 1, headers)),
+        over_http2(&[frame(HEADERS, 4, 1, headers), frame(DATA, 1, 1, b"")].concat()),
     ] {
         let _client = send(&site.nodes[0], request);
         let Held { request, .. } = site.apps[0].held();
-        assert_eq!((request.field("content-length"), request.field("transfer-encoding")), (Some("0"), None));
+        assert_eq!(request.header("content-length"), Some("0"));
+        assert_eq!(request.header("transfer-encoding"), None);
     }
 }
 
@@ -46,8 +47,9 @@ fn an_empty_post_arrives_with_a_length() {
 fn a_refusal_reaches_a_client_that_is_still_sending() {
     let site = Site::near_and_far(&[]);
     let body = vec![0; 5 << 20];
-    for door in site.nodes.iter().cycle().take(20) {
-        let (mut client, mut held) = hold(door, &site.apps[0], "POST /", &[&format!("content-length: {}", body.len())]);
+    for proxy in site.nodes.iter().cycle().take(20) {
+        let (mut client, mut held) =
+            hold(proxy, &site.apps[0], "POST /", &[&format!("content-length: {}", body.len())]);
         let mut sending = client.stream().try_clone().unwrap();
         std::thread::scope(|scope| {
             scope.spawn(|| sending.write_all(&body));
@@ -63,9 +65,9 @@ fn a_refusal_reaches_a_client_that_is_still_sending() {
 #[test]
 fn a_client_with_http_1_0_can_tell_a_broken_answer_from_a_complete_one() {
     let site = Site::near_and_far(&[]);
-    for door in &site.nodes {
+    for proxy in &site.nodes {
         for (last, end) in [("0\r\n\r\n", Ok(())), ("", Err(ErrorKind::ConnectionReset))] {
-            let mut client = send(door, format!("GET / HTTP/1.0\r\n{HOLD}\r\n\r\n"));
+            let mut client = send(proxy, format!("GET / HTTP/1.0\r\n{HOLD}\r\n\r\n"));
             let mut held = site.apps[0].held();
             held.wire.send("HTTP/1.1 200 OK\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n4\r\nhalf\r\n");
             client.head().unwrap();

@@ -11,21 +11,21 @@ const BALANCED: [&str; 3] = ["--proxy-protocol", "--trust-proxy", "127.0.0.1"];
 const VERSION_1: &[u8] = b"PROXY TCP4 192.0.2.7 127.0.0.1 40000 80\r\n";
 const WEBSOCKET: [&str; 2] = ["connection: upgrade", "upgrade: websocket"];
 
-/// A header of version 2 for IPv4, with `padding` bytes of an extension.
+/// A PROXY protocol header of version 2 for IPv4, with `padding` bytes of an extension.
 fn version_2(command: u8, padding: u16) -> Vec<u8> {
     let addresses = [192, 0, 2, 7, 127, 0, 0, 1, 0, 1, 0, 80];
     let rest = [&addresses[..], &[4], &padding.to_be_bytes(), &vec![0; padding.into()]].concat();
     [b"\r\n\r\n\0\r\nQUIT\n", &[0x20 | command, 0x11][..], &(rest.len() as u16).to_be_bytes(), &rest].concat()
 }
 
-fn send_after(site: &Site, header: &[u8], fields: &[&str]) -> Wire {
-    send(&site.nodes[0], [header, head("GET /", fields).as_bytes()].concat())
+fn send_after(site: &Site, preamble: &[u8], headers: &[&str]) -> Wire {
+    send(&site.nodes[0], [preamble, head("GET /", headers).as_bytes()].concat())
 }
 
 #[test]
 fn a_balancer_names_the_client_and_the_client_cannot_name_another() {
     let site = Site::new(1, &BALANCED);
-    for (header, client) in [
+    for (preamble, client) in [
         (VERSION_1, "192.0.2.7"),
         (b"PROXY TCP6 2001:db8::7 ::1 40000 80\r\n", "2001:db8::7"),
         (b"PROXY TCP6 ::ffff:192.0.2.7 ::1 40000 80\r\n", "192.0.2.7"),
@@ -34,7 +34,7 @@ fn a_balancer_names_the_client_and_the_client_cannot_name_another() {
         (&version_2(1, 60_000), "192.0.2.7"),
         (&version_2(0, 0), "127.0.0.1"),
     ] {
-        send_after(&site, header, &["x-forwarded-for: 198.51.100.1"]).message().instance();
+        send_after(&site, preamble, &["x-forwarded-for: 198.51.100.1"]).message().instance();
         assert_eq!(site.apps[0].last_seen().all("x-forwarded-for"), [client]);
     }
 }
@@ -42,8 +42,8 @@ fn a_balancer_names_the_client_and_the_client_cannot_name_another() {
 #[test]
 fn a_trusted_peer_has_to_send_a_proxy_header_and_no_other_peer_may() {
     let site = Site::new(1, &BALANCED);
-    for header in [&b""[..], b"PROXY TCP4 nowhere 127.0.0.1 1 80\r\n", &VERSION_1.repeat(2), &version_2(2, 0)] {
-        assert_eq!(send_after(&site, header, &[]).message().status(), 400);
+    for preamble in [&b""[..], b"PROXY TCP4 nowhere 127.0.0.1 1 80\r\n", &VERSION_1.repeat(2), &version_2(2, 0)] {
+        assert_eq!(send_after(&site, preamble, &[]).message().status(), 400);
     }
     assert!(site.apps[0].seen().is_empty());
 
@@ -67,7 +67,10 @@ fn a_client_with_too_many_connections_gets_429_and_others_are_served() {
 #[test]
 fn connections_count_before_their_first_byte() {
     let site = Site::new(1, &["--client-max-connections", "2"]);
-    let [mut first, _second, mut third] = [(); 3].map(|()| send(&site.nodes[0], ""));
+    let connect = || send(&site.nodes[0], "");
+    let mut first = connect();
+    let _second = connect();
+    let mut third = connect();
     assert_eq!(third.message().outcome(), (429, "not_executed"));
     first.send(head("GET /", &[]));
     assert_eq!(first.message().instance(), "a");
@@ -76,38 +79,38 @@ fn connections_count_before_their_first_byte() {
 #[test]
 fn requests_and_websockets_count_against_the_client_that_a_trusted_proxy_names() {
     let site = Site::new(1, &["--trust-proxy", "127.0.0.1,10.0.0.0/8", "--client-max-requests", "2"]);
-    let door = &site.nodes[0];
+    let proxy = &site.nodes[0];
     let app = &site.apps[0];
     let client = "x-forwarded-for: 192.0.2.7";
-    let (mut socket, mut accepted) = hold(door, app, "GET /", &[WEBSOCKET[0], WEBSOCKET[1], client]);
+    let (mut socket, mut accepted) = hold(proxy, app, "GET /", &[WEBSOCKET[0], WEBSOCKET[1], client]);
     accepted.wire.send(format!("HTTP/1.1 101 Switching Protocols\r\n{}\r\n\r\n", WEBSOCKET.join("\r\n")));
     assert_eq!(socket.head().unwrap().status(), 101);
-    let (mut request, mut held) = hold(door, app, "GET /", &[client]);
+    let (mut request, mut held) = hold(proxy, app, "GET /", &[client]);
 
     for same in [client, "x-forwarded-for: 198.51.100.1, 192.0.2.7:40000, 10.0.0.1"] {
-        assert_eq!(ask(door, "GET /", &[same]).outcome(), (429, "not_executed"), "{same}");
+        assert_eq!(ask(proxy, "GET /", &[same]).outcome(), (429, "not_executed"), "{same}");
     }
-    ask(door, "GET /", &["x-forwarded-for: 192.0.2.7, 192.0.2.8"]).instance();
+    ask(proxy, "GET /", &["x-forwarded-for: 192.0.2.7, 192.0.2.8"]).instance();
     held.wire.send(DONE);
     request.message();
-    ask(door, "GET /", &[client]).instance();
+    ask(proxy, "GET /", &[client]).instance();
 }
 
 #[test]
 fn the_access_log_has_a_line_for_each_request_without_secrets_or_control_characters() {
     let site = Site::new(1, &["--access-log"]);
-    let door = &site.nodes[0];
+    let proxy = &site.nodes[0];
     let secrets = ["cookie: sid=hunter2", "authorization: Bearer hunter2", "referer: /?token=hunter2"];
-    let fields = [&secrets[..], &["user-agent: a\t\"b\u{9b}", "content-length: 4"]].concat();
-    send(door, head("POST /cart;sid=hunter2?token=hunter2", &fields) + "milk").message().instance();
-    ask(door, "GET http://me:hunter2@shop.test/refused", &[]);
-    let gone = send(door, head("GET /gone", &[HOLD]));
+    let headers = [&secrets[..], &["user-agent: a\t\"b\u{9b}", "content-length: 4"]].concat();
+    send(proxy, head("POST /cart;sid=hunter2?token=hunter2", &headers) + "milk").message().instance();
+    ask(proxy, "GET http://me:hunter2@shop.test/refused", &[]);
+    let gone = send(proxy, head("GET /gone", &[HOLD]));
     let _held = site.apps[0].held();
     drop(gone);
 
     let logged = |path: &str| {
         eventually(path, TIMEOUT, || {
-            let log = door.log();
+            let log = proxy.log();
             let mut lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
             lines.find(|line| line["fields"]["path"] == path).map(|line| line["fields"].clone())
         })
@@ -118,6 +121,7 @@ fn the_access_log_has_a_line_for_each_request_without_secrets_or_control_charact
     let texts = ["client", "method", "host", "instance", "user_agent"].map(|name| cart[name].as_str());
     assert_eq!(texts, ["127.0.0.1", "POST", "shop.test", "a", "a%09\"b%C2%9B"].map(Some));
     assert_eq!([cart["status"].as_u64(), cart["bytes"].as_u64()], [Some(200), Some(4)]);
-    assert_eq!((refused["status"].as_u64(), refused["kind"].as_str()), (Some(400), Some("host")));
-    assert!(gone["status"].is_null() && !door.log().contains("hunter2"));
+    assert_eq!(refused["status"].as_u64(), Some(400));
+    assert_eq!(refused["kind"].as_str(), Some("host"));
+    assert!(gone["status"].is_null() && !proxy.log().contains("hunter2"));
 }

@@ -1,4 +1,4 @@
-//! HTTP/2, gRPC and TLS at the door.
+//! HTTP/2, gRPC and TLS at the proxy.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ const RESET: u8 = 3;
 pub(super) const SETTINGS: u8 = 4;
 
 async fn connect(address: Option<&String>) -> TcpStream {
-    TcpStream::connect(address.expect("the node has this door")).await.expect("it accepts connections")
+    TcpStream::connect(address.expect("the node has this listener")).await.expect("it accepts connections")
 }
 
 async fn speak_http2<B>(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> SendRequest<B>
@@ -48,7 +48,7 @@ async fn soon<T>(event: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test]
-async fn cookies_that_http2_has_split_find_their_session_and_arrive_as_one_field() {
+async fn cookies_that_http2_has_split_find_their_session_and_arrive_as_one_header() {
     let site = Site::new(2, &["--session-cookie", "sid"]);
     let session = log_in(&site.nodes[1]);
     let (_, pin) = session.split_once("; ").unwrap();
@@ -59,7 +59,8 @@ async fn cookies_that_http2_has_split_find_their_session_and_arrive_as_one_field
         let answer = soon(client.send_request(request.body(Full::from("milk")).unwrap())).await.unwrap();
         assert_eq!(soon(answer.collect()).await.unwrap().to_bytes(), "milk");
         let seen = site.apps[1].last_seen();
-        assert_eq!((&*seen.line, seen.field("host")), ("POST /cart?a=b HTTP/1.1", Some("shop.test")));
+        assert_eq!(seen.line, "POST /cart?a=b HTTP/1.1");
+        assert_eq!(seen.header("host"), Some("shop.test"));
         assert_eq!(seen.all("cookie"), ["sid=1; theme=dark"]);
     }
 }
@@ -72,14 +73,14 @@ pub(super) fn frame(kind: u8, flags: u8, stream: u8, content: &[u8]) -> Vec<u8> 
 #[test]
 fn an_upload_whose_stream_is_reset_never_arrives_as_if_it_were_complete() {
     let site = Site::near_and_far(&[]);
-    // POST, http and / from the static table of HPACK, then the authority and one more field.
-    let fields = b"\x83\x86\x84\x01\x09shop.test\x00\x06x-hold\x03yes";
-    for door in &site.nodes {
+    // POST, http and / from the static table of HPACK, then the authority and one more header.
+    let headers = b"\x83\x86\x84\x01\x09shop.test\x00\x06x-hold\x03yes";
+    for proxy in &site.nodes {
         // NO_ERROR and CANCEL.
         for code in [0, 8].repeat(5) {
-            let mut client = send(door, PREFACE);
+            let mut client = send(proxy, PREFACE);
             client
-                .send([frame(SETTINGS, 0, 0, b""), frame(HEADERS, 4, 1, fields), frame(DATA, 0, 1, b"milk")].concat());
+                .send([frame(SETTINGS, 0, 0, b""), frame(HEADERS, 4, 1, headers), frame(DATA, 0, 1, b"milk")].concat());
             let Held { request, mut wire } = site.apps[0].held();
             assert_eq!(wire.chunk().unwrap(), b"milk");
             client.send(frame(RESET, 0, 1, &[0, 0, 0, code]));
@@ -94,7 +95,7 @@ fn next_frame(client: &mut Wire, kind: u8, stream: u8) -> Vec<u8> {
         let head = client.bytes(9).expect("the connection stays open");
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
         let content = client.bytes(length as usize).expect("the frame is complete");
-        if (head[3], head[8]) == (kind, stream) {
+        if head[3] == kind && head[8] == stream {
             return content;
         }
     }
@@ -118,8 +119,8 @@ async fn uploads_that_their_instance_does_not_read_leave_other_requests_alone() 
     let (name, value) = HOLD.split_once(": ").unwrap();
     let endless = Bytes::from(vec![0; 64 << 20]);
     let large = Bytes::from(vec![1; 16 << 20]);
-    for door in &site.nodes {
-        let mut client = speak_http2(connect(door.front.as_ref()).await).await;
+    for proxy in &site.nodes {
+        let mut client = speak_http2(connect(proxy.front.as_ref()).await).await;
         let post = || Request::post("http://shop.test/");
         let mut stall = || client.send_request(post().header(name, value).body(Full::new(endless.clone())).unwrap());
         let _stalled: Vec<_> = (0..5).map(|_| (stall(), site.apps[0].held())).collect();
@@ -156,17 +157,17 @@ async fn echo_calls(listener: TcpListener) {
 /// Sends the frames of a call.
 type Frames = UnboundedSender<Result<Frame<Bytes>, Infallible>>;
 
-async fn begin_call(door: &Node) -> (Frames, Incoming) {
+async fn begin_call(proxy: &Node) -> (Frames, Incoming) {
     let (messages, mut sent) = unbounded_channel::<Result<Frame<Bytes>, Infallible>>();
     let body = StreamBody::new(futures_util::stream::poll_fn(move |context| sent.poll_recv(context)));
     let call = Request::post("http://shop.test/shop.Cart/Watch").header("content-type", "application/grpc");
     let call = call.header("te", "trailers").body(body).expect("the request is valid");
-    let mut client = speak_http2(connect(door.front.as_ref()).await).await;
-    (messages, client.send_request(call).await.expect("the door answers").into_body())
+    let mut client = speak_http2(connect(proxy.front.as_ref()).await).await;
+    (messages, client.send_request(call).await.expect("the proxy answers").into_body())
 }
 
-async fn converse(door: &Node) {
-    let (messages, mut answer) = begin_call(door).await;
+async fn converse(proxy: &Node) {
+    let (messages, mut answer) = begin_call(proxy).await;
     let mut echo = async |frame| {
         messages.send(Ok(frame)).expect("the call runs");
         answer.frame().await.expect("the answer goes on").expect("it is not cut off")
@@ -178,7 +179,7 @@ async fn converse(door: &Node) {
     assert_eq!(echo(Frame::trailers(trailers.clone())).await.trailers_ref(), Some(&trailers));
 }
 
-/// One instance of [`echo_calls`], and two doors.
+/// One instance of [`echo_calls`], and two proxies.
 async fn grpc_site(options: &[&str]) -> Site {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let mut site = Site::new(0, options);
@@ -192,8 +193,8 @@ async fn grpc_site(options: &[&str]) -> Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_grpc_call_streams_in_both_directions_and_ends_with_its_trailers() {
     let site = grpc_site(&[]).await;
-    for door in &site.nodes {
-        soon(async { tokio::join!(converse(door), converse(door)) }).await;
+    for proxy in &site.nodes {
+        soon(async { tokio::join!(converse(proxy), converse(proxy)) }).await;
     }
 }
 
@@ -201,10 +202,10 @@ async fn a_grpc_call_streams_in_both_directions_and_ends_with_its_trailers() {
 async fn a_grpc_call_whose_answer_is_not_read_leaves_other_calls_alone() {
     let site = grpc_site(&[]).await;
     let message = Bytes::from([&[0, 4, 0, 0, 0][..], &vec![0; 64 << 20]].concat());
-    for door in &site.nodes {
-        let (stalled, _unread) = soon(begin_call(door)).await;
+    for proxy in &site.nodes {
+        let (stalled, _unread) = soon(begin_call(proxy)).await;
         stalled.send(Ok(Frame::data(message.clone()))).unwrap();
-        let (other, mut answer) = soon(begin_call(door)).await;
+        let (other, mut answer) = soon(begin_call(proxy)).await;
         let mut left = 16 << 20;
         other.send(Ok(Frame::data(message.slice(..left)))).unwrap();
         while left > 0 {
@@ -215,9 +216,9 @@ async fn a_grpc_call_whose_answer_is_not_read_leaves_other_calls_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_grpc_stream_ends_as_unavailable_when_its_instance_leaves_or_its_node_dies() {
-    for (signal, doors) in [(Signal::TERM, 0..2), (Signal::KILL, 1..2)] {
+    for (signal, proxies) in [(Signal::TERM, 0..2), (Signal::KILL, 1..2)] {
         let site = grpc_site(&["--drain", "1"]).await;
-        let calls = soon(futures_util::future::join_all(site.nodes[doors].iter().map(begin_call))).await;
+        let calls = soon(futures_util::future::join_all(site.nodes[proxies].iter().map(begin_call))).await;
         site.nodes[0].signal(signal);
         for (_messages, answer) in calls {
             assert_eq!(soon(answer.collect()).await.unwrap().trailers().unwrap()["grpc-status"], "14");
@@ -267,5 +268,5 @@ async fn a_client_with_tls_chooses_its_version_of_http_and_one_without_is_told_s
     let plain = std::net::TcpStream::connect(address.unwrap()).unwrap();
     assert_eq!(http_request(plain, "GET", "/", &[], b"").unwrap().status, 400);
     let seen = site.apps[0].seen();
-    assert_eq!(seen.iter().map(|seen| seen.field("x-forwarded-proto")).collect::<Vec<_>>(), [Some("https"); 3]);
+    assert_eq!(seen.iter().map(|seen| seen.header("x-forwarded-proto")).collect::<Vec<_>>(), [Some("https"); 3]);
 }

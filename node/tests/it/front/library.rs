@@ -28,15 +28,15 @@ fn the_largest_settings_mean_no_limit() {
 
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let node = builder.start().await.unwrap();
-        let door = front.start(&node);
+        let proxy = front.start(&node);
         let closing = CancellationToken::new();
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = Wire::connect(&socket.local_addr().unwrap().to_string());
-        let serving = tokio::spawn(door.clone().serve(vec![FrontListener::plain(socket)], closing.clone()));
+        let serving = tokio::spawn(proxy.clone().serve(vec![FrontListener::plain(socket)], closing.clone()));
         client.send(head("GET /", &[]));
         assert_eq!(client.message().instance(), "a");
         drop(client);
-        assert_eq!(door.drain().await, 0);
+        assert_eq!(proxy.drain().await, 0);
         closing.cancel();
         serving.await.unwrap();
         node.close().await;

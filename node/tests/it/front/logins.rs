@@ -1,4 +1,4 @@
-//! NTLM and Negotiate log a connection in, which then belongs to its client.
+//! NTLM and Negotiate authenticate a connection, so the proxy must not share it between clients.
 
 use rustix::process::Signal;
 
@@ -6,26 +6,26 @@ use super::wire::Wire;
 use super::{Site, ask, head, send};
 
 /// Sends a request, and returns the instance and the connection that it has reached.
-fn connection_of(client: &mut Wire, line: &str, fields: &[&str]) -> String {
-    client.send(head(line, fields));
+fn connection_of(client: &mut Wire, line: &str, headers: &[&str]) -> String {
+    client.send(head(line, headers));
     let answer = client.message();
-    format!("{} {}", answer.instance(), answer.field("x-connection").expect("the application names it"))
+    format!("{} {}", answer.instance(), answer.header("x-connection").expect("the application names it"))
 }
 
 #[test]
 fn a_connection_that_has_logged_in_serves_all_requests_of_its_client_and_no_others() {
     let mut site = Site::new(2, &[]);
     site.add_node(&[]);
-    for door in [&site.nodes[0], &site.nodes[2]] {
+    for proxy in [&site.nodes[0], &site.nodes[2]] {
         for login in ["authorization: NTLM dXNlcg==", "authorization: negotiate dXNlcg=="] {
-            let mut user = send(door, "");
-            let mut visitor = send(door, "");
+            let mut user = send(proxy, "");
+            let mut visitor = send(proxy, "");
             let own = connection_of(&mut user, "GET /", &[login]);
-            for fields in [&[login][..], &[], &["accept: text/event-stream"], &[]] {
+            for headers in [&[login][..], &[], &["accept: text/event-stream"], &[]] {
                 assert_ne!(connection_of(&mut visitor, "GET /", &[]), own);
-                assert_ne!(connection_of(&mut send(door, ""), "GET /", &[login]), own);
-                assert_eq!(connection_of(&mut user, "POST /", fields), own);
-                assert_eq!(connection_of(&mut user, "GET /", fields), own);
+                assert_ne!(connection_of(&mut send(proxy, ""), "GET /", &[login]), own);
+                assert_eq!(connection_of(&mut user, "POST /", headers), own);
+                assert_eq!(connection_of(&mut user, "GET /", headers), own);
             }
             drop(user);
             assert_ne!(connection_of(&mut visitor, "GET /", &[]), own);
@@ -52,7 +52,7 @@ fn a_login_outlasts_failed_health_checks() {
     site.add_instance(&["--app-health", "/healthz"]);
     let mut user = send(&site.nodes[0], "");
     let own = connection_of(&mut user, "GET /", &["authorization: NTLM dXNlcg=="]);
-    site.apps[0].set_well(false);
+    site.apps[0].set_healthy(false);
     site.wait_for_health("a", "failing");
     assert_eq!(connection_of(&mut user, "GET /", &[]), own);
 }

@@ -1,4 +1,4 @@
-//! What operators see of the door: its options, `status`, `explain` and the metrics.
+//! What operators see of the proxy: its options, `status`, `explain` and the metrics.
 
 use super::app::App;
 use super::routing::log_in;
@@ -27,7 +27,7 @@ fn a_node_with_wrong_options_exits_and_says_why() {
         ("--front-tls 127.0.0.1:0", "--tls-cert"),
     ] {
         let mut command = testbed.node_command("a", "a", &[], &options.split(' ').collect::<Vec<_>>());
-        // A node that starts after all ends at once.
+        // If the node wrongly accepts the options, it still exits at once.
         let output = command.arg("--until-stdin-closes").output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{options}");
         assert!(text(&output.stderr).contains(reason), "{options}: {}", text(&output.stderr));
@@ -42,34 +42,34 @@ fn a_configuration_file_may_hold_flags_and_options_that_need_each_other() {
     let file = testbed.path_to("node.toml");
     let options = "app-health = '/healthz'\nfront = '127.0.0.1:0'\naccess-log = true\nproxy-protocol = false";
     std::fs::write(&file, format!("app = '{}'\n{options}", app.address)).unwrap();
-    let door = testbed.start_with("a", "a", &[], &["--config", &file]).unwrap();
-    ask(&door, "GET /logged", &[]).instance();
-    door.wait_for_log("/logged");
+    let proxy = testbed.start_with("a", "a", &[], &["--config", &file]).unwrap();
+    ask(&proxy, "GET /logged", &[]).instance();
+    proxy.wait_for_log("/logged");
 }
 
 #[test]
 fn status_explain_and_the_metrics_show_requests_and_an_ill_application() {
     let mut site = Site::new(2, &["--key", "path:1"]);
     let key = site.key_of("b");
-    let door = &site.nodes[0];
+    let proxy = &site.nodes[0];
     for line in ["GET /", &format!("GET /{key}"), &format!("GET /{key}")] {
-        ask(door, line, &[]).instance();
+        ask(proxy, line, &[]).instance();
     }
-    ask(door, "GET /", &["host: second.test"]);
-    let requests = |outcome| door.metric("swimring_front_requests_total", &[("outcome", outcome)]);
+    ask(proxy, "GET /", &["host: second.test"]);
+    let requests = |outcome| proxy.metric("swimring_front_requests_total", &[("outcome", outcome)]);
     assert_eq!(["answered", "refused", "not_executed", "unknown"].map(requests), [3, 1, 0, 0]);
-    assert_eq!(["near", "far"].map(|at| door.metric("swimring_front_routed_total", &[("route", at)])), [1, 2]);
+    assert_eq!(["near", "far"].map(|at| proxy.metric("swimring_front_routed_total", &[("route", at)])), [1, 2]);
     assert_eq!(site.nodes[1].metric("swimring_app_well", &[]), 1);
-    assert!(admin(door, &["explain", &key]).contains("go to the application at b"));
-    assert!(!admin(door, &["status", "--json"]).contains("app_ill"));
+    assert!(admin(proxy, &["explain", &key]).contains("go to the application at b"));
+    assert!(!admin(proxy, &["status", "--json"]).contains("app_ill"));
 
     site.apps[1].stop_listening();
     site.wait_for_health("b", "ill");
-    let door = &site.nodes[0];
+    let proxy = &site.nodes[0];
     assert_eq!(site.nodes[1].metric("swimring_app_well", &[]), 0);
-    assert!(admin(door, &["explain", &key]).contains("go to the application at a, because"));
+    assert!(admin(proxy, &["explain", &key]).contains("go to the application at a, because"));
     eventually("status names the application", TIMEOUT, || {
-        let status = admin(door, &["status"]);
+        let status = admin(proxy, &["status"]);
         (status.contains("application at b is ill") && status.contains("refuses connections")).then_some(())
     });
 }

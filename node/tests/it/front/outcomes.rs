@@ -10,13 +10,13 @@ use crate::harness::text;
 fn a_request_that_may_have_run_is_repeated_only_if_that_does_no_harm() {
     let site = Site::near_and_far(&[]);
     let app = &site.apps[0];
-    for door in &site.nodes {
+    for proxy in &site.nodes {
         for (line, body) in [("POST /", "milk"), ("POST /", ""), ("PATCH /", ""), ("PUT /", "milk")] {
             // The request then gets a connection that was used before.
-            ask(door, "GET /", &[]);
+            ask(proxy, "GET /", &[]);
             let before = app.seen().len();
             let length = format!("content-length: {}", body.len());
-            let mut client = send(door, head(line, &[&length, HOLD]) + body);
+            let mut client = send(proxy, head(line, &[&length, HOLD]) + body);
             let Held { request, mut wire } = app.held();
             wire.complete(request).unwrap();
             drop(wire);
@@ -24,17 +24,17 @@ fn a_request_that_may_have_run_is_repeated_only_if_that_does_no_harm() {
             assert_eq!(app.seen().len(), before + 1, "{line}");
         }
 
-        let (mut client, first) = hold(door, app, "GET /", &[]);
+        let (mut client, first) = hold(proxy, app, "GET /", &[]);
         drop(first);
         app.held().wire.send(DONE);
         assert_eq!(client.message().body, b"done");
 
-        let (mut client, first) = hold(door, app, "GET /", &[]);
+        let (mut client, first) = hold(proxy, app, "GET /", &[]);
         drop(first);
         drop(app.held());
         assert_eq!(client.message().outcome(), (502, "unknown"), "a request is repeated only once");
-        assert_eq!(door.metric("swimring_front_requests_total", &[("outcome", "unknown")]), 5);
-        assert_eq!(door.metric("swimring_front_retries_total", &[]), 2);
+        assert_eq!(proxy.metric("swimring_front_requests_total", &[("outcome", "unknown")]), 5);
+        assert_eq!(proxy.metric("swimring_front_retries_total", &[]), 2);
     }
 }
 
@@ -46,19 +46,21 @@ fn without_an_instance_a_browser_gets_a_page_and_a_program_gets_json() {
     let json = ask(&site.nodes[0], "POST /", &[]);
     let page = browser.message();
     for answer in [&json, &page] {
-        assert_eq!((answer.outcome(), answer.field("retry-after")), ((503, "not_executed"), Some("1")));
+        assert_eq!(answer.outcome(), (503, "not_executed"));
+        assert_eq!(answer.header("retry-after"), Some("1"));
     }
-    assert_eq!(page.field("content-type"), Some("text/html; charset=utf-8"));
+    assert_eq!(page.header("content-type"), Some("text/html; charset=utf-8"));
     assert!(text(&page.body).contains("503 Service Unavailable") && !text(&page.body).contains("{advice}"));
     let problem: Value = serde_json::from_slice(&json.body).unwrap();
-    assert_eq!(json.field("content-type"), Some("application/problem+json"));
-    assert_eq!((&problem["kind"], &problem["outcome"]), (&"no_instance".into(), &"not_executed".into()));
+    assert_eq!(json.header("content-type"), Some("application/problem+json"));
+    assert_eq!(problem["kind"], "no_instance");
+    assert_eq!(problem["outcome"], "not_executed");
 }
 
 #[test]
 fn an_application_that_does_not_answer_in_time_costs_a_504_and_its_request_is_cancelled() {
     let site = Site::near_and_far(&["--app-timeout", "1"]);
-    let waiting: Vec<_> = site.nodes.iter().map(|door| hold(door, &site.apps[0], "GET /", &[])).collect();
+    let waiting: Vec<_> = site.nodes.iter().map(|proxy| hold(proxy, &site.apps[0], "GET /", &[])).collect();
     for (mut client, mut held) in waiting {
         assert_eq!(client.message().outcome(), (504, "unknown"));
         assert!(held.wire.ends());
@@ -70,14 +72,14 @@ fn an_application_that_does_not_answer_in_time_costs_a_504_and_its_request_is_ca
 fn when_the_far_node_is_killed_each_request_gets_the_truth() {
     let mut site = Site::new(3, &["--key", "path:1"]);
     let key = site.key_of("c");
-    let door = &site.nodes[0];
+    let proxy = &site.nodes[0];
     let app = &site.apps[2];
-    let (mut post, _posted) = hold(door, app, &format!("POST /{key}"), &[]);
-    let (mut get, _got) = hold(door, app, &format!("GET /{key}"), &[]);
-    let (mut download, mut held) = hold(door, app, &format!("GET /{key}"), &[]);
+    let (mut post, _posted) = hold(proxy, app, &format!("POST /{key}"), &[]);
+    let (mut get, _got) = hold(proxy, app, &format!("GET /{key}"), &[]);
+    let (mut download, mut held) = hold(proxy, app, &format!("GET /{key}"), &[]);
     held.wire.send("HTTP/1.0 200 OK\r\n\r\nthe beginning");
     let begun = download.head().unwrap();
-    let explained = door.admin_get(&format!("/explain?key={key}")).unwrap();
+    let explained = proxy.admin_get(&format!("/explain?key={key}")).unwrap();
     let successor = usize::from(explained["next_owner"] == "b");
 
     site.nodes[2].kill();

@@ -1,4 +1,4 @@
-//! Which requests the door takes. These tests cover the 33 cases of h1spec, and the requests that servers disagree about.
+//! Which requests the proxy takes. These tests cover the 33 cases of h1spec, and the requests that servers disagree about.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -39,11 +39,12 @@ fn valid_requests_pass_however_unusual_they_are() {
         (head("POST /", &["Transfer-Encoding: chunked"]) + "b\r\nmilk, bread\r\n0\r\n\r\n", "milk, bread"),
         (head("GET /", &["TRANSFER-encoding: Chunked"]) + "1;a=b\r\n\n\r\n2\r\nab\r\n0\r\n\r\n", "\nab"),
     ];
-    for door in &site.nodes {
-        let mut pipelined = send(door, cases.iter().map(|(request, _)| request.as_str()).collect::<String>());
+    for proxy in &site.nodes {
+        let mut pipelined = send(proxy, cases.iter().map(|(request, _)| request.as_str()).collect::<String>());
         for (request, body) in &cases {
-            for answer in [send(door, request).message(), pipelined.message()] {
-                assert_eq!((answer.instance(), &*text(&answer.body)), ("a", *body), "{request:?}");
+            for answer in [send(proxy, request).message(), pipelined.message()] {
+                assert_eq!(answer.instance(), "a", "{request:?}");
+                assert_eq!(&*text(&answer.body), *body, "{request:?}");
             }
         }
     }
@@ -51,7 +52,7 @@ fn valid_requests_pass_however_unusual_they_are() {
 
 /// Requests that are malformed, or that servers would read in different ways.
 fn flawed_requests() -> Vec<String> {
-    let with_fields: [&[&str]; 16] = [
+    let with_headers: [&[&str]; 16] = [
         &["X-List[]: 1"],
         &["X-Bell: ring\x07"],
         &["\rX-After-Return: 1"],
@@ -80,8 +81,8 @@ fn flawed_requests() -> Vec<String> {
         "GET /flawed HTTP/1.1\r\nHost: shop.test\r\n\n",
         "POST /flawed HTTP/1.0\r\nHost: shop.test\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
     ];
-    let with_fields = with_fields.iter().map(|fields| head("POST /flawed", fields) + "0\r\n\r\n");
-    with_fields.chain(whole.map(String::from)).collect()
+    let with_headers = with_headers.iter().map(|headers| head("POST /flawed", headers) + "0\r\n\r\n");
+    with_headers.chain(whole.map(String::from)).collect()
 }
 
 #[test]
@@ -93,7 +94,8 @@ fn a_flawed_request_is_refused_and_nothing_from_it_on_reaches_the_application() 
         let first = send(&site.nodes[0], format!("{request}{smuggled}"));
         let mut pipelined = send(&site.nodes[0], format!("{good}{request}{smuggled}"));
         let mut second = send(&site.nodes[0], &good);
-        assert_eq!((pipelined.message().instance(), second.message().instance()), ("a", "a"), "{request:?}");
+        assert_eq!(pipelined.message().instance(), "a", "{request:?}");
+        assert_eq!(second.message().instance(), "a", "{request:?}");
         second.send(format!("{request}{smuggled}"));
         for mut client in [first, pipelined, second] {
             assert_eq!(client.message().status(), 400, "{request:?}");
@@ -109,10 +111,12 @@ fn a_head_of_60_kib_crosses_a_hop_and_the_sender_of_a_longer_one_can_read_why_no
     let site = Site::near_and_far(&[]);
     let value = "x".repeat(60 << 10);
     let answer = ask(&site.nodes[1], "GET /", &[&format!("x-add: x-long: {value}")]);
-    assert!(answer.field("x-long") == Some(&value), "{}", answer.line);
-    let [long, huge] =
-        [70 << 10, 1_000_000].map(|bytes| ask(&site.nodes[1], "GET /", &[&format!("cookie: {}", "x".repeat(bytes))]));
-    assert_eq!((long.outcome(), huge.status()), ((431, "not_executed"), 431));
+    assert!(answer.header("x-long") == Some(&value), "{}", answer.line);
+    let ask_with_cookie = |bytes| ask(&site.nodes[1], "GET /", &[&format!("cookie: {}", "x".repeat(bytes))]);
+    let long = ask_with_cookie(70 << 10);
+    let huge = ask_with_cookie(1_000_000);
+    assert_eq!(long.outcome(), (431, "not_executed"));
+    assert_eq!(huge.status(), 431);
     assert!(text(&long.body).contains("64 KiB"));
     assert_eq!(site.apps[0].seen().len(), 1);
 }

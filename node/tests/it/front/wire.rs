@@ -10,8 +10,8 @@ use crate::harness::{TIMEOUT, text};
 pub(super) struct Message {
     pub(super) line: String,
     /// With names in lower case.
-    pub(super) fields: Vec<(String, String)>,
-    /// The names of the fields as they were sent.
+    pub(super) headers: Vec<(String, String)>,
+    /// The names of the headers as they were sent.
     pub(super) names: Vec<String>,
     pub(super) body: Vec<u8>,
     pub(super) trailers: Vec<(String, String)>,
@@ -23,10 +23,10 @@ impl Message {
     }
 
     pub(super) fn all(&self, name: &str) -> Vec<&str> {
-        self.fields.iter().filter(|(held, _)| held == name).map(|(_, value)| value.as_str()).collect()
+        self.headers.iter().filter(|(held, _)| held == name).map(|(_, value)| value.as_str()).collect()
     }
 
-    pub(super) fn field(&self, name: &str) -> Option<&str> {
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.all(name).first().copied()
     }
 
@@ -34,12 +34,12 @@ impl Message {
     #[track_caller]
     pub(super) fn instance(&self) -> &str {
         assert_eq!(self.status(), 200, "{}", text(&self.body));
-        self.field("x-instance").expect("an instance has answered")
+        self.header("x-instance").expect("an instance has answered")
     }
 
-    /// The status, and what the door says of whether the request has run.
+    /// The status, and what the proxy says of whether the request has run.
     pub(super) fn outcome(&self) -> (u16, &str) {
-        (self.status(), self.field("x-swimring-outcome").unwrap_or_default())
+        (self.status(), self.header("x-swimring-outcome").unwrap_or_default())
     }
 }
 
@@ -60,7 +60,7 @@ impl Wire {
     }
 
     pub(super) fn connect(address: &str) -> Self {
-        Self::new(TcpStream::connect(address).expect("the door accepts connections"))
+        Self::new(TcpStream::connect(address).expect("the proxy accepts connections"))
     }
 
     pub(super) fn stream(&self) -> &TcpStream {
@@ -105,22 +105,22 @@ impl Wire {
         line.strip_suffix(b"\r\n").map(text)
     }
 
-    fn fields(&mut self) -> Option<Vec<(String, String)>> {
-        let mut fields = Vec::new();
+    fn headers(&mut self) -> Option<Vec<(String, String)>> {
+        let mut headers = Vec::new();
         while let Some((name, value)) = self.line()?.split_once(':') {
-            fields.push((name.to_owned(), value.trim().to_owned()));
+            headers.push((name.to_owned(), value.trim().to_owned()));
         }
-        Some(fields)
+        Some(headers)
     }
 
     /// The next message without its body. `None` if the connection ends first.
     #[track_caller]
     pub(super) fn head(&mut self) -> Option<Message> {
         let line = self.line()?;
-        let fields = self.fields()?;
-        let names = fields.iter().map(|(name, _)| name.clone()).collect();
-        let fields = fields.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
-        Some(Message { line, fields, names, ..Message::default() })
+        let headers = self.headers()?;
+        let names = headers.iter().map(|(name, _)| name.clone()).collect();
+        let headers = headers.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
+        Some(Message { line, headers, names, ..Message::default() })
     }
 
     /// The next chunk of a body. The last one is empty, and trailers follow it. `None` if the body is cut off.
@@ -134,14 +134,18 @@ impl Wire {
     /// Adds its body to a head. `None` if the body is cut off.
     #[track_caller]
     pub(super) fn complete(&mut self, mut message: Message) -> Option<Message> {
-        if message.field("transfer-encoding").is_none() {
-            let length = message.field("content-length").map_or(0, |length| length.parse().expect("it is a number"));
+        if message.header("transfer-encoding").is_none() {
+            let length = message.header("content-length").map_or(0, |length| length.parse().expect("it is a number"));
             return Some(Message { body: self.bytes(length)?, ..message });
         }
-        while let Some(chunk) = Some(self.chunk()?).filter(|chunk| !chunk.is_empty()) {
+        loop {
+            let chunk = self.chunk()?;
+            if chunk.is_empty() {
+                break;
+            }
             message.body.extend(chunk);
         }
-        Some(Message { trailers: self.fields()?, ..message })
+        Some(Message { trailers: self.headers()?, ..message })
     }
 
     #[track_caller]
@@ -151,7 +155,7 @@ impl Wire {
     }
 }
 
-/// `None` if the connection has ended. Silence must not pass for an end.
+/// `None` if the connection has ended. A timeout fails the test.
 #[track_caller]
 fn unless_ended<T>(read: std::io::Result<T>) -> Option<T> {
     let is_silent = read.as_ref().is_err_and(|problem| problem.kind() == ErrorKind::WouldBlock);

@@ -35,7 +35,7 @@ impl Answer {
     /// Without what may differ in the answer to the command `name`. `has_long_scores`: the peer writes 17 digits.
     pub(super) fn comparable(self, name: &str, has_long_scores: bool) -> Self {
         match self {
-            // The end of a script's error names the place in the script.
+            // The end of a script's error names the line in the script.
             Self::Line(line) => Self::Line(line.split(" script:").next().unwrap_or_default().into()),
             // Redis 7.2 still writes 17 digits when it scans a large sorted set.
             Self::Text(text) if name == "ZSCAN" || has_long_scores && name.starts_with('Z') => {
@@ -82,7 +82,10 @@ impl Client {
 
     /// Sends a command on one key through a script, or as it is.
     pub(super) fn ask_in(&mut self, is_in_script: bool, command: &[String]) -> Answer {
-        let (true, [name, key, rest @ ..]) = (is_in_script, command) else { return self.ask(command) };
+        if !is_in_script {
+            return self.ask(command);
+        }
+        let [name, key, rest @ ..] = command else { return self.ask(command) };
         let script = ["EVAL", "return redis.pcall(ARGV[1], KEYS[1], unpack(ARGV, 2))", "1", key, name];
         self.ask(&script.into_iter().chain(rest.iter().map(String::as_str)).collect::<Vec<_>>())
     }

@@ -38,10 +38,14 @@ impl Grammar {
     fn expand(&mut self, name: &str, command: &mut Vec<String>) {
         if let Some(name) = name.strip_suffix('*') {
             let most = if self.below(6) == 0 { 150 } else { 3 };
-            return (0..=self.below(most)).for_each(|_| self.expand(name, command));
+            for _ in 0..=self.below(most) {
+                self.expand(name, command);
+            }
+            return;
         }
         if let Some((first, end)) = name.split_once("..") {
-            let [first, end] = [first, end].map(|number| number.parse::<i64>().expect(name));
+            let first: i64 = first.parse().expect(name);
+            let end: i64 = end.parse().expect(name);
             return command.push((first + self.below((end - first) as usize) as i64).to_string());
         }
         let at = self.below(self.rules.get(name).expect(name).len());

@@ -24,7 +24,8 @@ fn each_key_is_listed_once_while_keys_move() {
             listed.extend(page.keys);
         }
         listed.sort();
-        assert_eq!((pages >= 3, numbers.count().await), (true, Ok(2_500)));
+        assert!(pages >= 3);
+        assert_eq!(numbers.count().await, Ok(2_500));
         // In a task, as applications use it.
         let read = tokio::spawn(async move { numbers.get_many(listed.iter().map(|key| &**key)).await });
         assert_eq!(read.await.unwrap(), (0..2_500).map(|number| Ok(Some(number))).collect::<Vec<_>>());
@@ -41,6 +42,7 @@ fn touch_extends_an_expiry_and_remove_returns_the_value_once() {
         assert_eq!(numbers.touch("touched").await, Ok(true));
         sleep(2 * SECOND).await;
         assert_eq!(numbers.touch("idle").await, Ok(false));
-        assert_eq!((numbers.remove("touched").await, numbers.remove("touched").await), (Ok(Some(1)), Ok(None)));
+        assert_eq!(numbers.remove("touched").await, Ok(Some(1)));
+        assert_eq!(numbers.remove("touched").await, Ok(None));
     });
 }

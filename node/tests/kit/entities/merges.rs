@@ -1,4 +1,4 @@
-//! Merge functions get what was written apart, and nothing else.
+//! Merge functions get only the versions that were written on different sides of a partition.
 
 use swimring::{Copies, test_kit};
 
@@ -9,7 +9,8 @@ fn what_both_sides_have_written_is_merged_once_and_the_same_everywhere() {
     test_kit::seeds(0..2).run(async |sim| {
         sim.start(4, app).await;
         // Each side has every value.
-        let [one, other] = [0, 2].map(|node| map(&sim, node, "merged").copies(Copies::Before(2)));
+        let one = map(&sim, 0, "merged").copies(Copies::Before(2));
+        let other = map(&sim, 2, "merged").copies(Copies::Before(2));
         let keys: Vec<String> = (0..30).map(|key| key.to_string()).collect();
         for key in &keys {
             one.put(key, &Tally { runs: [(0, 1)].into(), merges: 0 }).await.unwrap();

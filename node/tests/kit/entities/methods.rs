@@ -12,7 +12,8 @@ fn a_method_that_only_reads_writes_nothing() {
     test_kit::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, |builder| builder.method(LENGTH, |table, (), _| table.len())).await;
         let tables: Map<str, _> = nodes[0].map("tables");
-        assert_eq!((tables.call(LENGTH, "k", &()).await, tables.get("k").await), (Ok(0), Ok(None)));
+        assert_eq!(tables.call(LENGTH, "k", &()).await, Ok(0));
+        assert_eq!(tables.get("k").await, Ok(None));
         let version = tables.put("k", &(0..50).zip(0..50).collect()).await.unwrap();
         assert_eq!(tables.call(LENGTH, "k", &()).await, Ok(50));
         assert_eq!(tables.get_with_version("k").await.unwrap().unwrap().1, version);
@@ -32,12 +33,14 @@ fn a_change_that_cannot_be_stored_leaves_the_old_value() {
                 Err(error) => break error,
             }
         };
-        assert_eq!((full, stored > 0), (MapError::Full, true));
+        assert_eq!(full, MapError::Full);
+        assert!(stored > 0);
         assert_eq!(tallies.call(NOTE, "k", &FATAL).await, Err(MapError::Panicked));
         assert_eq!(tallies.clone().copies(Copies::Exactly(2)).call(NOTE, "k", &0).await, Err(MapError::TooFewCopies));
-        let [unknown, of_texts]: [Method<Tally, String, ()>; 2] = ["later", "note"].map(Method::new);
+        let unknown: Method<Tally, String, ()> = Method::new("later");
+        let of_strings: Method<Tally, String, ()> = Method::new("note");
         assert_eq!(tallies.call(unknown, "k", "x").await, Err(MapError::UnknownMethod("later".into())));
-        assert!(matches!(tallies.call(of_texts, "k", "x").await, Err(MapError::OtherType(_))));
+        assert!(matches!(tallies.call(of_strings, "k", "x").await, Err(MapError::OtherType(_))));
         let changes: Method<Tally, u64, Option<u64>> = Method::new("note");
         assert_eq!(tallies.wait_for(changes, "k", &0).await, Err(MapError::NotReadOnly));
         assert_eq!(read(&tallies, "k").await.total(), stored);
@@ -49,9 +52,12 @@ fn a_value_that_a_method_has_removed_is_absent_for_all_operations() {
     test_kit::seeds([0]).run(async |sim| {
         sim.start(2, app).await;
         let tallies = map(&sim, 0, "plain");
-        assert_eq!((tallies.call(NOTE, "k", &1).await, tallies.call(TAKE, "k", &()).await), (Ok(1), Ok(1)));
-        assert_eq!((tallies.get("k").await, tallies.count().await), (Ok(None), Ok(0)));
-        assert_eq!((tallies.touch("k").await, tallies.delete("k").await), (Ok(false), Ok(false)));
+        assert_eq!(tallies.call(NOTE, "k", &1).await, Ok(1));
+        assert_eq!(tallies.call(TAKE, "k", &()).await, Ok(1));
+        assert_eq!(tallies.get("k").await, Ok(None));
+        assert_eq!(tallies.count().await, Ok(0));
+        assert_eq!(tallies.touch("k").await, Ok(false));
+        assert_eq!(tallies.delete("k").await, Ok(false));
         assert!(tallies.put_if("k", &Tally::default(), None).await.is_ok());
     });
 }

@@ -114,7 +114,8 @@ fn a_call_whose_owner_dies_between_storing_and_answering_gets_its_first_answer()
         };
         let note = async { (noted.call(NOTE, &key, &1).await, is_killed.get()) };
         assert_eq!(tokio::join!(note, taken.call(TAKE, &key, &()), kill), ((Ok(1), true), Ok(1), ()));
-        assert_eq!((read(&noted, &key).await.total(), taken.get(&key).await), (2, Ok(None)));
+        assert_eq!(read(&noted, &key).await.total(), 2);
+        assert_eq!(taken.get(&key).await, Ok(None));
     });
 }
 

@@ -58,14 +58,17 @@ fn values_without_field_names_get_them_by_a_write_or_a_rewrite() {
             positional.put(key, &Before { user: 7, credit: 100, coupon: true }).await.unwrap();
         }
         named.call(PAY, "paid", &1).await.and(named.call(PAY, "deleted", &1).await).unwrap();
-        assert_eq!((named.delete("deleted").await, named.get("deleted").await), (Ok(true), Ok(None)));
+        assert_eq!(named.delete("deleted").await, Ok(true));
+        assert_eq!(named.get("deleted").await, Ok(None));
         assert!(new.get("idle").await.is_err());
-        assert_eq!((named.rewrite().await, named.rewrite().await), (Ok(1), Ok(0)));
+        assert_eq!(named.rewrite().await, Ok(1));
+        assert_eq!(named.rewrite().await, Ok(0));
         for (key, credit) in [("paid", 101), ("idle", 100)] {
             assert_eq!(new.get(key).await, Ok(Some(After { user: 7, credit, note: String::new() })));
         }
         assert_eq!(positional.rewrite().await, Ok(2), "the way back");
         sleep(5 * SECOND).await;
-        assert_eq!((named.get("idle").await, named.count().await), (Ok(None), Ok(1)), "each keeps its expiry");
+        assert_eq!(named.get("idle").await, Ok(None));
+        assert_eq!(named.count().await, Ok(1), "each keeps its expiry");
     });
 }

@@ -95,7 +95,8 @@ fn equal_waits_share_their_calls_and_idle_ones_make_none() {
             flags.put(&key, &true).await.unwrap()
         };
         let (waits, _) = tokio::join!(join_all((0..500).map(|_| flags.wait_for(IS_SET, &key, &()))), set);
-        assert_eq!((waits, runs.load(std::sync::atomic::Ordering::Relaxed)), (vec![Ok(()); 500], 2));
+        assert_eq!(waits, vec![Ok(()); 500]);
+        assert_eq!(runs.load(std::sync::atomic::Ordering::Relaxed), 2);
     });
 }
 
