@@ -575,16 +575,19 @@ mod tests {
         let seed =
             |number: u16| Peer { id: NodeId::from_u128(u128::from(number)), address: ([127, 0, 0, 1], number).into() };
         assert!(
-            !joiner.add_part(seed(1), 7, 2, 3)
-                && !joiner.add_part(seed(1), 7, 0, 3)
-                && !joiner.add_part(seed(2), 7, 1, 3)
+            !joiner.add_part(seed(1), ListPart { list: 7, part: 2, parts: 3 })
+                && !joiner.add_part(seed(1), ListPart { list: 7, part: 0, parts: 3 })
+                && !joiner.add_part(seed(2), ListPart { list: 7, part: 1, parts: 3 })
         );
-        assert!(!joiner.add_part(seed(1), 7, 2, 3), "a repeated part counts once");
-        assert!(joiner.add_part(seed(1), 7, 1, 3));
-        assert!(!joiner.add_part(seed(1), 8, 1, 3), "a part of another list starts a new one");
-        assert!(joiner.add_part(seed(3), 7, 0, 1));
+        assert!(!joiner.add_part(seed(1), ListPart { list: 7, part: 2, parts: 3 }), "a repeated part counts once");
+        assert!(joiner.add_part(seed(1), ListPart { list: 7, part: 1, parts: 3 }));
+        assert!(
+            !joiner.add_part(seed(1), ListPart { list: 8, part: 1, parts: 3 }),
+            "a part of another list starts a new one"
+        );
+        assert!(joiner.add_part(seed(3), ListPart { list: 7, part: 0, parts: 1 }));
         for number in 10..100 {
-            assert!(!joiner.add_part(seed(number), 7, 0, 2));
+            assert!(!joiner.add_part(seed(number), ListPart { list: 7, part: 0, parts: 2 }));
         }
         assert!(joiner.lists.len() <= LISTS_MAX);
     }

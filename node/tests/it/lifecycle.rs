@@ -12,7 +12,7 @@ use swimring::{Builder, CallRequest, NeverReady, Outcome, Preset, Request, Swimr
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
+use crate::harness::{TIMEOUT, Testbed, eventually, wait_for_agreement};
 use crate::library::{Pair, id_of};
 
 struct Unpark(Thread);

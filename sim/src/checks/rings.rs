@@ -114,7 +114,7 @@ impl World {
         let distinct: BTreeSet<NodeId> = three.iter().map(|owner| owner.id).collect();
         let first = new.owner(key).ok() == three.first().map(|owner| owner.id);
         let all = three.len() == new.members().len().min(3) && distinct.len() == three.len();
-        let placed = three.iter().enumerate().all(|(rank, owner)| new.position(key, owner.id) == Some(rank));
+        let placed = three.iter().enumerate().all(|(rank, owner)| new.place(key, owner.id) == Some(rank));
         self.check(host, Property::R5, first && all && placed && three.starts_with(&two), || {
             format!("three owners of a key are {three:?}, two are {two:?}")
         });

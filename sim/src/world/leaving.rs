@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use swimring::proto::control::Control;
 use swimring::proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep};
 use swimring_membership::Phase;
 
