@@ -42,7 +42,7 @@ const PRELUDE: [&str; 29] = [
 
 /// rustdoc names a foreign item by the module that defines it, which is often private. Most are exported by the root of their
 /// crate, or by a top module of `std`. The others are exported by the longest of these modules that contains them.
-const PUBLIC_MODULES: [&str; 17] = [
+const PUBLIC_MODULES: [&str; 18] = [
     "axum::serve",
     "rustls::server",
     "serde::de",
@@ -54,6 +54,7 @@ const PUBLIC_MODULES: [&str; 17] = [
     "tokio::sync",
     "tokio::sync::broadcast",
     "tokio::sync::mpsc",
+    "tokio::sync::oneshot",
     "tokio::sync::watch",
     "tokio::time",
     "tokio_rustls::server",
