@@ -1,7 +1,6 @@
 //! Commands that ask a running node, and how they print its response.
 
 use std::io::{Read, Write};
-
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -98,7 +97,6 @@ async fn ask(
         Request::Keys => return ask_for_keys(admin, token).await,
         Request::Leave { wait } => (Method::POST, format!("/leave?wait={wait}")),
     };
-
     if let Request::Put { ttl_s: Some(seconds), .. } = request {
         let put = hyper::Request::builder().method(method).uri(path).header("x-ttl-s", *seconds);
         return client::send_request(admin, token, put, body, client::TIMEOUT).await;

@@ -31,7 +31,6 @@ mod values;
 
 use std::fmt::Display;
 use std::io::{self, Write};
-
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::OnceLock;
@@ -40,7 +39,6 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
-
 use swimring::server::admin::AdminAddress;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

@@ -9,13 +9,11 @@ mod listeners;
 mod logging;
 mod memory;
 mod passed_listeners;
-
 mod supervisor;
 #[cfg(feature = "otlp")]
 mod traces;
 
 use std::io::{ErrorKind, IsTerminal};
-
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;

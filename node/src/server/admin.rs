@@ -3,92 +3,31 @@
 //! It is a Unix socket that only its owner can use, or a TCP port on loopback with a token and a check of the `Host`
 //! header.
 
+mod address;
+mod token;
+
 use std::collections::BTreeMap;
 use std::io;
-
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use axum::extract::{Query, RawQuery, Request, State};
-use axum::http::{Method, StatusCode, header};
-use axum::middleware::{self, Next};
+use axum::extract::{Query, RawQuery, State};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::serve::Listener;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Member, Phase, State as MemberState};
-use swimring_runtime::transport::certs::random;
-use tokio::net::{TcpListener, UnixListener};
 
+pub use self::address::{AdminAddress, AdminListener};
 use super::cordon::{cordon_unless_last, has_successor};
 use super::kv::Store;
 use super::overview::Overviews;
 use super::readiness::{Departure, HealthReport};
 use super::web::{self, WebLimits};
-use super::{dashboard, http, local_host, transfer};
+use super::{dashboard, http, transfer};
 use crate::Swimring;
-
-/// The address of an admin endpoint.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
-pub enum AdminAddress {
-    /// The path of a Unix socket.
-    Socket(PathBuf),
-    /// A TCP address on loopback.
-    Tcp(std::net::SocketAddr),
-}
-
-impl std::str::FromStr for AdminAddress {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text.parse::<std::net::SocketAddr>() {
-            Ok(address) if address.ip().is_loopback() => Ok(Self::Tcp(address)),
-            Ok(address) => Err(format!("{address} is not on loopback: the admin endpoint is for this machine only")),
-            Err(_) if text.is_empty() => Err("the address is empty".into()),
-            Err(_) if !text.contains('/') && local_host::without_port(text) != text => {
-                Err("write a loopback address as 127.0.0.1:PORT, and a socket as a path".into())
-            }
-            Err(_) => Ok(Self::Socket(text.into())),
-        }
-    }
-}
-
-impl std::fmt::Display for AdminAddress {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Socket(path) => write!(f, "{}", path.display()),
-            Self::Tcp(address) => write!(f, "{address}"),
-        }
-    }
-}
-
-impl AdminAddress {
-    /// Opens a listener for [`Admin::serve`]. Replaces a socket that a dead process left behind.
-    ///
-    /// # Errors
-    /// If the address is in use, not on loopback, or cannot be opened.
-    pub async fn bind(&self) -> io::Result<AdminListener> {
-        match self {
-            Self::Socket(path) => Ok(AdminListener::Socket(unix_listener(path).await?, path.clone())),
-            Self::Tcp(address) if !address.ip().is_loopback() => {
-                Err(io::Error::new(io::ErrorKind::InvalidInput, "the admin endpoint is for this machine only"))
-            }
-            Self::Tcp(address) => Ok(AdminListener::Tcp(TcpListener::bind(address).await?)),
-        }
-    }
-}
-
-/// An open listener of an admin endpoint.
-#[derive(Debug)]
-#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
-pub enum AdminListener {
-    /// A Unix socket, and its path.
-    Socket(UnixListener, PathBuf),
-    /// A TCP listener on loopback.
-    Tcp(TcpListener),
-}
 
 /// The admin endpoint of a node.
 #[derive(Clone)]
@@ -256,18 +195,8 @@ impl Admin {
             }
             AdminListener::Tcp(listener) => {
                 let address = listener.local_addr()?;
-                let token = write_token(token_file)?;
-                let guard = move |request: Request, next: Next| {
-                    let token = token.clone();
-                    async move {
-                        if is_allowed(&request, &token) {
-                            return next.run(request).await;
-                        }
-                        swimring_runtime::telemetry::metrics::http_refused("token");
-                        denied()
-                    }
-                };
-                self.spawn_server(listener, |router| router.layer(middleware::from_fn(guard)));
+                let token = token::create(token_file)?;
+                self.spawn_server(listener, |router| token::guard(router, token));
                 Ok(AdminAddress::Tcp(address))
             }
         }
@@ -277,61 +206,6 @@ impl Admin {
         let Departure { over, servers, .. } = self.departure.clone();
         servers.spawn(web::serve(listener, guarded(self.router()), WebLimits::default(), over));
     }
-}
-
-/// Opens a socket with mode 0600. Replaces the socket of a dead process, but not that of a live one.
-async fn unix_listener(path: &Path) -> io::Result<UnixListener> {
-    use std::os::unix::fs::{FileTypeExt, PermissionsExt};
-    let in_use = |why| Err(io::Error::new(io::ErrorKind::AddrInUse, why));
-    match std::fs::symlink_metadata(path) {
-        Ok(held) if !held.file_type().is_socket() => return in_use("a file that is not a socket exists there"),
-        Ok(_) => match tokio::net::UnixStream::connect(path).await {
-            Ok(_) => return in_use("another process serves its admin endpoint there"),
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => std::fs::remove_file(path)?,
-            Err(error) => return Err(error),
-        },
-        Err(_) => {}
-    }
-    let listener = UnixListener::bind(path)?;
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?;
-    Ok(listener)
-}
-
-/// Writes a new token to a new file with mode 0600. Removes an existing file first.
-fn write_token(path: &Path) -> io::Result<String> {
-    use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
-    let mut bytes = [0; 32];
-    random(&mut bytes);
-    let token: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(token.as_bytes())?;
-    Ok(token)
-}
-
-/// The paths that need no token: the dashboard, and the data that it shows without one. None of them reveals keys or values.
-const OPEN: [&str; 5] = ["/", "/cluster", "/events", "/ring", "/ring/plan"];
-
-/// Checks the token, and that the `Host` header names this machine. The latter stops web pages that reach this port by
-/// DNS rebinding.
-fn is_allowed(request: &Request, token: &str) -> bool {
-    let bearer = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let given = bearer.and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default();
-    let host = request.headers().get(header::HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let name = local_host::without_port(host);
-    let local = name == "localhost" || local_host::parse_address(name).is_some_and(|address| address.is_loopback());
-    // The page has no token until its user gives it one.
-    let is_open = request.method() == Method::GET && OPEN.contains(&request.uri().path());
-    // The hashes are compared, because blake3 does that in constant time.
-    local && (is_open || blake3::hash(given.as_bytes()) == blake3::hash(token.as_bytes()))
-}
-
-fn denied() -> Response {
-    (StatusCode::UNAUTHORIZED, "the admin token is missing or wrong, or the host is not this machine\n").into_response()
 }
 
 pub(crate) fn state_name(state: MemberState) -> &'static str {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use swimring_membership::{Member, NodeId, Phase, Rng, State};
 use swimring_values::replica::Progress;
-
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 

@@ -1,0 +1,88 @@
+//! Where an admin endpoint listens: a Unix socket, or a TCP port on loopback.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use tokio::net::{TcpListener, UnixListener};
+
+use crate::server::local_host;
+
+/// The address of an admin endpoint.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
+pub enum AdminAddress {
+    /// The path of a Unix socket.
+    Socket(PathBuf),
+    /// A TCP address on loopback.
+    Tcp(SocketAddr),
+}
+
+impl std::str::FromStr for AdminAddress {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.parse::<SocketAddr>() {
+            Ok(address) if address.ip().is_loopback() => Ok(Self::Tcp(address)),
+            Ok(address) => Err(format!("{address} is not on loopback: the admin endpoint is for this machine only")),
+            Err(_) if text.is_empty() => Err("the address is empty".into()),
+            Err(_) if !text.contains('/') && local_host::without_port(text) != text => {
+                Err("write a loopback address as 127.0.0.1:PORT, and a socket as a path".into())
+            }
+            Err(_) => Ok(Self::Socket(text.into())),
+        }
+    }
+}
+
+impl std::fmt::Display for AdminAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Socket(path) => write!(f, "{}", path.display()),
+            Self::Tcp(address) => write!(f, "{address}"),
+        }
+    }
+}
+
+impl AdminAddress {
+    /// Opens a listener for [`Admin::serve`](super::Admin::serve). Replaces a socket that a dead process left behind.
+    ///
+    /// # Errors
+    /// If the address is in use, not on loopback, or cannot be opened.
+    pub async fn bind(&self) -> io::Result<AdminListener> {
+        match self {
+            Self::Socket(path) => Ok(AdminListener::Socket(unix_listener(path).await?, path.clone())),
+            Self::Tcp(address) if !address.ip().is_loopback() => {
+                Err(io::Error::new(io::ErrorKind::InvalidInput, "the admin endpoint is for this machine only"))
+            }
+            Self::Tcp(address) => Ok(AdminListener::Tcp(TcpListener::bind(address).await?)),
+        }
+    }
+}
+
+/// An open listener of an admin endpoint.
+#[derive(Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
+pub enum AdminListener {
+    /// A Unix socket, and its path.
+    Socket(UnixListener, PathBuf),
+    /// A TCP listener on loopback.
+    Tcp(TcpListener),
+}
+
+/// Opens a socket with mode 0600. Replaces the socket of a dead process, but not that of a live one.
+async fn unix_listener(path: &Path) -> io::Result<UnixListener> {
+    let in_use = |why| Err(io::Error::new(io::ErrorKind::AddrInUse, why));
+    match std::fs::symlink_metadata(path) {
+        Ok(held) if !held.file_type().is_socket() => return in_use("a file that is not a socket exists there"),
+        Ok(_) => match tokio::net::UnixStream::connect(path).await {
+            Ok(_) => return in_use("another process serves its admin endpoint there"),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => std::fs::remove_file(path)?,
+            Err(error) => return Err(error),
+        },
+        Err(_) => {}
+    }
+    let listener = UnixListener::bind(path)?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?;
+    Ok(listener)
+}
