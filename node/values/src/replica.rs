@@ -11,47 +11,49 @@
 //! All three compare entries with the current ring: after each change of the members, every group of entries is checked.
 //! The driver carries requests to other processes, and the answers back.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use swimring_membership::{Instance, Instant, NodeId};
+use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use self::barrier::Barrier;
-use self::cells::{Cells, Layout};
+use self::cells::Layout;
 use self::checks::Checks;
-use self::claims::Claim;
+use self::claims::Claims;
+use self::clock::HybridClock;
 use self::conflicts::Conflicts;
-use self::copies::Pending;
-use self::counter::Writer;
+use self::copies::AwaitedCopies;
 use self::deaths::Deaths;
-use self::entries::{Entries, Entry, KeyValue, PeerId, StoreLimits};
+use self::entries::{Entries, Entry, KeyValue, StoreLimits};
 use self::gaps::Gaps;
 pub use self::guesses::Basis;
-use self::guesses::EARLIEST_TIME;
+use self::guesses::{EARLIEST_TIME, Guesses};
 use self::holders::KnownHolders;
 use self::losses::Trouble;
+use self::majority::Majority;
 pub use self::merging::Merger;
 use self::missing::Missing;
-use self::peer::Peer;
+use self::peers::Peers;
 pub use self::progress::Progress;
-use self::requests::Sent;
 pub use self::requests::{Answer, Outgoing};
+use self::requests::{OTHER_RING_RETRY_AFTER, RETRY_AFTER, Requests, Sent};
+use self::reservations::Reservations;
 use self::saving::Saving;
 pub use self::surroundings::Surroundings;
-use self::time::SharedTime;
+use self::versions::Versions;
 use self::wakeups::Wakeups;
 pub use self::wakeups::WatcherId;
 use self::writes::Evictions;
 
 pub mod barrier;
 pub mod cells;
-pub mod changes;
-pub mod checks;
-pub mod claims;
+mod changes;
+mod checks;
+mod claims;
+mod clock;
 #[doc(hidden)]
 pub mod collection;
 mod conflicts;
@@ -72,6 +74,7 @@ pub mod message;
 mod missing;
 mod offers;
 mod peer;
+mod peers;
 mod progress;
 mod requests;
 mod reservations;
@@ -79,8 +82,8 @@ pub mod saving;
 mod surroundings;
 #[cfg(test)]
 mod tests;
-mod time;
 mod tree;
+mod versions;
 mod wakeups;
 mod writes;
 
@@ -93,12 +96,8 @@ const MESSAGE_BYTES: usize = 128 << 10;
 const FRAME_BYTES: usize = 64;
 /// The shortest limit for messages with which stores can talk to each other: offers of many entries take up to half of it.
 pub const MESSAGE_BYTES_MAX_MIN: usize = 1 << 20;
-/// How long to wait before a process is asked again that had another ring. Like the next one, it doubles while that is in vain.
-const OTHER_RING_RETRY_AFTER: Duration = Duration::from_millis(3);
-/// How long a node waits for the claims of new owners before it offers them what it has.
-const CLAIMED_WITHIN: Duration = Duration::from_secs(5);
-/// How long to wait after a request has failed.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// How many groups are checked at once.
+const CHECKS_AT_ONCE: usize = 16;
 
 /// Whether an operation may run here now.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -151,61 +150,33 @@ pub struct Replica<W> {
     entries: Entries,
     /// `None` until the first view.
     surroundings: Option<Surroundings>,
-    /// The cells that this process serves, or served until now: it knows everything that was written there.
-    serving: Cells,
-    peers: BTreeMap<NodeId, Peer>,
-    missing: Missing,
-    peers_so_far: u32,
-    claims: BTreeMap<u16, Claim<W>>,
-    claims_so_far: u64,
-    /// The cells that were given to a claimant under this ring, in case it has to ask again.
-    given: BTreeMap<u16, (NodeId, Vec<u16>)>,
-    /// Changes for whose copies callers wait, by the number of the key.
-    pending: BTreeMap<u64, Pending<W>>,
+    clock: HybridClock,
+    versions: Versions,
+
+    // The other stores, and how entries move between them.
+    peers: Peers,
     known_holders: KnownHolders,
-    /// Reserved key hashes, and the callers that wait for each.
-    reservations: BTreeMap<KeyHash, Vec<W>>,
-    /// Callers that can go on.
-    released: Vec<W>,
-    requests: BTreeMap<u64, Sent>,
-    requests_so_far: u64,
-    /// Nodes to which a request may be ready.
-    ready: BTreeSet<NodeId>,
-    /// Nodes that are asked again at a time.
-    retries: BTreeSet<(Instant, NodeId)>,
-    /// The next group that has to be checked since the members have changed.
-    next_check: usize,
-    /// Whether the check has begun although the members have not changed.
-    checks_routinely: bool,
-    /// Groups that have to be checked again at a time.
+    claims: Claims<W>,
+    awaited: AwaitedCopies<W>,
     checks: Checks,
-    /// When all groups are checked again, whatever has happened.
-    check_all_at: Instant,
-    /// Until when other nodes are expected to claim what this one has served.
-    expects_claims_until: Instant,
-    time: SharedTime,
-    last_version: u64,
-    writer_id: u64,
-    /// All members know the changes up to this version.
-    settled: u64,
-    /// The last version at the last check of all groups, if nothing was missing or moving then and the members are still the same.
-    calm_at: Option<u64>,
+    requests: Requests,
+
+    // Crashes and partitions.
+    missing: Missing,
     deaths: Deaths,
-    gaps: Gaps,
     trouble: Trouble,
+    gaps: Gaps,
+    guesses: Guesses,
     barrier: Barrier,
     conflicts: Conflicts,
-    /// With the majority rule: when the node was last known to reach a majority, and whether callers wait for a later time.
-    majority_at: Option<Instant>,
-    needs_majority: bool,
-    ring_changed_at: Instant,
-    absent_voters: Vec<NodeId>,
-    /// The groups that have to be checked when gaps close.
-    groups_with_guesses: BTreeSet<u16>,
-    /// The versions of the tombstones that guesses have replaced, by the number of their key, until all gaps have closed.
-    replaced_tombstones: BTreeMap<u64, u64>,
-    wakeups: Wakeups<W>,
+    majority: Majority,
     merger: Option<Arc<dyn Merger>>,
+
+    // Callers that wait, and those that can go on.
+    reservations: Reservations<W>,
+    wakeups: Wakeups<W>,
+    released: Vec<W>,
+
     evictions: Evictions,
     saving: Saving,
     /// See [`worked`](Self::worked).
@@ -215,59 +186,41 @@ pub struct Replica<W> {
 impl<W> Replica<W> {
     /// An empty store.
     pub fn new(config: StoreConfig) -> Self {
-        let mut time = SharedTime::default();
-        time.propose(Instant::ORIGIN, EARLIEST_TIME);
+        let mut clock = HybridClock::default();
+        clock.propose(Instant::ORIGIN, EARLIEST_TIME);
         Self {
+            config,
             entries: Entries::new(config.layout, config.limits, config.seed),
             surroundings: None,
-            serving: Cells::none(config.layout),
-            peers: BTreeMap::new(),
-            missing: Missing::default(),
-            peers_so_far: 0,
-            claims: BTreeMap::new(),
-            claims_so_far: 0,
-            given: BTreeMap::new(),
-            pending: BTreeMap::new(),
+            clock,
+            versions: Versions::new(config.process_id),
+            peers: Peers::default(),
             known_holders: KnownHolders::default(),
-            reservations: BTreeMap::new(),
-            released: Vec::new(),
-            worked: AtomicUsize::new(0),
-            requests: BTreeMap::new(),
-            requests_so_far: 0,
-            ready: BTreeSet::new(),
-            retries: BTreeSet::new(),
-            next_check: config.layout.groups(),
-            checks_routinely: false,
-            checks: Checks::default(),
-            check_all_at: Instant::ORIGIN,
-            expects_claims_until: Instant::ORIGIN,
-            time,
-            last_version: 0,
-            writer_id: config.process_id,
-            settled: 0,
-            calm_at: None,
+            claims: Claims::new(config.layout),
+            awaited: AwaitedCopies::default(),
+            checks: Checks::new(config.layout),
+            requests: Requests::default(),
+            missing: Missing::default(),
             deaths: Deaths::default(),
-            gaps: Gaps::default(),
             trouble: Trouble::default(),
+            gaps: Gaps::default(),
+            guesses: Guesses::default(),
             barrier: Barrier::default(),
             conflicts: Conflicts::default(),
-            majority_at: None,
-            needs_majority: false,
-            ring_changed_at: Instant::ORIGIN,
-            absent_voters: Vec::new(),
-            groups_with_guesses: BTreeSet::new(),
-            replaced_tombstones: BTreeMap::new(),
-            wakeups: Wakeups::default(),
+            majority: Majority::default(),
             merger: None,
+            reservations: Reservations::default(),
+            wakeups: Wakeups::default(),
+            released: Vec::new(),
             evictions: Evictions::default(),
             saving: Saving::default(),
-            config,
+            worked: AtomicUsize::new(0),
         }
     }
 
     /// Tells the store its machine's time of day, for the case that no other store knows the time.
     pub fn set_time_of_day(&mut self, now: Instant, time_of_day: Duration) {
-        self.time.propose(now, time_of_day.max(EARLIEST_TIME));
+        self.clock.propose(now, time_of_day.max(EARLIEST_TIME));
     }
 
     /// The entries.
@@ -276,61 +229,58 @@ impl<W> Replica<W> {
     }
 
     /// Follows a new view. To be called before any operation runs under it.
-    pub fn observe(&mut self, now: Instant, surroundings: Surroundings) {
-        self.note_deaths(now, &surroundings);
-        self.note_losses(now, &surroundings);
-        let others: BTreeMap<NodeId, (Instance, bool)> =
-            surroundings.others.iter().map(|other| (other.0.node, *other)).collect();
-        // Two nodes that began alone may both have served all keys.
-        let was_alone = self.peers.is_empty();
-        let meets_owners = || surroundings.others.iter().any(|(_, is_joining)| !is_joining);
-        let is_outdated = surroundings.retaken || was_alone && meets_owners();
-        self.peers.retain(|node, peer| others.get(node).is_some_and(|(process, _)| *process == peer.process));
-        let counts_since = self.time(now);
-        let has_served = |(node, (_, joins)): &(&NodeId, &(Instance, bool))| !joins && !self.peers.contains_key(*node);
-        let have_served: BTreeSet<NodeId> = others.iter().filter(has_served).map(|(node, _)| *node).collect();
-        for (node, (process, joins)) in others {
-            let id = PeerId(self.peers_so_far + 1);
-            let peer = self.peers.entry(node).or_insert_with(|| {
-                self.peers_so_far += 1;
-                Peer::new(id, process, joins, counts_since)
-            });
-            peer.joins = joins;
-        }
-        self.note_returns(surroundings.retaken);
-        self.missing.observe(now, &surroundings);
-        self.saving.has_new_losses = true;
-        self.calm_at = None;
-        let before = self.surroundings.replace(surroundings);
+    pub fn observe(&mut self, now: Instant, view: Surroundings) {
+        // Until the view is replaced below, these steps compare it with the previous one.
+        self.note_deaths(now, &view);
+        self.note_losses(now, &view);
+        let must_claim_anew = self.may_have_shared_keys(&view);
+        let returned = self.peers.observe(&view.others, self.time(now));
+        self.note_returns(view.retaken);
+        self.missing.observe(now, &view);
+        self.saving.note_new_losses();
+        self.versions.note_new_view();
+
+        let digest = view.ring.digest();
+        let mut previous_ring = self.surroundings.replace(view).map(|previous| previous.ring);
         self.forget_holders();
-        self.give_up_to(&have_served);
-        if is_outdated {
-            self.stop_serving();
+        self.give_up_to(&returned);
+        if must_claim_anew {
+            self.claims.stop_serving();
+            previous_ring = None;
         }
-        let now_seen = self.surroundings.as_ref().expect("it was just set");
-        let before = before.map(|before| before.ring).filter(|_| !is_outdated);
-        if before.as_ref().is_none_or(|before| before.digest() != now_seen.ring.digest()) {
-            self.given.clear();
-            self.ring_changed_at = now;
-            self.needs_majority = self.majority_at.is_some();
-            for peer in self.peers.values_mut() {
-                peer.counts_since = counts_since;
-            }
-            self.writer_id = self.writer_id.wrapping_add(1);
-            self.expects_claims_until = now + CLAIMED_WITHIN;
-            // Those that had another ring may have the same one now.
-            let waits = self.peers.iter_mut().filter(|(_, peer)| peer.retry_after == OTHER_RING_RETRY_AFTER);
-            self.ready.extend(waits.map(|(node, peer)| {
-                peer.not_before = now;
-                *node
-            }));
+        if previous_ring.as_ref().is_none_or(|ring| ring.digest() != digest) {
+            self.on_new_ring(now);
         }
+
         self.follow_members(now);
-        self.renew_claims(now, before.as_deref());
+        self.renew_claims(now, previous_ring.as_deref());
         self.release_watchers_of_moved_keys();
         self.send_pending(now);
-        self.check_all(now);
+        self.checks.begin_all(now);
         self.assert_invariants();
+    }
+
+    /// Whether other nodes may have served this node's keys before this view.
+    fn may_have_shared_keys(&self, view: &Surroundings) -> bool {
+        // Two nodes that began alone may both have served all keys.
+        let meets_owners = || view.others.iter().any(|(_, is_joining)| !is_joining);
+        view.retaken || self.peers.is_empty() && meets_owners()
+    }
+
+    /// Drops what was only valid under the previous ring.
+    fn on_new_ring(&mut self, now: Instant) {
+        self.claims.note_new_ring(now);
+        self.majority.note_new_ring(now);
+        self.versions.note_new_ring();
+        let time = self.time(now);
+        for (node, peer) in self.peers.iter_mut() {
+            peer.counts_since = time;
+            // A peer that had another ring may have the same one now.
+            if peer.retry_after == OTHER_RING_RETRY_AFTER {
+                peer.not_before = now;
+                self.requests.note_ready(*node);
+            }
+        }
     }
 
     /// Learns the names of new members, for reports of gaps. To be called after [`observe`](Self::observe).
@@ -342,7 +292,7 @@ impl<W> Replica<W> {
 
     /// Notes which of the other members take the edits of collections. To be called after [`observe`](Self::observe).
     pub(crate) fn observe_formats(&mut self, takes_edits: impl Fn(NodeId) -> bool) {
-        for (node, peer) in &mut self.peers {
+        for (node, peer) in self.peers.iter_mut() {
             peer.takes_edits = takes_edits(*node);
         }
     }
@@ -356,29 +306,19 @@ impl<W> Replica<W> {
         }
     }
 
-    /// Begins to check all groups, a few at a time.
-    fn check_all(&mut self, now: Instant) {
-        self.next_check = 0;
-        self.check_all_at = now + CHECK_ALL_EVERY;
-        self.checks_routinely = false;
-    }
-
     /// Whether an operation for a key at `place` may run here now.
     pub fn access(&self, place: KeyHash) -> Access {
-        match self.surroundings.as_ref().is_some_and(|seen| seen.owned.has(place)) {
-            true if self.serving.has(place) => Access::Served,
-            true => Access::Claiming,
-            false => Access::Elsewhere,
+        if !self.surroundings.as_ref().is_some_and(|seen| seen.owned.has(place)) {
+            Access::Elsewhere
+        } else if self.claims.serves(place) {
+            Access::Served
+        } else {
+            Access::Claiming
         }
     }
 
     fn owner(&self, place: KeyHash) -> Option<NodeId> {
         self.surroundings.as_ref().and_then(|seen| seen.ring.owner(place).ok())
-    }
-
-    /// Who adds to the counters of this store.
-    pub fn writer(&self, now: Instant) -> Writer {
-        Writer { id: self.writer_id, time: self.time(now).max(self.last_version + 1), settled: self.settled }
     }
 
     /// How many bytes of values operations have read and written so far. The sum wraps around.
@@ -410,30 +350,24 @@ impl<W> Replica<W> {
         self.released.pop()
     }
 
-    /// See [`SharedTime`].
+    /// The present by the [`HybridClock`].
     fn time(&self, now: Instant) -> u64 {
-        self.time.at(now)
-    }
-
-    fn next_version(&mut self, now: Instant) -> u64 {
-        self.time.begin();
-        self.last_version = self.time(now).max(self.last_version + 1);
-        self.last_version
+        self.clock.at(now)
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) has something to do.
     pub fn poll_timeout(&self, now: Instant) -> Option<Instant> {
-        if self.next_check < self.config.layout.groups() {
+        if !self.checks.unchecked().is_empty() {
             return Some(now);
         }
-        let retries = self.retries.first().map(|(at, _)| *at);
-        let pending = (!self.pending.is_empty()).then(|| now + copies::SPREAD_AFTER);
-        let checks = self.checks.first().map(|(at, _)| *at);
-        let barrier = self.barrier.poll_timeout();
-        [retries, pending, checks, barrier, self.entries.next_expiry(), Some(self.check_all_at)]
-            .into_iter()
-            .flatten()
-            .min()
+        let timeouts = [
+            self.requests.poll_timeout(),
+            self.awaited.poll_timeout(now),
+            Some(self.checks.poll_timeout()),
+            self.barrier.poll_timeout(),
+            self.entries.next_expiry(),
+        ];
+        timeouts.into_iter().flatten().min()
     }
 
     /// Whether [`handle_timeout`](Self::handle_timeout) has something to do before `planned`, because of what has just happened.
@@ -443,36 +377,24 @@ impl<W> Replica<W> {
 
     /// Does a little of what has to be done by now. Returns whether there is more.
     pub fn handle_timeout(&mut self, now: Instant) -> bool {
-        let groups = self.config.layout.groups();
         self.note_restored(now);
-        if self.check_all_at <= now {
+        if self.checks.is_routine_due(now) {
             self.note_settled();
             self.trouble.end();
             self.gaps.give_up(Some(now));
-            self.check_all(now);
-            self.checks_routinely = true;
+            self.checks.begin_routine(now);
         }
         for _ in 0..CHECKS_AT_ONCE {
-            let due = self.checks.first().copied().filter(|(at, _)| *at <= now);
-            match due {
-                Some((_, group)) => self.check(now, group),
-                None if self.next_check < groups => {
-                    self.next_check += 1;
-                    self.check(now, self.next_check as u16 - 1);
-                }
-                None => break,
-            }
+            let Some(group) = self.checks.poll_due(now) else { break };
+            self.check(now, group);
         }
         self.missing.expire(now);
         let has_expired = self.sweep(now);
         self.spread_pending(now);
         self.handle_barrier_timeout(now);
-        while let Some((at, node)) = self.retries.first().copied().filter(|(at, _)| *at <= now) {
-            self.retries.remove(&(at, node));
-            self.ready.insert(node);
-        }
+        self.requests.handle_timeout(now);
         self.assert_invariants();
-        has_expired || self.next_check < groups || self.checks.first().is_some_and(|(at, _)| *at <= now)
+        has_expired || self.checks.has_due(now)
     }
 
     /// Whether the node owns any keys.
@@ -480,9 +402,3 @@ impl<W> Replica<W> {
         self.surroundings.as_ref().is_some_and(|seen| !seen.owned.is_empty())
     }
 }
-
-/// How many groups are checked at once.
-const CHECKS_AT_ONCE: usize = 16;
-/// How often all groups are checked although nothing has changed: a node that got a copy because others were slow keeps it until
-/// then.
-const CHECK_ALL_EVERY: Duration = Duration::from_secs(60);

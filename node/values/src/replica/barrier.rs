@@ -129,12 +129,12 @@ impl<W> Replica<W> {
         }
         let progress = self.own_progress();
         let steps_left = progress.claiming + progress.repairing + progress.offering + progress.checking;
-        steps_left == 0 && self.peers.values().all(|peer| peer.wanted.is_empty()) && !self.saving.has_files
+        steps_left == 0 && self.peers.values().all(|peer| peer.wanted.is_empty()) && !self.saving.has_files()
     }
 
     /// The store whose word this one takes for all others. `None` for the first store.
     fn first_store(&self) -> Option<NodeId> {
-        let mut before = self.peers.range(..self.config.me);
+        let mut before = self.peers.iter().take_while(|(node, _)| **node < self.config.me);
         before.find(|(_, peer)| peer.is_able && peer.stage != Stage::Absent).map(|(node, _)| *node)
     }
 
@@ -143,7 +143,7 @@ impl<W> Replica<W> {
         self.barrier.next_look = Some((now + pause, (pause * 2).min(LOOK_AFTER_MAX)));
         for node in self.advance_barrier(now) {
             self.peers.get_mut(&node).expect("only peers are awaited").is_to_be_asked = true;
-            self.ready.insert(node);
+            self.requests.note_ready(node);
         }
     }
 
@@ -175,7 +175,7 @@ impl<W> Replica<W> {
             Some(peer) if peer.process.life == lost.life => Return::WithValues,
             // Another process that is still joining may not have read its saved values yet.
             Some(peer) if !peer.joins => return_of_successor(peer.coverage, lost),
-            None if node == self.config.me => return_of_successor(self.saving.coverage, lost),
+            None if node == self.config.me => return_of_successor(self.saving.coverage(), lost),
             _ => Return::Awaited,
         };
         self.gaps.note_restored(now, &seen.ring, return_of);
@@ -186,8 +186,10 @@ impl<W> Replica<W> {
         }
         self.trouble.end();
         self.conflicts.forget_compared();
-        self.saving.has_new_losses = true;
-        self.saving.has_caught_up |= self.owns_keys();
+        self.saving.note_new_losses();
+        if self.owns_keys() {
+            self.saving.note_caught_up();
+        }
         self.check_guesses(now);
     }
 
@@ -200,7 +202,7 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn handle_barrier_question(&mut self, now: Instant, from: Instance, question: &Question) -> Vec<u8> {
-        self.time.hear(now, question.time);
+        self.clock.hear(now, question.time);
         let has_same_members = question.members == self.barrier.members;
         // The sender has seen a change that this node has missed, and relies on it to ask all stores again.
         if has_same_members && from.node > self.config.me && question.since > self.barrier.since {
@@ -216,7 +218,7 @@ impl<W> Replica<W> {
         }
         let lost = self.peers.iter().filter(|(node, _)| stage == Stage::Passed && self.gaps.is_lost(**node));
         let coverages = lost.map(|(node, peer)| (*node, peer.coverage));
-        let coverages = coverages.chain([(self.config.me, self.saving.coverage)]).collect();
+        let coverages = coverages.chain([(self.config.me, self.saving.coverage())]).collect();
         message::encode(&Answer { stage, outages: self.gaps.told(now), coverages })
     }
 

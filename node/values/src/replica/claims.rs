@@ -1,13 +1,13 @@
 //! How a node claims the arcs that it owns, and what it answers to the claims of others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId, codec};
 use swimring_ring::{KeyHash, Ring};
 
-use super::cells::numbers;
+use super::cells::{Cells, Layout, numbers};
 use super::conflicts::Source;
 use super::entries::{Entry, PeerId};
 use super::message::{self, Appended, Cursor, HeldGroup, Item, Items, Response};
@@ -27,11 +27,44 @@ const NEXT_MAX: usize = 16;
 /// About how long the answer to a claim is on its way.
 const CLAIM_TAKES: Duration = Duration::from_millis(20);
 
+/// How long a node waits for the claims of new owners before it offers them what it has.
+const CLAIMED_WITHIN: Duration = Duration::from_secs(5);
+
+/// Which cells a store serves, which it is claiming, and which it has given to claimants.
+#[derive(Debug)]
+pub(super) struct Claims<W> {
+    /// The cells that this process serves, or served until now: it knows everything that was written there.
+    serving: Cells,
+    /// This node's claims that have not ended yet, by group.
+    open: BTreeMap<u16, Claim<W>>,
+    last_number: u64,
+    /// What was given up under this ring, by group, in case the claimant has to ask again.
+    given: BTreeMap<u16, Given>,
+    /// Until when other nodes are expected to claim what this one has served.
+    expected_until: Instant,
+}
+
+/// The cells of a group that this node has given to a claimant.
+#[derive(Debug)]
+struct Given {
+    to: NodeId,
+    cells: Vec<u16>,
+}
+
+/// A group in a request of this node.
+#[derive(Copy, Clone, Debug)]
+pub(super) struct AskedGroup {
+    pub(super) group: u16,
+    /// See [`Claim::number`].
+    number: u64,
+    pub(super) cursor: Option<Cursor>,
+}
+
 /// The claim of the cells of a group that this node owns and does not serve yet.
 #[derive(Debug)]
-pub(super) struct Claim<W> {
+struct Claim<W> {
     /// Answers count only for the claim that they were asked for.
-    pub(super) number: u64,
+    number: u64,
     /// The cells, as words. Empty: they have to be claimed anew.
     cells: Vec<u64>,
     /// Who owned the cells before, and is asked first. `None`: it is not known.
@@ -41,64 +74,142 @@ pub(super) struct Claim<W> {
     /// The processes that were asked, and those that have answered everything.
     asked: BTreeSet<PeerId>,
     heard: BTreeSet<PeerId>,
-    /// How many of those that have to answer now have not.
-    open: usize,
+    /// How many answers are still needed.
+    unanswered: usize,
     waiting: Vec<W>,
 }
 
-impl<W> Replica<W> {
-    /// Forgets what it serves, and all answers to its claims: other nodes may have owned the keys in the meantime.
+impl<W> Claim<W> {
+    fn new() -> Self {
+        Self {
+            number: 0,
+            cells: Vec::new(),
+            last: None,
+            next: None,
+            asked: BTreeSet::new(),
+            heard: BTreeSet::new(),
+            unanswered: 0,
+            waiting: Vec::new(),
+        }
+    }
+}
+
+impl<W> Claims<W> {
+    pub(super) fn new(layout: Layout) -> Self {
+        Self {
+            serving: Cells::none(layout),
+            open: BTreeMap::new(),
+            last_number: 0,
+            given: BTreeMap::new(),
+            expected_until: Instant::ORIGIN,
+        }
+    }
+
+    /// Whether this process serves a key hash, or has served it and not given it up yet.
+    pub(super) fn serves(&self, place: KeyHash) -> bool {
+        self.serving.has(place)
+    }
+
+    /// How many groups are being claimed.
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub(super) fn is_claiming(&self, group: u16) -> bool {
+        self.open.contains_key(&group)
+    }
+
+    /// The claim for which a group was asked, unless it has ended or begun anew.
+    fn current(&mut self, asked: AskedGroup) -> Option<&mut Claim<W>> {
+        self.open.get_mut(&asked.group).filter(|claim| claim.number == asked.number)
+    }
+
+    /// Whether an answer for this group would still count.
+    pub(super) fn is_current(&self, asked: AskedGroup) -> bool {
+        self.open.get(&asked.group).is_some_and(|claim| claim.number == asked.number)
+    }
+
+    pub(super) fn expected_until(&self) -> Instant {
+        self.expected_until
+    }
+
+    /// Forgets what the store serves, and all answers to its claims: other nodes may have owned the keys in the meantime.
     pub(super) fn stop_serving(&mut self) {
         self.serving.clear();
-        for claim in self.claims.values_mut() {
+        for claim in self.open.values_mut() {
             claim.cells.clear();
         }
     }
 
+    pub(super) fn forget_given(&mut self) {
+        self.given.clear();
+    }
+
+    pub(super) fn note_new_ring(&mut self, now: Instant) {
+        self.forget_given();
+        self.expected_until = now + CLAIMED_WITHIN;
+    }
+
+    /// Stops serving the cells of a group that this node no longer owns and for which `is_theirs` holds. Returns their numbers.
+    ///
+    /// That is for good: if a later ring gives them back, the node has to claim them.
+    fn give_up(&mut self, group: usize, owned: &Cells, is_theirs: impl Fn(u16) -> bool) -> Vec<u16> {
+        let serving = self.serving.group_mut(group);
+        let lost: Vec<u64> = owned.group(group).iter().zip(&*serving).map(|(owned, held)| held & !owned).collect();
+        let cells: Vec<u16> = numbers(&lost).filter(|cell| is_theirs(*cell)).collect();
+        for cell in &cells {
+            serving[usize::from(cell / 64)] &= !(1 << (cell % 64));
+        }
+        cells
+    }
+
+    /// The cells of a group that were given to this claimant under the present ring.
+    fn given_to(&mut self, claimant: NodeId, group: u16) -> &mut Vec<u16> {
+        let given = self.given.entry(group).or_insert(Given { to: claimant, cells: Vec::new() });
+        if given.to != claimant {
+            *given = Given { to: claimant, cells: Vec::new() };
+        }
+        &mut given.cells
+    }
+}
+
+impl<W> Replica<W> {
     /// Claims what this node owns and does not serve. `before`: the last ring, whose owners are asked first.
     pub(super) fn renew_claims(&mut self, now: Instant, before: Option<&Ring>) {
         let Some(seen) = &self.surroundings else { return };
         let owned = Arc::clone(&seen.owned);
         for group in 0..self.config.layout.groups() {
             let lacking =
-                || owned.group(group).iter().zip(self.serving.group(group)).map(|(owned, held)| owned & !held);
+                || owned.group(group).iter().zip(self.claims.serving.group(group)).map(|(owned, held)| owned & !held);
             let number = group as u16;
             if lacking().all(|word| word == 0) {
-                self.released.extend(self.claims.remove(&number).into_iter().flat_map(|claim| claim.waiting));
+                self.released.extend(self.claims.open.remove(&number).into_iter().flat_map(|claim| claim.waiting));
                 continue;
             }
             let cells: Vec<u64> = lacking().collect();
-            let claim = self.claims.entry(number).or_insert_with(|| Claim {
-                number: 0,
-                cells: Vec::new(),
-                last: None,
-                next: None,
-                asked: BTreeSet::new(),
-                heard: BTreeSet::new(),
-                open: 0,
-                waiting: Vec::new(),
-            });
+            let claim = self.claims.open.entry(number).or_insert_with(Claim::new);
             claim.next = None;
             let is_new = claim.cells.is_empty() || cells.iter().zip(&claim.cells).any(|(new, held)| new & !held != 0);
             claim.cells = cells;
             if is_new {
-                // Nobody goes on where the earlier claim was.
-                let is_known = claim.number > 0;
-                for peer in self.peers.values_mut().filter(|_| is_known) {
-                    peer.forget_claim(number);
+                // No peer may go on from the cursor of the earlier claim.
+                if claim.number > 0 {
+                    for peer in self.peers.values_mut() {
+                        peer.forget_claim(number);
+                    }
                 }
-                self.claims_so_far += 1;
-                claim.number = self.claims_so_far;
+                self.claims.last_number += 1;
+                claim.number = self.claims.last_number;
                 claim.asked.clear();
                 claim.heard.clear();
-                // Others may have told them to drop their copies.
-                self.entries
-                    .group_mut(group)
-                    .iter_mut()
-                    .filter(|entry| owned.has(entry.place()))
-                    .for_each(Entry::forget_all);
-            }
-            if is_new {
+                // Other owners may have told the holders to drop their copies.
+                for entry in self.entries.group_mut(group).iter_mut().filter(|entry| owned.has(entry.place())) {
+                    entry.forget_all();
+                }
                 let places = || numbers(&claim.cells).map(|cell| self.config.layout.place_of(group, cell));
                 claim.last = before.map(|before| places().filter_map(|place| before.owner(place).ok()).collect());
             }
@@ -108,27 +219,27 @@ impl<W> Replica<W> {
 
     /// Asks those who have to answer for a claim now. Returns whether there are any.
     fn ask(&mut self, group: u16) -> bool {
-        let Some(claim) = self.claims.get(&group) else { return false };
+        let Some(claim) = self.claims.open.get(&group) else { return false };
         let has_to_answer = |node: &NodeId| {
             let peer = self.peers.get(node).filter(|peer| peer.is_able && !claim.heard.contains(&peer.id));
             peer.is_some()
         };
-        let is_gone = |node: &NodeId| *node != self.config.me && !self.peers.contains_key(node);
+        let is_gone = |node: &NodeId| *node != self.config.me && !self.peers.contains(node);
         let open: Vec<NodeId> = match &claim.last {
             Some(last) if last.iter().any(has_to_answer) => last.iter().copied().filter(has_to_answer).collect(),
             Some(last) if !last.is_empty() && last.iter().all(is_gone) => {
                 let next = claim.next.clone().unwrap_or_else(|| self.next_owners(group, &claim.cells));
                 let open = next.iter().copied().filter(has_to_answer).collect();
-                if let Some(claim) = self.claims.get_mut(&group) {
+                if let Some(claim) = self.claims.open.get_mut(&group) {
                     claim.next = Some(next.clone());
                 }
                 open
             }
             // The last owners are not known, or were still claiming the cells themselves.
-            _ => self.peers.keys().copied().filter(has_to_answer).collect(),
+            _ => self.peers.nodes().filter(has_to_answer).collect(),
         };
-        let Some(claim) = self.claims.get_mut(&group) else { return false };
-        claim.open = open.len();
+        let Some(claim) = self.claims.open.get_mut(&group) else { return false };
+        claim.unanswered = open.len();
         for node in open {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             if claim.asked.insert(peer.id) {
@@ -136,10 +247,10 @@ impl<W> Replica<W> {
                 if !claim.waiting.is_empty() {
                     peer.urgent.insert(group);
                 }
-                self.ready.insert(node);
+                self.requests.note_ready(node);
             }
         }
-        claim.open > 0
+        claim.unanswered > 0
     }
 
     /// The next nodes of the ring for these cells of a group, and all that own no keys: they may just have given them up.
@@ -148,7 +259,7 @@ impl<W> Replica<W> {
         let owns_keys = |node: &NodeId| seen.ring.members().binary_search_by_key(node, |member| member.id).is_ok();
         // The first owner of each zone comes before all others.
         let zones: BTreeSet<_> = seen.ring.members().iter().map(|member| &member.zone).collect();
-        let unable = self.peers.values().filter(|peer| !peer.is_able).count();
+        let unable = self.peers.count_unable();
         let count = NEXT_MAX + zones.len() + unable;
         let mut next = BTreeSet::new();
         for cell in numbers(cells) {
@@ -158,20 +269,20 @@ impl<W> Replica<W> {
             let place = self.config.layout.place_of(group.into(), cell);
             next.extend(seen.ring.owners(place, count).into_iter().map(|owner| owner.id));
         }
-        next.extend(self.peers.keys().copied().filter(|node| !owns_keys(node)));
+        next.extend(self.peers.nodes().filter(|node| !owns_keys(node)));
         next
     }
 
     /// Serves the cells of a claim once all who have to have answered.
     fn finish_claim(&mut self, now: Instant, group: u16) {
-        let Some(claim) = self.claims.get(&group) else { return };
+        let Some(claim) = self.claims.open.get(&group) else { return };
         if claim.cells.iter().any(|word| *word != 0) && self.ask(group) {
             return;
         }
-        let Some(claim) = self.claims.remove(&group) else { return };
-        self.time.begin();
+        let Some(claim) = self.claims.open.remove(&group) else { return };
+        self.clock.begin();
         self.begin_history(now);
-        let serving = self.serving.group_mut(group.into());
+        let serving = self.claims.serving.group_mut(group.into());
         for (held, won) in serving.iter_mut().zip(&claim.cells) {
             *held |= won;
         }
@@ -182,17 +293,17 @@ impl<W> Replica<W> {
     /// Lets a caller wait until this node may serve its key, or no longer owns it.
     pub fn await_claim(&mut self, place: KeyHash, caller: W) {
         let group = self.group(place);
-        let Some(claim) = self.claims.get_mut(&group) else { return self.released.push(caller) };
+        let Some(claim) = self.claims.open.get_mut(&group) else { return self.released.push(caller) };
         claim.waiting.push(caller);
         for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.claims.contains_key(&group)) {
             peer.urgent.insert(group);
-            self.ready.insert(*node);
+            self.requests.note_ready(*node);
         }
     }
 
     /// Whether this node serves all of a group that it owns. `None` if its ring has another digest than `ring`.
     pub fn serves_group(&self, ring: u128, group: u16) -> Option<bool> {
-        (self.surroundings.as_ref()?.ring.digest() == ring).then(|| !self.claims.contains_key(&group))
+        (self.surroundings.as_ref()?.ring.digest() == ring).then(|| !self.claims.is_claiming(group))
     }
 
     pub(super) fn claim_request(&mut self, now: Instant, node: NodeId, kind: Kind) -> Option<(Sent, Vec<u8>)> {
@@ -209,8 +320,8 @@ impl<W> Replica<W> {
         while groups.len() < max
             && let Some((group, cursor)) = next_claim(peer, kind)
         {
-            if let Some(claim) = self.claims.get(&group) {
-                sent.claims.push((group, claim.number, cursor));
+            if let Some(claim) = self.claims.open.get(&group) {
+                sent.claims.push(AskedGroup { group, number: claim.number, cursor });
                 groups.push((group, cursor));
             }
         }
@@ -222,15 +333,16 @@ impl<W> Replica<W> {
         &mut self,
         now: Instant,
         from: Instance,
-        (ring, time): (u128, u64),
+        ring: u128,
+        time: u64,
         groups: &[(u16, Option<Cursor>)],
     ) -> Vec<u8> {
-        self.time.hear(now, time);
+        self.clock.hear(now, time);
         let asked: BTreeSet<u16> = groups.iter().map(|(group, _)| *group).collect();
-        self.void_offers(|offered| asked.contains(&offered.group));
+        self.requests.void_offers(|offered| asked.contains(&offered.group));
         let time = self.time(now);
         // A store that has not taken its saved values yet cannot say what it has.
-        let answers = self.peers.get(&from.node).is_some_and(|peer| peer.process == from) && !self.saving.has_files;
+        let answers = self.peers.of_process(from).is_some() && !self.saving.has_files();
         let Some(seen) = self.surroundings.as_ref().filter(|seen| seen.ring.digest() == ring && answers) else {
             return message::encode(&Response::OtherRing);
         };
@@ -242,27 +354,17 @@ impl<W> Replica<W> {
             if bytes >= MESSAGE_BYTES {
                 break;
             }
-            // What this process served of them, it gives up for good, whatever its ring says later.
-            let given = self.given.entry(*group).or_insert((from.node, Vec::new()));
-            if given.0 != from.node {
-                *given = (from.node, Vec::new());
-            }
             let index = usize::from(*group);
-            let lost: Vec<u64> =
-                seen.owned.group(index).iter().zip(self.serving.group(index)).map(|(own, held)| held & !own).collect();
-            let served = numbers(&lost).filter(|cell| is_theirs(self.config.layout.place_of(index, *cell)));
-            let served: Vec<u16> = served.collect();
-            let words = self.serving.group_mut(index);
-            for cell in &served {
-                words[usize::from(cell / 64)] &= !(1 << (cell % 64));
-            }
+            let served =
+                self.claims.give_up(index, &seen.owned, |cell| is_theirs(self.config.layout.place_of(index, cell)));
             if !served.is_empty() {
                 // Once the claimant has them, this node may drop them.
                 self.checks.add(now + CLAIM_TAKES, *group);
                 // Claims of many entries take a while. An owner that is still busy with them can use no offers.
-                self.expects_claims_until = now + super::CLAIMED_WITHIN;
+                self.claims.expected_until = now + CLAIMED_WITHIN;
             }
-            given.1.extend(served);
+            let given = self.claims.given_to(from.node, *group);
+            given.extend(served);
             let entries = self.entries.group(index).iter().filter(|entry| is_theirs(entry.place()));
             let mut entries: Vec<&Entry> =
                 entries.filter(|entry| after.is_none_or(|after| position(entry) > after)).collect();
@@ -276,7 +378,7 @@ impl<W> Replica<W> {
                 bytes += message::bytes_of(entry);
                 items.push(entry, None);
             }
-            let served = if more.is_none() { given.1.clone() } else { Vec::new() };
+            let served = if more.is_none() { given.clone() } else { Vec::new() };
             bytes += message::HELD_GROUP_BYTES + size_of::<u32>() * served.len();
             held.push(HeldGroup { group: *group, more, served });
         }
@@ -292,24 +394,29 @@ impl<W> Replica<W> {
         response
     }
 
-    /// Stops serving what now belongs to nodes that were no members before, and did not join: after a partition, they serve it
-    /// already, and do not claim it. If this node owns it again later, it has to claim it as well.
+    /// Stops serving what now belongs to these nodes, which have returned after a partition. They serve it already, and do not claim it.
     pub(super) fn give_up_to(&mut self, nodes: &BTreeSet<NodeId>) {
-        let Some(seen) = self.surroundings.as_ref().filter(|_| !nodes.is_empty()) else { return };
-        for group in 0..self.config.layout.groups() {
-            let words = self.serving.group_mut(group);
-            let lost: Vec<u64> = seen.owned.group(group).iter().zip(&*words).map(|(own, held)| held & !own).collect();
-            let is_theirs = |cell: &u16| {
-                seen.ring.owner(self.config.layout.place_of(group, *cell)).is_ok_and(|owner| nodes.contains(&owner))
-            };
-            for cell in numbers(&lost).filter(is_theirs) {
-                words[usize::from(cell / 64)] &= !(1 << (cell % 64));
-            }
+        let Some(seen) = &self.surroundings else { return };
+        if nodes.is_empty() {
+            return;
+        }
+        let layout = self.config.layout;
+        for group in 0..layout.groups() {
+            let is_theirs =
+                |cell| seen.ring.owner(layout.place_of(group, cell)).is_ok_and(|owner| nodes.contains(&owner));
+            self.claims.give_up(group, &seen.owned, is_theirs);
         }
     }
 
     /// Takes what another process had of groups that this node claims.
-    pub(super) fn take(&mut self, now: Instant, sent: &Sent, source: Source, held: Vec<HeldGroup>, items: &[Item<'_>]) {
+    pub(super) fn take_claimed(
+        &mut self,
+        now: Instant,
+        sent: &Sent,
+        source: Source,
+        held: Vec<HeldGroup>,
+        items: &[Item<'_>],
+    ) {
         for item in items {
             // What does not fit stays with the other process, which offers it again.
             _ = self.merge(now, item, source);
@@ -317,37 +424,40 @@ impl<W> Replica<W> {
         let mut left = sent.claims.clone();
         let answered = held.len();
         for HeldGroup { group, more, served } in held {
-            let Some(at) = left.iter().position(|(asked, ..)| *asked == group) else { continue };
-            let (_, number, _) = left.swap_remove(at);
-            let Some(claim) = self.claims.get_mut(&group).filter(|claim| claim.number == number) else { continue };
+            let Some(at) = left.iter().position(|asked| asked.group == group) else { continue };
+            let asked = left.swap_remove(at);
+            let claim = self.claims.open.get_mut(&group).filter(|claim| claim.number == asked.number);
+            let Some(claim) = claim else { continue };
             if more.is_some() {
-                left.push((group, number, more));
+                left.push(AskedGroup { cursor: more, ..asked });
                 continue;
             }
-            let serving = self.serving.group_mut(group.into());
+            let serving = self.claims.serving.group_mut(group.into());
             for (word, bit) in served.iter().map(|cell| (usize::from(cell / 64), 1 << (cell % 64))) {
                 if let Some(cells) = claim.cells.get_mut(word) {
                     serving[word] |= *cells & bit;
                     *cells &= !bit;
                 }
             }
-            claim.open -= usize::from(claim.heard.insert(sent.peer) && claim.open > 0);
+            if claim.heard.insert(sent.peer) {
+                claim.unanswered = claim.unanswered.saturating_sub(1);
+            }
             if !served.is_empty() {
                 self.released.append(&mut claim.waiting);
                 self.checks.add(now, group);
             }
-            if claim.open == 0 || claim.cells.iter().all(|word| *word == 0) {
+            if claim.unanswered == 0 || claim.cells.iter().all(|word| *word == 0) {
                 self.finish_claim(now, group);
             }
         }
         let Some(peer) = self.peers.get_mut(&sent.to) else { return };
         peer.groups_per_claim = if left.is_empty() { peer.groups_per_claim.max(2 * answered) } else { 2 * answered };
         // The rest did not fit into the message.
-        for (group, number, cursor) in left {
-            if let Some(claim) = self.claims.get(&group).filter(|claim| claim.number == number) {
-                peer.claims.insert(group, cursor);
+        for asked in left {
+            if let Some(claim) = self.claims.current(asked) {
+                peer.claims.insert(asked.group, asked.cursor);
                 if !claim.waiting.is_empty() {
-                    peer.urgent.insert(group);
+                    peer.urgent.insert(asked.group);
                 }
             }
         }

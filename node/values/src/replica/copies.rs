@@ -1,7 +1,7 @@
 //! Copies of entries at other nodes: who should have them, and who waits for them.
 
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -16,15 +16,39 @@ use super::peer::{Kind, VersionRef};
 use super::{Access, FRAME_BYTES, MESSAGE_BYTES, RETRY_AFTER, Replica, Sent};
 
 /// If a copy takes longer, the next node gets one as well. So callers do not notice that a node has died.
-pub(super) const SPREAD_AFTER: Duration = Duration::from_millis(100);
+const SPREAD_AFTER: Duration = Duration::from_millis(100);
 /// Most further nodes that get a copy.
 const SPREAD_MAX: usize = 3;
 /// Most bytes of small changes in one message. It then travels on a lane, ahead of large bodies.
 const SMALL_BYTES_MAX: usize = LANE_BODY_BYTES_MAX - FRAME_BYTES;
 
+/// The changes for whose copies callers wait.
+#[derive(Debug)]
+pub(super) struct AwaitedCopies<W> {
+    /// By the number of the key.
+    pending: BTreeMap<u64, Pending<W>>,
+}
+
+impl<W> Default for AwaitedCopies<W> {
+    fn default() -> Self {
+        Self { pending: BTreeMap::new() }
+    }
+}
+
+impl<W> AwaitedCopies<W> {
+    pub(super) fn has(&self, key: u64) -> bool {
+        self.pending.contains_key(&key)
+    }
+
+    /// When to look for copies that take too long.
+    pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
+        (!self.pending.is_empty()).then(|| now + SPREAD_AFTER)
+    }
+}
+
 /// A change for whose copies a caller waits.
 #[derive(Debug)]
-pub(super) struct Pending<W> {
+struct Pending<W> {
     place: KeyHash,
     /// The latest version of the key.
     change: VersionRef,
@@ -59,7 +83,7 @@ impl<W> Replica<W> {
             self.queue_change(*node, change);
         }
         if is_awaited && !holders.is_empty() {
-            let pending = self.pending.entry(change.key).or_insert_with(|| Pending {
+            let pending = self.awaited.pending.entry(change.key).or_insert_with(|| Pending {
                 place,
                 change,
                 copies,
@@ -80,29 +104,29 @@ impl<W> Replica<W> {
             if !peer.changes.push(change) {
                 peer.repairs.insert(change.group);
             }
-            self.ready.insert(node);
+            self.requests.note_ready(node);
         }
     }
 
     /// How many changes have callers that wait for their copies.
     pub(crate) fn awaited_changes(&self) -> usize {
-        self.pending.len()
+        self.awaited.pending.len()
     }
 
     /// Lets a caller wait until the copies exist that its answer depends on. Returns false if they do.
     pub fn await_copies(&mut self, key: &[u8], caller: impl FnOnce() -> W) -> bool {
-        if self.pending.is_empty() {
+        if self.awaited.pending.is_empty() {
             return false;
         }
         let key = self.entries.key_number(key);
-        let Some(pending) = self.pending.get_mut(&key) else { return false };
+        let Some(pending) = self.awaited.pending.get_mut(&key) else { return false };
         pending.waiting.push((pending.change.version, caller()));
         true
     }
 
     /// Sends the changes for whose copies callers wait to the nodes that should have them by the present ring.
     pub(super) fn send_pending(&mut self, now: Instant) {
-        let keys: Vec<u64> = self.pending.keys().copied().collect();
+        let keys: Vec<u64> = self.awaited.pending.keys().copied().collect();
         for key in keys {
             self.resend(now, key, None);
             self.count_anew(key);
@@ -112,13 +136,13 @@ impl<W> Replica<W> {
 
     /// Counts how many copies of a change are needed, and how many exist, with the present members.
     fn count_anew(&mut self, key: u64) {
-        let Some(&Pending { place, copies, .. }) = self.pending.get(&key) else { return };
+        let Some(&Pending { place, copies, .. }) = self.awaited.pending.get(&key) else { return };
         let needed = match self.owner(place) {
             // Another owner has to have what this node has written as its predecessor.
             Some(owner) if owner != self.config.me => 1,
             _ => self.holders(place, copies).len(),
         };
-        let pending = self.pending.get_mut(&key).expect("it was just found");
+        let pending = self.awaited.pending.get_mut(&key).expect("it was just found");
         pending.needed = needed;
         // A copy at a process that is gone does not count.
         pending.confirmed.retain(|(by, _)| self.peers.values().any(|peer| peer.id == *by));
@@ -127,7 +151,8 @@ impl<W> Replica<W> {
     /// Sends the changes that take too long to further nodes.
     pub(super) fn spread_pending(&mut self, now: Instant) {
         let is_late = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER && !self.is_queued(now, pending);
-        let late: Vec<u64> = self.pending.iter().filter(|(_, pending)| is_late(pending)).map(|(key, _)| *key).collect();
+        let late: Vec<u64> =
+            self.awaited.pending.iter().filter(|(_, pending)| is_late(pending)).map(|(key, _)| *key).collect();
         for key in late {
             // The majority may have been confirmed since a spare copy was.
             self.release_copied(now, key);
@@ -148,7 +173,7 @@ impl<W> Replica<W> {
     /// node that has refused: it would go on without a pause.
     fn spread(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
         if let Some(pending) =
-            self.pending.get_mut(&key).filter(|pending| refused_by.is_none() || pending.spread < SPREAD_MAX)
+            self.awaited.pending.get_mut(&key).filter(|pending| refused_by.is_none() || pending.spread < SPREAD_MAX)
         {
             pending.spread = (pending.spread + 1).min(SPREAD_MAX);
             self.resend(now, key, refused_by);
@@ -156,7 +181,7 @@ impl<W> Replica<W> {
     }
 
     fn resend(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
-        let Some(pending) = self.pending.get_mut(&key) else { return };
+        let Some(pending) = self.awaited.pending.get_mut(&key) else { return };
         pending.sent = now;
         let Pending { place, change, copies, spread, .. } = *pending;
         let targets = match self.owner(place) {
@@ -171,24 +196,26 @@ impl<W> Replica<W> {
 
     /// Lets those callers go on whose copies exist.
     fn release_copied(&mut self, now: Instant, key: u64) {
-        let Some(pending) = self.pending.get(&key) else { return };
+        let Some(pending) = self.awaited.pending.get(&key) else { return };
         let mut safe = pending.copied_until(|_| true);
-        let is_in_doubt = pending.spread > 0 || self.is_ring_unconfirmed();
+        let is_in_doubt = pending.spread > 0 || self.majority.is_ring_unconfirmed();
         if let Some(majority_at) = self.majority_time(now).filter(|time| is_in_doubt && *time < safe) {
             // The key may have moved, and this node may be a holder itself.
             let holders = self.holders(pending.place, pending.copies);
             let nodes = holders.iter().copied().chain(self.owner(pending.place));
             let is_holder =
                 |by: PeerId| nodes.clone().any(|node| self.peers.get(&node).is_some_and(|peer| peer.id == by));
-            let at_holders = if self.is_ring_unconfirmed() { 0 } else { pending.copied_until(is_holder) };
-            self.needs_majority |= at_holders < safe;
+            let at_holders = if self.majority.is_ring_unconfirmed() { 0 } else { pending.copied_until(is_holder) };
+            if at_holders < safe {
+                self.majority.ask_for_confirmation();
+            }
             safe = at_holders.max(majority_at);
         }
-        let pending = self.pending.get_mut(&key).expect("it was just found");
+        let pending = self.awaited.pending.get_mut(&key).expect("it was just found");
         let done = pending.waiting.partition_point(|(version, _)| *version <= safe);
         self.released.extend(pending.waiting.drain(..done).map(|(_, caller)| caller));
         if pending.change.version <= safe {
-            self.pending.remove(&key);
+            self.awaited.pending.remove(&key);
         }
     }
 
@@ -198,7 +225,7 @@ impl<W> Replica<W> {
         if let Some(entry) = entry.filter(|entry| entry.version() == version.version) {
             entry.note_at(peer);
         }
-        if let Some(pending) = self.pending.get_mut(&version.key) {
+        if let Some(pending) = self.awaited.pending.get_mut(&version.key) {
             match pending.confirmed.iter_mut().find(|(by, _)| *by == peer) {
                 Some((_, held)) => *held = version.version.max(*held),
                 None => pending.confirmed.push((peer, version.version)),
@@ -259,7 +286,7 @@ impl<W> Replica<W> {
             self.set_follows(change, sent.peer, true);
         }
         let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<BTreeSet<u64>>());
-        self.void_offers(move |offered| keys.contains(&offered.key));
+        self.requests.void_offers(move |offered| keys.contains(&offered.key));
         Some((sent, request))
     }
 
@@ -312,7 +339,7 @@ impl<W> Replica<W> {
     /// The process that has sent a message at this time, and whether what it says of its entries still counts: a message that was
     /// held up by a partition arrives later than others that contradict it.
     pub(super) fn sender(&self, from: Instance, time: u64) -> Option<(PeerId, bool)> {
-        let peer = self.peers.get(&from.node).filter(|peer| peer.process == from)?;
+        let peer = self.peers.of_process(from)?;
         Some((peer.id, time >= peer.counts_since))
     }
 
@@ -326,7 +353,7 @@ impl<W> Replica<W> {
         bases: &[(u32, Base)],
     ) -> Vec<u8> {
         let peer = self.sender(from, time);
-        self.time.hear(now, time);
+        self.clock.hear(now, time);
         let apart_since = self.peers.get(&from.node).and_then(|peer| peer.apart_since);
         let mut refused = Vec::new();
         let mut outdated = Vec::new();
@@ -365,7 +392,7 @@ impl<W> Replica<W> {
                 Ok(Merged::Newer) => {}
                 Ok(Merged::Same) => {
                     let key = self.entries.key_number(item.key.0);
-                    self.void_offers(|offered| offered.key == key);
+                    self.requests.void_offers(|offered| offered.key == key);
                 }
                 // Until the later version has its copies, the earlier one is not dropped.
                 Ok(Merged::Older) if !is_mine || self.is_copied(place, item.key.0) => outdated.push(number),

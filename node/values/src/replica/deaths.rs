@@ -43,8 +43,7 @@ impl<W> Replica<W> {
     pub(super) fn note_deaths(&mut self, now: Instant, seen: &Surroundings) {
         // A process that was only cut off still has its values.
         self.deaths.dead.retain(|_, dead| !seen.others.iter().any(|(other, _)| *other == dead.process));
-        let was_here =
-            |process: &&Instance| self.peers.get(&process.node).is_some_and(|peer| peer.process == **process);
+        let was_here = |process: &&Instance| self.peers.of_process(**process).is_some();
         let mut died = seen.down.iter().filter(was_here).peekable();
         let Some(before) = self.surroundings.as_ref().filter(|_| died.peek().is_some()) else { return };
         let owners = before.ring.members();
@@ -92,10 +91,10 @@ impl<W> Replica<W> {
 
     /// About how many copies of this node's values other nodes still lack.
     pub fn missing_copies(&self) -> usize {
-        let repairs = self.requests.values().filter(|sent| sent.kind == Kind::Repair).flat_map(|sent| &sent.groups);
+        let repairs = self.requests.in_flight().filter(|sent| sent.kind == Kind::Repair).flat_map(|sent| &sent.groups);
         let repairs =
             repairs.chain(self.peers.values().flat_map(|peer| &peer.repairs)).map(|group| usize::from(*group));
-        let groups: BTreeSet<usize> = repairs.chain(self.next_check..self.config.layout.groups()).collect();
+        let groups: BTreeSet<usize> = repairs.chain(self.checks.unchecked()).collect();
         let mut looked_at = 0;
         let mut missing = 0;
         for (done, group) in groups.iter().enumerate() {

@@ -4,7 +4,7 @@
 //! of a guess is its time divided by eight, which is lower than any real version. So the real value wins by the usual rule, also at
 //! nodes of earlier releases and in saved files, and of two guesses the later one wins. A guess becomes real once its gap has closed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -31,6 +31,14 @@ pub enum Basis {
     EarlierValue,
 }
 
+#[derive(Debug, Default)]
+pub(super) struct Guesses {
+    /// The groups that have guesses, and have to be checked when gaps close.
+    groups: BTreeSet<u16>,
+    /// The versions of the tombstones that guesses have replaced, by the number of their key, until all gaps have closed.
+    replaced_tombstones: BTreeMap<u64, u64>,
+}
+
 pub(super) fn is_guess(version: u64) -> bool {
     GUESSES.contains(&version)
 }
@@ -52,7 +60,7 @@ impl<W> Replica<W> {
     /// up to date, such as one that was on the small side of an earlier partition.
     pub fn may_lack(&self, place: KeyHash, key: &[u8], copies: u8) -> bool {
         let is_outdated =
-            |entry: &Entry| self.majority_at.is_some() && Some(entry.version()) <= self.gaps.lost_at(place, copies);
+            |entry: &Entry| self.majority.is_on() && Some(entry.version()) <= self.gaps.lost_at(place, copies);
         let is_real = |entry: &Entry| !is_guess(entry.version()) && !is_outdated(entry);
         self.gaps.has_losses() && !self.entries.find(place, key).is_some_and(is_real) && self.gaps.cover(place, copies)
     }
@@ -72,8 +80,8 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn next_guess(&mut self, now: Instant, place: KeyHash) -> u64 {
-        self.groups_with_guesses.insert(self.group(place));
-        self.last_version += DIVISOR;
+        self.guesses.groups.insert(self.group(place));
+        self.versions.skip(DIVISOR);
         self.next_version(now) / DIVISOR
     }
 
@@ -91,7 +99,7 @@ impl<W> Replica<W> {
             (false, true) if follows_deletion(item.version, held.version()) => (Merged::Newer, held.version()),
             _ => return None,
         };
-        let latest = self.replaced_tombstones.entry(self.entries.key_number(item.key.0)).or_default();
+        let latest = self.guesses.replaced_tombstones.entry(self.entries.key_number(item.key.0)).or_default();
         *latest = tombstone.max(*latest);
         Some(merged)
     }
@@ -101,12 +109,12 @@ impl<W> Replica<W> {
     /// The guess has replaced the tombstone, so the value would return from a third side of the partition. The new version lies just above
     /// the tombstone: values that were written after the deletion still win.
     pub(super) fn defend_guess(&mut self, now: Instant, item: &Item<'_>) -> bool {
-        if self.replaced_tombstones.is_empty() || is_guess(item.version) {
+        if self.guesses.replaced_tombstones.is_empty() || is_guess(item.version) {
             return false;
         }
         let place = KeyHash(item.place);
         let key = self.entries.key_number(item.key.0);
-        let Some(&tombstone) = self.replaced_tombstones.get(&key) else { return false };
+        let Some(&tombstone) = self.guesses.replaced_tombstones.get(&key) else { return false };
         let holds_guess = self.entries.find(place, item.key.0).is_some_and(|held| is_guess(held.version()));
         if !holds_guess || item.version >= tombstone {
             return false;
@@ -132,11 +140,11 @@ impl<W> Replica<W> {
             }
         }
         for (key, version) in confirmed {
-            self.last_version = self.last_version.max(version);
+            self.versions.raise_to(version);
             self.entries.raise_version(group.into(), key, version);
         }
         if has_others {
-            self.groups_with_guesses.insert(group);
+            self.guesses.groups.insert(group);
         }
     }
 
@@ -152,9 +160,9 @@ impl<W> Replica<W> {
     /// Looks at all guesses again, because gaps may have closed.
     pub(super) fn check_guesses(&mut self, now: Instant) {
         if self.barrier.is_passed() && !self.gaps.has_losses() {
-            self.replaced_tombstones.clear();
+            self.guesses.replaced_tombstones.clear();
         }
-        for group in std::mem::take(&mut self.groups_with_guesses) {
+        for group in std::mem::take(&mut self.guesses.groups) {
             self.checks.add(now, group);
         }
     }
@@ -167,7 +175,7 @@ impl<W> Replica<W> {
     /// Takes the values of all lost members for lost. Guesses become real, and replace these values if the members still return.
     pub(crate) fn give_up_gaps(&mut self, now: Instant) {
         self.gaps.give_up(None);
-        self.saving.has_new_losses = true;
+        self.saving.note_new_losses();
         self.check_guesses(now);
     }
 }

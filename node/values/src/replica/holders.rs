@@ -25,7 +25,7 @@ pub(super) struct KnownHolders {
 impl<W> Replica<W> {
     /// Forgets the holders that are known, because the ring or the peers have changed.
     pub(super) fn forget_holders(&mut self) {
-        let mut nodes: Vec<NodeId> = self.peers.keys().copied().chain([self.config.me]).collect();
+        let mut nodes: Vec<NodeId> = self.peers.nodes().chain([self.config.me]).collect();
         nodes.sort_unstable();
         let groups = std::iter::repeat_with(OnceLock::new).take(self.config.layout.groups()).collect();
         self.known_holders = KnownHolders { nodes, groups };
@@ -58,7 +58,7 @@ impl<W> Replica<W> {
         let owner = seen.ring.owner(place).ok();
         let me = self.config.me;
         let is_able = |node: &NodeId| *node == me || self.peers.get(node).is_some_and(|peer| peer.is_able);
-        let unable = self.peers.values().filter(|peer| !peer.is_able).count();
+        let unable = self.peers.count_unable();
         let next = seen.ring.owners(place, copies + 1 + unable);
         let joining = self.peers.iter().filter(|(_, peer)| peer.joins).map(|(node, _)| *node);
         let candidates = next.iter().map(|owner| owner.id).chain(joining);

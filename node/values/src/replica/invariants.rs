@@ -8,28 +8,28 @@ impl<W> Replica<W> {
         if !cfg!(debug_assertions) {
             return;
         }
-        assert!(!self.peers.contains_key(&self.config.me), "a store is no peer of itself");
-        assert!(self.settled <= self.last_version, "only versions that exist are settled");
+        assert!(!self.peers.contains(&self.config.me), "a store is no peer of itself");
+        assert!(self.versions.settled() <= self.versions.last(), "only versions that exist are settled");
         if self.barrier.is_passed() {
             assert!(self.peers.values().all(|peer| peer.apart_since.is_none()), "the barrier ends each partition");
         }
-        for sent in self.requests.values() {
+        for sent in self.requests.in_flight() {
             let peer = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer);
             assert!(peer.is_none_or(|peer| peer.in_flight(sent.kind) > 0), "a peer counts each request in flight");
         }
-        let step = self.requests_so_far.wrapping_add(self.last_version);
+        let step = self.requests.last_id().wrapping_add(self.versions.last());
         self.assert_group((step % self.config.layout.groups() as u64) as usize);
     }
 
     fn assert_group(&self, group: usize) {
-        if let Some(seen) = self.surroundings.as_ref().filter(|_| !self.claims.contains_key(&(group as u16))) {
+        if let Some(seen) = self.surroundings.as_ref().filter(|_| !self.claims.is_claiming(group as u16)) {
             let mut owned =
                 cells::numbers(seen.owned.group(group)).map(|cell| self.config.layout.place_of(group, cell));
             assert!(owned.all(|place| self.access(place) == Access::Served), "an owner serves or claims each key");
         }
         for entry in self.entries.group(group) {
             assert_eq!(self.entries.group_of(entry.place()), group);
-            assert!(entry.version() <= self.last_version, "the next write of a key gets a higher version");
+            assert!(entry.version() <= self.versions.last(), "the next write of a key gets a higher version");
             assert!(!entry.is_deleted() || entry.expires().is_some(), "a tombstone is looked at again");
         }
     }

@@ -52,7 +52,7 @@ impl<W> Replica<W> {
         // A member that leaves while nobody owns keys hands nothing over. If this store has entries, the whole cluster is stopping.
         let is_in_vain = seen.ring.members().is_empty() && self.entries.is_empty();
         let has_left = |node: &NodeId| is_in_vain && seen.others.iter().all(|(process, _)| process.node != *node);
-        for node in crashed.chain(self.peers.keys().copied().filter(has_left)) {
+        for node in crashed.chain(self.peers.nodes().filter(has_left)) {
             if let Some(peer) = self.peers.get(&node) {
                 let lost =
                     Lost { name: peer.name.clone(), life: peer.process.life, heard_at: peer.heard_at.max(lost_at) };
@@ -67,24 +67,20 @@ impl<W> Replica<W> {
         }
     }
 
-    /// Notes the voters that were absent when the node first had a majority.
-    pub(crate) fn note_absent_voters(&mut self, absent: &[NodeId]) {
-        self.absent_voters = absent.to_vec();
-    }
-
     /// Called when the store begins to serve, and has heard of no other that does. Absent voters may be cut off, and have any key.
     /// A store that saves its values knows more from its files.
     pub(super) fn lose_absent_voters(&mut self, now: Instant) {
-        let knows_more = self.saving.coverage.is_some_and(|coverage| coverage != Coverage::ALL);
+        let knows_more = self.saving.coverage().is_some_and(|coverage| coverage != Coverage::ALL);
         let Some(seen) = self.surroundings.as_ref().filter(|_| !knows_more) else { return };
-        let absent = self.absent_voters.iter().filter(|node| self.peers.get(node).is_none_or(|peer| peer.joins));
+        let absent =
+            self.majority.absent_voters().iter().filter(|node| self.peers.get(node).is_none_or(|peer| peer.joins));
         let outages = absent.map(|node| ToldOutage::of_unknown_member(*node)).collect();
         self.gaps.hear(now, &seen.ring, outages);
     }
 
     /// Notes which peers were on another side of a partition. Called once the peers are those of the new view, and the ring is not yet.
     pub(super) fn note_returns(&mut self, retaken: bool) {
-        let obeys_majority = self.majority_at.is_some();
+        let obeys_majority = self.majority.is_on();
         let has_stopped = obeys_majority && !self.owns_keys();
         for peer in self.peers.values_mut().filter(|peer| peer.apart_since.is_none()) {
             let lost_at = self.gaps.heard_at(peer.process);

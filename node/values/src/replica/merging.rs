@@ -11,7 +11,7 @@ use swimring_ring::KeyHash;
 use super::conflicts::{Source, Theirs};
 use super::entity::{self, Entity};
 use super::entries::{Base, Change, Edited, Entry, Full, Merged, PeerId};
-use super::guesses::{is_guess, written_at};
+use super::guesses::is_guess;
 use super::message::Item;
 use super::peer::VersionRef;
 use super::{Access, FRAME_BYTES, Replica, collection, counter};
@@ -59,7 +59,7 @@ impl<W> Replica<W> {
         }
         let merged = match self.compare_guess_with_deletion(now, item) {
             // Callers wait for copies of the deletion, and a lower version would not count for them.
-            Some(Merged::Newer) if self.pending.contains_key(&self.entries.key_number(key)) => return Err(Full),
+            Some(Merged::Newer) if self.awaited.has(self.entries.key_number(key)) => return Err(Full),
             Some(merged) => merged,
             None => self.entries.compare(place, key, (item.version, item.is_deleted, value)),
         };
@@ -77,13 +77,6 @@ impl<W> Replica<W> {
             self.note_confirmed(now, VersionRef { group, key, version: item.version }, from);
         }
         Ok(merged)
-    }
-
-    /// Versions are times. With a clock behind them, this node would give the next number to its changes, and another node the same one to
-    /// its own.
-    fn hear_version(&mut self, now: Instant, version: u64) {
-        self.time.hear(now, written_at(version));
-        self.last_version = self.last_version.max(written_at(version));
     }
 
     /// Like [`merge`](Self::merge), for an item whose value is edits. Refuses them if this node has an earlier version than they apply to.

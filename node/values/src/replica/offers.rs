@@ -18,7 +18,6 @@ const LATER: Duration = Duration::from_millis(50);
 impl<W> Replica<W> {
     /// Finds out which entries of a group other nodes should have, and to whom this node has to offer what it has.
     pub(super) fn check(&mut self, now: Instant, group: u16) {
-        self.checks.remove(group);
         self.confirm_guesses(group);
         let mut is_expected = false;
         let mut repairs = BTreeSet::new();
@@ -38,7 +37,7 @@ impl<W> Replica<W> {
                 match owner {
                     Some((_, peer)) if !peer.is_able => unable = true,
                     // The owner is about to claim it.
-                    Some(_) if self.serving.has(place) && now < self.expects_claims_until => is_expected = true,
+                    Some(_) if self.claims.serves(place) && now < self.claims.expected_until() => is_expected = true,
                     Some((owner, peer)) => {
                         let is_holder = self.holders(place, copies).contains(&self.config.me);
                         offers.extend((!entry.is_at(peer.id) || !is_holder).then_some(owner));
@@ -55,16 +54,16 @@ impl<W> Replica<W> {
             if let Some(peer) = self.peers.get_mut(&node) {
                 _ = peer.repairs.insert(group);
             }
-            self.ready.insert(node);
+            self.requests.note_ready(node);
         }
         for node in offers {
             if let Some(peer) = self.peers.get_mut(&node) {
                 _ = peer.offers.insert(group);
             }
-            self.ready.insert(node);
+            self.requests.note_ready(node);
         }
         if is_expected {
-            self.checks.add(self.expects_claims_until, group);
+            self.checks.add(self.claims.expected_until(), group);
         }
         if unable {
             self.drop_unable(group);
@@ -108,26 +107,16 @@ impl<W> Replica<W> {
         (!entries.is_empty()).then(|| (sent, message::encode(&Request::Offer { time, entries })))
     }
 
-    /// Ignores what an owner will say of entries that it was offered: meanwhile, it may hear in another way that this node has them.
-    /// If this node dropped them then, the owner would count on a copy that does not exist.
-    pub(super) fn void_offers(&mut self, is_void: impl Fn(&VersionRef) -> bool) {
-        let offers = self.requests.values_mut().filter(|sent| sent.kind == Kind::Offer);
-        let entries = offers.flat_map(|sent| &mut sent.entries).filter(|offered| is_void(offered));
-        for offered in entries {
-            offered.version = 0;
-        }
-    }
-
     /// Tells another process what to do with entries that this node owns.
     pub(super) fn handle_offers(&mut self, now: Instant, from: Instance, time: u64, entries: &[(u64, u64)]) -> Vec<u8> {
         let peer = self.sender(from, time).filter(|(_, counts)| *counts).map(|(peer, _)| peer);
-        self.time.hear(now, time);
+        self.clock.hear(now, time);
         let mut verdicts = Vec::with_capacity(entries.len());
         let mut last = None;
         let mut held = BTreeMap::new();
         // The answer to a claim may say that the process has an entry, after it was told to drop it.
-        let claims = self.requests.values().filter(|sent| sent.to == from.node).flat_map(|sent| &sent.claims);
-        let claimed: BTreeSet<u16> = claims.map(|(group, ..)| *group).collect();
+        let claims = self.requests.in_flight().filter(|sent| sent.to == from.node).flat_map(|sent| &sent.claims);
+        let claimed: BTreeSet<u16> = claims.map(|asked| asked.group).collect();
         for (place, version) in entries {
             let (place, group) = (KeyHash(*place), self.group(KeyHash(*place)));
             let is_clear = self.access(place) == Access::Served && !claimed.contains(&group);
@@ -168,7 +157,7 @@ impl<W> Replica<W> {
     pub(super) fn note_verdicts(&mut self, now: Instant, sent: &Sent, verdicts: &[Verdict]) {
         for (offered, verdict) in sent.entries.iter().zip(verdicts) {
             match verdict {
-                // See `void_offers`.
+                // See `Requests::void_offers`.
                 _ if offered.version == 0 => self.checks.add(now + LATER, offered.group),
                 Verdict::Later => self.checks.add(now + LATER, offered.group),
                 Verdict::Want => {

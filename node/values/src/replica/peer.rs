@@ -65,8 +65,7 @@ pub(super) struct Peer {
     pub(super) name: String,
     /// Whether it is joining, and will own keys soon.
     pub(super) joins: bool,
-    /// What it said before this time does not count any more: since then, it may have dropped what it had. See
-    /// [`SharedTime`](super::time::SharedTime).
+    /// What it said before this HLC time does not count any more: since then, it may have dropped what it had.
     pub(super) counts_since: u64,
     /// The store time at which it was last heard.
     pub(super) heard_at: u64,

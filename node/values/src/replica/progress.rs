@@ -1,9 +1,8 @@
-//! What a store is still busy with, and what all members know by now.
+//! What a store is still busy with.
 
 use swimring_membership::Instant;
 use swimring_proto::report::DataCounts;
 
-use super::entries::Eviction;
 use super::peer::{Kind, Peer};
 use super::{Replica, Surroundings};
 
@@ -27,11 +26,9 @@ pub struct Progress {
 impl<W> Replica<W> {
     /// Whether this node serves all keys that it owns, and has sent all copies that others should have, except of recent changes.
     pub fn is_complete(&self) -> bool {
-        let repairs = || self.requests.values().any(|sent| sent.kind == Kind::Repair);
+        let repairs = || self.requests.in_flight().any(|sent| sent.kind == Kind::Repair);
         let is_copied = || {
-            self.next_check >= self.config.layout.groups()
-                && self.peers.values().all(|peer| peer.repairs.is_empty())
-                && !repairs()
+            self.checks.unchecked().is_empty() && self.peers.values().all(|peer| peer.repairs.is_empty()) && !repairs()
         };
         self.claims.is_empty() && (self.entries.is_empty() || is_copied())
     }
@@ -50,20 +47,19 @@ impl<W> Replica<W> {
     /// What moves, and what is missing.
     pub fn progress(&self) -> Progress {
         let own = self.own_progress();
-        Progress { checking: own.checking + usize::from(!self.barrier.is_passed() && !self.saving.has_files), ..own }
+        Progress { checking: own.checking + usize::from(!self.barrier.is_passed() && !self.saving.has_files()), ..own }
     }
 
     /// Like [`progress`](Self::progress), without the wait for other stores.
     pub(super) fn own_progress(&self) -> Progress {
         let sum = |count: fn(&Peer) -> usize| self.peers.values().map(count).sum::<usize>();
-        let in_flight = |kind| self.requests.values().filter(|sent| sent.kind == kind).count();
+        let in_flight = |kind| self.requests.in_flight().filter(|sent| sent.kind == kind).count();
         Progress {
             claiming: self.claims.len(),
             copying: sum(|peer| peer.changes.len() + peer.repairs.len() + peer.sent.len()),
             repairing: sum(|peer| peer.repairs.len()) + in_flight(Kind::Repair),
             offering: sum(|peer| peer.offers.len()) + in_flight(Kind::Offer),
-            checking: self.checks.len()
-                + if self.checks_routinely { 0 } else { self.config.layout.groups() - self.next_check },
+            checking: self.checks.backlog(),
         }
     }
 
@@ -83,17 +79,9 @@ impl<W> Replica<W> {
             checking: progress.checking,
             missing_copies: self.missing_copies(),
             toll: self.toll(now, copies),
-            evicts: self.evictions.policy != Eviction::None,
-            evicted: self.evictions.count,
+            evicts: self.evictions.is_on(),
+            evicted: self.evicted(),
             saving: None,
         }
-    }
-
-    /// Notes which changes all members know: those from before the last check, if nothing was missing or moving at either.
-    pub(super) fn note_settled(&mut self) {
-        let is_calm =
-            self.missing.is_empty() && self.is_complete() && self.peers.values().all(|peer| peer.offers.is_empty());
-        self.settled = self.calm_at.filter(|_| is_calm).unwrap_or(self.settled);
-        self.calm_at = is_calm.then_some(self.last_version);
     }
 }

@@ -1,14 +1,21 @@
 //! The requests of a replica to others: which one is next, and what follows from its answer.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId};
 
+use super::claims::AskedGroup;
 use super::conflicts::Source;
 use super::entries::PeerId;
-use super::message::{self, Appended, Cursor, Edits, Request, Response};
-use super::peer::{Kind, Peer, VersionRef};
-use super::{OTHER_RING_RETRY_AFTER, RETRY_AFTER, Replica, barrier};
+use super::message::{self, Appended, Edits, Request, Response};
+use super::peer::{Kind, VersionRef};
+use super::{Replica, barrier};
+
+/// How long to wait after a request has failed. It doubles with each further failure.
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// The same if the peer had another ring.
+pub(super) const OTHER_RING_RETRY_AFTER: Duration = Duration::from_millis(3);
 
 /// A request for another process.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,8 +47,8 @@ pub(super) struct Sent {
     pub(super) to: NodeId,
     pub(super) peer: PeerId,
     pub(super) kind: Kind,
-    /// For a claim: the groups, the number of each claim, and where to begin.
-    pub(super) claims: Vec<(u16, u64, Option<Cursor>)>,
+    /// For a claim: the groups.
+    pub(super) claims: Vec<AskedGroup>,
     /// For copies and offers: the entries.
     pub(super) entries: Vec<VersionRef>,
     /// The groups of these entries. For repairs and offers, they have to be looked at again after a failure.
@@ -50,23 +57,76 @@ pub(super) struct Sent {
     pub(super) round: u64,
 }
 
+/// The requests in flight, and the peers for which more may be due. What to send is noted at each [`Peer`](super::peer::Peer).
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    in_flight: BTreeMap<u64, Sent>,
+    last_id: u64,
+    /// The peers for which a request may be ready.
+    ready: BTreeSet<NodeId>,
+    /// When peers become ready again after a failure.
+    retries: BTreeSet<(Instant, NodeId)>,
+}
+
+impl Requests {
+    /// Notes that there may be something to send to a peer.
+    pub(super) fn note_ready(&mut self, node: NodeId) {
+        self.ready.insert(node);
+    }
+
+    /// Returns the id of the request.
+    fn add(&mut self, sent: Sent) -> u64 {
+        self.last_id += 1;
+        self.in_flight.insert(self.last_id, sent);
+        self.last_id
+    }
+
+    pub(super) fn last_id(&self) -> u64 {
+        self.last_id
+    }
+
+    pub(super) fn in_flight(&self) -> impl Iterator<Item = &Sent> {
+        self.in_flight.values()
+    }
+
+    /// Ignores what an owner will say of entries that it was offered: meanwhile, it may hear in another way that this node has them.
+    /// If this node dropped them then, the owner would count on a copy that does not exist.
+    pub(super) fn void_offers(&mut self, is_void: impl Fn(&VersionRef) -> bool) {
+        let offers = self.in_flight.values_mut().filter(|sent| sent.kind == Kind::Offer);
+        for offered in offers.flat_map(|sent| &mut sent.entries).filter(|offered| is_void(offered)) {
+            offered.version = 0;
+        }
+    }
+
+    /// When the next retry is due.
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.retries.first().map(|(at, _)| *at)
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        while let Some((at, node)) = self.retries.first().copied().filter(|(at, _)| *at <= now) {
+            self.retries.remove(&(at, node));
+            self.note_ready(node);
+        }
+    }
+}
+
 impl<W> Replica<W> {
     /// Whether [`poll_request`](Self::poll_request) may have something.
     pub fn has_requests(&self) -> bool {
-        !self.ready.is_empty()
+        !self.requests.ready.is_empty()
     }
 
     /// The next request for another process.
     pub fn poll_request(&mut self, now: Instant) -> Option<Outgoing> {
-        while let Some(node) = self.ready.first().copied() {
+        while let Some(node) = self.requests.ready.first().copied() {
             if let Some((sent, request)) = self.next_request(now, node) {
                 let peer = self.peers.get_mut(&node)?;
                 peer.note_sent(sent.kind);
-                self.requests_so_far += 1;
-                self.requests.insert(self.requests_so_far, sent);
-                return Some(Outgoing { id: self.requests_so_far, to: peer.process, body: request });
+                let id = self.requests.add(sent);
+                return Some(Outgoing { id, to: peer.process, body: request });
             }
-            self.ready.remove(&node);
+            self.requests.ready.remove(&node);
         }
         None
     }
@@ -106,7 +166,7 @@ impl<W> Replica<W> {
 
     /// Handles the answer to a request.
     pub fn handle_answer(&mut self, now: Instant, id: u64, answer: Answer<'_>) {
-        let Some(sent) = self.requests.remove(&id) else { return };
+        let Some(sent) = self.requests.in_flight.remove(&id) else { return };
         let from = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer).map(|peer| peer.process);
         self.apply_answer(now, sent, answer);
         if let (Some(from), Answer::Body(_)) = (from, answer) {
@@ -117,7 +177,7 @@ impl<W> Replica<W> {
 
     fn note_heard(&mut self, now: Instant, from: Instance) {
         if let Some(peer) = self.peers.get_mut(&from.node).filter(|peer| peer.process == from) {
-            peer.heard_at = self.time.at(now);
+            peer.heard_at = self.clock.at(now);
         }
     }
 
@@ -129,7 +189,7 @@ impl<W> Replica<W> {
                 peer.changes.end(*group);
             }
         }
-        self.ready.insert(sent.to);
+        self.requests.note_ready(sent.to);
         for entry in &sent.entries {
             if peer.sent.get(&entry.key) == Some(&entry.version) {
                 peer.sent.remove(&entry.key);
@@ -140,7 +200,7 @@ impl<W> Replica<W> {
             Answer::Body(body) if sent.kind == Kind::Barrier => return self.handle_barrier_answer(now, &sent, body),
             // It keeps nothing, and has nothing to give.
             Answer::Body([]) if !sent.claims.is_empty() => {
-                let groups = sent.claims.iter().map(|(group, ..)| message::HeldGroup::empty(*group)).collect();
+                let groups = sent.claims.iter().map(|asked| message::HeldGroup::empty(asked.group)).collect();
                 (Some(Response::Have { time: 0, groups, items: Vec::new() }), Default::default())
             }
             Answer::Body(body) => message::decode_with_appended(body)
@@ -162,15 +222,15 @@ impl<W> Replica<W> {
         match response {
             Some(Response::Have { time, groups, items }) => {
                 let source = Source { holder: counts(time).then_some(sent.peer), apart_since: peer.apart_since };
-                self.time.hear(now, time);
-                self.missing.hear(now, missing, |node| node == self.config.me || self.peers.contains_key(&node));
+                self.clock.hear(now, time);
+                self.missing.hear(now, missing, |node| node == self.config.me || self.peers.contains(&node));
                 self.hear_history(now, history);
                 self.hear_outages(now, outages);
-                self.take(now, &sent, source, groups, &items);
+                self.take_claimed(now, &sent, source, groups, &items);
             }
             Some(Response::Copied { time, refused, outdated }) => {
                 let counts = counts(time);
-                self.time.hear(now, time);
+                self.clock.hear(now, time);
                 self.note_reported_conflicts(now, &sent, &conflicts);
                 match counts {
                     true => self.note_copied(now, &sent, &refused, &outdated),
@@ -179,7 +239,7 @@ impl<W> Replica<W> {
             }
             Some(Response::Offered { time, verdicts }) => {
                 let counts = counts(time);
-                self.time.hear(now, time);
+                self.clock.hear(now, time);
                 match counts {
                     true => self.note_verdicts(now, &sent, &verdicts),
                     false => self.send_again(now, Duration::ZERO, sent),
@@ -193,14 +253,14 @@ impl<W> Replica<W> {
     fn send_again(&mut self, now: Instant, after: Duration, sent: Sent) {
         let Some(peer) = self.peers.get_mut(&sent.to) else { return };
         let at = peer.retry_at(now, after);
-        self.retries.insert((at, sent.to));
+        self.requests.retries.insert((at, sent.to));
         match sent.kind {
             Kind::UrgentClaim | Kind::Claim => {
-                for (group, number, cursor) in sent.claims {
-                    if self.claims.get(&group).is_some_and(|claim| claim.number == number) {
-                        peer.claims.entry(group).or_insert(cursor);
+                for asked in sent.claims {
+                    if self.claims.is_current(asked) {
+                        peer.claims.entry(asked.group).or_insert(asked.cursor);
                         if sent.kind == Kind::UrgentClaim {
-                            peer.urgent.insert(group);
+                            peer.urgent.insert(asked.group);
                         }
                     }
                 }
@@ -208,7 +268,7 @@ impl<W> Replica<W> {
             Kind::Change | Kind::LargeChange => {
                 let again = sent.entries.into_iter().map(|change| peer.changes.push(change));
                 if !again.fold(true, |all, queued| all & queued) {
-                    self.check_all(at);
+                    self.checks.begin_all(at);
                 }
             }
             Kind::Repair => peer.repairs.extend(sent.groups),
@@ -220,11 +280,13 @@ impl<W> Replica<W> {
 
     /// Notes that a process runs 0.1.0, which keeps no entries of others.
     fn note_unable(&mut self, now: Instant, node: NodeId) {
-        self.peers.get_mut(&node).into_iter().for_each(Peer::give_up);
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.give_up();
+        }
         self.forget_holders();
         self.renew_claims(now, None);
         self.send_pending(now);
-        self.check_all(now);
+        self.checks.begin_all(now);
     }
 
     /// Answers a request of another process. An empty answer means that the body is not a request.
@@ -244,7 +306,7 @@ impl<W> Replica<W> {
         }
         let Ok(request) = message::decode::<Request<'_>>(body) else { return Vec::new() };
         match request {
-            Request::Claim { ring, time, groups } => self.handle_claim(now, from, (ring, time), &groups),
+            Request::Claim { ring, time, groups } => self.handle_claim(now, from, ring, time, &groups),
             Request::Copy { time, items } => self.handle_copies(now, from, time, &items, &[]),
             Request::Offer { time, entries } => self.handle_offers(now, from, time, &entries),
         }

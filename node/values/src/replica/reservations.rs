@@ -2,26 +2,40 @@
 //!
 //! A reservation only ensures progress. Its holder still checks versions, because merges, imports and evictions ignore it.
 
+use std::collections::BTreeMap;
+
 use swimring_ring::KeyHash;
 
 use super::Replica;
 
+#[derive(Debug)]
+pub(super) struct Reservations<W> {
+    /// Has an entry for each reserved key hash.
+    waiting: BTreeMap<KeyHash, Vec<W>>,
+}
+
+impl<W> Default for Reservations<W> {
+    fn default() -> Self {
+        Self { waiting: BTreeMap::new() }
+    }
+}
+
 impl<W> Replica<W> {
     pub(crate) fn reserve(&mut self, place: KeyHash) {
-        self.reservations.entry(place).or_default();
+        self.reservations.waiting.entry(place).or_default();
     }
 
     /// Whether an operation has reserved this key hash.
     pub fn is_reserved(&self, place: KeyHash) -> bool {
-        self.reservations.contains_key(&place)
+        self.reservations.waiting.contains_key(&place)
     }
 
     /// Releases the caller once the key hash is free.
     pub(crate) fn await_end_of_reservation(&mut self, place: KeyHash, caller: W) {
-        self.reservations.get_mut(&place).unwrap_or(&mut self.released).push(caller);
+        self.reservations.waiting.get_mut(&place).unwrap_or(&mut self.released).push(caller);
     }
 
     pub(crate) fn end_reservation(&mut self, place: KeyHash) {
-        self.released.extend(self.reservations.remove(&place).unwrap_or_default());
+        self.released.extend(self.reservations.waiting.remove(&place).unwrap_or_default());
     }
 }

@@ -114,7 +114,7 @@ pub(super) struct Saving {
     /// When the store gave up a history of its own for an older one. Its deletions until then say nothing about the files of others.
     replaced_at: u64,
     /// Whether the node has saved values that this store has not taken or rejected yet.
-    pub(super) has_files: bool,
+    has_files: bool,
     /// Whether another node waits for more saved values, and so do the claims of this one.
     awaits_files: bool,
     /// See [`Mark::complete_until`].
@@ -124,24 +124,42 @@ pub(super) struct Saving {
     /// The next group of a rewrite.
     rewrite: Option<usize>,
     /// Of the files with which the process has started. `None`: it saves nothing.
-    pub(super) coverage: Option<Coverage>,
+    coverage: Option<Coverage>,
     /// Up to this time, the files lack no change.
     logged_until: u64,
     /// Whether the next batch has to say which members are lost.
-    pub(super) has_new_losses: bool,
+    has_new_losses: bool,
     /// The clock of the files minus the node's clock, in milliseconds. See [`Moment::file_time_ms`].
     clock_offset_ms: Option<u64>,
     unset_clock: Option<UnsetClock>,
     /// Whether the store has passed a barrier as an owner. Until then, it may lack deletions from the time in which its node was away.
-    pub(super) has_caught_up: bool,
+    has_caught_up: bool,
     /// The members whose files a start of the whole cluster needs.
     members: BTreeMap<NodeId, String>,
+}
+
+impl Saving {
+    pub(super) fn has_files(&self) -> bool {
+        self.has_files
+    }
+
+    pub(super) fn coverage(&self) -> Option<Coverage> {
+        self.coverage
+    }
+
+    pub(super) fn note_new_losses(&mut self) {
+        self.has_new_losses = true;
+    }
+
+    pub(super) fn note_caught_up(&mut self) {
+        self.has_caught_up = true;
+    }
 }
 
 impl<W> Replica<W> {
     pub(crate) fn history(&self, now: Instant) -> History {
         // A store with too many deletions forgets some early. The files of nodes that are running must not count as outdated for that.
-        let remembered = if self.evictions.count > 0 { EVICTED_FOR } else { DELETED_FOR };
+        let remembered = if self.evicted() > 0 { EVICTED_FOR } else { DELETED_FOR };
         let own = self.entries.forgotten().min(self.time(now).saturating_sub(remembered.as_nanos() as u64));
         let own = if own > self.saving.replaced_at { own } else { 0 };
         History { forgotten: self.saving.history.forgotten.max(own), ..self.saving.history }
@@ -189,14 +207,14 @@ impl<W> Replica<W> {
     /// Notes that a process starts with saved values that end with this mark. `is_waiting`: it lacks those of other nodes.
     pub(crate) fn note_starting(&mut self, now: Instant, process: Instance, mark: &Mark, is_waiting: bool) {
         self.missing.expect(process, deletion_ends(now));
-        self.settled = self.settled.min(mark.complete_until);
+        self.versions.unsettle_after(mark.complete_until);
         let owners = self.surroundings.as_ref().map_or(0, |seen| seen.ring.members().len());
         // This node has lost its files, and has started before the others. A cluster that serves values of its own goes on.
         let began_without = !self.saving.history.covers(mark) && (owners == 1 || self.entries.is_empty());
         let Some(peer) = self.peers.get_mut(&process.node).filter(|_| began_without) else { return };
         self.saving.awaits_files |= is_waiting;
         if !std::mem::replace(&mut peer.has_earlier_values, true) {
-            self.stop_serving();
+            self.claims.stop_serving();
             self.renew_claims(now, None);
         }
     }
@@ -291,7 +309,7 @@ impl<W> Replica<W> {
             self.abandon_log();
             return None;
         }
-        let at = self.time(now).max(self.last_version);
+        let at = self.time(now).max(self.versions.last());
         self.saving.is_exact &= !std::mem::take(&mut self.entries.log.has_omitted);
         if self.saving.is_exact && self.saving.has_caught_up && self.owns_keys() {
             self.saving.complete_until = at;
@@ -329,7 +347,7 @@ impl<W> Replica<W> {
             // A member that has ended without keys and without leaving could not hand over all its values.
             let is_lost = self.missing.is_down(now, *node) && self.gaps.is_lost(*node);
             let is_needed = is_lost && (may_lack_values || !self.deaths.has(*node));
-            !owns_keys || *node == me || self.peers.contains_key(node) || is_needed
+            !owns_keys || *node == me || self.peers.contains(node) || is_needed
         });
     }
 }

@@ -1,11 +1,12 @@
 //! Random trouble for a few stores: nodes join, leave, crash, stall, lose their connections, and disbelieve each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swimring_membership::Rng;
+use swimring_membership::{Instance, Rng};
 use swimring_ring::{Placement, Ring, RingMember};
 
+use super::cells::Cells;
 use super::*;
 
 mod cases;

@@ -19,10 +19,16 @@ const DELETION_BYTES: usize = 130;
 /// How a store evicts values.
 #[derive(Debug, Default)]
 pub(super) struct Evictions {
-    pub(super) policy: Eviction,
+    policy: Eviction,
     /// The group that was looked at last.
     cursor: usize,
-    pub(super) count: u64,
+    count: u64,
+}
+
+impl Evictions {
+    pub(super) fn is_on(&self) -> bool {
+        self.policy != Eviction::None
+    }
 }
 
 impl<W> Replica<W> {
@@ -125,13 +131,13 @@ impl<W> Replica<W> {
     /// # Errors
     /// If it does not fit.
     pub fn restore(&mut self, now: Instant, entry: Change) -> Result<(), Full> {
-        self.last_version = self.last_version.max(entry.version);
+        self.versions.raise_to(entry.version);
         self.entries.take(now, entry)
     }
 
     /// Like [`restore`](Self::restore), for an open collection. The entry then remembers its edits for `follower`.
     pub fn restore_open(&mut self, head: Change, collection: Collection, follower: PeerId) {
-        self.last_version = self.last_version.max(head.version);
+        self.versions.raise_to(head.version);
         self.entries.share(head, collection, follower);
     }
 
@@ -212,7 +218,8 @@ impl<W> Replica<W> {
     /// Removes some expired entries. Returns false if there are none.
     pub(super) fn sweep(&mut self, now: Instant) -> bool {
         let is_needed = |tombstone: &Entry| {
-            let is_unknown_to_missing = !self.missing.is_empty() && written_at(tombstone.version()) > self.settled;
+            let is_unknown_to_missing =
+                !self.missing.is_empty() && written_at(tombstone.version()) > self.versions.settled();
             is_unknown_to_missing || self.gaps.cover(tombstone.place(), tombstone.copies())
         };
         self.entries.sweep_next(now, is_needed)

@@ -52,12 +52,12 @@ pub(crate) struct Taking {
 impl<W> Replica<W> {
     /// Continues the time, the history and the gaps of the saved values. To be called before they are taken.
     pub(crate) fn continue_history(&mut self, now: Instant, resumption: &Resumption) {
-        self.time.hear(now, resumption.time_of_others);
+        self.clock.hear(now, resumption.time_of_others);
         // The files of a cluster that began with 0.1.1 count from the uptime of a machine.
         if (1..EARLIEST_TIME.as_nanos() as u64).contains(&resumption.time_of_files) {
-            self.time.begin();
+            self.clock.begin();
         }
-        self.time.hear(now, resumption.time_of_files);
+        self.clock.hear(now, resumption.time_of_files);
         self.saving.history.hear(resumption.history);
         self.saving.complete_until = resumption.complete_until;
         self.saving.coverage = resumption.coverage.or(Some(Coverage::begun_at(self.time(now))));
@@ -65,7 +65,7 @@ impl<W> Replica<W> {
         self.saving.is_exact = self.entries.is_empty() && self.entries.deleted() == 0;
 
         let losses = resumption.losses.clone();
-        self.missing.hear(now, losses.missing, |node| node == self.config.me || self.peers.contains_key(&node));
+        self.missing.hear(now, losses.missing, |node| node == self.config.me || self.peers.contains(&node));
         if let Some(seen) = &self.surroundings {
             self.gaps.hear(now, &seen.ring, losses.outages);
         }
@@ -77,7 +77,7 @@ impl<W> Replica<W> {
                     &Lost { name: name.clone(), life: 0, heard_at: resumption.served_until },
                 );
             }
-            if *node != self.config.me && !self.peers.contains_key(node) {
+            if *node != self.config.me && !self.peers.contains(node) {
                 self.missing.note_down(now, Instance { node: *node, life: 0 });
             }
         }
@@ -141,7 +141,7 @@ impl<W> Replica<W> {
     }
 
     fn take_saved_entry(&mut self, now: Instant, change: Change) {
-        self.last_version = self.last_version.max(written_at(change.version));
+        self.versions.raise_to(written_at(change.version));
         if self.entries.find(change.place, change.content.key()).is_none() {
             return self.entries.replace(change);
         }
@@ -165,7 +165,7 @@ impl<W> Replica<W> {
         self.entries.log.changes_max = log_bytes_max(self.config.limits.bytes_max);
         let of_machine = offset_ms(now, time_of_day.as_millis() as u64) as u64;
         self.entries.log.begin(*self.saving.clock_offset_ms.get_or_insert(of_machine));
-        self.check_all(now);
+        self.checks.begin_all(now);
     }
 
     /// Follows the machine's clock. If it was not set at the start and is now, the time for which the cluster was down passes.
@@ -182,11 +182,11 @@ impl<W> Replica<W> {
             self.entries.expire_by(taken.group.into(), taken.key, taken.version, deadline - downtime);
         }
         self.saving.unset_clock = None;
-        self.time.hear(now, time);
+        self.clock.hear(now, time);
         // The files have the earlier deadlines.
         self.saving.is_exact = false;
         self.saving.rewrite = self.saving.rewrite.map(|_| 0);
         // Timers may be due.
-        self.check_all(now);
+        self.checks.begin_all(now);
     }
 }

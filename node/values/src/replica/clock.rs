@@ -9,14 +9,14 @@ use std::time::Duration;
 use swimring_membership::Instant;
 
 #[derive(Debug, Default)]
-pub(super) struct SharedTime {
+pub(super) struct HybridClock {
     /// The difference to the node's clock. Both wrap around, because either may be ahead.
     offset: u64,
     /// Whether other stores may rely on this time.
     is_shared: bool,
 }
 
-impl SharedTime {
+impl HybridClock {
     /// Proposes a time to begin with, unless there is one.
     pub(super) fn propose(&mut self, now: Instant, time_of_day: Duration) {
         if !self.is_shared {
@@ -51,7 +51,7 @@ mod tests {
     fn a_store_that_joins_takes_over_the_time_of_the_others() {
         let now = Instant::from_millis(1_000);
         let year = Duration::from_secs(365 * 86_400);
-        let mut time = SharedTime::default();
+        let mut time = HybridClock::default();
         time.propose(now, year);
         assert_eq!(time.at(now), 0, "others must not follow a time that nobody has agreed to");
         time.hear(now, 5_000);
@@ -61,7 +61,7 @@ mod tests {
         assert_eq!(time.at(now), 5_000, "from now on, the time only runs forward");
         time.hear(now, 6_000);
         assert_eq!(time.at(now), 6_000);
-        let mut alone = SharedTime::default();
+        let mut alone = HybridClock::default();
         alone.propose(now, year);
         alone.begin();
         assert_eq!(alone.at(now), year.as_nanos() as u64);
