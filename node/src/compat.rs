@@ -20,9 +20,9 @@ pub mod proto {
     /// Now `values::replica`.
     pub mod store {
         pub use swimring_values::replica::{
-            Access, Answer, GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, Merger, Outgoing, Progress, Replica, Replica as Store,
-            StoreConfig, Surroundings, Terms, WatcherId, cells, counter, deaths, entity, entries, history, message,
-            saving,
+            Access, GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, Merger, Outgoing, Progress, Replica, Replica as Store,
+            RequestOutcome as Answer, StoreConfig, StoreView as Surroundings, WatcherId, WriteOptions as Terms, cells,
+            counter, deaths, entity, entries, history, message, saving,
         };
     }
     pub use swimring_redis::commands as redis;

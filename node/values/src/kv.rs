@@ -9,7 +9,7 @@ use swimring_runtime::sabotage;
 use swimring_runtime::service::{Request, ServiceError};
 use sync_wrapper::SyncFuture;
 
-use crate::replica::Terms;
+use crate::replica::WriteOptions;
 use crate::replica::entries::Entry;
 pub use crate::store::{BYTES_MAX, ENTRIES_MAX, Store, StoredData};
 use crate::store::{Mode, Step, content, stored_key};
@@ -85,31 +85,33 @@ impl Store {
         let Some((command, value)) = Command::decode(&request.body) else {
             return Err(ServiceError(Bytes::from_static(b"the body is not a command")));
         };
-        let place = request.hash;
+        let key_hash = request.hash;
         let key = stored_key(SERVICE, &request.key);
         // Copied before the lock is taken: a value may be long.
         let mut new = matches!(command, Command::Put { .. }).then(|| content(&key, &value));
-        let misrouted = request.view.ring().owner(place) != Ok(request.view.me().node);
+        let misrouted = request.view.ring().owner(key_hash) != Ok(request.view.me().node);
         let (mode, mark) = if misrouted { (Mode::Anywhere, MISROUTED) } else { (Mode::Normal, 0) };
-        let terms = Terms { expires: None, copies: self.copies(), awaits_copies: true };
+        let options = WriteOptions { expires: None, copies: self.copies(), awaits_copies: true };
         let keys = [&*key];
         let step = self.run(&request, &keys, mode, |replica, now| match (&command, new.take()) {
             (Command::Put { .. }, Some(_))
-                if sabotage::reads_are_stale() && replica.get(now, place, &key).is_some() =>
+                if sabotage::reads_are_stale() && replica.get(now, key_hash, &key).is_some() =>
             {
                 Ok(answer(FOUND | mark, &[]))
             }
             (Command::Put { ttl_s }, Some(content)) => {
                 let expires = ttl_s.map(|seconds| now + Duration::from_secs(seconds.min(TTL_S_MAX)));
-                let stored = replica.put(now, place, content, Terms { expires, ..terms });
+                let stored = replica.put(now, key_hash, content, WriteOptions { expires, ..options });
                 stored.map(|_| answer(FOUND | mark, &[])).map_err(|_| ServiceError(Bytes::from_static(FULL)))
             }
-            _ if replica.refuses(place, &key, terms.copies) => Err(ServiceError(Bytes::from_static(MAY_BE_MISSING))),
-            (Command::Get, _) => Ok(match replica.get(now, place, &key) {
+            _ if replica.refuses(key_hash, &key, options.copies) => {
+                Err(ServiceError(Bytes::from_static(MAY_BE_MISSING)))
+            }
+            (Command::Get, _) => Ok(match replica.get(now, key_hash, &key) {
                 Some(entry) => answer(FOUND | mark, &[&Entry::writes(entry).to_le_bytes(), entry.content().value()]),
                 None => answer(ABSENT | mark, &[]),
             }),
-            _ => Ok(answer(if replica.delete(now, place, &key, terms) { FOUND } else { ABSENT } | mark, &[])),
+            _ => Ok(answer(if replica.delete(now, key_hash, &key, options) { FOUND } else { ABSENT } | mark, &[])),
         });
         match step.await {
             Step::Done((result, copied)) => {

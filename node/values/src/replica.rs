@@ -38,12 +38,12 @@ pub use self::merging::Merger;
 use self::missing::Missing;
 use self::peers::Peers;
 pub use self::progress::Progress;
-pub use self::requests::{Answer, Outgoing};
 use self::requests::{OTHER_RING_RETRY_AFTER, RETRY_AFTER, Requests, Sent};
+pub use self::requests::{Outgoing, RequestOutcome};
 use self::reservations::Reservations;
 use self::saving::Saving;
-pub use self::surroundings::Surroundings;
 use self::versions::Versions;
+pub use self::view::StoreView;
 use self::wakeups::Wakeups;
 pub use self::wakeups::WatcherId;
 use self::writes::Evictions;
@@ -79,11 +79,11 @@ mod progress;
 mod requests;
 mod reservations;
 pub mod saving;
-mod surroundings;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod versions;
+mod view;
 mod wakeups;
 mod writes;
 
@@ -114,7 +114,7 @@ pub enum Access {
 /// How a value is kept.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
-pub struct Terms {
+pub struct WriteOptions {
     /// When the value expires.
     pub expires: Option<Instant>,
     /// How many other nodes keep a copy, at most [`COPIES_MAX`](entries::COPIES_MAX).
@@ -149,7 +149,7 @@ pub struct Replica<W> {
     config: StoreConfig,
     entries: Entries,
     /// `None` until the first view.
-    surroundings: Option<Surroundings>,
+    view: Option<StoreView>,
     clock: HybridClock,
     versions: Versions,
 
@@ -191,7 +191,7 @@ impl<W> Replica<W> {
         Self {
             config,
             entries: Entries::new(config.layout, config.limits, config.seed),
-            surroundings: None,
+            view: None,
             clock,
             versions: Versions::new(config.process_id),
             peers: Peers::default(),
@@ -229,7 +229,7 @@ impl<W> Replica<W> {
     }
 
     /// Follows a new view. To be called before any operation runs under it.
-    pub fn observe(&mut self, now: Instant, view: Surroundings) {
+    pub fn observe(&mut self, now: Instant, view: StoreView) {
         // Until the view is replaced below, these steps compare it with the previous one.
         self.note_deaths(now, &view);
         self.note_losses(now, &view);
@@ -241,7 +241,7 @@ impl<W> Replica<W> {
         self.versions.note_new_view();
 
         let digest = view.ring.digest();
-        let mut previous_ring = self.surroundings.replace(view).map(|previous| previous.ring);
+        let mut previous_ring = self.view.replace(view).map(|previous| previous.ring);
         self.forget_holders();
         self.give_up_to(&returned);
         if must_claim_anew {
@@ -261,7 +261,7 @@ impl<W> Replica<W> {
     }
 
     /// Whether other nodes may have served this node's keys before this view.
-    fn may_have_shared_keys(&self, view: &Surroundings) -> bool {
+    fn may_have_shared_keys(&self, view: &StoreView) -> bool {
         // Two nodes that began alone may both have served all keys.
         let meets_owners = || view.others.iter().any(|(_, is_joining)| !is_joining);
         view.retaken || self.peers.is_empty() && meets_owners()
@@ -299,26 +299,26 @@ impl<W> Replica<W> {
 
     /// Drops the entries of other owners: of a store that cannot give them to anybody. With `all`, drops the others as well.
     pub fn drop_lost(&mut self, all: bool) {
-        let Some(seen) = &self.surroundings else { return };
-        let owned = &seen.owned;
+        let Some(view) = &self.view else { return };
+        let owned = &view.owned;
         for group in 0..self.config.layout.groups() as u16 {
             self.entries.retain(group.into(), |entry| !all && owned.has(entry.place()));
         }
     }
 
-    /// Whether an operation for a key at `place` may run here now.
-    pub fn access(&self, place: KeyHash) -> Access {
-        if !self.surroundings.as_ref().is_some_and(|seen| seen.owned.has(place)) {
+    /// Whether an operation for a key at `key_hash` may run here now.
+    pub fn access(&self, key_hash: KeyHash) -> Access {
+        if !self.view.as_ref().is_some_and(|view| view.owned.has(key_hash)) {
             Access::Elsewhere
-        } else if self.claims.serves(place) {
+        } else if self.claims.serves(key_hash) {
             Access::Served
         } else {
             Access::Claiming
         }
     }
 
-    fn owner(&self, place: KeyHash) -> Option<NodeId> {
-        self.surroundings.as_ref().and_then(|seen| seen.ring.owner(place).ok())
+    fn owner(&self, key_hash: KeyHash) -> Option<NodeId> {
+        self.view.as_ref().and_then(|view| view.ring.owner(key_hash).ok())
     }
 
     /// How many bytes of values operations have read and written so far. The sum wraps around.
@@ -337,12 +337,12 @@ impl<W> Replica<W> {
     }
 
     /// The value of a key that this node serves.
-    pub fn get(&self, now: Instant, place: KeyHash, key: &[u8]) -> Option<&Entry> {
-        self.entries.get(now, place, key)
+    pub fn get(&self, now: Instant, key_hash: KeyHash, key: &[u8]) -> Option<&Entry> {
+        self.entries.get(now, key_hash, key)
     }
 
-    fn group(&self, place: KeyHash) -> u16 {
-        self.config.layout.group_of(place) as u16
+    fn group(&self, key_hash: KeyHash) -> u16 {
+        self.config.layout.group_of(key_hash) as u16
     }
 
     /// The next caller that can go on: its copies exist, its claim has ended, or its key has another owner.
@@ -399,6 +399,6 @@ impl<W> Replica<W> {
 
     /// Whether the node owns any keys.
     pub fn owns_keys(&self) -> bool {
-        self.surroundings.as_ref().is_some_and(|seen| !seen.owned.is_empty())
+        self.view.as_ref().is_some_and(|view| !view.owned.is_empty())
     }
 }

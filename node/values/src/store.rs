@@ -251,8 +251,8 @@ impl Store {
         self.0.majority.get()
     }
 
-    /// The place of a key on the ring.
-    pub(crate) fn place(&self, key: &[u8]) -> Option<KeyHash> {
+    /// The key hash of a key on the ring.
+    pub(crate) fn key_hash(&self, key: &[u8]) -> Option<KeyHash> {
         self.calls().map(|calls| calls.hash(key))
     }
 

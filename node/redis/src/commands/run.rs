@@ -5,7 +5,7 @@ use swimring_ring::KeyHash;
 use swimring_values::replica::collection::Kind;
 use swimring_values::replica::counter::Writer;
 use swimring_values::replica::entries::Entry;
-use swimring_values::replica::{Basis, Replica, Terms};
+use swimring_values::replica::{Basis, Replica, WriteOptions};
 
 use super::parser::number;
 use super::reply::Reply;
@@ -120,8 +120,8 @@ impl<W> Database<'_, W> {
         self.entry(key).and_then(Entry::expires)
     }
 
-    pub(super) fn terms(&self, expires: Option<Instant>) -> Terms {
-        Terms { expires, copies: self.copies, awaits_copies: true }
+    pub(super) fn terms(&self, expires: Option<Instant>) -> WriteOptions {
+        WriteOptions { expires, copies: self.copies, awaits_copies: true }
     }
 
     /// Stores a value that builds on the earlier one.

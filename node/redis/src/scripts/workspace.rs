@@ -10,7 +10,7 @@ use swimring_values::replica::cells::Layout;
 use swimring_values::replica::collection::{Collection, Kind, growth};
 use swimring_values::replica::counter::Writer;
 use swimring_values::replica::entries::{Change, Entry, KeyValue, PeerId};
-use swimring_values::replica::{self, Basis, StoreConfig, Terms};
+use swimring_values::replica::{self, Basis, StoreConfig, WriteOptions};
 use swimring_values::store::{Replica, Store};
 
 use crate::commands::reply::Reply;
@@ -242,7 +242,7 @@ impl Transaction {
 
     /// Stores the changes. Returns false if they do not fit, and nothing has changed then.
     pub(super) fn apply(&self, replica: &mut Replica, now: Instant, key_hash: KeyHash, copies: u8) -> bool {
-        let terms = |expires| Terms { expires, copies, awaits_copies: true };
+        let terms = |expires| WriteOptions { expires, copies, awaits_copies: true };
         let mut set = |name: &[u8], new: &NewValue| match new {
             NewValue::Deleted => {
                 replica.remove(now, key_hash, name, terms(None), Basis::EarlierValue);

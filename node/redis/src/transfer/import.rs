@@ -16,7 +16,7 @@ use swimring_values::replica::collection::count_elements;
 use swimring_values::replica::counter::KEYS_WITH_KINDS;
 use swimring_values::replica::entity::{Entity, Notes, is_removed};
 use swimring_values::replica::entries::COPIES_MAX;
-use swimring_values::replica::{Access, Basis, Terms};
+use swimring_values::replica::{Access, Basis, WriteOptions};
 use swimring_values::store::{Copied, Replica, Store, content};
 
 use super::export::{is_entity, other_encoding};
@@ -128,7 +128,7 @@ impl Owner<'_> {
         // The key-value service follows the settings of this cluster. Other maps choose their own number.
         let own =
             if key.starts_with(b"\x02kv") { None } else { record.copies.map(|copies| copies.min(COPIES_MAX as u8)) };
-        let terms = Terms { expires, copies: own.unwrap_or(self.copies), awaits_copies: true };
+        let terms = WriteOptions { expires, copies: own.unwrap_or(self.copies), awaits_copies: true };
         if key.first() == Some(&KEYS_WITH_KINDS) && replica.are_too_many(count_elements(&record.value.0)) {
             return Some(Verdict::Skipped(Reason::Full));
         }

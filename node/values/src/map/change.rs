@@ -12,17 +12,17 @@ use super::functions::{Function, Functions, Input, Output, catching};
 use super::stored::{Stored, StoredKeys, found, not_yet, version_of};
 use super::wire::{Action, Failure, Operation, Reply};
 use crate::encode;
-use crate::replica::Terms;
+use crate::replica::WriteOptions;
 use crate::replica::counter::Writer;
 use crate::replica::entity::{CallId, Entity, Notes, Remembered, TIMERS_MAX, Timer};
 use crate::replica::entries::KeyValue;
 use crate::store::content_with_head;
 
-/// How long after its deadline a call is still remembered. The time of the stores may step forward when they meet.
+/// How long after its deadline a call is still remembered. The hybrid logical clock may step forward when they meet.
 const REMEMBERED_LONGER: Duration = Duration::from_secs(10);
 
 /// A new entry, or a deletion.
-pub(super) type Write = (Option<KeyValue>, Terms);
+pub(super) type Write = (Option<KeyValue>, WriteOptions);
 
 /// What an operation comes to.
 pub(super) enum Decision {
@@ -48,9 +48,9 @@ pub(super) struct Change<'a> {
 
 impl Operation<'_> {
     /// How the caller wants a new value to be kept.
-    pub(super) fn terms(&self, now: Instant) -> Terms {
+    pub(super) fn options(&self, now: Instant) -> WriteOptions {
         let (copies, awaits_copies, _) = self.copies;
-        Terms { expires: self.ttl_ms.map(|ttl| now + Duration::from_millis(ttl)), copies, awaits_copies }
+        WriteOptions { expires: self.ttl_ms.map(|ttl| now + Duration::from_millis(ttl)), copies, awaits_copies }
     }
 }
 
@@ -60,23 +60,23 @@ fn only(reply: &Reply<'_>) -> Decision {
 
 impl<'a> Change<'a> {
     pub(super) fn decide(&self) -> Result<Decision, Failure> {
-        let terms = self.operation.terms(self.now);
-        let deletes = |reply| Decision::Write(self.write(None, self.notes(), terms), Some(reply));
+        let options = self.operation.options(self.now);
+        let deletes = |reply| Decision::Write(self.write(None, self.notes(), options), Some(reply));
         Ok(match self.operation.action {
             Action::GetUnless(version) if version == version_of(self.stored) => {
                 Decision::Reply(not_yet(self.stored, self.now))
             }
             Action::Get | Action::GetUnless(_) => Decision::Reply(found(self.stored)),
             Action::Put(..) if self.needs_names() => only(&Reply::NeedsNames),
-            Action::Put(value, expected) => self.put((Positional, value.0), expected, terms),
-            Action::PutNamed(value, expected) => self.put((Named, value.0), expected, terms),
+            Action::Put(value, expected) => self.put((Positional, value.0), expected, options),
+            Action::PutNamed(value, expected) => self.put((Named, value.0), expected, options),
             Action::Rewrite(encoding, value, version) => {
-                self.put((encoding, value.0), Some(version), self.same_terms())
+                self.put((encoding, value.0), Some(version), self.same_options())
             }
             Action::Touch | Action::Remove if self.value().is_none() => only(&Reply::Absent),
             Action::Touch => {
-                let terms = Terms { copies: self.same_terms().copies, ..terms };
-                Decision::Write(self.write(self.value(), self.notes(), terms), None)
+                let options = WriteOptions { copies: self.same_options().copies, ..options };
+                Decision::Write(self.write(self.value(), self.notes(), options), None)
             }
             Action::Delete => deletes(encode(if self.value().is_some() { &Reply::Deleted } else { &Reply::Absent })),
             Action::Remove => deletes(found(self.stored)),
@@ -117,39 +117,41 @@ impl<'a> Change<'a> {
         if let Ok(Decision::Write(write, _)) = self.run_timer(due_by) { Some(write) } else { None }
     }
 
-    fn same_terms(&self) -> Terms {
-        self.stored.map(|stored| stored.terms).unwrap_or_default()
+    fn same_options(&self) -> WriteOptions {
+        self.stored.map(|stored| stored.options).unwrap_or_default()
     }
 
-    /// The time of the stores after `delay`.
+    /// The hybrid logical clock after `delay`.
     fn after(&self, delay: Duration) -> u64 {
         self.writer.time.saturating_add(u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX))
     }
 
-    fn put(&self, value: (Encoding, &[u8]), expected: Option<u64>, terms: Terms) -> Decision {
+    fn put(&self, value: (Encoding, &[u8]), expected: Option<u64>, options: WriteOptions) -> Decision {
         match expected.is_some_and(|expected| expected != version_of(self.stored)) {
             true => only(&Reply::OtherVersion),
-            false => Decision::Write(self.write(Some(value), self.notes(), terms), None),
+            false => Decision::Write(self.write(Some(value), self.notes(), options), None),
         }
     }
 
     /// Makes the new entry. One without a value stays for as long as its calls may be repeated.
-    fn write(&self, value: Option<(Encoding, &[u8])>, mut notes: Notes<'_>, mut terms: Terms) -> Write {
+    fn write(&self, value: Option<(Encoding, &[u8])>, mut notes: Notes<'_>, mut options: WriteOptions) -> Write {
         let value = match value {
-            Some((Positional, value)) => return (Some(content_with_head(self.keys.of(Positional), &[], value)), terms),
+            Some((Positional, value)) => {
+                return (Some(content_with_head(self.keys.of(Positional), &[], value)), options);
+            }
             Some((Named, value)) => value,
             None => {
-                let Some(until) = notes.calls.iter().map(|call| call.until).max() else { return (None, terms) };
+                let Some(until) = notes.calls.iter().map(|call| call.until).max() else { return (None, options) };
                 notes.timers.clear();
-                terms.expires = Some(self.now + Duration::from_nanos(until - self.writer.time));
-                terms.copies = terms.copies.max(self.same_terms().copies);
+                options.expires = Some(self.now + Duration::from_nanos(until - self.writer.time));
+                options.copies = options.copies.max(self.same_options().copies);
                 &[]
             }
         };
         if !notes.history.is_empty() || self.functions.merges.contains_key(self.operation.map) {
             notes.history.add(self.writer, self.last_version);
         }
-        (Some(content_with_head(self.keys.of(Named), &notes.encode(), value)), terms)
+        (Some(content_with_head(self.keys.of(Named), &notes.encode(), value)), options)
     }
 
     fn run(&self, function: &Function, argument: &[u8], encoding: Encoding) -> Result<Output, Failure> {
@@ -177,7 +179,7 @@ impl<'a> Change<'a> {
         output: &'b Output,
         encoding: Encoding,
         mut notes: Notes<'b>,
-        terms: Terms,
+        options: WriteOptions,
     ) -> Result<Decision, Failure> {
         let effects = &output.effects;
         let set_by = (self.writer.id, self.writer.time);
@@ -192,18 +194,18 @@ impl<'a> Change<'a> {
         // The stored bytes may have fields that this build does not know.
         let same = self.value().filter(|(stored, _)| !output.has_changed && *stored == encoding);
         let value = (!effects.removes).then(|| same.unwrap_or((encoding, &output.value)));
-        Ok(Decision::Write(self.write(value, notes, terms), Some(encode(&Reply::Updated(Slice(&output.answer))))))
+        Ok(Decision::Write(self.write(value, notes, options), Some(encode(&Reply::Updated(Slice(&output.answer))))))
     }
 
     fn update(&self, name: &str, argument: &[u8], encoding: Encoding) -> Result<Decision, Failure> {
         let Some(function) = self.functions.updates.get(name) else { return Ok(only(&Reply::UnknownFunction)) };
         let output = self.run(function, argument, encoding)?;
-        let terms = self.operation.terms(self.now);
+        let options = self.operation.options(self.now);
         // Each update sets the expiry anew.
-        if self.only_reads(&output) && terms == self.same_terms() {
+        if self.only_reads(&output) && options == self.same_options() {
             return Ok(only(&Reply::Updated(Slice(&output.answer))));
         }
-        self.apply(&output, encoding, self.notes(), terms)
+        self.apply(&output, encoding, self.notes(), options)
     }
 
     fn call(&self, name: &str, argument: &[u8], id: CallId) -> Result<Decision, Failure> {
@@ -219,7 +221,7 @@ impl<'a> Change<'a> {
         if !notes.remember(Remembered { id, until, answer: Some(Slice(&output.answer)) }) {
             return Err(Failure::Busy);
         }
-        self.apply(&output, Named, notes, self.operation.terms(self.now))
+        self.apply(&output, Named, notes, self.operation.options(self.now))
     }
 
     fn peek(&self, name: &str, argument: &[u8]) -> Result<Decision, Failure> {
@@ -244,11 +246,11 @@ impl<'a> Change<'a> {
                 continue;
             }
             notes.timers.remove(at);
-            let applied = ran.and_then(|output| self.apply(&output, Named, notes.clone(), self.same_terms()));
+            let applied = ran.and_then(|output| self.apply(&output, Named, notes.clone(), self.same_options()));
             // It would fail again.
             let drops = |failure| {
                 Decision::Write(
-                    self.write(self.value(), notes, self.same_terms()),
+                    self.write(self.value(), notes, self.same_options()),
                     Some(encode(&Reply::Failed(failure))),
                 )
             };

@@ -19,7 +19,7 @@ use crate::store::{Store, caller};
 
 /// Most timers that run at once. After a crash or a pause many are due together, and calls must still get their turn.
 const AT_ONCE_MAX: usize = 128;
-/// The longest sleep while there are timers, because the time of the stores may step forward.
+/// The longest sleep while there are timers, because the hybrid logical clock may step forward.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// How often failed timers are logged at most.
 const LOG_EVERY: Duration = Duration::from_secs(10);

@@ -97,9 +97,9 @@ impl Owner {
             Action::PutNamed(value, None) if !self.functions.merges.contains_key(operation.map) => {
                 let new = content_with_head(keys.of(Encoding::Named), NO_NOTES, value.0);
                 let put = |replica: &mut Replica, now| {
-                    let held = replica.get(now, keys.place, new.key());
+                    let held = replica.get(now, keys.key_hash, new.key());
                     let is_plain = held.is_none_or(|held| held.content().value().starts_with(NO_NOTES));
-                    is_plain.then(|| write(replica, now, (operation, &keys), (Some(new), operation.terms(now)), None))
+                    is_plain.then(|| write(replica, now, (operation, &keys), (Some(new), operation.options(now)), None))
                 };
                 if let (Some(answered), copied) = self.store.attempt(request, &keys.both, Mode::Normal, put)? {
                     return Ok((answered, copied));
@@ -117,7 +117,7 @@ impl Owner {
         operation: &Operation<'_>,
         keys: &StoredKeys,
     ) -> Result<(Answered, Copied), Retry> {
-        let _turn = self.key_locks[keys.place.0 as usize % KEY_LOCKS].lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.key_locks[keys.key_hash.0 as usize % KEY_LOCKS].lock().unwrap_or_else(PoisonError::into_inner);
         let mut bytes = Vec::new();
         let ((mut change, versions), copied) = self.store.read(request, &keys.both, |replica, now| {
             let stored = keys
@@ -125,7 +125,7 @@ impl Owner {
                 .inspect(|stored| bytes = stored.bytes.to_vec())
                 .map(|stored| stored.with_bytes(&[]));
             let deleted =
-                || replica.entries().find(keys.place, keys.of(Encoding::Named)).map_or(0, entries::Entry::version);
+                || replica.entries().find(keys.key_hash, keys.of(Encoding::Named)).map_or(0, entries::Entry::version);
             let last_version = stored.map_or_else(deleted, |stored| stored.version);
             let key = &request.key;
             let functions = &self.functions;
@@ -133,11 +133,11 @@ impl Owner {
             Change { operation, key, keys, functions, stored, last_version, writer: replica.writer(now), now, deadline }
         })?;
         change.stored = change.stored.map(|stored| stored.with_bytes(&bytes));
-        if let Some((new, terms)) = change.overdue_timer(request.received)
+        if let Some((new, options)) = change.overdue_timer(request.received)
             && self
                 .store
                 .write(request, &keys.both, &versions, |replica, now| {
-                    keys.set(replica, now, new, terms, Basis::EarlierValue)
+                    keys.set(replica, now, new, options, Basis::EarlierValue)
                 })?
                 .0
                 .is_ok()
@@ -158,14 +158,14 @@ fn write(
     replica: &mut Replica,
     now: Instant,
     (operation, keys): (&Operation<'_>, &StoredKeys),
-    (new, terms): Write,
+    (new, options): Write,
     reply: Option<Bytes>,
 ) -> Answered {
     let (copies, _, is_strict) = operation.copies;
-    if is_strict && !replica.has_holders(keys.place, copies) {
+    if is_strict && !replica.has_holders(keys.key_hash, copies) {
         return (Ok(encode(&Reply::TooFewCopies)), false);
     }
-    match keys.set(replica, now, new, terms, operation.action.basis()) {
+    match keys.set(replica, now, new, options, operation.action.basis()) {
         Ok(version) => (Ok(reply.unwrap_or_else(|| encode(&Reply::Stored(version)))), true),
         Err(entries::Full) => (Ok(encode(&Reply::Full)), false),
     }

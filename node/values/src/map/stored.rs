@@ -11,18 +11,18 @@ use super::wire::Reply;
 use crate::encode;
 use crate::replica::entity::{Entity, MARK, Notes};
 use crate::replica::entries::{Entry, Full, KeyValue};
-use crate::replica::{Basis, Replica, Terms};
+use crate::replica::{Basis, Replica, WriteOptions};
 
-/// The two stored keys of a key. They have the same place, so a change of both is copied as a whole.
+/// The two stored keys of a key. They have the same key hash, so a change of both is copied as a whole.
 pub(super) struct StoredKeys {
-    pub(super) place: KeyHash,
+    pub(super) key_hash: KeyHash,
     /// In the order of the variants of [`Encoding`].
     pub(super) both: [SmallVec<[u8; 64]>; 2],
 }
 
 impl StoredKeys {
-    pub(super) fn new(place: KeyHash, map: &str, key: &[u8]) -> Self {
-        let mut keys = Self { place, both: Default::default() };
+    pub(super) fn new(key_hash: KeyHash, map: &str, key: &[u8]) -> Self {
+        let mut keys = Self { key_hash, both: Default::default() };
         for (stored, mark) in keys.both.iter_mut().zip([MARK, 0]) {
             stored.push(map.len() as u8 | mark);
             stored.extend_from_slice(map.as_bytes());
@@ -37,7 +37,8 @@ impl StoredKeys {
 
     /// What the key has. Both stored keys have a value only if 0.1.1, or the other side of a partition, has written one.
     pub(super) fn get<'a, W>(&self, replica: &'a Replica<W>, now: Instant) -> Option<Stored<'a>> {
-        let get = |encoding| replica.get(now, self.place, self.of(encoding)).map(|entry| Stored::of(encoding, entry));
+        let get =
+            |encoding| replica.get(now, self.key_hash, self.of(encoding)).map(|entry| Stored::of(encoding, entry));
         match (get(Encoding::Named), get(Encoding::Positional)) {
             (Some(named), Some(positional)) if named.version < positional.version => Some(positional),
             (named, positional) => named.or(positional),
@@ -46,7 +47,7 @@ impl StoredKeys {
 
     /// Whether the key has no real entry here, and may have one at members that are lost.
     pub(super) fn may_be_missing<W>(&self, replica: &Replica<W>, copies: u8) -> bool {
-        self.both.iter().all(|key| replica.may_lack(self.place, key, copies))
+        self.both.iter().all(|key| replica.may_lack(self.key_hash, key, copies))
     }
 
     /// Stores a new entry, if there is one, and deletes what else the key has. Returns the new version.
@@ -55,13 +56,13 @@ impl StoredKeys {
         replica: &mut Replica<W>,
         now: Instant,
         new: Option<KeyValue>,
-        terms: Terms,
+        options: WriteOptions,
         basis: Basis,
     ) -> Result<u64, Full> {
         let first = new.as_ref().map(|content| content.key()[0]);
-        let version = new.map(|content| replica.write(now, self.place, content, terms, basis)).transpose()?;
+        let version = new.map(|content| replica.write(now, self.key_hash, content, options, basis)).transpose()?;
         for other in self.both.iter().filter(|key| Some(key[0]) != first) {
-            replica.remove(now, self.place, other, terms, basis);
+            replica.remove(now, self.key_hash, other, options, basis);
         }
         Ok(version.unwrap_or(0))
     }
@@ -73,18 +74,18 @@ pub(super) struct Stored<'a> {
     pub(super) encoding: Encoding,
     pub(super) version: u64,
     /// The terms under which it stays as it is.
-    pub(super) terms: Terms,
+    pub(super) options: WriteOptions,
     pub(super) bytes: &'a [u8],
 }
 
 impl<'a> Stored<'a> {
     fn of(encoding: Encoding, entry: &'a Entry) -> Self {
-        let terms = Terms { expires: entry.expires(), copies: entry.copies(), awaits_copies: true };
-        Self { encoding, version: entry.version(), terms, bytes: entry.content().value() }
+        let options = WriteOptions { expires: entry.expires(), copies: entry.copies(), awaits_copies: true };
+        Self { encoding, version: entry.version(), options, bytes: entry.content().value() }
     }
 
     pub(super) fn with_bytes<'b>(self, bytes: &'b [u8]) -> Stored<'b> {
-        Stored { encoding: self.encoding, version: self.version, terms: self.terms, bytes }
+        Stored { encoding: self.encoding, version: self.version, options: self.options, bytes }
     }
 
     /// `None` for an entity that was removed.
@@ -114,6 +115,6 @@ pub(super) fn found(stored: Option<Stored<'_>>) -> Bytes {
 
 /// The reply for a caller that has to wait for a change.
 pub(super) fn not_yet(stored: Option<Stored<'_>>, now: Instant) -> Bytes {
-    let expires_ms = stored.and_then(|stored| stored.terms.expires).map(|at| at.since(now).as_millis() as u64 + 1);
+    let expires_ms = stored.and_then(|stored| stored.options.expires).map(|at| at.since(now).as_millis() as u64 + 1);
     encode(&Reply::NotYet(version_of(stored), expires_ms))
 }

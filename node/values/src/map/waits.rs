@@ -133,14 +133,14 @@ impl RawMap {
         let mut backoff = Self::backoff(Instant::from_nanos(u64::MAX));
         loop {
             let owner = self.values.host().owner(&options.payload.key).map_or(0, |owner| owner.to_u128() as usize);
-            let place = waits.questions[owner % waits.questions.len()].acquire().await;
+            let permit = waits.questions[owner % waits.questions.len()].acquire().await;
             let number = waits.questions_so_far.fetch_add(1, Ordering::SeqCst);
             let response = calls.call(CallOptions { timeout: CALL_TIMEOUT, ..options.clone() }).await;
             if !is_transient(&response) {
                 let owner = response.owner;
                 return ((number, response.into_result().map_err(MapError::Call)), owner);
             }
-            drop(place);
+            drop(permit);
             Box::pin(backoff.pause(calls)).await;
         }
     }

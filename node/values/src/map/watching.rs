@@ -186,11 +186,11 @@ async fn serve(store: Store, LongStream { mut reader, mut writer, .. }: LongStre
 
 /// Lets a watcher wait for a change. Drops it if that has happened already.
 fn watch(store: &Store, (map, key): (&str, &[u8]), version: u64, watcher: Caller) -> Option<WatcherId> {
-    let keys = StoredKeys::new(store.place(key)?, map, key);
+    let keys = StoredKeys::new(store.key_hash(key)?, map, key);
     let now = store.now()?;
     store.change(|replica| {
-        let is_same = replica.access(keys.place) == Access::Served && version_of(keys.get(replica, now)) == version;
-        is_same.then(|| replica.await_change(keys.place, watcher))
+        let is_same = replica.access(keys.key_hash) == Access::Served && version_of(keys.get(replica, now)) == version;
+        is_same.then(|| replica.await_change(keys.key_hash, watcher))
     })
 }
 

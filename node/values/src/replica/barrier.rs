@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instance, Instant, NodeId};
 
-use super::gaps::{Lost, Return, ToldOutage};
+use super::gaps::{Lost, OutageReport, Return};
 use super::peer::Kind;
 use super::saving::Coverage;
 use super::{Replica, Sent, message};
@@ -25,7 +25,7 @@ const QUESTION: u8 = 4;
 pub(super) struct Question {
     /// See [`Barrier::members`].
     members: u128,
-    /// The sender's store time.
+    /// The sender's HLC time.
     time: u64,
     /// See [`Barrier::since`].
     since: u64,
@@ -52,10 +52,10 @@ pub(super) enum Stage {
 
 /// The answer to a [`Question`].
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Answer {
+struct StageReport {
     stage: Stage,
     /// The sides of a partition may meet without claims, which would carry these.
-    outages: Vec<ToldOutage>,
+    outages: Vec<OutageReport>,
     /// Of the sender, and of the present members that it still counts as lost. `None`: the member saves nothing.
     coverages: Vec<(NodeId, Option<Coverage>)>,
 }
@@ -64,7 +64,7 @@ struct Answer {
 pub(super) struct Barrier {
     /// A digest of the ring and of all processes.
     members: u128,
-    /// Only what stores say after this store time counts.
+    /// Only what stores say after this HLC time counts.
     since: u64,
     /// Counts the beginnings. An answer counts only in the round of its question.
     round: u64,
@@ -102,10 +102,10 @@ fn return_of_successor(coverage: Option<Coverage>, lost: &Lost) -> Return {
 impl<W> Replica<W> {
     /// Begins anew if the ring or a process has changed, or if other nodes have owned this node's keys for a time.
     pub(super) fn follow_members(&mut self, now: Instant) {
-        let Some(seen) = &self.surroundings else { return };
+        let Some(view) = &self.view else { return };
         let processes = self.peers.values().map(|peer| peer.process.life).chain([self.config.process_id]);
-        let members = processes.fold(seen.ring.digest(), |digest, process| digest.wrapping_add(process.into()));
-        if members != self.barrier.members || seen.retaken {
+        let members = processes.fold(view.ring.digest(), |digest, process| digest.wrapping_add(process.into()));
+        if members != self.barrier.members || view.retaken {
             self.barrier.members = members;
             self.begin_barrier(now);
         }
@@ -170,7 +170,7 @@ impl<W> Replica<W> {
 
     fn pass_barrier(&mut self, now: Instant) {
         self.barrier.next_look = None;
-        let Some(seen) = &self.surroundings else { return };
+        let Some(view) = &self.view else { return };
         let return_of = |node: NodeId, lost: &Lost| match self.peers.get(&node) {
             Some(peer) if peer.process.life == lost.life => Return::WithValues,
             // Another process that is still joining may not have read its saved values yet.
@@ -178,7 +178,7 @@ impl<W> Replica<W> {
             None if node == self.config.me => return_of_successor(self.saving.coverage(), lost),
             _ => Return::Awaited,
         };
-        self.gaps.note_restored(now, &seen.ring, return_of);
+        self.gaps.note_restored(now, &view.ring, return_of);
         let time = self.time(now);
         for peer in self.peers.values_mut() {
             peer.heard_at = time;
@@ -214,12 +214,12 @@ impl<W> Replica<W> {
             false => Stage::Busy,
         };
         if stage == Stage::Busy {
-            return message::encode(&Answer::default());
+            return message::encode(&StageReport::default());
         }
         let lost = self.peers.iter().filter(|(node, _)| stage == Stage::Passed && self.gaps.is_lost(**node));
         let coverages = lost.map(|(node, peer)| (*node, peer.coverage));
         let coverages = coverages.chain([(self.config.me, self.saving.coverage())]).collect();
-        message::encode(&Answer { stage, outages: self.gaps.told(now), coverages })
+        message::encode(&StageReport { stage, outages: self.gaps.told(now), coverages })
     }
 
     /// Handles the body of an answer. A store that does not know the question sends an empty one.
@@ -227,7 +227,7 @@ impl<W> Replica<W> {
         if sent.round != self.barrier.round || self.barrier.is_passed() {
             return;
         }
-        let answer = message::decode(body).unwrap_or(Answer { stage: Stage::Absent, ..Answer::default() });
+        let answer = message::decode(body).unwrap_or(StageReport { stage: Stage::Absent, ..StageReport::default() });
         self.peers.get_mut(&sent.to).expect("answers of former peers are dropped").stage = answer.stage;
         for (node, coverage) in answer.coverages {
             if let Some(peer) = self.peers.get_mut(&node) {
@@ -238,10 +238,10 @@ impl<W> Replica<W> {
         self.advance_barrier(now);
     }
 
-    pub(super) fn hear_outages(&mut self, now: Instant, outages: Vec<ToldOutage>) {
+    pub(super) fn hear_outages(&mut self, now: Instant, outages: Vec<OutageReport>) {
         // Afterwards, nothing would take the members that have returned out of them.
-        if let Some(seen) = self.surroundings.as_ref().filter(|_| !self.barrier.is_passed()) {
-            self.gaps.hear(now, &seen.ring, outages);
+        if let Some(view) = self.view.as_ref().filter(|_| !self.barrier.is_passed()) {
+            self.gaps.hear(now, &view.ring, outages);
             self.gaps.forget_loss_of(Instance { node: self.config.me, life: self.config.process_id });
         }
     }
@@ -269,7 +269,7 @@ mod tests {
         );
         gaps.note_lost(Instant::ORIGIN, node, &Lost { name: "a".into(), life: 8, heard_at: 9 });
         let coverages = vec![(node, Some(Coverage { from: 5, until: 6 }))];
-        let answer = Answer { stage: Stage::Passed, outages: gaps.told(Instant::ORIGIN), coverages };
+        let answer = StageReport { stage: Stage::Passed, outages: gaps.told(Instant::ORIGIN), coverages };
         let outages = b"\x01\x01\x01\x07\x02\x01\x01z\x01\x07\x01a\x08\x09\x00\xfc\x80\x3a\x09\x00";
         assert_eq!(message::encode(&answer), [&[2][..], outages, &[1, 7, 1, 5, 6]].concat());
     }

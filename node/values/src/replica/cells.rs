@@ -28,9 +28,9 @@ impl Layout {
         1 << self.groups_log2
     }
 
-    /// The group of a place.
-    pub fn group_of(self, place: KeyHash) -> usize {
-        (place.0 >> (64 - self.groups_log2)) as usize
+    /// The group of a key hash.
+    pub fn group_of(self, key_hash: KeyHash) -> usize {
+        (key_hash.0 >> (64 - self.groups_log2)) as usize
     }
 
     /// The number of cells in each group, a power of two.
@@ -38,8 +38,8 @@ impl Layout {
         1 << (self.cells_log2 - self.groups_log2)
     }
 
-    pub(super) fn cell_of(self, place: KeyHash) -> usize {
-        (place.0 >> (64 - self.cells_log2)) as usize
+    pub(super) fn cell_of(self, key_hash: KeyHash) -> usize {
+        (key_hash.0 >> (64 - self.cells_log2)) as usize
     }
 
     /// The words of a group's cells.
@@ -84,9 +84,9 @@ impl Cells {
         owned
     }
 
-    /// Whether the cell of a place is in the set.
-    pub fn has(&self, place: KeyHash) -> bool {
-        let cell = self.layout.cell_of(place);
+    /// Whether the cell of a key hash is in the set.
+    pub fn has(&self, key_hash: KeyHash) -> bool {
+        let cell = self.layout.cell_of(key_hash);
         self.words[cell / 64] >> (cell % 64) & 1 == 1
     }
 
@@ -134,14 +134,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_in_the_set_if_the_node_owns_its_arc() {
+    fn a_key_hash_is_in_the_set_if_the_node_owns_its_arc() {
         let member = |number: u128| RingMember { id: NodeId::from_u128(number), weight: 1, zone: None };
         for arcs_log2 in [8, 14] {
             let ring = Ring::build(Placement { arcs_log2 }, [member(1), member(2)]);
             let layout = Layout::new(4, arcs_log2);
             let owned = Cells::owned(layout, &ring, NodeId::from_u128(1));
-            for place in (0..10_000_u64).map(|step| KeyHash(step.wrapping_mul(0x9E37_79B9_7F4A_7C15))) {
-                assert_eq!(owned.has(place), ring.owner(place) == Ok(NodeId::from_u128(1)));
+            for key_hash in (0..10_000_u64).map(|step| KeyHash(step.wrapping_mul(0x9E37_79B9_7F4A_7C15))) {
+                assert_eq!(owned.has(key_hash), ring.owner(key_hash) == Ok(NodeId::from_u128(1)));
             }
             assert_eq!(
                 Cells::owned(layout, &Ring::build(Placement { arcs_log2 }, []), NodeId::from_u128(1)),

@@ -36,7 +36,7 @@ impl Changes {
             self.ready.push_back(change.group);
             Waiting::new()
         });
-        // A message carries the latest version of a key, so a busy key needs one place.
+        // A message carries the latest version of a key, so a busy key needs one slot.
         if waiting.last().is_none_or(|last| last.key != change.key) {
             waiting.push(change);
             self.count += 1;

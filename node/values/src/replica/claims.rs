@@ -106,8 +106,8 @@ impl<W> Claims<W> {
     }
 
     /// Whether this process serves a key hash, or has served it and not given it up yet.
-    pub(super) fn serves(&self, place: KeyHash) -> bool {
-        self.serving.has(place)
+    pub(super) fn serves(&self, key_hash: KeyHash) -> bool {
+        self.serving.has(key_hash)
     }
 
     /// How many groups are being claimed.
@@ -180,8 +180,8 @@ impl<W> Claims<W> {
 impl<W> Replica<W> {
     /// Claims what this node owns and does not serve. `before`: the last ring, whose owners are asked first.
     pub(super) fn renew_claims(&mut self, now: Instant, before: Option<&Ring>) {
-        let Some(seen) = &self.surroundings else { return };
-        let owned = Arc::clone(&seen.owned);
+        let Some(view) = &self.view else { return };
+        let owned = Arc::clone(&view.owned);
         for group in 0..self.config.layout.groups() {
             let lacking =
                 || owned.group(group).iter().zip(self.claims.serving.group(group)).map(|(owned, held)| owned & !held);
@@ -210,8 +210,9 @@ impl<W> Replica<W> {
                 for entry in self.entries.group_mut(group).iter_mut().filter(|entry| owned.has(entry.place())) {
                     entry.forget_all();
                 }
-                let places = || numbers(&claim.cells).map(|cell| self.config.layout.place_of(group, cell));
-                claim.last = before.map(|before| places().filter_map(|place| before.owner(place).ok()).collect());
+                let key_hashes = || numbers(&claim.cells).map(|cell| self.config.layout.place_of(group, cell));
+                claim.last =
+                    before.map(|before| key_hashes().filter_map(|key_hash| before.owner(key_hash).ok()).collect());
             }
             self.finish_claim(now, number);
         }
@@ -255,19 +256,19 @@ impl<W> Replica<W> {
 
     /// The next nodes of the ring for these cells of a group, and all that own no keys: they may just have given them up.
     fn next_owners(&self, group: u16, cells: &[u64]) -> BTreeSet<NodeId> {
-        let Some(seen) = &self.surroundings else { return BTreeSet::new() };
-        let owns_keys = |node: &NodeId| seen.ring.members().binary_search_by_key(node, |member| member.id).is_ok();
+        let Some(view) = &self.view else { return BTreeSet::new() };
+        let owns_keys = |node: &NodeId| view.ring.members().binary_search_by_key(node, |member| member.id).is_ok();
         // The first owner of each zone comes before all others.
-        let zones: BTreeSet<_> = seen.ring.members().iter().map(|member| &member.zone).collect();
+        let zones: BTreeSet<_> = view.ring.members().iter().map(|member| &member.zone).collect();
         let unable = self.peers.count_unable();
         let count = NEXT_MAX + zones.len() + unable;
         let mut next = BTreeSet::new();
         for cell in numbers(cells) {
-            if next.len() >= seen.ring.members().len() {
+            if next.len() >= view.ring.members().len() {
                 break;
             }
-            let place = self.config.layout.place_of(group.into(), cell);
-            next.extend(seen.ring.owners(place, count).into_iter().map(|owner| owner.id));
+            let key_hash = self.config.layout.place_of(group.into(), cell);
+            next.extend(view.ring.owners(key_hash, count).into_iter().map(|owner| owner.id));
         }
         next.extend(self.peers.nodes().filter(|node| !owns_keys(node)));
         next
@@ -291,8 +292,8 @@ impl<W> Replica<W> {
     }
 
     /// Lets a caller wait until this node may serve its key, or no longer owns it.
-    pub fn await_claim(&mut self, place: KeyHash, caller: W) {
-        let group = self.group(place);
+    pub fn await_claim(&mut self, key_hash: KeyHash, caller: W) {
+        let group = self.group(key_hash);
         let Some(claim) = self.claims.open.get_mut(&group) else { return self.released.push(caller) };
         claim.waiting.push(caller);
         for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.claims.contains_key(&group)) {
@@ -303,11 +304,11 @@ impl<W> Replica<W> {
 
     /// Whether this node serves all of a group that it owns. `None` if its ring has another digest than `ring`.
     pub fn serves_group(&self, ring: u128, group: u16) -> Option<bool> {
-        (self.surroundings.as_ref()?.ring.digest() == ring).then(|| !self.claims.is_claiming(group))
+        (self.view.as_ref()?.ring.digest() == ring).then(|| !self.claims.is_claiming(group))
     }
 
     pub(super) fn claim_request(&mut self, now: Instant, node: NodeId, kind: Kind) -> Option<(Sent, Vec<u8>)> {
-        let ring = self.surroundings.as_ref()?.ring.digest();
+        let ring = self.view.as_ref()?.ring.digest();
         let time = self.time(now);
         let mut sent = self.sent(node, kind);
         let peer = self.peers.get_mut(&node)?;
@@ -343,10 +344,10 @@ impl<W> Replica<W> {
         let time = self.time(now);
         // A store that has not taken its saved values yet cannot say what it has.
         let answers = self.peers.of_process(from).is_some() && !self.saving.has_files();
-        let Some(seen) = self.surroundings.as_ref().filter(|seen| seen.ring.digest() == ring && answers) else {
+        let Some(view) = self.view.as_ref().filter(|view| view.ring.digest() == ring && answers) else {
             return message::encode(&Response::OtherRing);
         };
-        let is_theirs = |place| seen.ring.owner(place) == Ok(from.node);
+        let is_theirs = |key_hash| view.ring.owner(key_hash) == Ok(from.node);
         let mut held = Vec::new();
         let mut items = Items::default();
         let mut bytes = 0;
@@ -356,7 +357,7 @@ impl<W> Replica<W> {
             }
             let index = usize::from(*group);
             let served =
-                self.claims.give_up(index, &seen.owned, |cell| is_theirs(self.config.layout.place_of(index, cell)));
+                self.claims.give_up(index, &view.owned, |cell| is_theirs(self.config.layout.place_of(index, cell)));
             if !served.is_empty() {
                 // Once the claimant has them, this node may drop them.
                 self.checks.add(now + CLAIM_TAKES, *group);
@@ -396,15 +397,15 @@ impl<W> Replica<W> {
 
     /// Stops serving what now belongs to these nodes, which have returned after a partition. They serve it already, and do not claim it.
     pub(super) fn give_up_to(&mut self, nodes: &BTreeSet<NodeId>) {
-        let Some(seen) = &self.surroundings else { return };
+        let Some(view) = &self.view else { return };
         if nodes.is_empty() {
             return;
         }
         let layout = self.config.layout;
         for group in 0..layout.groups() {
             let is_theirs =
-                |cell| seen.ring.owner(layout.place_of(group, cell)).is_ok_and(|owner| nodes.contains(&owner));
-            self.claims.give_up(group, &seen.owned, is_theirs);
+                |cell| view.ring.owner(layout.place_of(group, cell)).is_ok_and(|owner| nodes.contains(&owner));
+            self.claims.give_up(group, &view.owned, is_theirs);
         }
     }
 

@@ -34,12 +34,12 @@ impl Source {
 
 /// A version of a key from another side of a partition.
 #[derive(Copy, Clone, Debug)]
-pub(super) struct Theirs {
+pub(super) struct Rival {
     pub(super) holder: Option<PeerId>,
     pub(super) version: u64,
 }
 
-impl Theirs {
+impl Rival {
     /// With three sides or more, a key can arrive from several.
     fn is_of_same_side(self, other: Self) -> bool {
         self.version == other.version || self.holder == other.holder
@@ -68,7 +68,7 @@ pub(super) struct Conflicts {
     /// The numbers of the keys that have counted since the last barrier. The other side sends a key once for each copy.
     counted: BTreeSet<u64>,
     /// The versions that this store has taken from other sides since then, by the number of their key.
-    taken: BTreeMap<u64, Theirs>,
+    taken: BTreeMap<u64, Rival>,
     unlogged: Vec<KeyHash>,
 }
 
@@ -85,7 +85,7 @@ impl<W> Replica<W> {
         if self.barrier.is_passed() || !self.gaps.has_losses() && source.apart_since.is_none() {
             return None;
         }
-        let held = self.entries.find(KeyHash(item.place), item.key.0)?;
+        let held = self.entries.find(item.key_hash(), item.key.0)?;
         let overlooks = |guess: u64, real: u64| is_guess(guess) && !is_guess(real) && real < written_at(guess);
         let are_apart = source.is_apart(held.version()) && source.is_apart(item.version);
         let loses_guess = overlooks(held.version(), item.version) && !item.is_deleted
@@ -97,22 +97,22 @@ impl<W> Replica<W> {
 
     /// Notes that the owner has got a version of a key from the other side. Later versions here may build on it.
     pub(super) fn note_compared(&mut self, item: &Item<'_>, source: Source) {
-        if source.is_apart(item.version) && self.access(KeyHash(item.place)) != Access::Elsewhere {
-            let theirs = Theirs { holder: source.holder, version: item.version };
+        if source.is_apart(item.version) && self.access(item.key_hash()) != Access::Elsewhere {
+            let theirs = Rival { holder: source.holder, version: item.version };
             self.conflicts.taken.insert(self.entries.key_number(item.key.0), theirs);
         }
     }
 
     /// Counts a conflict of the key with this number, if this node owns it and has not counted it yet.
-    pub(super) fn note_conflict(&mut self, now: Instant, place: KeyHash, key: u64, theirs: Theirs) {
+    pub(super) fn note_conflict(&mut self, now: Instant, key_hash: KeyHash, key: u64, theirs: Rival) {
         let builds_on_it = self.conflicts.taken.get(&key).is_some_and(|taken| taken.is_of_same_side(theirs));
-        if self.access(place) == Access::Elsewhere || builds_on_it || !self.conflicts.counted.insert(key) {
+        if self.access(key_hash) == Access::Elsewhere || builds_on_it || !self.conflicts.counted.insert(key) {
             return;
         }
         let conflicts = &mut self.conflicts;
         conflicts.lost = LostWrites { count: conflicts.lost.count + 1, last: now };
         if conflicts.unlogged.len() < UNLOGGED_MAX {
-            conflicts.unlogged.push(place);
+            conflicts.unlogged.push(key_hash);
         }
     }
 
@@ -120,7 +120,7 @@ impl<W> Replica<W> {
     pub(super) fn note_reported_conflicts(&mut self, now: Instant, sent: &Sent, reports: &[Replaced]) {
         for report in reports {
             let Some(copy) = sent.entries.get(report.number as usize) else { continue };
-            let theirs = Theirs { holder: Some(sent.peer), version: report.version };
+            let theirs = Rival { holder: Some(sent.peer), version: report.version };
             if let Some(entry) = self.entries.get_by_number(copy.group.into(), copy.key) {
                 self.note_conflict(now, entry.place(), copy.key, theirs);
             }

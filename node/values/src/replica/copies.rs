@@ -49,7 +49,7 @@ impl<W> AwaitedCopies<W> {
 /// A change for whose copies a caller waits.
 #[derive(Debug)]
 struct Pending<W> {
-    place: KeyHash,
+    key_hash: KeyHash,
     /// The latest version of the key.
     change: VersionRef,
     copies: u8,
@@ -77,14 +77,14 @@ impl<W> Pending<W> {
 
 impl<W> Replica<W> {
     /// Sends a change of this node to the nodes that should have copies.
-    pub(super) fn copy(&mut self, now: Instant, place: KeyHash, change: VersionRef, copies: u8, is_awaited: bool) {
-        let holders = self.holders(place, copies);
+    pub(super) fn copy(&mut self, now: Instant, key_hash: KeyHash, change: VersionRef, copies: u8, is_awaited: bool) {
+        let holders = self.holders(key_hash, copies);
         for node in &holders {
             self.queue_change(*node, change);
         }
         if is_awaited && !holders.is_empty() {
             let pending = self.awaited.pending.entry(change.key).or_insert_with(|| Pending {
-                place,
+                key_hash,
                 change,
                 copies,
                 confirmed: SmallVec::new(),
@@ -136,11 +136,11 @@ impl<W> Replica<W> {
 
     /// Counts how many copies of a change are needed, and how many exist, with the present members.
     fn count_anew(&mut self, key: u64) {
-        let Some(&Pending { place, copies, .. }) = self.awaited.pending.get(&key) else { return };
-        let needed = match self.owner(place) {
+        let Some(&Pending { key_hash, copies, .. }) = self.awaited.pending.get(&key) else { return };
+        let needed = match self.owner(key_hash) {
             // Another owner has to have what this node has written as its predecessor.
             Some(owner) if owner != self.config.me => 1,
-            _ => self.holders(place, copies).len(),
+            _ => self.holders(key_hash, copies).len(),
         };
         let pending = self.awaited.pending.get_mut(&key).expect("it was just found");
         pending.needed = needed;
@@ -162,7 +162,7 @@ impl<W> Replica<W> {
 
     /// Whether a change only waits for its turn at nodes that answer. Further copies would make the queues longer.
     fn is_queued(&self, now: Instant, pending: &Pending<W>) -> bool {
-        let holders = self.holders(pending.place, pending.copies);
+        let holders = self.holders(pending.key_hash, pending.copies);
         let mut peers = holders.iter().filter_map(|node| self.peers.get(node));
         pending.spread == 0
             && peers.clone().all(|peer| now.since(peer.answered) < SPREAD_AFTER)
@@ -183,10 +183,10 @@ impl<W> Replica<W> {
     fn resend(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
         let Some(pending) = self.awaited.pending.get_mut(&key) else { return };
         pending.sent = now;
-        let Pending { place, change, copies, spread, .. } = *pending;
-        let targets = match self.owner(place) {
+        let Pending { key_hash, change, copies, spread, .. } = *pending;
+        let targets = match self.owner(key_hash) {
             Some(owner) if owner != self.config.me => vec![owner],
-            _ => self.next_nodes(place, usize::from(copies) + spread),
+            _ => self.next_nodes(key_hash, usize::from(copies) + spread),
         };
         let targets = targets.into_iter().filter(|node| Some(*node) != refused_by);
         for node in targets {
@@ -201,8 +201,8 @@ impl<W> Replica<W> {
         let is_in_doubt = pending.spread > 0 || self.majority.is_ring_unconfirmed();
         if let Some(majority_at) = self.majority_time(now).filter(|time| is_in_doubt && *time < safe) {
             // The key may have moved, and this node may be a holder itself.
-            let holders = self.holders(pending.place, pending.copies);
-            let nodes = holders.iter().copied().chain(self.owner(pending.place));
+            let holders = self.holders(pending.key_hash, pending.copies);
+            let nodes = holders.iter().copied().chain(self.owner(pending.key_hash));
             let is_holder =
                 |by: PeerId| nodes.clone().any(|node| self.peers.get(&node).is_some_and(|peer| peer.id == by));
             let at_holders = if self.majority.is_ring_unconfirmed() { 0 } else { pending.copied_until(is_holder) };
@@ -308,10 +308,10 @@ impl<W> Replica<W> {
             && let Some(group) = groups.pop_first()
         {
             for entry in self.entries.group(group.into()) {
-                let place = entry.place();
+                let key_hash = entry.place();
                 let version = entry.version();
-                let lacks = entry.copies() > 0 && !entry.is_at(peer.id) && self.access(place) == Access::Served;
-                if !lacks || !self.holders(place, entry.copies()).contains(&node) {
+                let lacks = entry.copies() > 0 && !entry.is_at(peer.id) && self.access(key_hash) == Access::Served;
+                if !lacks || !self.holders(key_hash, entry.copies()).contains(&node) {
                     continue;
                 }
                 let key = self.entries.key_number(entry.content().key());
@@ -361,10 +361,10 @@ impl<W> Replica<W> {
         // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
         let me = self.config.me;
         let is_leaving =
-            self.surroundings.as_ref().is_some_and(|seen| seen.ring.members().iter().all(|member| member.id != me));
+            self.view.as_ref().is_some_and(|view| view.ring.members().iter().all(|member| member.id != me));
         for (item, number) in items.iter().zip(0..) {
-            let place = KeyHash(item.place);
-            let owner = self.owner(place);
+            let key_hash = item.key_hash();
+            let owner = self.owner(key_hash);
             let is_mine = owner == Some(self.config.me);
             // Copies come from the owner, and lost entries go to it. Anybody else has an outdated ring, or this node has.
             let Some((peer, counts)) = peer.filter(|_| is_mine || owner == Some(from.node)) else {
@@ -372,7 +372,7 @@ impl<W> Replica<W> {
                 continue;
             };
             if is_mine && !counts {
-                self.checks.add(now, self.group(place));
+                self.checks.add(now, self.group(key_hash));
             }
             let source = Source { holder: counts.then_some(peer), apart_since };
             let rival = if is_mine { None } else { self.rival_of(item, source) };
@@ -384,10 +384,10 @@ impl<W> Replica<W> {
                 conflicts.push(Replaced { number, version });
             }
             match merged {
-                Ok(Merged::Newer) if is_mine || is_leaving => self.checks.add(now, self.group(place)),
+                Ok(Merged::Newer) if is_mine || is_leaving => self.checks.add(now, self.group(key_hash)),
                 // A spare copy gets no later versions, so it has to go as soon as the holder has caught up.
-                Ok(Merged::Newer) if !self.is_holder(place, item.copies) => {
-                    self.checks.add(now + SPREAD_AFTER, self.group(place));
+                Ok(Merged::Newer) if !self.is_holder(key_hash, item.copies) => {
+                    self.checks.add(now + SPREAD_AFTER, self.group(key_hash));
                 }
                 Ok(Merged::Newer) => {}
                 Ok(Merged::Same) => {
@@ -395,10 +395,10 @@ impl<W> Replica<W> {
                     self.requests.void_offers(|offered| offered.key == key);
                 }
                 // Until the later version has its copies, the earlier one is not dropped.
-                Ok(Merged::Older) if !is_mine || self.is_copied(place, item.key.0) => outdated.push(number),
+                Ok(Merged::Older) if !is_mine || self.is_copied(key_hash, item.key.0) => outdated.push(number),
                 Ok(Merged::Older) => {
                     // The sender tries again until those copies exist.
-                    self.checks.add(now, self.group(place));
+                    self.checks.add(now, self.group(key_hash));
                     refused.push(number);
                 }
                 Err(_) => refused.push(number),
@@ -412,9 +412,9 @@ impl<W> Replica<W> {
     }
 
     /// Whether all nodes that should have a copy of an entry have it.
-    fn is_copied(&self, place: KeyHash, key: &[u8]) -> bool {
-        let Some(entry) = self.entries.find(place, key) else { return true };
-        let holders = self.holders(place, entry.copies());
+    fn is_copied(&self, key_hash: KeyHash, key: &[u8]) -> bool {
+        let Some(entry) = self.entries.find(key_hash, key) else { return true };
+        let holders = self.holders(key_hash, entry.copies());
         holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)))
     }
 
@@ -429,7 +429,9 @@ impl<W> Replica<W> {
             }
             self.note_confirmed(now, *entry, sent.peer);
             let held = self.entries.get_by_number(entry.group.into(), entry.key).map(|held| held.place());
-            if held.is_some_and(|place| self.access(place) == Access::Elsewhere && self.owner(place) == Some(sent.to)) {
+            if held.is_some_and(|key_hash| {
+                self.access(key_hash) == Access::Elsewhere && self.owner(key_hash) == Some(sent.to)
+            }) {
                 if outdated.binary_search(&number).is_ok() {
                     self.forget(entry);
                 }

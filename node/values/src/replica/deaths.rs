@@ -7,7 +7,7 @@ use swimring_membership::{Instance, Instant, NodeId};
 use swimring_proto::report::Toll;
 
 use super::peer::Kind;
-use super::{Replica, Surroundings};
+use super::{Replica, StoreView};
 
 /// A member may have died so long before this node hears of it. What was copied in that time does not count.
 const NOTICED_WITHIN: Duration = Duration::from_secs(5);
@@ -40,12 +40,12 @@ struct Dead {
 
 impl<W> Replica<W> {
     /// Notes which processes are down in a new view. Called before the store follows it.
-    pub(super) fn note_deaths(&mut self, now: Instant, seen: &Surroundings) {
+    pub(super) fn note_deaths(&mut self, now: Instant, view: &StoreView) {
         // A process that was only cut off still has its values.
-        self.deaths.dead.retain(|_, dead| !seen.others.iter().any(|(other, _)| *other == dead.process));
+        self.deaths.dead.retain(|_, dead| !view.others.iter().any(|(other, _)| *other == dead.process));
         let was_here = |process: &&Instance| self.peers.of_process(**process).is_some();
-        let mut died = seen.down.iter().filter(was_here).peekable();
-        let Some(before) = self.surroundings.as_ref().filter(|_| died.peek().is_some()) else { return };
+        let mut died = view.down.iter().filter(was_here).peekable();
+        let Some(before) = self.view.as_ref().filter(|_| died.peek().is_some()) else { return };
         let owners = before.ring.members();
         let owner =
             |process: &Instance| Some(&owners[owners.binary_search_by_key(&process.node, |owner| owner.id).ok()?]);

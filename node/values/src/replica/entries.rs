@@ -1,4 +1,4 @@
-//! The entries that a node keeps under keys, in groups of neighbouring places on the ring.
+//! The entries that a node keeps under keys, in groups of neighbouring key hashes on the ring.
 //!
 //! A group is small, so that a look at all entries of an arc, or at all that expire, holds up nothing else. Knows no ring, no
 //! clock and no other node.
@@ -57,7 +57,7 @@ impl Default for StoreLimits {
 pub const COPIES_MAX: usize = 2;
 
 /// How long a deletion is remembered. Meanwhile, outdated copies of the entry cannot bring it back.
-pub(super) const DELETED_FOR: Duration = Duration::from_secs(120);
+pub(super) const TOMBSTONE_LIFETIME: Duration = Duration::from_secs(120);
 
 /// Another process, as the entries of this node refer to it. A process that comes back after it was considered dead gets another
 /// number, because it may have dropped entries in the meantime.
@@ -74,7 +74,7 @@ pub struct Full;
 /// One entry, or the memory of a deleted one.
 #[derive(Debug)]
 pub struct Entry {
-    place: KeyHash,
+    key_hash: KeyHash,
     expires: Instant,
     version: u64,
     writes: u32,
@@ -92,7 +92,7 @@ pub struct Entry {
 impl Entry {
     /// Where the entry lies on the ring.
     pub fn place(&self) -> KeyHash {
-        self.place
+        self.key_hash
     }
 
     /// The key and the value. Of a large hash, list or set that is in use, the value has only its first byte, the kind.
@@ -125,7 +125,7 @@ impl Entry {
         Some(self.expires).filter(|at| *at != NEVER)
     }
 
-    /// When its first timer is due, by the time of the stores.
+    /// When its first timer is due, by the hybrid logical clock.
     pub(super) fn due(&self) -> Option<u64> {
         self.has_timers.then(|| entity::due(&self.content))?
     }
@@ -173,7 +173,7 @@ impl Entry {
 #[derive(Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Change {
-    /// The place on the ring.
+    /// The key hash on the ring.
     pub place: KeyHash,
     /// The key and the value. The value of a deletion is empty.
     pub content: KeyValue,
@@ -213,7 +213,7 @@ pub struct Entries {
     live: usize,
     deleted: usize,
     /// The bytes of the keys of deletions.
-    deleted_bytes: usize,
+    tombstone_bytes: usize,
     /// The values that expire.
     expiring: usize,
     bytes: usize,
@@ -238,7 +238,7 @@ impl Entries {
             limits,
             live: 0,
             deleted: 0,
-            deleted_bytes: 0,
+            tombstone_bytes: 0,
             expiring: 0,
             bytes: 0,
             cached: Cached::default(),
@@ -265,8 +265,8 @@ impl Entries {
     }
 
     /// The bytes of their keys.
-    pub(crate) fn deleted_bytes(&self) -> usize {
-        self.deleted_bytes
+    pub(crate) fn tombstone_bytes(&self) -> usize {
+        self.tombstone_bytes
     }
 
     /// The most that is kept.
@@ -285,14 +285,14 @@ impl Entries {
     }
 
     /// The entry of a key, whether it has a value or not.
-    pub fn find(&self, place: KeyHash, key: &[u8]) -> Option<&Entry> {
-        let group = &self.groups[self.layout.group_of(place)];
+    pub fn find(&self, key_hash: KeyHash, key: &[u8]) -> Option<&Entry> {
+        let group = &self.groups[self.layout.group_of(key_hash)];
         group.position(self.hasher.hash_one(key), key).map(|at| &group.entries[at])
     }
 
     /// The entry of a key, unless it has expired or was deleted.
-    pub fn get(&self, now: Instant, place: KeyHash, key: &[u8]) -> Option<&Entry> {
-        self.find(place, key)
+    pub fn get(&self, now: Instant, key_hash: KeyHash, key: &[u8]) -> Option<&Entry> {
+        self.find(key_hash, key)
             .filter(|entry| entry.is_live(now))
             .inspect(|entry| entry.used.store(self.uses.tick(), Relaxed))
     }
@@ -338,9 +338,9 @@ impl Entries {
         self.schedule(group, due);
     }
 
-    /// The group of a place.
-    pub fn group_of(&self, place: KeyHash) -> usize {
-        self.layout.group_of(place)
+    /// The group of a key hash.
+    pub fn group_of(&self, key_hash: KeyHash) -> usize {
+        self.layout.group_of(key_hash)
     }
 
     /// The entries of a group.
@@ -369,8 +369,8 @@ impl Entries {
 
     /// Compares a version of another node with what this one has. Of two values with the same version, which only a partition
     /// can cause, all nodes take the same one.
-    pub fn compare(&self, place: KeyHash, key: &[u8], theirs: (u64, bool, &[u8])) -> Merged {
-        let held = self.find(place, key);
+    pub fn compare(&self, key_hash: KeyHash, key: &[u8], theirs: (u64, bool, &[u8])) -> Merged {
+        let held = self.find(key_hash, key);
         let by_version = |held: &Entry| (held.version, held.is_deleted).cmp(&(theirs.0, theirs.1));
         match held.map(|held| by_version(held).then_with(|| (*held.whole()).cmp(theirs.2))) {
             Some(Ordering::Equal) => Merged::Same,
@@ -399,8 +399,8 @@ impl Entries {
 
     /// How many values and bytes a new value adds. `None` if it does not grow: that fits even into a node that has taken over more than its
     /// limits from others.
-    pub(super) fn growth(&self, now: Instant, place: KeyHash, content: &KeyValue) -> Option<(usize, usize)> {
-        let Some(held) = self.get(now, place, content.key()) else { return Some((1, content.bytes())) };
+    pub(super) fn growth(&self, now: Instant, key_hash: KeyHash, content: &KeyValue) -> Option<(usize, usize)> {
+        let Some(held) = self.get(now, key_hash, content.key()) else { return Some((1, content.bytes())) };
         content.bytes().checked_sub(held.bytes()).filter(|more| *more > 0).map(|more| (0, more))
     }
 
@@ -416,14 +416,15 @@ impl Entries {
 
     /// Stores an entry in place of what its key has, whatever the limits say.
     pub(super) fn replace(&mut self, change: Change) {
-        let Change { place, content, version, expires, writes, copies, is_deleted } = change;
+        let Change { place: key_hash, content, version, expires, writes, copies, is_deleted } = change;
         let expires = expires.unwrap_or(NEVER);
         let known_at = Default::default();
         let has_timers = entity::due(&content).is_some();
         let used = self.uses.tick().into();
         let content = Content::Flat(content);
-        let entry = Entry { place, expires, version, writes, copies, is_deleted, has_timers, known_at, used, content };
-        let number = self.layout.group_of(place);
+        let entry =
+            Entry { key_hash, expires, version, writes, copies, is_deleted, has_timers, known_at, used, content };
+        let number = self.layout.group_of(key_hash);
         let key = entry.content.key();
         let Some(at) = self.groups[number].position(self.hasher.hash_one(key), key) else { return self.add(entry) };
         self.count(&entry, 1);
@@ -437,10 +438,10 @@ impl Entries {
     }
 
     fn add(&mut self, entry: Entry) {
-        self.trim_cache(entry.place, entry.content.key());
+        self.trim_cache(entry.key_hash, entry.content.key());
         self.count(&entry, 1);
         self.log.put(&entry);
-        let number = self.layout.group_of(entry.place);
+        let number = self.layout.group_of(entry.key_hash);
         let due = self.groups[number].next_expiry;
         self.groups[number].push(entry, &self.hasher);
         self.schedule(number, due);
@@ -450,12 +451,12 @@ impl Entries {
     fn count(&mut self, entry: &Entry, by: isize) {
         if entry.is_deleted {
             self.deleted = self.deleted.wrapping_add_signed(by);
-            self.deleted_bytes = self.deleted_bytes.wrapping_add_signed(by * entry.bytes() as isize);
+            self.tombstone_bytes = self.tombstone_bytes.wrapping_add_signed(by * entry.bytes() as isize);
         } else {
             self.live = self.live.wrapping_add_signed(by);
             self.expiring = self.expiring.wrapping_add_signed(if entry.expires == NEVER { 0 } else { by });
             self.bytes = self.bytes.wrapping_add_signed(by * entry.bytes() as isize);
-            self.cached.count(self.layout.group_of(entry.place), &self.hasher, entry, by);
+            self.cached.count(self.layout.group_of(entry.key_hash), &self.hasher, entry, by);
         }
     }
 
@@ -469,7 +470,7 @@ impl Entries {
             } else {
                 let removed = self.groups[group].remove(at, &self.hasher);
                 self.count(&removed, -1);
-                self.log.remove(removed.place, removed.content.key());
+                self.log.remove(removed.key_hash, removed.content.key());
             }
         }
         let held = &mut self.groups[group];
@@ -491,7 +492,7 @@ impl Entries {
         self.retain(group, |entry| match entry.expires <= now {
             false => true,
             true if entry.is_deleted && !too_many && keeps(entry) => {
-                entry.expires = now + DELETED_FOR;
+                entry.expires = now + TOMBSTONE_LIFETIME;
                 true
             }
             true if entry.is_deleted || too_many => {
@@ -499,11 +500,11 @@ impl Entries {
                 false
             }
             true => {
-                let Entry { place, version, writes, copies, known_at, .. } = *entry;
+                let Entry { key_hash, version, writes, copies, known_at, .. } = *entry;
                 let content = KeyValue::new(entry.content.key(), b"");
-                let expires = now + DELETED_FOR;
+                let expires = now + TOMBSTONE_LIFETIME;
                 expired.push(Entry {
-                    place,
+                    key_hash,
                     expires,
                     version,
                     writes,
@@ -542,7 +543,7 @@ impl Entries {
 
 /// When a deletion that happens now is forgotten.
 pub fn deletion_ends(now: Instant) -> Instant {
-    now + DELETED_FOR
+    now + TOMBSTONE_LIFETIME
 }
 
 #[cfg(test)]
@@ -563,14 +564,14 @@ mod tests {
         Instant::ORIGIN + Duration::from_secs(seconds)
     }
 
-    /// Few places, so that different keys share one.
-    fn place(key: u8) -> KeyHash {
+    /// Few key hashes, so that different keys share one.
+    fn key_hash(key: u8) -> KeyHash {
         KeyHash(u64::from(key % 16) << 59)
     }
 
     fn change(key: u8, value: &[u8], version: u64, expires: Option<Instant>) -> Change {
         let content = KeyValue::new(&[key], value);
-        Change { place: place(key), content, version, expires, writes: 1, copies: 0, is_deleted: false }
+        Change { place: key_hash(key), content, version, expires, writes: 1, copies: 0, is_deleted: false }
     }
 
     #[derive(Clone, Debug)]
@@ -606,11 +607,11 @@ mod tests {
                     }
                     Step::Forget(key) => {
                         let number = entries.key_number(&[key]);
-                        entries.remove_by_number(entries.layout.group_of(place(key)), number);
+                        entries.remove_by_number(entries.layout.group_of(key_hash(key)), number);
                         model.remove(&key);
                     }
                     Step::Get(key) => {
-                        let found = entries.get(at(now), place(key), &[key]).map(|entry| entry.content().value().to_vec());
+                        let found = entries.get(at(now), key_hash(key), &[key]).map(|entry| entry.content().value().to_vec());
                         let held = model.get(&key).filter(|(_, expires)| *expires > now).map(|(value, _)| vec![*value]);
                         prop_assert_eq!(found, held);
                     }
@@ -623,7 +624,7 @@ mod tests {
                     }
                     Step::DropHalf => {
                         (0..8).for_each(|group| entries.retain(group, |_| false));
-                        model.retain(|key, _| place(*key).0 >> 63 == 1);
+                        model.retain(|key, _| key_hash(*key).0 >> 63 == 1);
                     }
                 }
             }
@@ -642,7 +643,7 @@ mod tests {
         put(&mut entries, at(9), 1, 97, None).expect("it replaces its earlier value");
         assert_eq!(put(&mut entries, at(9), 1, 98, None), Err(Full), "the other one takes two bytes");
         put(&mut entries, at(10), 3, 1, None).expect("the other one has expired");
-        assert!(entries.get(at(10), place(1), &[1]).is_some() && entries.len() == 2);
+        assert!(entries.get(at(10), key_hash(1), &[1]).is_some() && entries.len() == 2);
         entries.take(at(10), change(4, b"4", 1, None)).expect("what other nodes give up is kept beyond the limit");
         put(&mut entries, at(10), 1, 97, Some(at(99))).expect("a full store still extends what it has");
         put(&mut entries, at(10), 1, 96, None).expect("and makes it shorter");
@@ -650,7 +651,7 @@ mod tests {
     }
 
     #[test]
-    fn many_keys_at_one_place_are_all_found() {
+    fn many_keys_at_one_key_hash_are_all_found() {
         let mut entries = entries(NO_LIMITS);
         let key = |number: u32| number.to_le_bytes();
         for number in 0..1_000 {
@@ -674,7 +675,7 @@ mod tests {
         while entries.sweep_next(at(1), |_| false) {}
         assert_eq!((entries.len(), entries.deleted()), (0, 1));
         assert_eq!(
-            entries.compare(place(1), &[1], (5, false, b"v")),
+            entries.compare(key_hash(1), &[1], (5, false, b"v")),
             Merged::Older,
             "a late copy does not bring it back"
         );

@@ -24,7 +24,7 @@ pub(super) struct Lost {
     pub(super) name: String,
     /// The id of its process. 0: only its saved files are known.
     pub(super) life: u64,
-    /// The store time at which it was last heard.
+    /// The HLC time at which it was last heard.
     pub(super) heard_at: u64,
 }
 
@@ -64,15 +64,15 @@ struct Outage {
 
 /// An [`Outage`] in a message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct ToldOutage {
-    rings: Vec<Vec<ToldMember>>,
+pub(super) struct OutageReport {
+    rings: Vec<Vec<ReportedMember>>,
     lost: BTreeMap<NodeId, Lost>,
     is_over: bool,
     /// A duration, because clocks differ.
     ends_in_s: u64,
 }
 
-impl ToldOutage {
+impl OutageReport {
     /// An ongoing outage under a ring of only these members. Once they are lost, it covers all keys.
     pub(super) fn of_unknown_ring(members: impl Iterator<Item = NodeId>) -> Self {
         let ring = members.map(|id| (id, 1, None)).collect();
@@ -98,7 +98,7 @@ impl ToldOutage {
 
     /// Whether it is ongoing, and values with so many copies would be missing without these members.
     pub(super) fn depends_on(&self, is_lost: impl Fn(NodeId) -> bool, copies: u8) -> bool {
-        let has_gap_under = |ring: &Vec<ToldMember>| {
+        let has_gap_under = |ring: &Vec<ReportedMember>| {
             let members: Vec<RingMember> = ring.iter().cloned().map(ring_member).collect();
             has_gap(&members, &is_lost, copies)
         };
@@ -107,9 +107,9 @@ impl ToldOutage {
 }
 
 /// A member of a ring in a message: its id, weight and zone.
-type ToldMember = (NodeId, u16, Option<String>);
+type ReportedMember = (NodeId, u16, Option<String>);
 
-fn ring_member(told: ToldMember) -> RingMember {
+fn ring_member(told: ReportedMember) -> RingMember {
     let (id, weight, zone) = told;
     RingMember { id, weight, zone }
 }
@@ -135,17 +135,17 @@ impl Outage {
         }
     }
 
-    /// Whether a value at `place` with so many copies was at lost members only.
-    fn covers(&self, place: KeyHash, copies: u8) -> bool {
+    /// Whether a value at `key_hash` with so many copies was at lost members only.
+    fn covers(&self, key_hash: KeyHash, copies: u8) -> bool {
         let is_lost_under = |ring: &Ranking| {
             let has_too_few = self.lost.len() <= copies.into() && self.lost.len() < owners(ring).count();
             !has_too_few
-                && ring.owners(place, usize::from(copies) + 1).iter().all(|owner| self.lost.contains_key(&owner.id))
+                && ring.owners(key_hash, usize::from(copies) + 1).iter().all(|owner| self.lost.contains_key(&owner.id))
         };
         !self.lost.is_empty() && self.rings.iter().any(is_lost_under)
     }
 
-    /// Whether it [covers](Self::covers) any place.
+    /// Whether it [covers](Self::covers) any key hash.
     fn covers_any(&self, copies: u8) -> bool {
         self.rings.iter().any(|ring| has_gap(ring.members(), |node| self.lost.contains_key(&node), copies))
     }
@@ -176,21 +176,22 @@ impl Gaps {
         self.0.iter().any(|outage| !outage.lost.is_empty())
     }
 
-    /// Whether a value at `place` with so many copies may be missing.
-    pub(super) fn cover(&self, place: KeyHash, copies: u8) -> bool {
-        self.0.iter().any(|outage| outage.covers(place, copies))
+    /// Whether a value at `key_hash` with so many copies may be missing.
+    pub(super) fn cover(&self, key_hash: KeyHash, copies: u8) -> bool {
+        self.0.iter().any(|outage| outage.covers(key_hash, copies))
     }
 
-    /// The store time at which the members that may have a value at `place` were last heard. `None` if it is in no gap.
-    pub(super) fn lost_at(&self, place: KeyHash, copies: u8) -> Option<u64> {
-        let outages = self.0.iter().filter(|outage| outage.covers(place, copies));
+    /// The HLC time at which the members that may have a value at `key_hash` were last heard. `None` if it is in no gap.
+    pub(super) fn lost_at(&self, key_hash: KeyHash, copies: u8) -> Option<u64> {
+        let outages = self.0.iter().filter(|outage| outage.covers(key_hash, copies));
         outages.flat_map(|outage| outage.lost.values()).map(|lost| lost.heard_at).max()
     }
 
-    /// The names of the members whose return would close the gaps of values with so many copies: all gaps, or that of one place.
-    pub(super) fn awaited(&self, place: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
-        let is_open =
-            |outage: &&Outage| place.map_or_else(|| outage.covers_any(copies), |place| outage.covers(place, copies));
+    /// The names of the members whose return would close the gaps of values with so many copies: all gaps, or that of one key hash.
+    pub(super) fn awaited(&self, key_hash: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
+        let is_open = |outage: &&Outage| {
+            key_hash.map_or_else(|| outage.covers_any(copies), |key_hash| outage.covers(key_hash, copies))
+        };
         self.0.iter().filter(is_open).flat_map(|outage| outage.lost.values()).map(|lost| lost.name.clone()).collect()
     }
 
@@ -305,12 +306,12 @@ impl Gaps {
     }
 
     /// What to tell other stores.
-    pub(super) fn told(&self, now: Instant) -> Vec<ToldOutage> {
+    pub(super) fn told(&self, now: Instant) -> Vec<OutageReport> {
         self.describe(now, |outage| !outage.lost.is_empty())
     }
 
     /// What to save. A start from the files needs the present rings as well.
-    pub(super) fn saved(&self, now: Instant) -> Vec<ToldOutage> {
+    pub(super) fn saved(&self, now: Instant) -> Vec<OutageReport> {
         let mut outages = self.describe(now, |_| true);
         // When all members leave, the last rings are small. But the files of a member keep what it has handed over.
         for outage in outages.iter_mut().filter(|outage| !outage.is_over) {
@@ -320,11 +321,11 @@ impl Gaps {
         outages
     }
 
-    fn describe(&self, now: Instant, is_wanted: impl Fn(&&Outage) -> bool) -> Vec<ToldOutage> {
+    fn describe(&self, now: Instant, is_wanted: impl Fn(&&Outage) -> bool) -> Vec<OutageReport> {
         let members = |ring: &Ranking| {
             ring.members().iter().map(|member| (member.id, member.weight, member.zone.clone())).collect()
         };
-        let tell = |outage: &Outage| ToldOutage {
+        let tell = |outage: &Outage| OutageReport {
             rings: outage.rings.iter().map(members).collect(),
             lost: outage.lost.clone(),
             is_over: outage.is_over,
@@ -334,12 +335,12 @@ impl Gaps {
     }
 
     /// Learns of the outages that another store has seen. `ring` is the present one.
-    pub(super) fn hear(&mut self, now: Instant, ring: &Ring, told: Vec<ToldOutage>) {
-        let ranking = |members: Vec<ToldMember>| {
+    pub(super) fn hear(&mut self, now: Instant, ring: &Ring, told: Vec<OutageReport>) {
+        let ranking = |members: Vec<ReportedMember>| {
             let members = members.into_iter().take(u16::MAX.into());
             ring.ranking_of(members.map(ring_member))
         };
-        for ToldOutage { rings, lost, is_over, ends_in_s } in told {
+        for OutageReport { rings, lost, is_over, ends_in_s } in told {
             let rankings = rings.into_iter().take(RINGS_MAX).map(ranking);
             let rings: Vec<Ranking> = rankings.filter(|ring| owners(ring).next().is_some()).collect();
             let ends = now + Duration::from_secs(ends_in_s).min(LASTS);
@@ -369,7 +370,7 @@ mod tests {
         Ring::build(Placement { arcs_log2: 8 }, names.chars().map(member))
     }
 
-    fn places() -> impl Iterator<Item = KeyHash> {
+    fn key_hashes() -> impl Iterator<Item = KeyHash> {
         (0..256).map(|arc| KeyHash(arc << 56))
     }
 
@@ -397,7 +398,7 @@ mod tests {
 
     fn awaited(gaps: &Gaps, copies: u8) -> String {
         let awaited = gaps.awaited(None, copies);
-        assert_eq!(places().any(|place| gaps.cover(place, copies)), !awaited.is_empty());
+        assert_eq!(key_hashes().any(|key_hash| gaps.cover(key_hash, copies)), !awaited.is_empty());
         awaited.into_iter().collect()
     }
 
@@ -405,9 +406,9 @@ mod tests {
     fn a_key_is_in_a_gap_if_its_owner_and_its_copies_are_lost() {
         let gaps = after_losing("abcde", "de");
         let before = ring("abcde");
-        for place in places() {
-            let is_lost = before.owners(place, 2).iter().all(|owner| [id('d'), id('e')].contains(&owner.id));
-            assert_eq!(gaps.cover(place, 1), is_lost);
+        for key_hash in key_hashes() {
+            let is_lost = before.owners(key_hash, 2).iter().all(|owner| [id('d'), id('e')].contains(&owner.id));
+            assert_eq!(gaps.cover(key_hash, 1), is_lost);
         }
         assert_eq!([0, 1, 2].map(|copies| awaited(&gaps, copies)), ["de", "de", ""]);
     }
@@ -447,7 +448,7 @@ mod tests {
         let mut gaps = after_losing("a", "");
         gaps.note_ring(NOW, &ring("ab"));
         gaps.note_lost(NOW, id('a'), &loss_of('a'));
-        assert!(places().all(|place| gaps.cover(place, 1)));
+        assert!(key_hashes().all(|key_hash| gaps.cover(key_hash, 1)));
     }
 
     #[test]
@@ -487,7 +488,7 @@ mod tests {
         for _ in 0..2 {
             joiner.hear(NOW, &ring("aj"), gaps.told(NOW));
         }
-        assert!(places().all(|place| joiner.cover(place, 1) == gaps.cover(place, 1)));
+        assert!(key_hashes().all(|key_hash| joiner.cover(key_hash, 1) == gaps.cover(key_hash, 1)));
         assert_eq!(joiner.told(NOW), gaps.told(NOW));
     }
 }

@@ -15,7 +15,7 @@ use super::entries::{Entry, Merged};
 use super::message::Item;
 use super::{Access, Replica, entity};
 
-/// The store time begins no earlier than this, in 2006. The versions of guesses stay below it until 2262.
+/// The HLC time begins no earlier than this, in 2006. The versions of guesses stay below it until 2262.
 pub(super) const EARLIEST_TIME: Duration = Duration::from_nanos(1 << 60);
 const DIVISOR: u64 = 8;
 /// A cluster that began with 0.1.1 counts from the uptime of a machine, which lies below these versions. It makes no guesses.
@@ -43,7 +43,7 @@ pub(super) fn is_guess(version: u64) -> bool {
     GUESSES.contains(&version)
 }
 
-/// The store time at which a version was written.
+/// The HLC time at which a version was written.
 pub(super) fn written_at(version: u64) -> u64 {
     if is_guess(version) { version * DIVISOR } else { version }
 }
@@ -58,11 +58,13 @@ impl<W> Replica<W> {
     ///
     /// With the majority rule, an entry from before the loss does not count either. In a gap, it comes from a node that the owner did not keep
     /// up to date, such as one that was on the small side of an earlier partition.
-    pub fn may_lack(&self, place: KeyHash, key: &[u8], copies: u8) -> bool {
+    pub fn may_lack(&self, key_hash: KeyHash, key: &[u8], copies: u8) -> bool {
         let is_outdated =
-            |entry: &Entry| self.majority.is_on() && Some(entry.version()) <= self.gaps.lost_at(place, copies);
+            |entry: &Entry| self.majority.is_on() && Some(entry.version()) <= self.gaps.lost_at(key_hash, copies);
         let is_real = |entry: &Entry| !is_guess(entry.version()) && !is_outdated(entry);
-        self.gaps.has_losses() && !self.entries.find(place, key).is_some_and(is_real) && self.gaps.cover(place, copies)
+        self.gaps.has_losses()
+            && !self.entries.find(key_hash, key).is_some_and(is_real)
+            && self.gaps.cover(key_hash, copies)
     }
 
     /// Whether any member is lost. If not, no key is in a gap.
@@ -71,28 +73,28 @@ impl<W> Replica<W> {
     }
 
     /// The version for a write of this node.
-    pub(super) fn version_for(&mut self, now: Instant, place: KeyHash, key: &[u8], copies: u8, basis: Basis) -> u64 {
-        if basis == Basis::EarlierValue && self.may_lack(place, key, copies) && is_guess(self.time(now) / DIVISOR) {
-            self.next_guess(now, place)
+    pub(super) fn version_for(&mut self, now: Instant, key_hash: KeyHash, key: &[u8], copies: u8, basis: Basis) -> u64 {
+        if basis == Basis::EarlierValue && self.may_lack(key_hash, key, copies) && is_guess(self.time(now) / DIVISOR) {
+            self.next_guess(now, key_hash)
         } else {
             self.next_version(now)
         }
     }
 
-    pub(super) fn next_guess(&mut self, now: Instant, place: KeyHash) -> u64 {
-        self.guesses.groups.insert(self.group(place));
+    pub(super) fn next_guess(&mut self, now: Instant, key_hash: KeyHash) -> u64 {
+        self.guesses.groups.insert(self.group(key_hash));
         self.versions.skip(DIVISOR);
         self.next_version(now) / DIVISOR
     }
 
     /// How an item compares with what this node has, if one is a guess and the other an earlier deletion. That is the only case in which the
     /// lower version wins.
-    pub(super) fn compare_guess_with_deletion(&mut self, now: Instant, item: &Item<'_>) -> Option<Merged> {
+    pub(super) fn compare_guess_with_tombstone(&mut self, now: Instant, item: &Item<'_>) -> Option<Merged> {
         let brings_value = item.is_live() && !entity::is_removed(item.key.0, item.value.0);
         if brings_value && !is_guess(item.version) {
             return None;
         }
-        let held = self.entries.find(KeyHash(item.place), item.key.0)?;
+        let held = self.entries.find(item.key_hash(), item.key.0)?;
         let has_value = held.is_live(now) && !entity::is_removed(item.key.0, held.content().value());
         let (merged, tombstone) = match (has_value, brings_value) {
             (true, false) if follows_deletion(held.version(), item.version) => (Merged::Older, item.version),
@@ -112,14 +114,14 @@ impl<W> Replica<W> {
         if self.guesses.replaced_tombstones.is_empty() || is_guess(item.version) {
             return false;
         }
-        let place = KeyHash(item.place);
+        let key_hash = item.key_hash();
         let key = self.entries.key_number(item.key.0);
         let Some(&tombstone) = self.guesses.replaced_tombstones.get(&key) else { return false };
-        let holds_guess = self.entries.find(place, item.key.0).is_some_and(|held| is_guess(held.version()));
+        let holds_guess = self.entries.find(key_hash, item.key.0).is_some_and(|held| is_guess(held.version()));
         if !holds_guess || item.version >= tombstone {
             return false;
         }
-        let group = self.group(place);
+        let group = self.group(key_hash);
         self.entries.raise_version(group.into(), key, tombstone + 1);
         self.checks.add(now, group);
         true
@@ -167,9 +169,9 @@ impl<W> Replica<W> {
         }
     }
 
-    /// The names of the lost members that may have values with so many copies: any, or one at `place`. Empty: there is no gap.
-    pub(crate) fn awaited_members(&self, place: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
-        self.gaps.awaited(place, copies)
+    /// The names of the lost members that may have values with so many copies: any, or one at `key_hash`. Empty: there is no gap.
+    pub(crate) fn awaited_members(&self, key_hash: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
+        self.gaps.awaited(key_hash, copies)
     }
 
     /// Takes the values of all lost members for lost. Guesses become real, and replace these values if the members still return.

@@ -32,17 +32,17 @@ impl<W> Replica<W> {
     }
 
     /// The nodes that should have the copies of an entry.
-    pub(super) fn holders(&self, place: KeyHash, copies: u8) -> SmallVec<[NodeId; COPIES_MAX]> {
+    pub(super) fn holders(&self, key_hash: KeyHash, copies: u8) -> SmallVec<[NodeId; COPIES_MAX]> {
         if copies == 0 || self.peers.is_empty() {
             return SmallVec::new();
         }
         let layout = self.config.layout;
         let KnownHolders { nodes, groups } = &self.known_holders;
         let unknown = || std::iter::repeat_with(Positions::default).take(layout.cells_of_group()).collect();
-        let cell = layout.cell_of(place) & (layout.cells_of_group() - 1);
-        let positions = &groups[layout.group_of(place)].get_or_init(unknown)[cell];
+        let cell = layout.cell_of(key_hash) & (layout.cells_of_group() - 1);
+        let positions = &groups[layout.group_of(key_hash)].get_or_init(unknown)[cell];
         if positions[0].load(Relaxed) == 0 {
-            for (position, node) in positions.iter().zip(self.next_nodes(place, COPIES_MAX)) {
+            for (position, node) in positions.iter().zip(self.next_nodes(key_hash, COPIES_MAX)) {
                 position.store(nodes.binary_search(&node).map_or(0, |at| at + 1) as u16, Relaxed);
             }
         }
@@ -52,21 +52,21 @@ impl<W> Replica<W> {
 
     /// The next nodes of the ring after the owner that can keep copies. If there are too few, also those
     /// that are joining.
-    pub(super) fn next_nodes(&self, place: KeyHash, copies: usize) -> Vec<NodeId> {
+    pub(super) fn next_nodes(&self, key_hash: KeyHash, copies: usize) -> Vec<NodeId> {
         let has_none = copies == 0 || self.peers.is_empty();
-        let Some(seen) = self.surroundings.as_ref().filter(|_| !has_none) else { return Vec::new() };
-        let owner = seen.ring.owner(place).ok();
+        let Some(view) = self.view.as_ref().filter(|_| !has_none) else { return Vec::new() };
+        let owner = view.ring.owner(key_hash).ok();
         let me = self.config.me;
         let is_able = |node: &NodeId| *node == me || self.peers.get(node).is_some_and(|peer| peer.is_able);
         let unable = self.peers.count_unable();
-        let next = seen.ring.owners(place, copies + 1 + unable);
+        let next = view.ring.owners(key_hash, copies + 1 + unable);
         let joining = self.peers.iter().filter(|(_, peer)| peer.joins).map(|(node, _)| *node);
         let candidates = next.iter().map(|owner| owner.id).chain(joining);
         candidates.filter(|node| Some(*node) != owner && is_able(node)).take(copies).collect()
     }
 
     /// Whether there are enough other nodes for so many copies.
-    pub fn has_holders(&self, place: KeyHash, copies: u8) -> bool {
-        self.holders(place, copies).len() >= copies.into()
+    pub fn has_holders(&self, key_hash: KeyHash, copies: u8) -> bool {
+        self.holders(key_hash, copies).len() >= copies.into()
     }
 }

@@ -22,10 +22,13 @@ impl<W> Replica<W> {
     }
 
     fn assert_group(&self, group: usize) {
-        if let Some(seen) = self.surroundings.as_ref().filter(|_| !self.claims.is_claiming(group as u16)) {
+        if let Some(view) = self.view.as_ref().filter(|_| !self.claims.is_claiming(group as u16)) {
             let mut owned =
-                cells::numbers(seen.owned.group(group)).map(|cell| self.config.layout.place_of(group, cell));
-            assert!(owned.all(|place| self.access(place) == Access::Served), "an owner serves or claims each key");
+                cells::numbers(view.owned.group(group)).map(|cell| self.config.layout.place_of(group, cell));
+            assert!(
+                owned.all(|key_hash| self.access(key_hash) == Access::Served),
+                "an owner serves or claims each key"
+            );
         }
         for entry in self.entries.group(group) {
             assert_eq!(self.entries.group_of(entry.place()), group);

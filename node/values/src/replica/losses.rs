@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId};
 
-use super::gaps::{Lost, ToldOutage};
+use super::gaps::{Lost, OutageReport};
 use super::saving::Coverage;
-use super::{Replica, Surroundings};
+use super::{Replica, StoreView};
 
 /// About how long after a crash or a cut the first member is suspected.
 const SUSPECTED_AFTER: Duration = Duration::from_millis(1_500);
@@ -15,7 +15,7 @@ const SUSPECTED_AFTER: Duration = Duration::from_millis(1_500);
 #[derive(Debug, Default)]
 pub(super) struct Trouble {
     has_suspects: bool,
-    /// The store time at which they began.
+    /// The HLC time at which they began.
     since: Option<u64>,
     /// When the store had last heard any peer by the first suspicion. For a lone node, that is the time of the cut.
     heard_at: u64,
@@ -43,15 +43,15 @@ impl<W> Replica<W> {
     }
 
     /// Adds the processes that are gone without having left to the gaps, and a new ring. Called before the store follows a view.
-    pub(super) fn note_losses(&mut self, now: Instant, seen: &Surroundings) {
+    pub(super) fn note_losses(&mut self, now: Instant, view: &StoreView) {
         let lost_at = self.trouble.since.filter(|_| self.trouble.has_suspects).unwrap_or(self.trouble_began(now));
-        let successors = seen.others.iter().map(|(process, _)| process);
+        let successors = view.others.iter().map(|(process, _)| process);
         let is_replaced =
             |process: &&Instance| self.peers.get(&process.node).is_some_and(|peer| peer.process != **process);
-        let crashed = seen.down.iter().chain(successors.filter(is_replaced)).map(|process| process.node);
+        let crashed = view.down.iter().chain(successors.filter(is_replaced)).map(|process| process.node);
         // A member that leaves while nobody owns keys hands nothing over. If this store has entries, the whole cluster is stopping.
-        let is_in_vain = seen.ring.members().is_empty() && self.entries.is_empty();
-        let has_left = |node: &NodeId| is_in_vain && seen.others.iter().all(|(process, _)| process.node != *node);
+        let is_in_vain = view.ring.members().is_empty() && self.entries.is_empty();
+        let has_left = |node: &NodeId| is_in_vain && view.others.iter().all(|(process, _)| process.node != *node);
         for node in crashed.chain(self.peers.nodes().filter(has_left)) {
             if let Some(peer) = self.peers.get(&node) {
                 let lost =
@@ -59,11 +59,11 @@ impl<W> Replica<W> {
                 self.gaps.note_lost(now, node, &lost);
             }
         }
-        let is_new = self.surroundings.as_ref().is_none_or(|before| before.ring.digest() != seen.ring.digest());
+        let is_new = self.view.as_ref().is_none_or(|before| before.ring.digest() != view.ring.digest());
         // A node without keys may see a ring of dead members only, under which nothing is ever written.
-        let owns_keys = seen.ring.members().iter().any(|member| member.id == self.config.me);
+        let owns_keys = view.ring.members().iter().any(|member| member.id == self.config.me);
         if is_new && (owns_keys || !self.gaps.has_ring()) {
-            self.gaps.note_ring(now, &seen.ring);
+            self.gaps.note_ring(now, &view.ring);
         }
     }
 
@@ -71,11 +71,11 @@ impl<W> Replica<W> {
     /// A store that saves its values knows more from its files.
     pub(super) fn lose_absent_voters(&mut self, now: Instant) {
         let knows_more = self.saving.coverage().is_some_and(|coverage| coverage != Coverage::ALL);
-        let Some(seen) = self.surroundings.as_ref().filter(|_| !knows_more) else { return };
+        let Some(view) = self.view.as_ref().filter(|_| !knows_more) else { return };
         let absent =
             self.majority.absent_voters().iter().filter(|node| self.peers.get(node).is_none_or(|peer| peer.joins));
-        let outages = absent.map(|node| ToldOutage::of_unknown_member(*node)).collect();
-        self.gaps.hear(now, &seen.ring, outages);
+        let outages = absent.map(|node| OutageReport::of_unknown_member(*node)).collect();
+        self.gaps.hear(now, &view.ring, outages);
     }
 
     /// Notes which peers were on another side of a partition. Called once the peers are those of the new view, and the ring is not yet.

@@ -64,11 +64,11 @@ impl<W> Replica<W> {
     }
 
     /// Whether operations that depend on the value of a key have to be refused.
-    pub fn refuses(&self, place: KeyHash, key: &[u8], copies: u8) -> bool {
-        self.majority.is_on() && self.may_lack(place, key, copies)
+    pub fn refuses(&self, key_hash: KeyHash, key: &[u8], copies: u8) -> bool {
+        self.majority.is_on() && self.may_lack(key_hash, key, copies)
     }
 
-    /// With the rule: the store time at which the node was last known to reach a majority.
+    /// With the rule: the HLC time at which the node was last known to reach a majority.
     pub(super) fn majority_time(&self, now: Instant) -> Option<u64> {
         self.majority.confirmed_at.map(|at| self.time(now).saturating_sub(now.since(at).as_nanos() as u64))
     }

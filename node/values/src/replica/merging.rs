@@ -8,7 +8,7 @@ use std::time::Duration;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
-use super::conflicts::{Source, Theirs};
+use super::conflicts::{Rival, Source};
 use super::entity::{self, Entity};
 use super::entries::{Base, Change, Edited, Entry, Full, Merged, PeerId};
 use super::guesses::is_guess;
@@ -34,45 +34,46 @@ impl<W> Replica<W> {
             return Err(Full);
         }
         self.hear_version(now, item.version);
-        let place = KeyHash(item.place);
+        let key_hash = item.key_hash();
         let key = item.key.0;
         let value = item.value.0;
         if self.is_left_to_owner(now, item) {
             // The check offers the owner what this node has.
-            self.checks.add(now, self.group(place));
+            self.checks.add(now, self.group(key_hash));
             return Err(Full);
         }
         if let Some(joined) = self.join(now, item) {
             self.entries.take(now, joined)?;
             self.note_compared(item, source);
-            self.release_watchers(place);
+            self.release_watchers(key_hash);
             // The other copies have to get it, and the owner if that is another node.
-            self.checks.add(now, self.group(place));
+            self.checks.add(now, self.group(key_hash));
             return Ok(Merged::Older);
         }
         if self.rival_of(item, source).is_some() {
-            let theirs = Theirs { holder: source.holder, version: item.version };
-            self.note_conflict(now, place, self.entries.key_number(key), theirs);
+            let theirs = Rival { holder: source.holder, version: item.version };
+            self.note_conflict(now, key_hash, self.entries.key_number(key), theirs);
         }
         if self.defend_guess(now, item) {
             return Ok(Merged::Older);
         }
-        let merged = match self.compare_guess_with_deletion(now, item) {
+        let merged = match self.compare_guess_with_tombstone(now, item) {
             // Callers wait for copies of the deletion, and a lower version would not count for them.
             Some(Merged::Newer) if self.awaited.has(self.entries.key_number(key)) => return Err(Full),
             Some(merged) => merged,
-            None => self.entries.compare(place, key, (item.version, item.is_deleted, value)),
+            None => self.entries.compare(key_hash, key, (item.version, item.is_deleted, value)),
         };
         if merged == Merged::Newer {
             self.note_compared(item, source);
             let content = self.allocate(key, value);
             let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
             let Item { version, writes, copies, is_deleted, .. } = *item;
-            self.entries.take(now, Change { place, content, version, expires, writes, copies, is_deleted })?;
-            self.release_watchers(place);
+            self.entries
+                .take(now, Change { place: key_hash, content, version, expires, writes, copies, is_deleted })?;
+            self.release_watchers(key_hash);
         }
         if let Some(from) = source.holder.filter(|_| merged != Merged::Older) {
-            let group = self.group(place);
+            let group = self.group(key_hash);
             let key = self.entries.key_number(key);
             self.note_confirmed(now, VersionRef { group, key, version: item.version }, from);
         }
@@ -88,11 +89,11 @@ impl<W> Replica<W> {
         from: Option<PeerId>,
     ) -> Result<Merged, Full> {
         self.hear_version(now, item.version);
-        let place = KeyHash(item.place);
+        let key_hash = item.key_hash();
         let key = item.key.0;
         let edits = item.value.0;
         let Item { version, writes, copies, .. } = *item;
-        let held = self.entries.find(place, key).ok_or(Full)?;
+        let held = self.entries.find(key_hash, key).ok_or(Full)?;
         let merged = match (held.version(), held.is_deleted()).cmp(&(version, false)) {
             Ordering::Greater => return Ok(Merged::Older),
             Ordering::Equal => Merged::Same,
@@ -100,11 +101,11 @@ impl<W> Replica<W> {
                 let fits = collection::growth(edits).0 == 0 || self.entries.fits((0, edits.len()), 2);
                 Entry::base(held).filter(|held| *held == base && fits).ok_or(Full)?;
                 let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
-                self.entries.edit(Edited { place, key, edits, version, expires, writes, copies }).ok_or(Full)?;
+                self.entries.edit(Edited { key_hash, key, edits, version, expires, writes, copies }).ok_or(Full)?;
                 Merged::Newer
             }
         };
-        let confirmed = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
+        let confirmed = VersionRef { group: self.group(key_hash), key: self.entries.key_number(key), version };
         if let Some(from) = from {
             self.note_confirmed(now, confirmed, from);
         }
@@ -113,10 +114,10 @@ impl<W> Replica<W> {
 
     /// Whether a copy of an entity was written apart from the one that this node has. Only the owner merges them, so it happens once.
     fn is_left_to_owner(&self, now: Instant, item: &Item<'_>) -> bool {
-        let place = KeyHash(item.place);
+        let key_hash = item.key_hash();
         let key = item.key.0;
-        let is_copy = key.first() >= Some(&entity::MARK) && self.access(place) == Access::Elsewhere;
-        let Some(held) = is_copy.then(|| self.entries.get(now, place, key)).flatten() else { return false };
+        let is_copy = key.first() >= Some(&entity::MARK) && self.access(key_hash) == Access::Elsewhere;
+        let Some(held) = is_copy.then(|| self.entries.get(now, key_hash, key)).flatten() else { return false };
         let ours = Entity::of(held.content().value());
         let theirs = Entity::of(item.value.0);
         theirs.lacks_writes_of(&ours) && ours.lacks_writes_of(&theirs)
@@ -124,9 +125,9 @@ impl<W> Replica<W> {
 
     /// A new version with the content of two that were written apart. `None` if the later of them has everything.
     fn join(&mut self, now: Instant, item: &Item<'_>) -> Option<Change> {
-        let place = KeyHash(item.place);
+        let key_hash = item.key_hash();
         let key = item.key.0;
-        let held = self.entries.get(now, place, key).filter(|_| item.is_live())?;
+        let held = self.entries.get(now, key_hash, key).filter(|_| item.is_live())?;
         let (earlier, later, expires) = match item.version > held.version() {
             true => (held.content().value(), item.value.0, item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl))),
             false => (item.value.0, held.content().value(), held.expires()),
@@ -140,8 +141,8 @@ impl<W> Replica<W> {
         let content = (self.config.allocate)(key, &joined);
         // Not just the next number: two nodes that join different values must not give them the same version.
         let are_guesses = is_guess(held.version()) && is_guess(item.version);
-        let version = if are_guesses { self.next_guess(now, place) } else { self.next_version(now) };
-        Some(Change { place, content, version, expires, writes, copies, is_deleted: false })
+        let version = if are_guesses { self.next_guess(now, key_hash) } else { self.next_version(now) };
+        Some(Change { place: key_hash, content, version, expires, writes, copies, is_deleted: false })
     }
 
     fn join_entities(&self, key: &[u8], earlier: Entity<'_>, later: Entity<'_>) -> Option<Vec<u8>> {

@@ -7,14 +7,15 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
 use swimring_membership::codec::{self, Malformed, Slice};
+use swimring_ring::KeyHash;
 
 use super::conflicts::Replaced;
 use super::entries::{Base, Entry, Lacked};
-use super::gaps::ToldOutage;
+use super::gaps::OutageReport;
 pub use super::missing::Told;
 use super::saving::History;
 
-/// Where a claimant continues to read a group: after the entry with this place and version.
+/// Where a claimant continues to read a group: after the entry with this key hash and version.
 pub type Cursor = (u64, u64);
 
 /// A question of one store to another.
@@ -25,25 +26,25 @@ pub enum Request<'a> {
     Claim {
         /// The digest of the sender's ring.
         ring: u128,
-        /// The sender's store time.
+        /// The sender's HLC time.
         time: u64,
         /// The groups, and where to begin in them.
         groups: Vec<(u16, Option<Cursor>)>,
     },
     /// The receiver shall keep these entries.
     Copy {
-        /// The sender's store time.
+        /// The sender's HLC time.
         time: u64,
         /// The entries.
         #[serde(borrow)]
         items: Vec<Item<'a>>,
     },
-    /// The sender has these entries (place and version), which the receiver owns. Does it have them as well, and are they still
+    /// The sender has these entries (key hash and version), which the receiver owns. Does it have them as well, and are they still
     /// needed here?
     Offer {
-        /// The sender's store time.
+        /// The sender's HLC time.
         time: u64,
-        /// The place and the version of each entry.
+        /// The key hash and the version of each entry.
         entries: Vec<(u64, u64)>,
     },
 }
@@ -56,7 +57,7 @@ pub enum Response<'a> {
     OtherRing,
     /// What the receiver of a claim has.
     Have {
-        /// The sender's store time.
+        /// The sender's HLC time.
         time: u64,
         /// The groups that it has looked at.
         groups: Vec<HeldGroup>,
@@ -66,7 +67,7 @@ pub enum Response<'a> {
     },
     /// The entries are kept, except some.
     Copied {
-        /// The sender's store time.
+        /// The sender's HLC time.
         time: u64,
         /// The positions of the entries that were refused.
         refused: Vec<u32>,
@@ -75,7 +76,7 @@ pub enum Response<'a> {
     },
     /// What becomes of each entry that was offered.
     Offered {
-        /// The sender's store time.
+        /// The sender's HLC time.
         time: u64,
         /// One verdict for each entry.
         verdicts: Vec<Verdict>,
@@ -131,7 +132,7 @@ pub fn bytes_of(entry: &Entry) -> usize {
 #[derive(Copy, Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Item<'a> {
-    /// The place on the ring.
+    /// The key hash on the ring.
     pub place: u64,
     /// The version.
     pub version: u64,
@@ -152,6 +153,10 @@ pub struct Item<'a> {
 }
 
 impl<'a> Item<'a> {
+    pub(super) fn key_hash(&self) -> KeyHash {
+        KeyHash(self.place)
+    }
+
     /// Whether it has a value that has not expired.
     pub(super) fn is_live(&self) -> bool {
         !self.is_deleted && self.ttl_ms != Some(0)
@@ -266,7 +271,7 @@ pub(super) struct Appended {
     pub(super) missing: Vec<Told>,
     pub(super) history: History,
     /// Since 0.1.3.
-    pub(super) outages: Vec<ToldOutage>,
+    pub(super) outages: Vec<OutageReport>,
     pub(super) conflicts: Vec<Replaced>,
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId};
 
-use super::Surroundings;
+use super::StoreView;
 use super::entries::deletion_ends;
 
 /// How long deletions are remembered for a process that is missing.
@@ -24,11 +24,11 @@ pub type Told = (Instance, u64);
 pub(super) struct Missing(BTreeMap<NodeId, (Instance, Instant)>);
 
 impl Missing {
-    pub(super) fn observe(&mut self, now: Instant, seen: &Surroundings) {
-        for process in &seen.down {
+    pub(super) fn observe(&mut self, now: Instant, view: &StoreView) {
+        for process in &view.down {
             self.note_down(now, *process);
         }
-        for (process, _) in &seen.others {
+        for (process, _) in &view.others {
             if let Some((_, until)) = self.0.get_mut(&process.node) {
                 // It is back, or another process is, perhaps with its saved values. The entries are being compared.
                 *until = deletion_ends(now).min(*until);

@@ -25,21 +25,21 @@ impl<W> Replica<W> {
         let mut unable = false;
         let mut timers = Vec::new();
         for entry in self.entries.group(group.into()) {
-            let place = entry.place();
+            let key_hash = entry.place();
             let copies = entry.copies();
-            let access = self.access(place);
+            let access = self.access(key_hash);
             if access == Access::Served {
                 timers.extend(entry.due().map(|due| (self.entries.key_number(entry.content().key()), due)));
-                let holders = self.holders(place, copies);
+                let holders = self.holders(key_hash, copies);
                 repairs.extend(holders.into_iter().filter(|node| !entry.is_at(self.peers[node].id)));
             } else if access == Access::Elsewhere {
-                let owner = self.owner(place).and_then(|owner| Some((owner, self.peers.get(&owner)?)));
+                let owner = self.owner(key_hash).and_then(|owner| Some((owner, self.peers.get(&owner)?)));
                 match owner {
                     Some((_, peer)) if !peer.is_able => unable = true,
                     // The owner is about to claim it.
-                    Some(_) if self.claims.serves(place) && now < self.claims.expected_until() => is_expected = true,
+                    Some(_) if self.claims.serves(key_hash) && now < self.claims.expected_until() => is_expected = true,
                     Some((owner, peer)) => {
-                        let is_holder = self.holders(place, copies).contains(&self.config.me);
+                        let is_holder = self.holders(key_hash, copies).contains(&self.config.me);
                         offers.extend((!entry.is_at(peer.id) || !is_holder).then_some(owner));
                     }
                     // No member owns keys. The next view has all groups checked.
@@ -73,10 +73,10 @@ impl<W> Replica<W> {
     /// Drops entries whose owner runs 0.1.0, which does not take them over. It begins without them, and would get
     /// outdated ones back later.
     fn drop_unable(&mut self, group: u16) {
-        let Some(seen) = &self.surroundings else { return };
+        let Some(view) = &self.view else { return };
         let peers = &self.peers;
         let is_unable = |owner: NodeId| peers.get(&owner).is_some_and(|peer| !peer.is_able);
-        self.entries.retain(group.into(), |entry| !seen.ring.owner(entry.place()).is_ok_and(is_unable));
+        self.entries.retain(group.into(), |entry| !view.ring.owner(entry.place()).is_ok_and(is_unable));
     }
 
     pub(super) fn offer_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
@@ -89,14 +89,14 @@ impl<W> Replica<W> {
         {
             for entry in self.entries.group(group.into()).iter().filter(|entry| self.owner(entry.place()) == Some(node))
             {
-                let place = entry.place();
+                let key_hash = entry.place();
                 let version = entry.version();
-                let holders = self.holders(place, entry.copies());
+                let holders = self.holders(key_hash, entry.copies());
                 let key = self.entries.key_number(entry.content().key());
                 // After the answer to a copy on its way, the group is checked again.
                 let is_sent = self.peers[&node].sent.contains_key(&key);
                 if !is_sent && (!entry.is_at(owner) || !holders.contains(&self.config.me)) {
-                    entries.push((place.0, version));
+                    entries.push((key_hash.0, version));
                     sent.entries.push(VersionRef { group, key, version });
                 }
             }
@@ -117,9 +117,9 @@ impl<W> Replica<W> {
         // The answer to a claim may say that the process has an entry, after it was told to drop it.
         let claims = self.requests.in_flight().filter(|sent| sent.to == from.node).flat_map(|sent| &sent.claims);
         let claimed: BTreeSet<u16> = claims.map(|asked| asked.group).collect();
-        for (place, version) in entries {
-            let (place, group) = (KeyHash(*place), self.group(KeyHash(*place)));
-            let is_clear = self.access(place) == Access::Served && !claimed.contains(&group);
+        for (key_hash, version) in entries {
+            let (key_hash, group) = (KeyHash(*key_hash), self.group(KeyHash(*key_hash)));
+            let is_clear = self.access(key_hash) == Access::Served && !claimed.contains(&group);
             let Some(peer) = peer.filter(|_| is_clear) else {
                 verdicts.push(Verdict::Later);
                 continue;
@@ -129,12 +129,12 @@ impl<W> Replica<W> {
                 let number = |key: &[u8]| self.entries.key_number(key);
                 held = entries.map(|entry| ((entry.place(), entry.version()), number(entry.content().key()))).collect();
             }
-            let Some(key) = held.get(&(place, *version)).copied() else {
+            let Some(key) = held.get(&(key_hash, *version)).copied() else {
                 verdicts.push(Verdict::Want);
                 continue;
             };
             let Some(entry) = self.entries.get_by_number(group.into(), key) else { continue };
-            let holders = self.holders(place, entry.copies());
+            let holders = self.holders(key_hash, entry.copies());
             let is_copied = holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)));
             // The answer to a copy that is on its way would say that the process has the entry, after it was told to drop it.
             let is_sent = self.peers.get(&from.node).is_some_and(|peer| peer.sent.contains_key(&key));
@@ -174,14 +174,14 @@ impl<W> Replica<W> {
                 Verdict::Keep | Verdict::Drop => {
                     let entry = self.entries.by_number(offered.group.into(), offered.key);
                     let entry = entry.filter(|entry| entry.version() == offered.version);
-                    let place = entry.map(|entry| {
+                    let key_hash = entry.map(|entry| {
                         entry.forget_all();
                         (entry.place(), entry.copies())
                     });
                     self.note_confirmed(now, *offered, sent.peer);
                     if *verdict == Verdict::Drop {
                         self.forget(offered);
-                    } else if place.is_some_and(|(place, copies)| !self.is_holder(place, copies)) {
+                    } else if key_hash.is_some_and(|(key_hash, copies)| !self.is_holder(key_hash, copies)) {
                         // The owner does not know the latest ring yet.
                         self.checks.add(now + LATER, offered.group);
                     }
@@ -190,15 +190,15 @@ impl<W> Replica<W> {
         }
     }
 
-    pub(super) fn is_holder(&self, place: KeyHash, copies: u8) -> bool {
-        self.holders(place, copies).contains(&self.config.me)
+    pub(super) fn is_holder(&self, key_hash: KeyHash, copies: u8) -> bool {
+        self.holders(key_hash, copies).contains(&self.config.me)
     }
 
     /// Drops a version of an entry that this node does not own.
     pub(super) fn forget(&mut self, dropped: &VersionRef) {
         let held = self.entries.get_by_number(dropped.group.into(), dropped.key);
-        let place = held.filter(|entry| entry.version() == dropped.version).map(|entry| entry.place());
-        if place.is_some_and(|place| self.access(place) == Access::Elsewhere) {
+        let key_hash = held.filter(|entry| entry.version() == dropped.version).map(|entry| entry.place());
+        if key_hash.is_some_and(|key_hash| self.access(key_hash) == Access::Elsewhere) {
             self.entries.remove_by_number(dropped.group.into(), dropped.key);
         }
     }

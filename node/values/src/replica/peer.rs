@@ -67,9 +67,9 @@ pub(super) struct Peer {
     pub(super) joins: bool,
     /// What it said before this HLC time does not count any more: since then, it may have dropped what it had.
     pub(super) counts_since: u64,
-    /// The store time at which it was last heard.
+    /// The HLC time at which it was last heard.
     pub(super) heard_at: u64,
-    /// Until the next barrier: the store time since which it was on another side of a partition.
+    /// Until the next barrier: the HLC time since which it was on another side of a partition.
     pub(super) apart_since: Option<u64>,
     /// Which earlier values of its node it has, by its answer to the barrier. `None`: it saves nothing.
     pub(super) coverage: Option<Coverage>,

@@ -4,7 +4,7 @@ use swimring_membership::Instant;
 use swimring_proto::report::DataCounts;
 
 use super::peer::{Kind, Peer};
-use super::{Replica, Surroundings};
+use super::{Replica, StoreView};
 
 /// What a store is still busy with.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
@@ -35,13 +35,13 @@ impl<W> Replica<W> {
 
     /// How many entries other nodes still have to take over from this one, deletions included. 0 if there is nobody who could.
     pub fn leftovers(&self) -> usize {
-        let can_take = |seen: &Surroundings| {
-            !seen.ring.members().is_empty()
-                || !seen.down.is_empty()
-                || seen.others.iter().any(|(_, is_joining)| *is_joining)
+        let can_take = |view: &StoreView| {
+            !view.ring.members().is_empty()
+                || !view.down.is_empty()
+                || view.others.iter().any(|(_, is_joining)| *is_joining)
         };
         let held = self.entries.len() + self.entries.deleted();
-        if self.surroundings.as_ref().is_some_and(can_take) { held } else { 0 }
+        if self.view.as_ref().is_some_and(can_take) { held } else { 0 }
     }
 
     /// What moves, and what is missing.

@@ -32,7 +32,7 @@ pub struct Outgoing {
 /// What became of a request.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
-pub enum Answer<'a> {
+pub enum RequestOutcome<'a> {
     /// The body of the answer.
     Body(&'a [u8]),
     /// There was none.
@@ -165,11 +165,11 @@ impl<W> Replica<W> {
     }
 
     /// Handles the answer to a request.
-    pub fn handle_answer(&mut self, now: Instant, id: u64, answer: Answer<'_>) {
+    pub fn handle_answer(&mut self, now: Instant, id: u64, answer: RequestOutcome<'_>) {
         let Some(sent) = self.requests.in_flight.remove(&id) else { return };
         let from = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer).map(|peer| peer.process);
         self.apply_answer(now, sent, answer);
-        if let (Some(from), Answer::Body(_)) = (from, answer) {
+        if let (Some(from), RequestOutcome::Body(_)) = (from, answer) {
             self.note_heard(now, from);
         }
         self.assert_invariants();
@@ -181,7 +181,7 @@ impl<W> Replica<W> {
         }
     }
 
-    fn apply_answer(&mut self, now: Instant, sent: Sent, answer: Answer<'_>) {
+    fn apply_answer(&mut self, now: Instant, sent: Sent, answer: RequestOutcome<'_>) {
         let Some(peer) = self.peers.get_mut(&sent.to).filter(|peer| peer.id == sent.peer) else { return };
         peer.note_answered(sent.kind);
         if matches!(sent.kind, Kind::Change | Kind::LargeChange) {
@@ -196,16 +196,18 @@ impl<W> Replica<W> {
             }
         }
         let (response, Appended { missing, history, outages, conflicts }) = match answer {
-            Answer::Unable => return self.note_unable(now, sent.to),
-            Answer::Body(body) if sent.kind == Kind::Barrier => return self.handle_barrier_answer(now, &sent, body),
+            RequestOutcome::Unable => return self.note_unable(now, sent.to),
+            RequestOutcome::Body(body) if sent.kind == Kind::Barrier => {
+                return self.handle_barrier_answer(now, &sent, body);
+            }
             // It keeps nothing, and has nothing to give.
-            Answer::Body([]) if !sent.claims.is_empty() => {
+            RequestOutcome::Body([]) if !sent.claims.is_empty() => {
                 let groups = sent.claims.iter().map(|asked| message::HeldGroup::empty(asked.group)).collect();
                 (Some(Response::Have { time: 0, groups, items: Vec::new() }), Default::default())
             }
-            Answer::Body(body) => message::decode_with_appended(body)
+            RequestOutcome::Body(body) => message::decode_with_appended(body)
                 .map_or_else(|_| Default::default(), |(response, appended)| (Some(response), appended)),
-            Answer::Failed => Default::default(),
+            RequestOutcome::Failed => Default::default(),
         };
         let retry_after = match &response {
             // One of the two is a few milliseconds behind.

@@ -21,21 +21,21 @@ impl<W> Default for Reservations<W> {
 }
 
 impl<W> Replica<W> {
-    pub(crate) fn reserve(&mut self, place: KeyHash) {
-        self.reservations.waiting.entry(place).or_default();
+    pub(crate) fn reserve(&mut self, key_hash: KeyHash) {
+        self.reservations.waiting.entry(key_hash).or_default();
     }
 
     /// Whether an operation has reserved this key hash.
-    pub fn is_reserved(&self, place: KeyHash) -> bool {
-        self.reservations.waiting.contains_key(&place)
+    pub fn is_reserved(&self, key_hash: KeyHash) -> bool {
+        self.reservations.waiting.contains_key(&key_hash)
     }
 
     /// Releases the caller once the key hash is free.
-    pub(crate) fn await_end_of_reservation(&mut self, place: KeyHash, caller: W) {
-        self.reservations.waiting.get_mut(&place).unwrap_or(&mut self.released).push(caller);
+    pub(crate) fn await_end_of_reservation(&mut self, key_hash: KeyHash, caller: W) {
+        self.reservations.waiting.get_mut(&key_hash).unwrap_or(&mut self.released).push(caller);
     }
 
-    pub(crate) fn end_reservation(&mut self, place: KeyHash) {
-        self.released.extend(self.reservations.waiting.remove(&place).unwrap_or_default());
+    pub(crate) fn end_reservation(&mut self, key_hash: KeyHash) {
+        self.released.extend(self.reservations.waiting.remove(&key_hash).unwrap_or_default());
     }
 }

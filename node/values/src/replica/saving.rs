@@ -9,12 +9,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instance, Instant, NodeId};
 
-use self::log::{Batch, Mark, Trailer};
+use self::log::{Batch, Checkpoint, Trailer};
 use self::notes::{Losses, Moment, Stamp};
-use self::start::Standing;
+use self::start::StartStatus;
 use self::taking::UnsetClock;
 use super::Replica;
-use super::entries::{DELETED_FOR, deletion_ends};
+use super::entries::{TOMBSTONE_LIFETIME, deletion_ends};
 use super::writes::EVICTED_FOR;
 
 pub(crate) mod log;
@@ -30,11 +30,11 @@ const REWRITE_BATCH_BYTES_MIN: usize = 4 << 20;
 
 /// How long the files keep what has moved to other nodes. These have it in memory only at first.
 const KEPT_FOR: Duration = Duration::from_secs(3);
-/// How far the files of a healthy node may lag behind what others know of it. It writes a mark every 10 s, and is suspected some
+/// How far the files of a healthy node may lag behind what others know of it. It writes a checkpoint every 10 s, and is suspected some
 /// seconds after its end.
 const LAG_MAX: Duration = Duration::from_secs(20);
 
-/// A span of store time. Saved files, and the process that has read them, have what their node had at any time within it.
+/// A span of HLC time. Saved files, and the process that has read them, have what their node had at any time within it.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Coverage {
     pub(super) from: u64,
@@ -73,7 +73,7 @@ impl Default for Coverage {
 /// What a cluster knows of its past. It tells whether saved values may be merged without bringing back deleted ones.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct History {
-    /// When the cluster began to serve values, by the time of the stores. A start from saved values keeps it. 0: it has not begun.
+    /// When the cluster began to serve values, by the hybrid logical clock. A start from saved values keeps it. 0: it has not begun.
     pub(crate) since: u64,
     /// Deletions up to this time may be forgotten.
     pub(crate) forgotten: u64,
@@ -102,9 +102,9 @@ impl History {
         self.since = 1;
     }
 
-    /// Whether the cluster with this history ran when a mark was written.
-    fn covers(self, mark: &Mark) -> bool {
-        (1..=mark.at.max(mark.history.since)).contains(&self.since)
+    /// Whether the cluster with this history ran when a checkpoint was written.
+    fn covers(self, checkpoint: &Checkpoint) -> bool {
+        (1..=checkpoint.at.max(checkpoint.history.since)).contains(&self.since)
     }
 }
 
@@ -117,7 +117,7 @@ pub(super) struct Saving {
     has_files: bool,
     /// Whether another node waits for more saved values, and so do the claims of this one.
     awaits_files: bool,
-    /// See [`Mark::complete_until`].
+    /// See [`Checkpoint::complete_until`].
     complete_until: u64,
     /// Whether the files have nothing but the present entries, apart from the log.
     is_exact: bool,
@@ -159,7 +159,7 @@ impl Saving {
 impl<W> Replica<W> {
     pub(crate) fn history(&self, now: Instant) -> History {
         // A store with too many deletions forgets some early. The files of nodes that are running must not count as outdated for that.
-        let remembered = if self.evicted() > 0 { EVICTED_FOR } else { DELETED_FOR };
+        let remembered = if self.evicted() > 0 { EVICTED_FOR } else { TOMBSTONE_LIFETIME };
         let own = self.entries.forgotten().min(self.time(now).saturating_sub(remembered.as_nanos() as u64));
         let own = if own > self.saving.replaced_at { own } else { 0 };
         History { forgotten: self.saving.history.forgotten.max(own), ..self.saving.history }
@@ -178,15 +178,15 @@ impl<W> Replica<W> {
     }
 
     /// What to tell a store that starts, apart from this node's files.
-    pub(crate) fn standing(&self, now: Instant) -> Standing {
-        let mut standing = Standing { time: self.time(now), ..Standing::default() };
-        standing.addendum.members = Some(self.barrier.members());
+    pub(crate) fn start_status(&self, now: Instant) -> StartStatus {
+        let mut status = StartStatus { time: self.time(now), ..StartStatus::default() };
+        status.addendum.members = Some(self.barrier.members());
         // A store that is just taking its files does not serve yet.
         if !self.saving.has_files {
-            standing.history = self.history(now);
-            standing.addendum.losses = Losses { outages: self.gaps.told(now), missing: self.missing.told(now) };
+            status.history = self.history(now);
+            status.addendum.losses = Losses { outages: self.gaps.told(now), missing: self.missing.told(now) };
         }
-        standing
+        status
     }
 
     pub(super) fn begin_history(&mut self, now: Instant) {
@@ -204,13 +204,13 @@ impl<W> Replica<W> {
         self.saving.has_files = true;
     }
 
-    /// Notes that a process starts with saved values that end with this mark. `is_waiting`: it lacks those of other nodes.
-    pub(crate) fn note_starting(&mut self, now: Instant, process: Instance, mark: &Mark, is_waiting: bool) {
+    /// Notes that a process starts with saved values that end with this checkpoint. `is_waiting`: it lacks those of other nodes.
+    pub(crate) fn note_starting(&mut self, now: Instant, process: Instance, checkpoint: &Checkpoint, is_waiting: bool) {
         self.missing.expect(process, deletion_ends(now));
-        self.versions.unsettle_after(mark.complete_until);
-        let owners = self.surroundings.as_ref().map_or(0, |seen| seen.ring.members().len());
+        self.versions.unsettle_after(checkpoint.complete_until);
+        let owners = self.view.as_ref().map_or(0, |view| view.ring.members().len());
         // This node has lost its files, and has started before the others. A cluster that serves values of its own goes on.
-        let began_without = !self.saving.history.covers(mark) && (owners == 1 || self.entries.is_empty());
+        let began_without = !self.saving.history.covers(checkpoint) && (owners == 1 || self.entries.is_empty());
         let Some(peer) = self.peers.get_mut(&process.node).filter(|_| began_without) else { return };
         self.saving.awaits_files |= is_waiting;
         if !std::mem::replace(&mut peer.has_earlier_values, true) {
@@ -295,7 +295,7 @@ impl<W> Replica<W> {
         &mut self,
         now: Instant,
         time_of_day: Duration,
-        (places, copies): (u64, u8),
+        (hash_sample, copies): (u64, u8),
     ) -> Option<Batch> {
         self.follow_clock(now, time_of_day);
         self.entries.log_removal_of_moved(now, KEPT_FOR);
@@ -320,11 +320,11 @@ impl<W> Replica<W> {
         // Files that lag behind must not outdate themselves.
         history.forgotten = history.forgotten.min(complete_until);
         let members = self.saving.members.values().cloned().collect();
-        let mut mark = Mark { places, at, complete_until, history, copies, members };
-        if !self.owns_keys() && self.surroundings.as_ref().is_some_and(|seen| !seen.ring.members().is_empty()) {
-            // Other nodes go on without this one. Their marks count, and fewer nodes than usual may have saved their values.
-            mark.at = complete_until;
-            mark.copies = 0;
+        let mut checkpoint = Checkpoint { hash_sample, at, complete_until, history, copies, members };
+        if !self.owns_keys() && self.view.as_ref().is_some_and(|view| !view.ring.members().is_empty()) {
+            // Other nodes go on without this one. Their checkpoints count, and fewer nodes than usual may have saved their values.
+            checkpoint.at = complete_until;
+            checkpoint.copies = 0;
         }
         let file_time_ms = now.as_millis().wrapping_add(self.saving.clock_offset_ms?);
         let written = Moment { time: at, time_of_day_ms: time_of_day.as_millis() as u64, file_time_ms };
@@ -335,7 +335,7 @@ impl<W> Replica<W> {
         let stamp = Stamp { written, coverage, files: Vec::new() };
         let has_new_losses = std::mem::take(&mut self.saving.has_new_losses);
         let losses = has_new_losses.then(|| Losses { outages: self.gaps.saved(now), missing: self.missing.told(now) });
-        Some(self.entries.log.take(Trailer { stamp, losses, mark, rewritten }))
+        Some(self.entries.log.take(Trailer { stamp, losses, checkpoint, rewritten }))
     }
 
     /// Forgets the members that are gone, unless some values may be in their files only. A node without keys cannot know.
@@ -358,8 +358,12 @@ mod tests {
 
     #[test]
     fn an_import_shuts_out_earlier_files_and_forgets_nothing_that_other_stores_know() {
-        let retired =
-            Mark { at: 90, complete_until: 90, history: History { since: 10, forgotten: 0 }, ..Mark::default() };
+        let retired = Checkpoint {
+            at: 90,
+            complete_until: 90,
+            history: History { since: 10, forgotten: 0 },
+            ..Checkpoint::default()
+        };
         let mut importer = History { since: 100, forgotten: 0 };
         importer.close_to_earlier();
         importer.hear(retired.history);

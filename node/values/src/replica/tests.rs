@@ -21,7 +21,7 @@ fn id(node: usize) -> NodeId {
     NodeId::from_u128(node as u128 + 1)
 }
 
-fn place(key: usize) -> KeyHash {
+fn key_hash(key: usize) -> KeyHash {
     KeyHash((key as u64) << 62 | 12_345)
 }
 
@@ -66,9 +66,9 @@ struct Node {
     life: u64,
 }
 
-enum Letter {
+enum Message {
     Request(u64, Vec<u8>),
-    Answer(u64, Option<Vec<u8>>),
+    Response(u64, Option<Vec<u8>>),
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -89,7 +89,7 @@ struct Write {
 
 struct Cluster {
     nodes: Vec<Node>,
-    mail: Vec<(usize, usize, u64, Letter)>,
+    mail: Vec<(usize, usize, u64, Message)>,
     now: Instant,
     copies: u8,
     trouble: Trouble,
@@ -182,9 +182,9 @@ impl Cluster {
         let owned = Arc::new(Cells::owned(Layout::new(2, PLACEMENT.arcs_log2), &ring, id(index)));
         let down = (0..NODES).filter(|other| members[*other].state == Down && !self.forgets_the_dead);
         let down = down.map(|other| Instance { node: id(other), life: members[other].life }).collect();
-        let seen = Surroundings { ring, owned, others: others.collect(), down, retaken };
+        let view = StoreView { ring, owned, others: others.collect(), down, retaken };
         if let Some(store) = &mut self.nodes[index].store {
-            store.observe(self.now, seen);
+            store.observe(self.now, view);
         }
         self.pump(index);
     }
@@ -245,7 +245,7 @@ impl Cluster {
                 }
             } else if let Some(request) = store.poll_request(now) {
                 let to = (0..NODES).find(|to| id(*to) == request.to.node).unwrap();
-                self.mail.push((index, to, request.to.life, Letter::Request(request.id, request.body)));
+                self.mail.push((index, to, request.to.life, Message::Request(request.id, request.body)));
             } else {
                 return;
             }
@@ -253,29 +253,30 @@ impl Cluster {
     }
 
     fn deliver(&mut self, at: usize) {
-        let (from, to, life, letter) = self.mail.remove(at);
+        let (from, to, life, message) = self.mail.remove(at);
         let arrives = self.can_talk(from, to) && self.nodes[to].life == life;
         let now = self.now;
         let sender = Instance { node: id(from), life: self.nodes[from].life };
-        match letter {
-            Letter::Request(id, body) => {
+        match message {
+            Message::Request(id, body) => {
                 if arrives && !self.nodes[to].members[from].is_present() {
                     // Gossip between two nodes is as fast as calls.
                     self.meet(to, from);
                 }
                 let store = self.nodes[to].store.as_mut().filter(|_| arrives);
                 let answer = store.map(|store| store.handle_request(now, sender, &body));
-                self.mail.push((to, from, sender.life, Letter::Answer(id, answer)));
+                self.mail.push((to, from, sender.life, Message::Response(id, answer)));
                 self.pump(to);
             }
-            Letter::Answer(id, body) if self.nodes[to].life == life => {
-                let answer = body.as_ref().filter(|_| arrives).map_or(Answer::Failed, |body| Answer::Body(body));
+            Message::Response(id, body) if self.nodes[to].life == life => {
+                let answer =
+                    body.as_ref().filter(|_| arrives).map_or(RequestOutcome::Failed, |body| RequestOutcome::Body(body));
                 if let Some(store) = &mut self.nodes[to].store {
                     store.handle_answer(now, id, answer);
                 }
                 self.pump(to);
             }
-            Letter::Answer(..) => {}
+            Message::Response(..) => {}
         }
     }
 
@@ -318,18 +319,18 @@ impl Cluster {
         let copies = self.copies;
         let is_paused = self.nodes[index].is_paused;
         let Some(store) = self.nodes[index].store.as_mut().filter(|_| !is_paused) else { return };
-        if store.access(place(key)) != Access::Served {
+        if store.access(key_hash(key)) != Access::Served {
             return;
         }
-        let before = store.entries().find(place(key), KEYS[key]).map_or(0, Entry::version);
-        let terms = Terms { expires: None, copies, awaits_copies: true };
+        let before = store.entries().find(key_hash(key), KEYS[key]).map_or(0, Entry::version);
+        let options = WriteOptions { expires: None, copies, awaits_copies: true };
         let version = if deletes {
-            if !store.delete(now, place(key), KEYS[key], terms) {
+            if !store.delete(now, key_hash(key), KEYS[key], options) {
                 return;
             }
-            store.entries().find(place(key), KEYS[key]).unwrap().version()
+            store.entries().find(key_hash(key), KEYS[key]).unwrap().version()
         } else {
-            store.put(now, place(key), KeyValue::new(KEYS[key], b"value"), terms).unwrap()
+            store.put(now, key_hash(key), KeyValue::new(KEYS[key], b"value"), options).unwrap()
         };
         self.tokens += 1;
         let token = self.tokens;
@@ -367,7 +368,7 @@ impl Cluster {
         });
         let has = |node: usize, key: usize| {
             let store = self.nodes[node].store.as_ref().expect("it is active");
-            store.entries().find(place(key), KEYS[key]).map_or(0, Entry::version) >= self.acknowledged[key]
+            store.entries().find(key_hash(key), KEYS[key]).map_or(0, Entry::version) >= self.acknowledged[key]
         };
         let copies = |key: usize| active.iter().filter(|node| has(**node, key)).count();
         agree
@@ -453,7 +454,7 @@ impl Cluster {
     fn check(&mut self) {
         for (key, acknowledged) in self.acknowledged.into_iter().enumerate() {
             let serves =
-                |node: &Node| node.store.as_ref().is_some_and(|store| store.access(place(key)) == Access::Served);
+                |node: &Node| node.store.as_ref().is_some_and(|store| store.access(key_hash(key)) == Access::Served);
             let serving: Vec<usize> = (0..NODES).filter(|node| serves(&self.nodes[*node])).collect();
             if serving.len() != usize::from(self.nodes.iter().any(|node| node.store.is_some())) {
                 self.faults.push(format!("{serving:?} serve key {key}"));
@@ -461,7 +462,7 @@ impl Cluster {
             }
             let Some(owner) = serving.first() else { continue };
             let version_at = |node: usize| {
-                let entry = self.nodes[node].store.as_ref()?.entries().find(place(key), KEYS[key])?;
+                let entry = self.nodes[node].store.as_ref()?.entries().find(key_hash(key), KEYS[key])?;
                 Some((entry.version(), entry.is_deleted()))
             };
             let held = version_at(*owner);
@@ -566,7 +567,7 @@ impl Cluster {
         let next = self.mail.iter().position(|(from, to, ..)| (*from, *to) == (one, other));
         let next = next.filter(|_| !is_kept(one, other));
         let able =
-            |letter: &(usize, usize, u64, Letter)| !self.nodes[letter.1].is_paused && !is_kept(letter.0, letter.1);
+            |message: &(usize, usize, u64, Message)| !self.nodes[message.1].is_paused && !is_kept(message.0, message.1);
         let next = next.or_else(|| self.mail.iter().position(able));
         if let Some(at) = next {
             self.deliver(at);

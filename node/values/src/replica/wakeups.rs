@@ -14,7 +14,7 @@ const DUE_AGAIN_AFTER: u64 = 1_000_000_000;
 /// Later timers are looked at earlier, so that those of entities that have expired or moved are forgotten. In nanoseconds.
 const LOOKED_AT_WITHIN: u64 = 120_000_000_000;
 
-/// Names a watcher: the place of its key, and a number.
+/// Names a watcher: the key hash of its key, and a number.
 pub type WatcherId = (KeyHash, u64);
 
 #[derive(Debug)]
@@ -75,10 +75,10 @@ impl<W> Replica<W> {
         self.wakeups.due.first().map(|(at, ..)| Duration::from_nanos(at.saturating_sub(self.time(now))))
     }
 
-    /// Lets a watcher wait until an entry at `place` changes, or this node no longer serves it.
-    pub fn await_change(&mut self, place: KeyHash, watcher: W) -> WatcherId {
+    /// Lets a watcher wait until an entry at `key_hash` changes, or this node no longer serves it.
+    pub fn await_change(&mut self, key_hash: KeyHash, watcher: W) -> WatcherId {
         self.wakeups.watchers_so_far += 1;
-        let id = (place, self.wakeups.watchers_so_far);
+        let id = (key_hash, self.wakeups.watchers_so_far);
         self.wakeups.watchers.insert(id, watcher);
         id
     }
@@ -88,18 +88,18 @@ impl<W> Replica<W> {
         self.wakeups.watchers.remove(&id);
     }
 
-    pub(super) fn release_watchers(&mut self, place: KeyHash) {
-        while let Some((&id, _)) = self.wakeups.watchers.range((place, 0)..=(place, u64::MAX)).next() {
+    pub(super) fn release_watchers(&mut self, key_hash: KeyHash) {
+        while let Some((&id, _)) = self.wakeups.watchers.range((key_hash, 0)..=(key_hash, u64::MAX)).next() {
             self.released.extend(self.wakeups.watchers.remove(&id));
         }
     }
 
     /// Releases the watchers of keys that this node no longer serves.
     pub(super) fn release_watchers_of_moved_keys(&mut self) {
-        let places = self.wakeups.watchers.keys().map(|(place, _)| *place);
-        let moved: Vec<KeyHash> = places.filter(|place| self.access(*place) != Access::Served).collect();
-        for place in moved {
-            self.release_watchers(place);
+        let key_hashes = self.wakeups.watchers.keys().map(|(key_hash, _)| *key_hash);
+        let moved: Vec<KeyHash> = key_hashes.filter(|key_hash| self.access(*key_hash) != Access::Served).collect();
+        for key_hash in moved {
+            self.release_watchers(key_hash);
         }
     }
 }

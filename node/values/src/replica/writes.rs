@@ -9,12 +9,12 @@ use super::collection::{self, Collection, ELEMENT_BYTES};
 use super::entries::{self, Change, Edited, Entry, Eviction, Full, KeyValue, PeerId, Victim};
 use super::guesses::written_at;
 use super::peer::VersionRef;
-use super::{Access, Basis, FRAME_BYTES, Replica, Terms, entity};
+use super::{Access, Basis, FRAME_BYTES, Replica, WriteOptions, entity};
 
 /// How long an eviction is remembered while deletions take much memory. Its copies need far less.
 pub(super) const EVICTED_FOR: Duration = Duration::from_secs(5);
 /// About how much memory a deletion takes besides its key.
-const DELETION_BYTES: usize = 130;
+const TOMBSTONE_BYTES: usize = 130;
 
 /// How a store evicts values.
 #[derive(Debug, Default)]
@@ -56,42 +56,48 @@ impl<W> Replica<W> {
     ///
     /// # Errors
     /// If it does not fit, or is too long to be copied. The key has not changed then.
-    pub fn put(&mut self, now: Instant, place: KeyHash, content: KeyValue, terms: Terms) -> Result<u64, Full> {
-        self.write(now, place, content, terms, Basis::Nothing)
+    pub fn put(
+        &mut self,
+        now: Instant,
+        key_hash: KeyHash,
+        content: KeyValue,
+        options: WriteOptions,
+    ) -> Result<u64, Full> {
+        self.write(now, key_hash, content, options, Basis::Nothing)
     }
 
     /// Like [`put`](Self::put), for a value that may build on the earlier one.
     pub fn write(
         &mut self,
         now: Instant,
-        place: KeyHash,
+        key_hash: KeyHash,
         content: KeyValue,
-        terms: Terms,
+        options: WriteOptions,
         basis: Basis,
     ) -> Result<u64, Full> {
         if self.is_too_long(content.bytes()) {
             return Err(Full);
         }
         if !self.entries.fits((1, content.bytes()), 1)
-            && let Some(growth) = self.entries.growth(now, place, &content)
+            && let Some(growth) = self.entries.growth(now, key_hash, &content)
         {
-            self.make_room(now, place, growth)?;
+            self.make_room(now, key_hash, growth)?;
         }
-        let version = self.version_for(now, place, content.key(), terms.copies, basis);
-        let writes = self.get(now, place, content.key()).map_or(0, Entry::writes).saturating_add(1);
+        let version = self.version_for(now, key_hash, content.key(), options.copies, basis);
+        let writes = self.get(now, key_hash, content.key()).map_or(0, Entry::writes).saturating_add(1);
         let key = self.entries.key_number(content.key());
         let due = entity::due(&content);
-        let Terms { expires, copies, awaits_copies } = terms;
-        self.entries.replace(Change { place, content, version, expires, writes, copies, is_deleted: false });
-        self.copy(now, place, VersionRef { group: self.group(place), key, version }, copies, awaits_copies);
-        self.schedule(now, self.group(place), key, due);
-        self.release_watchers(place);
+        let WriteOptions { expires, copies, awaits_copies } = options;
+        self.entries.replace(Change { place: key_hash, content, version, expires, writes, copies, is_deleted: false });
+        self.copy(now, key_hash, VersionRef { group: self.group(key_hash), key, version }, copies, awaits_copies);
+        self.schedule(now, self.group(key_hash), key, due);
+        self.release_watchers(key_hash);
         Ok(version)
     }
 
     /// The collection under a key. Drop it before an [`edit`](Self::edit), which otherwise has to copy parts of it.
-    pub fn open(&mut self, place: KeyHash, key: &[u8]) -> Option<Collection> {
-        self.entries.open(place, key)
+    pub fn open(&mut self, key_hash: KeyHash, key: &[u8]) -> Option<Collection> {
+        self.entries.open(key_hash, key)
     }
 
     /// Changes the collection under a key that this node serves. One without elements is deleted.
@@ -101,11 +107,11 @@ impl<W> Replica<W> {
     pub fn edit(
         &mut self,
         now: Instant,
-        (place, key): (KeyHash, &[u8]),
+        (key_hash, key): (KeyHash, &[u8]),
         edits: &[u8],
-        terms: Terms,
+        options: WriteOptions,
     ) -> Result<(), Full> {
-        let held = self.get(now, place, key).ok_or(Full)?;
+        let held = self.get(now, key_hash, key).ok_or(Full)?;
         let writes = held.writes().saturating_add(1);
         let (elements, bytes) = collection::growth(edits);
         if elements > 0 {
@@ -113,15 +119,15 @@ impl<W> Replica<W> {
                 return Err(Full);
             }
             let cached_bytes = held.cached_bytes().unwrap_or(0);
-            self.make_room(now, place, (0, cached_bytes + bytes + elements * ELEMENT_BYTES))?;
+            self.make_room(now, key_hash, (0, cached_bytes + bytes + elements * ELEMENT_BYTES))?;
         }
-        let Terms { expires, copies, awaits_copies } = terms;
-        let version = self.version_for(now, place, key, copies, Basis::EarlierValue);
-        self.entries.edit(Edited { place, key, edits, version, expires, writes, copies }).ok_or(Full)?;
-        let change = VersionRef { group: self.group(place), key: self.entries.key_number(key), version };
-        self.copy(now, place, change, copies, awaits_copies);
-        if self.get(now, place, key).and_then(Entry::collection).is_some_and(|collection| collection.len() == 0) {
-            self.remove(now, place, key, terms, Basis::EarlierValue);
+        let WriteOptions { expires, copies, awaits_copies } = options;
+        let version = self.version_for(now, key_hash, key, copies, Basis::EarlierValue);
+        self.entries.edit(Edited { key_hash, key, edits, version, expires, writes, copies }).ok_or(Full)?;
+        let change = VersionRef { group: self.group(key_hash), key: self.entries.key_number(key), version };
+        self.copy(now, key_hash, change, copies, awaits_copies);
+        if self.get(now, key_hash, key).and_then(Entry::collection).is_some_and(|collection| collection.len() == 0) {
+            self.remove(now, key_hash, key, options, Basis::EarlierValue);
         }
         Ok(())
     }
@@ -142,37 +148,52 @@ impl<W> Replica<W> {
     }
 
     /// Removes a key that this node serves. Returns whether it had a value.
-    pub fn delete(&mut self, now: Instant, place: KeyHash, key: &[u8], terms: Terms) -> bool {
-        self.remove(now, place, key, terms, Basis::Nothing)
+    pub fn delete(&mut self, now: Instant, key_hash: KeyHash, key: &[u8], options: WriteOptions) -> bool {
+        self.remove(now, key_hash, key, options, Basis::Nothing)
     }
 
     /// Like [`delete`](Self::delete), for a deletion that may depend on the earlier value.
-    pub fn remove(&mut self, now: Instant, place: KeyHash, key: &[u8], terms: Terms, basis: Basis) -> bool {
-        let held_copies = self.get(now, place, key).map(Entry::copies);
+    pub fn remove(&mut self, now: Instant, key_hash: KeyHash, key: &[u8], options: WriteOptions, basis: Basis) -> bool {
+        let held_copies = self.get(now, key_hash, key).map(Entry::copies);
         // In a gap, the value may be at a lost member, and must not come back with it.
-        if held_copies.is_some() || basis == Basis::Nothing && self.gaps.cover(place, terms.copies) {
-            let copies = held_copies.unwrap_or(0).max(terms.copies);
-            let terms = Terms { copies, expires: Some(entries::deletion_ends(now)), ..terms };
-            self.put_deletion(now, place, KeyValue::new(key, b""), terms, basis);
+        if held_copies.is_some() || basis == Basis::Nothing && self.gaps.cover(key_hash, options.copies) {
+            let copies = held_copies.unwrap_or(0).max(options.copies);
+            let options = WriteOptions { copies, expires: Some(entries::deletion_ends(now)), ..options };
+            self.put_tombstone(now, key_hash, KeyValue::new(key, b""), options, basis);
         }
         held_copies.is_some()
     }
 
-    fn put_deletion(&mut self, now: Instant, place: KeyHash, content: KeyValue, terms: Terms, basis: Basis) {
-        let Terms { expires, copies, awaits_copies } = terms;
-        let version = self.version_for(now, place, content.key(), copies, basis);
-        let change = VersionRef { group: self.group(place), key: self.entries.key_number(content.key()), version };
-        self.entries.replace(Change { place, content, version, expires, writes: 0, copies, is_deleted: true });
-        self.copy(now, place, change, copies, awaits_copies);
+    fn put_tombstone(
+        &mut self,
+        now: Instant,
+        key_hash: KeyHash,
+        content: KeyValue,
+        options: WriteOptions,
+        basis: Basis,
+    ) {
+        let WriteOptions { expires, copies, awaits_copies } = options;
+        let version = self.version_for(now, key_hash, content.key(), copies, basis);
+        let change = VersionRef { group: self.group(key_hash), key: self.entries.key_number(content.key()), version };
+        self.entries.replace(Change {
+            place: key_hash,
+            content,
+            version,
+            expires,
+            writes: 0,
+            copies,
+            is_deleted: true,
+        });
+        self.copy(now, key_hash, change, copies, awaits_copies);
         self.schedule(now, change.group, change.key, None);
-        self.release_watchers(place);
+        self.release_watchers(key_hash);
     }
 
-    /// Removes expired values, and evicts others, until so many more values and bytes fit. Values at `place` stay, because the running
+    /// Removes expired values, and evicts others, until so many more values and bytes fit. Values at `key_hash` stay, because the running
     /// command or transaction may use them.
     ///
     /// A store that is far above its limits, as after the death of another node, evicts twice what each write adds. So no write takes long.
-    fn make_room(&mut self, now: Instant, place: KeyHash, growth: (usize, usize)) -> Result<(), Full> {
+    fn make_room(&mut self, now: Instant, key_hash: KeyHash, growth: (usize, usize)) -> Result<(), Full> {
         let limits = self.entries.limits();
         let mut freed = (0, 0);
         if growth.0 > limits.entries_max || growth.1 > limits.bytes_max {
@@ -185,7 +206,7 @@ impl<W> Replica<W> {
             if self.sweep(now) {
                 continue;
             }
-            let is_own = |entry: &Entry| entry.place() != place && self.access(entry.place()) == Access::Served;
+            let is_own = |entry: &Entry| entry.place() != key_hash && self.access(entry.place()) == Access::Served;
             let mut cursor = self.evictions.cursor;
             let victim = self.entries.victim(self.evictions.policy, &mut cursor, is_own);
             self.evictions.cursor = cursor;
@@ -196,18 +217,18 @@ impl<W> Replica<W> {
                 Victim::OfOthers | Victim::None => return Err(Full),
             };
             freed = (freed.0 + 1, freed.1 + victim.bytes());
-            let remembered = self.entries.deleted() * DELETION_BYTES + self.entries.deleted_bytes();
+            let remembered = self.entries.deleted() * TOMBSTONE_BYTES + self.entries.tombstone_bytes();
             let ends = if self.entries.deleted() > limits.entries_max || remembered > limits.bytes_max / 4 {
                 now + EVICTED_FOR
             } else {
                 entries::deletion_ends(now)
             };
-            let terms = Terms { expires: Some(ends), copies: victim.copies(), awaits_copies: false };
-            self.put_deletion(
+            let options = WriteOptions { expires: Some(ends), copies: victim.copies(), awaits_copies: false };
+            self.put_tombstone(
                 now,
                 victim.place(),
                 KeyValue::new(victim.content().key(), b""),
-                terms,
+                options,
                 Basis::EarlierValue,
             );
             self.evictions.count += 1;

@@ -18,7 +18,7 @@ use swimring_runtime::service::{Entry, Request, handler};
 use swimring_runtime::telemetry::metrics;
 
 use super::{Held, Replica, Store};
-use crate::replica::{Answer, Outgoing};
+use crate::replica::{Outgoing, RequestOutcome};
 
 /// The service through which stores talk to each other.
 pub(crate) const SERVICE: &str = "swimring.store";
@@ -144,10 +144,10 @@ async fn send(calls: &Arc<Calls>, Outgoing { id, to, body }: Outgoing) -> (u64, 
     (id, calls.call(options.at(to.node, Scope::Members).idempotent(true)).await.outcome)
 }
 
-fn answer_of(outcome: &Outcome<Bytes>) -> Answer<'_> {
+fn answer_of(outcome: &Outcome<Bytes>) -> RequestOutcome<'_> {
     match outcome {
-        Outcome::Ok(body) => Answer::Body(body),
-        Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => Answer::Unable,
-        _ => Answer::Failed,
+        Outcome::Ok(body) => RequestOutcome::Body(body),
+        Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => RequestOutcome::Unable,
+        _ => RequestOutcome::Failed,
     }
 }

@@ -16,7 +16,7 @@ use swimring_runtime::transport::system::{OperatingSystem, System};
 use super::{Held, Replica, Store, content};
 use crate::node::Values;
 use crate::replica::cells::Layout;
-use crate::replica::{GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, StoreConfig, Surroundings};
+use crate::replica::{GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, StoreConfig, StoreView};
 
 impl Store {
     /// Makes this the store of `node`, and removes all entries that it had before. Until the node ends, the returned future
@@ -58,7 +58,7 @@ impl Store {
         let digest = view.ring().digest();
         let known = self.lock().owned.clone().filter(|(of, _)| *of == digest).map(|(_, owned)| owned);
         // Without the lock, because it looks at all arcs.
-        let mut seen = Surroundings::of(view, layout, known.as_ref(), retaken);
+        let mut seen = StoreView::of(view, layout, known.as_ref(), retaken);
         let calls = self.calls();
         let eviction = self.eviction();
         let saves = self.saving().is_some();
@@ -146,12 +146,12 @@ impl Keeper for Store {
         })
     }
 
-    fn at(&self, place: KeyHash) -> (usize, usize) {
+    fn at(&self, key_hash: KeyHash) -> (usize, usize) {
         let now = self.now().unwrap_or_default();
         let found = self.with(|replica| {
-            let group = replica.entries().group_of(place);
+            let group = replica.entries().group_of(key_hash);
             let here =
-                replica.entries().group(group).iter().filter(|entry| entry.place() == place && entry.is_live(now));
+                replica.entries().group(group).iter().filter(|entry| entry.place() == key_hash && entry.is_live(now));
             here.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.whole_bytes()))
         });
         found.unwrap_or_default()

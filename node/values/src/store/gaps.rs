@@ -62,16 +62,16 @@ impl Store {
                 "acknowledged writes have lost against those of the other side"
             );
         }
-        for places in self.change(Replica::poll_lost_writes).chunks(HASHES_PER_LINE) {
-            let hashes: Vec<String> = places.iter().map(|place| format!("{:016x}", place.0)).collect();
+        for key_hashes in self.change(Replica::poll_lost_writes).chunks(HASHES_PER_LINE) {
+            let hashes: Vec<String> = key_hashes.iter().map(|key_hash| format!("{:016x}", key_hash.0)).collect();
             tracing::info!(key_hashes = hashes.join(","), "these keys have lost an acknowledged write");
         }
     }
 
-    /// The names of the lost members that may have values which no present one has: any, or one at `place`. Empty: there is no gap.
+    /// The names of the lost members that may have values which no present one has: any, or one at `key_hash`. Empty: there is no gap.
     #[doc(hidden)]
-    pub fn awaited_members(&self, place: Option<KeyHash>) -> Vec<String> {
-        let names = self.with(|replica| replica.awaited_members(place, self.copies()));
+    pub fn awaited_members(&self, key_hash: Option<KeyHash>) -> Vec<String> {
+        let names = self.with(|replica| replica.awaited_members(key_hash, self.copies()));
         names.into_iter().flatten().collect()
     }
 }

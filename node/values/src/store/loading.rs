@@ -23,7 +23,7 @@ use super::files::{Files, Series};
 use super::saving::{Saving, Writer};
 use super::{Replica, Store};
 use crate::replica::GROUPS_LOG2;
-use crate::replica::saving::start::{Awaited, Resumption, Saved, Standing, Start};
+use crate::replica::saving::start::{Awaited, Resumption, Saved, Start, StartStatus};
 
 /// The service with which a store that starts asks the others.
 pub(crate) const SERVICE: &str = "swimring.store.start";
@@ -42,23 +42,24 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Loaded {
     files: Files,
     series: Vec<Series>,
-    /// The place of a fixed key in this cluster.
-    places: u64,
+    /// The key hash of a fixed key in this cluster.
+    hash_sample: u64,
 }
 
 /// The service that answers stores that start. `store` has the node's store, if there is one.
 pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
     let answer = move |request: Request| {
         let answer = || {
-            let theirs = Standing::decode(&request.body).ok_or("this is not the question of a store")?;
+            let theirs = StartStatus::decode(&request.body).ok_or("this is not the question of a store")?;
             let Some((store, calls)) = store.get().and_then(|store| Some((store, store.calls()?))) else {
-                return Ok(Standing::default().encode().into());
+                return Ok(StartStatus::default().encode().into());
             };
-            for Saved { mark, .. } in &theirs.saved {
-                store
-                    .change(|replica| replica.note_starting(request.received, request.caller, mark, theirs.is_waiting));
+            for Saved { checkpoint, .. } in &theirs.saved {
+                store.change(|replica| {
+                    replica.note_starting(request.received, request.caller, checkpoint, theirs.is_waiting)
+                });
             }
-            Ok::<Bytes, ServiceError>(store.standing(&calls.clock).encode().into())
+            Ok::<Bytes, ServiceError>(store.start_status(&calls.clock).encode().into())
         };
         std::future::ready(answer())
     };
@@ -98,14 +99,14 @@ impl Store {
         self.settings().saving.clone()
     }
 
-    fn standing(&self, clock: &Clock) -> Standing {
-        let mut standing = self.with(|replica| replica.standing(clock.now())).unwrap_or_default();
-        if standing.history.since == 0 {
-            standing.saved = self.saving().map(|saving| saving.state().saved.clone()).unwrap_or_default();
+    fn start_status(&self, clock: &Clock) -> StartStatus {
+        let mut status = self.with(|replica| replica.start_status(clock.now())).unwrap_or_default();
+        if status.history.since == 0 {
+            status.saved = self.saving().map(|saving| saving.state().saved.clone()).unwrap_or_default();
         }
-        standing.is_waiting = self.0.awaits_nodes.load(Relaxed);
-        standing.addendum.time_of_day_ms = clock.time_of_day().as_millis() as u64;
-        standing
+        status.is_waiting = self.0.awaits_nodes.load(Relaxed);
+        status.addendum.time_of_day_ms = clock.time_of_day().as_millis() as u64;
+        status
     }
 
     /// Reads the files, before the node joins its cluster. `None` if the store saves nothing.
@@ -130,8 +131,12 @@ impl Store {
         let read =
             spawn_blocking(system.has_threads(), &Handle::current(), move || Files::read(directory, reader, name));
         let (files, series) = read.await.map_err(io::Error::other).and_then(|read| read).map_err(failure)?;
-        let places = hasher.hash(b"swimring").0;
-        if series.iter().filter_map(|series| series.reader.mark.as_ref()).any(|mark| mark.places != places) {
+        let hash_sample = hasher.hash(b"swimring").0;
+        if series
+            .iter()
+            .filter_map(|series| series.reader.checkpoint.as_ref())
+            .any(|checkpoint| checkpoint.hash_sample != hash_sample)
+        {
             let why = "they belong to a cluster with another cluster.key; `swimring data export` and `import` move values between clusters";
             return Err(failure(io::Error::other(why)));
         }
@@ -143,7 +148,7 @@ impl Store {
         state.report.is_loading = true;
         state.report.file_bytes = files.bytes();
         state.report.damaged_bytes = files.damaged_bytes;
-        Ok(Some(Loaded { files, series, places }))
+        Ok(Some(Loaded { files, series, hash_sample }))
     }
 
     /// Takes the saved values once the node may, lets it take keys, and saves changes until it ends.
@@ -159,7 +164,7 @@ impl Store {
             let Some(resumption) = saving.closing.run_until_cancelled(store.await_members(&node, &saving)).await else {
                 return;
             };
-            let Loaded { mut files, series, places } = loaded;
+            let Loaded { mut files, series, hash_sample } = loaded;
             store.take_values(&node, &resumption, series, &mut files).await;
             {
                 let mut state = saving.state();
@@ -171,7 +176,7 @@ impl Store {
             store.0.awaits_nodes.store(false, Relaxed);
             tracing::info!(event = "loaded", values = store.len(), "this node has its saved values");
             node.release_keys().await;
-            Writer::new(store, Arc::clone(&saving), node.calls().clock(), (files, places)).run().await;
+            Writer::new(store, Arc::clone(&saving), node.calls().clock(), (files, hash_sample)).run().await;
         }
     }
 
@@ -182,7 +187,7 @@ impl Store {
         let began = node.calls().clock.now();
         while !node.is_joined().await {
             if clock.now() >= began + JOINED_WITHIN
-                && let Err(awaited) = start.decide(clock.now(), &self.standing(&clock), &[], false)
+                && let Err(awaited) = start.decide(clock.now(), &self.start_status(&clock), &[], false)
             {
                 self.note_awaited(saving, awaited);
             }
@@ -193,7 +198,7 @@ impl Store {
         }
         loop {
             let view = node.view();
-            let question = Bytes::from(self.standing(&clock).encode());
+            let question = Bytes::from(self.start_status(&clock).encode());
             let others = view.members().filter(|member| member.state.is_present());
             let others = others.map(|member| &member.record).filter(|record| record.id() != node.id());
             let ask = |record: &swimring_membership::Record| {
@@ -203,7 +208,7 @@ impl Store {
             };
             let answers = join_all(others.map(ask).collect::<Vec<_>>()).await;
             let is_forced = saving.state().is_forced;
-            match start.decide(clock.now(), &self.standing(&clock), &answers, is_forced) {
+            match start.decide(clock.now(), &self.start_status(&clock), &answers, is_forced) {
                 Ok(resumption) => return resumption,
                 Err(awaited) => self.note_awaited(saving, awaited),
             }
@@ -249,7 +254,7 @@ impl Store {
                 left_out += self.change(|replica| replica.take_saved(clock.now(), &mut series.reader, group, taking));
                 tokio::task::coop::consume_budget().await;
             }
-            if resumption.is_outdated(&saved.mark) || left_out > 0 {
+            if resumption.is_outdated(&saved.checkpoint) || left_out > 0 {
                 tracing::info!(
                     of = saved.node,
                     left_out,
@@ -263,13 +268,13 @@ impl Store {
     }
 }
 
-async fn ask(node: &Host, member: NodeId, question: Bytes) -> Option<Standing> {
+async fn ask(node: &Host, member: NodeId, question: Bytes) -> Option<StartStatus> {
     let options = CallOptions::new(SERVICE, "store", question, ASK_TIMEOUT);
     match node.calls().call(options.at(member, Scope::Members).idempotent(true)).await.outcome {
-        Outcome::Ok(answer) => Standing::decode(&answer),
+        Outcome::Ok(answer) => StartStatus::decode(&answer),
         // It runs 0.1.1 or earlier, which saves nothing.
         Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => {
-            Some(Standing { is_earlier: true, ..Standing::default() })
+            Some(StartStatus { is_earlier: true, ..StartStatus::default() })
         }
         _ => None,
     }

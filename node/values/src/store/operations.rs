@@ -95,8 +95,8 @@ impl Copied {
 pub(crate) struct Versions(SmallVec<[(u64, bool); 2]>);
 
 impl Versions {
-    fn of(replica: &Replica, now: Instant, place: KeyHash, keys: &[impl AsRef<[u8]>]) -> Self {
-        let entries = keys.iter().map(|key| replica.entries().find(place, key.as_ref()));
+    fn of(replica: &Replica, now: Instant, key_hash: KeyHash, keys: &[impl AsRef<[u8]>]) -> Self {
+        let entries = keys.iter().map(|key| replica.entries().find(key_hash, key.as_ref()));
         Self(entries.map(|entry| entry.map_or((0, false), |entry| (entry.version(), entry.is_live(now)))).collect())
     }
 }

@@ -8,17 +8,17 @@ use super::{Mode, Step, Store};
 /// A reserved key hash. It is free again when this is dropped, so also at the deadline of the call.
 pub struct Reservation<'a> {
     store: &'a Store,
-    place: KeyHash,
+    key_hash: KeyHash,
 }
 
 impl Store {
     /// Waits until this node serves the key of a request and no other operation has reserved it.
     #[doc(hidden)]
     pub async fn reserve(&self, request: &Request) -> Step<Reservation<'_>> {
-        let place = request.hash;
+        let key_hash = request.hash;
         // Without keys, this does not wait once it has reserved, so it cannot be cancelled then.
-        match self.run(request, &[] as &[&[u8]], Mode::Normal, |replica, _| replica.reserve(place)).await {
-            Step::Done(_) => Step::Done(Reservation { store: self, place }),
+        match self.run(request, &[] as &[&[u8]], Mode::Normal, |replica, _| replica.reserve(key_hash)).await {
+            Step::Done(_) => Step::Done(Reservation { store: self, key_hash }),
             Step::Elsewhere => Step::Elsewhere,
         }
     }
@@ -28,7 +28,7 @@ impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         // Otherwise a second panic would abort the process.
         if !self.store.is_poisoned() {
-            self.store.change(|replica| replica.end_reservation(self.place));
+            self.store.change(|replica| replica.end_reservation(self.key_hash));
         }
     }
 }

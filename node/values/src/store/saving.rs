@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::files::{Files, Size};
 use super::{Replica, Store};
-use crate::replica::saving::log::{Batch, Mark, Trailer};
+use crate::replica::saving::log::{Batch, Checkpoint, Trailer};
 use crate::replica::saving::start::Saved;
 
 /// How often changes are written. With a disk that takes as long again, a power cut costs less than half a second.
@@ -21,8 +21,8 @@ const WRITE_EVERY: Duration = Duration::from_millis(200);
 /// After a batch of so many bytes, the next one follows sooner. Otherwise a burst would overflow the log although the disk keeps up.
 const BURST_BYTES: usize = 2 << 20;
 const WRITE_EVERY_IN_BURST: Duration = Duration::from_millis(20);
-/// How often an idle store writes a mark. It has to be more often than deletions are forgotten, or its files would count as outdated.
-const MARK_EVERY: Duration = Duration::from_secs(10);
+/// How often an idle store writes a checkpoint. It has to be more often than deletions are forgotten, or its files would count as outdated.
+const CHECKPOINT_EVERY: Duration = Duration::from_secs(10);
 /// How often a busy store looks whether its files are still there.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Smaller files are not worth a rewrite.
@@ -93,7 +93,7 @@ impl Saving {
 /// About how many bytes a rewrite takes.
 fn needed_bytes(replica: &Replica) -> usize {
     let entries = replica.entries();
-    entries.bytes() + (entries.len() + entries.deleted()) * RECORD_BYTES + entries.deleted_bytes()
+    entries.bytes() + (entries.len() + entries.deleted()) * RECORD_BYTES + entries.tombstone_bytes()
 }
 
 /// The task that writes.
@@ -101,34 +101,34 @@ pub(super) struct Writer {
     store: Store,
     saving: Arc<Saving>,
     clock: Clock,
-    /// See [`Mark::places`].
-    places: u64,
+    /// See [`Checkpoint::hash_sample`].
+    hash_sample: u64,
     files: Arc<Mutex<Files>>,
     size: Size,
     /// Of the last batch.
     batch_bytes: usize,
     /// When to look next whether the files are still there.
     look_at: Instant,
-    /// The last mark that was written, and when.
-    marked: Option<(Mark, Instant)>,
+    /// The last checkpoint that was written, and when.
+    last_checkpoint: Option<(Checkpoint, Instant)>,
     /// How long to wait, while the disk fails.
     retry_after: Option<Duration>,
 }
 
 impl Writer {
-    pub(super) fn new(store: Store, saving: Arc<Saving>, clock: Clock, (files, places): (Files, u64)) -> Self {
+    pub(super) fn new(store: Store, saving: Arc<Saving>, clock: Clock, (files, hash_sample): (Files, u64)) -> Self {
         let size = files.size();
         let files = Arc::new(Mutex::new(files));
         Self {
             store,
             saving,
             clock,
-            places,
+            hash_sample,
             files,
             size,
             batch_bytes: 0,
             look_at: Instant::ORIGIN,
-            marked: None,
+            last_checkpoint: None,
             retry_after: None,
         }
     }
@@ -144,7 +144,7 @@ impl Writer {
             let pause = match written {
                 Err(problem) => self.note_failure(&problem, is_last).await,
                 Ok(is_rewriting) if is_rewriting && (has_unsaved || !is_last) => continue,
-                // The mark after a rewrite says that the files are complete.
+                // The checkpoint after a rewrite says that the files are complete.
                 Ok(is_rewriting) if has_unsaved || !is_rewriting && had_unsaved => continue,
                 Ok(_) if self.batch_bytes > BURST_BYTES => WRITE_EVERY_IN_BURST,
                 Ok(_) => WRITE_EVERY,
@@ -212,14 +212,15 @@ impl Writer {
             tokio::task::yield_now().await;
         }
         let now = clock.now();
-        let batch = store.change(|replica| replica.take_batch(now, clock.time_of_day(), (self.places, store.copies())));
+        let batch =
+            store.change(|replica| replica.take_batch(now, clock.time_of_day(), (self.hash_sample, store.copies())));
         let batch = batch.ok_or_else(|| io::Error::other("the disk is too slow for the changes"))?;
         self.batch_bytes = batch.len();
         if !is_last && !self.is_needed(now, &batch) {
             return Ok(false);
         }
-        let Trailer { ref mark, rewritten, .. } = batch.trailer;
-        let mark = mark.clone();
+        let Trailer { ref checkpoint, rewritten, .. } = batch.trailer;
+        let checkpoint = checkpoint.clone();
         self.saving.state().unsaved_since.get_or_insert(now);
         let write = move |files: &mut Files| {
             if begins {
@@ -228,8 +229,8 @@ impl Writer {
             files.write(&batch).map(|()| files.size())
         };
         self.size = self.on_disk(write).await?;
-        // After a rewrite, the next mark says that the files are complete.
-        self.marked = Some((mark, now)).filter(|_| rewritten.is_none());
+        // After a rewrite, the next checkpoint says that the files are complete.
+        self.last_checkpoint = Some((checkpoint, now)).filter(|_| rewritten.is_none());
         if rewritten == Some(true) {
             store.change(Replica::end_rewrite);
         }
@@ -238,14 +239,17 @@ impl Writer {
     }
 
     fn is_needed(&self, now: Instant, batch: &Batch) -> bool {
-        let Trailer { mark: new, rewritten, losses, .. } = &batch.trailer;
-        let is_known = |(mark, at): &(Mark, Instant)| {
-            mark.members == new.members
-                && mark.copies == new.copies
-                && mark.history.since == new.history.since
-                && now < *at + MARK_EVERY
+        let Trailer { checkpoint: new, rewritten, losses, .. } = &batch.trailer;
+        let is_known = |(checkpoint, at): &(Checkpoint, Instant)| {
+            checkpoint.members == new.members
+                && checkpoint.copies == new.copies
+                && checkpoint.history.since == new.history.since
+                && now < *at + CHECKPOINT_EVERY
         };
-        batch.len() > 0 || rewritten.is_some() || losses.is_some() || !self.marked.as_ref().is_some_and(is_known)
+        batch.len() > 0
+            || rewritten.is_some()
+            || losses.is_some()
+            || !self.last_checkpoint.as_ref().is_some_and(is_known)
     }
 
     fn note_success(&mut self) {

@@ -8,7 +8,7 @@ use swimring_ring::{Placement, Ring, RingMember};
 use swimring_values::replica::cells::{Cells, Layout};
 use swimring_values::replica::counter::{Counter, join};
 use swimring_values::replica::entries::{KeyValue, StoreLimits};
-use swimring_values::replica::{StoreConfig, Surroundings};
+use swimring_values::replica::{StoreConfig, StoreView};
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn store(now: Instant) -> Replica<()> {
     });
     let ring = Arc::new(Ring::build(Placement { arcs_log2: 8 }, [RingMember { id: me, weight: 1, zone: None }]));
     let owned = Arc::new(Cells::owned(layout, &ring, me));
-    store.observe(now, Surroundings { ring, owned, others: Vec::new(), down: Vec::new(), retaken: false });
+    store.observe(now, StoreView { ring, owned, others: Vec::new(), down: Vec::new(), retaken: false });
     store
 }
 
@@ -366,7 +366,7 @@ fn a_long_key_is_refused_unless_it_is_stored_already() {
     let refused = Reply::error("a key has 1 to 1,024 bytes");
     assert_eq!(run_at(&mut store, now, &["SET", &key, "v"]), refused);
     assert_eq!(run_at(&mut store, now, &["RENAME", "k", &key]), refused);
-    let terms = Terms { expires: None, copies: 0, awaits_copies: false };
+    let terms = WriteOptions { expires: None, copies: 0, awaits_copies: false };
     store.put(now, KeyHash(5), KeyValue::new(&inline_key(0, key.as_bytes()), &[STRING]), terms).unwrap();
     assert_eq!(run_at(&mut store, now, &["DEL", &key]), Reply::Integer(1));
 }

@@ -1,4 +1,4 @@
-//! The entries of neighbouring places, with an index by key.
+//! The entries of neighbouring key hashes, with an index by key.
 
 use std::hash::BuildHasher;
 

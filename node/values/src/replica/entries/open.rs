@@ -136,7 +136,7 @@ impl Entry {
 /// A new version of a collection.
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct Edited<'a> {
-    pub(crate) place: KeyHash,
+    pub(crate) key_hash: KeyHash,
     pub(crate) key: &'a [u8],
     pub(crate) edits: &'a [u8],
     pub(crate) version: u64,
@@ -146,14 +146,14 @@ pub(crate) struct Edited<'a> {
 }
 
 impl Entries {
-    fn position(&self, place: KeyHash, key: &[u8]) -> Option<(usize, usize)> {
-        let group = self.group_of(place);
+    fn position(&self, key_hash: KeyHash, key: &[u8]) -> Option<(usize, usize)> {
+        let group = self.group_of(key_hash);
         Some((group, self.groups[group].position(self.key_number(key), key)?))
     }
 
     /// The collection under a key, which is opened unless it is small. `None` if the key has none.
-    pub(crate) fn open(&mut self, place: KeyHash, key: &[u8]) -> Option<Collection> {
-        let at = self.position(place, key)?;
+    pub(crate) fn open(&mut self, key_hash: KeyHash, key: &[u8]) -> Option<Collection> {
+        let at = self.position(key_hash, key)?;
         let entry = &self.groups[at.0].entries[at.1];
         if let Some(collection) = entry.collection() {
             return Some(collection.clone());
@@ -161,7 +161,7 @@ impl Entries {
         let collection = Collection::decode(entry.content.value())?;
         if collection.len() > FLAT_MAX.0 || collection.whole_bytes() > FLAT_MAX.1 {
             self.keep_open(at, collection.clone());
-            self.trim_cache(place, key);
+            self.trim_cache(key_hash, key);
         }
         Some(collection)
     }
@@ -175,12 +175,12 @@ impl Entries {
     }
 
     /// Makes values of cached collections until the rest fits. The one under this key stays, because it is in use.
-    pub(super) fn trim_cache(&mut self, place: KeyHash, key: &[u8]) {
+    pub(super) fn trim_cache(&mut self, key_hash: KeyHash, key: &[u8]) {
         // A store may take twice its limit when it takes over from others. The cache borrows half of that reserve.
         let bytes_max = self.limits.bytes_max.saturating_add(self.limits.bytes_max / 2);
         while self.cached.bytes > bytes_max.saturating_sub(self.bytes) {
             // The order of the keys is that of their hashes, so the next one is as good as a random one.
-            let in_use = (self.group_of(place), self.key_number(key));
+            let in_use = (self.group_of(key_hash), self.key_number(key));
             let mut others = self.cached.keys.range(in_use..).chain(&self.cached.keys).filter(|key| **key != in_use);
             let Some(&(group, number)) = others.next() else { return };
             let at = self.groups[group].position_of(number, &self.hasher).expect("cached collections have entries");
@@ -194,17 +194,17 @@ impl Entries {
 
     /// Takes a collection of another store of this process, and remembers its edits for `follower`. The value of `head` is its kind.
     pub(crate) fn share(&mut self, head: Change, collection: Collection, follower: PeerId) {
-        let place = head.place;
+        let key_hash = head.place;
         let key = head.content.key().to_vec();
         self.replace(head);
-        let Some(at) = self.position(place, &key) else { return };
+        let Some(at) = self.position(key_hash, &key) else { return };
         self.keep_open(at, collection);
         self.groups[at.0].entries[at.1].set_follows(follower, true);
     }
 
     /// Changes a collection in place, whatever the limits say. `None` if the key has none.
     pub(crate) fn edit(&mut self, edited: Edited<'_>) -> Option<()> {
-        let (group, at) = self.position(edited.place, edited.key)?;
+        let (group, at) = self.position(edited.key_hash, edited.key)?;
         let entry = &self.groups[group].entries[at];
         let base = entry.base()?;
         if entry.collection().is_none() {
@@ -238,7 +238,7 @@ impl Entries {
         self.log.edit(entry, base, edited.edits);
         self.groups[group].next_expiry = due.min(expires);
         self.schedule(group, due);
-        self.trim_cache(edited.place, edited.key);
+        self.trim_cache(edited.key_hash, edited.key);
         Some(())
     }
 }

@@ -21,7 +21,7 @@ impl Entries {
         while let Some(moved) = self.log.poll_moved(now, age) {
             for entry in moved {
                 if self.is_gone(&entry) {
-                    self.log.remove(entry.place, entry.content.key());
+                    self.log.remove(entry.key_hash, entry.content.key());
                 }
             }
         }
@@ -39,7 +39,7 @@ impl Entries {
     }
 
     fn is_gone(&self, entry: &Entry) -> bool {
-        self.find(entry.place, entry.content.key()).is_none()
+        self.find(entry.key_hash, entry.content.key()).is_none()
     }
 
     /// Removes and returns all entries of a group, as changes.
@@ -49,12 +49,12 @@ impl Entries {
         let change = |entry: Entry| {
             self.count(&entry, -1);
             let expires = entry.expires();
-            let Entry { place, version, writes, copies, is_deleted, .. } = entry;
+            let Entry { key_hash, version, writes, copies, is_deleted, .. } = entry;
             let content = match entry.content {
                 Content::Flat(content) => content,
                 Content::Open(_) => KeyValue::new(entry.content.key(), &entry.whole()),
             };
-            Change { place, content, version, expires, writes, copies, is_deleted }
+            Change { place: key_hash, content, version, expires, writes, copies, is_deleted }
         };
         entries.into_iter().map(change).collect()
     }

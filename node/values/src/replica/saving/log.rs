@@ -32,17 +32,17 @@ pub(super) enum Record<'a> {
     Put(#[serde(borrow)] Item<'a>),
     /// A new version of a collection. The value is its edits.
     Edit(#[serde(borrow)] Item<'a>, Base),
-    /// The node no longer has the key at this place.
+    /// The node no longer has the key at this key hash.
     Remove(u64, #[serde(borrow)] Slice<'a>),
-    Mark(Mark),
+    Checkpoint(Checkpoint),
 }
 
 /// What the node knew when it wrote the records before.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Mark {
-    /// The place of a fixed key on the ring. Places depend on the secret of the cluster.
-    pub(crate) places: u64,
-    /// When it was written, by the time of the stores.
+pub(crate) struct Checkpoint {
+    /// The key hash of a fixed key on the ring. Key hashes depend on the secret of the cluster.
+    pub(crate) hash_sample: u64,
+    /// When it was written, by the hybrid logical clock.
     pub(crate) at: u64,
     /// Up to this time, the files have every change of their entries.
     pub(crate) complete_until: u64,
@@ -115,10 +115,10 @@ impl Log {
         }
     }
 
-    pub(in crate::replica) fn remove(&mut self, place: KeyHash, key: &[u8]) {
+    pub(in crate::replica) fn remove(&mut self, key_hash: KeyHash, key: &[u8]) {
         self.has_omitted |= self.omits_removals;
         if self.is_on() && !self.omits_removals {
-            self.push(place, &Record::Remove(place.0, Slice(key)));
+            self.push(key_hash, &Record::Remove(key_hash.0, Slice(key)));
         }
     }
 
@@ -152,8 +152,8 @@ impl Log {
         }
     }
 
-    fn push(&mut self, place: KeyHash, record: &Record<'_>) {
-        let group = place.0 >> (64 - GROUPS_LOG2);
+    fn push(&mut self, key_hash: KeyHash, record: &Record<'_>) {
+        let group = key_hash.0 >> (64 - GROUPS_LOG2);
         if std::mem::replace(&mut self.group, group) != group
             && self.len() - self.ends.last().unwrap_or(&0) >= BLOCK_BYTES
         {
@@ -195,7 +195,7 @@ pub(crate) struct Trailer {
     pub(super) stamp: Stamp,
     /// `None` if they have not changed.
     pub(crate) losses: Option<Losses>,
-    pub(crate) mark: Mark,
+    pub(crate) checkpoint: Checkpoint,
     /// During a rewrite: whether this is its last batch.
     pub(crate) rewritten: Option<bool>,
 }
@@ -213,7 +213,7 @@ impl Batch {
         if let Some(losses) = &self.trailer.losses {
             Note::Losses(losses.clone()).encode(&mut trailer);
         }
-        codec::encode(&Record::Mark(self.trailer.mark.clone()), &mut trailer);
+        codec::encode(&Record::Checkpoint(self.trailer.checkpoint.clone()), &mut trailer);
 
         let mut out = Vec::with_capacity(self.len() + trailer.len() + (self.ends.len() + 2) * (HEAD_BYTES + 1));
         let mut start = 0;

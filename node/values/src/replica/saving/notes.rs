@@ -1,4 +1,4 @@
-//! What saved files say besides entries and marks.
+//! What saved files say besides entries and checkpoints.
 //!
 //! A note is written as the removal of a key that cannot exist. So the files keep version 1 of the format, and 0.1.2 replays a note
 //! without any effect.
@@ -8,7 +8,7 @@ use swimring_membership::codec::{self, Slice};
 
 use super::Coverage;
 use super::log::Record;
-use crate::replica::gaps::ToldOutage;
+use crate::replica::gaps::OutageReport;
 use crate::replica::missing::Told;
 
 /// The first byte of the key: that of a map whose name is empty.
@@ -21,7 +21,7 @@ pub(super) enum Note {
     Losses(Losses),
 }
 
-/// Precedes each mark.
+/// Precedes each checkpoint.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Stamp {
     pub(crate) written: Moment,
@@ -34,7 +34,7 @@ pub(crate) struct Stamp {
 /// One moment by three clocks.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Moment {
-    /// The store time.
+    /// The HLC time.
     pub(crate) time: u64,
     /// The machine's time of day.
     pub(crate) time_of_day_ms: u64,
@@ -54,7 +54,7 @@ pub(crate) struct EarlierFile {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Losses {
     /// Includes the present ring, even if no member is lost under it.
-    pub(in crate::replica) outages: Vec<ToldOutage>,
+    pub(in crate::replica) outages: Vec<OutageReport>,
     pub(in crate::replica) missing: Vec<Told>,
 }
 
@@ -74,13 +74,13 @@ impl Note {
 }
 
 impl Moment {
-    /// The store time by the machine's clock, which now shows `time_of_day_ms`. `None` if the clock has gone back.
+    /// The HLC time by the machine's clock, which now shows `time_of_day_ms`. `None` if the clock has gone back.
     pub(crate) fn time_at(self, time_of_day_ms: u64) -> Option<u64> {
         let passed_ms = time_of_day_ms.checked_sub(self.time_of_day_ms)?;
         Some(self.time.saturating_add(passed_ms.saturating_mul(NANOS_PER_MILLI)))
     }
 
-    /// The present by the clock of the files. If the store time and the machine's clock disagree on how much
+    /// The present by the clock of the files. If the HLC time and the machine's clock disagree on how much
     /// time has passed, the shorter time counts: a wrong clock then expires no value early.
     pub(crate) fn present_ms(self, time: u64, time_of_day_ms: u64) -> u64 {
         let time = self.time_at(time_of_day_ms).map_or(time, |by_machine| by_machine.min(time));

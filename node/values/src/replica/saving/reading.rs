@@ -5,7 +5,7 @@ use std::time::Duration;
 use swimring_membership::{Instant, codec};
 use swimring_ring::KeyHash;
 
-use super::log::{HEAD_BYTES, Mark, Record, VERSION, write_block};
+use super::log::{Checkpoint, HEAD_BYTES, Record, VERSION, write_block};
 use super::notes::{Losses, Note, Stamp};
 use crate::replica::GROUPS_LOG2;
 use crate::replica::cells::Layout;
@@ -32,8 +32,8 @@ pub struct Damage {
 #[derive(Debug)]
 pub struct Reader {
     pub(crate) entries: Entries,
-    /// The last mark.
-    pub(crate) mark: Option<Mark>,
+    /// The last checkpoint.
+    pub(crate) checkpoint: Option<Checkpoint>,
     /// The last note of its kind.
     pub(crate) losses: Option<Losses>,
     now: Instant,
@@ -46,7 +46,7 @@ impl Reader {
     pub fn new(now: Instant, time_of_day: Duration, seed: u64, allocate: fn(&[u8], &[u8]) -> KeyValue) -> Self {
         let limits = StoreLimits { entries_max: usize::MAX, bytes_max: usize::MAX };
         let entries = Entries::new(Layout::new(GROUPS_LOG2, 0), limits, seed);
-        Self { entries, mark: None, losses: None, now, time_of_day_ms: time_of_day.as_millis() as u64, allocate }
+        Self { entries, checkpoint: None, losses: None, now, time_of_day_ms: time_of_day.as_millis() as u64, allocate }
     }
 
     /// Replays the next file, whose name has this marker.
@@ -81,9 +81,9 @@ impl Reader {
                 Record::Put(item) => {
                     let content = (self.allocate)(item.key.0, item.value.0);
                     let expires = self.expires(&item);
-                    let Item { place, version, writes, copies, is_deleted, .. } = item;
+                    let Item { version, writes, copies, is_deleted, .. } = item;
                     self.entries.replace(Change {
-                        place: KeyHash(place),
+                        place: item.key_hash(),
                         content,
                         version,
                         expires,
@@ -93,24 +93,24 @@ impl Reader {
                     });
                 }
                 Record::Edit(item, base) => {
-                    let place = KeyHash(item.place);
+                    let key_hash = item.key_hash();
                     let key = item.key.0;
                     let edits = item.value.0;
                     let expires = self.expires(&item);
                     // Otherwise a rewrite has the whole collection further on, or a block with earlier edits is damaged.
-                    if self.entries.find(place, key).and_then(Entry::base) == Some(base) {
+                    if self.entries.find(key_hash, key).and_then(Entry::base) == Some(base) {
                         let Item { version, writes, copies, .. } = item;
-                        self.entries.edit(Edited { place, key, edits, version, expires, writes, copies });
+                        self.entries.edit(Edited { key_hash, key, edits, version, expires, writes, copies });
                     }
                 }
-                Record::Remove(place, key) => {
+                Record::Remove(key_hash, key) => {
                     if let Some(Note::Losses(losses)) = Note::decode(&record) {
                         self.losses = Some(losses);
                     }
                     self.entries
-                        .remove_by_number(self.entries.group_of(KeyHash(place)), self.entries.key_number(key.0));
+                        .remove_by_number(self.entries.group_of(KeyHash(key_hash)), self.entries.key_number(key.0));
                 }
-                Record::Mark(mark) => self.mark = Some(mark),
+                Record::Checkpoint(checkpoint) => self.checkpoint = Some(checkpoint),
             }
         }
         Ok(())
@@ -138,7 +138,7 @@ pub(crate) fn ending(marker: u64, file: &[u8]) -> Ending {
         let first: Record<'_> = codec::decode_long(content.strip_prefix(&[VERSION])?).ok()?;
         match Note::decode(&first) {
             Some(Note::Stamp(stamp)) => Some(Ending::Stamped(stamp)),
-            _ => matches!(first, Record::Mark(_)).then_some(Ending::Unstamped),
+            _ => matches!(first, Record::Checkpoint(_)).then_some(Ending::Unstamped),
         }
     };
     Blocks::new(marker, file).filter_map(of_block).last().unwrap_or(Ending::Torn)
@@ -231,7 +231,7 @@ mod tests {
     fn the_bytes_of_a_file_stay_the_same() {
         let history = History { since: 4, forgotten: 5 };
         let members = vec!["a".into(), "b".into()];
-        let mark = Mark { places: 1, at: 9, complete_until: 8, history, copies: 1, members };
+        let checkpoint = Checkpoint { hash_sample: 1, at: 9, complete_until: 8, history, copies: 1, members };
         let records = [
             Record::Put(item(b"text", b"\0v", 1, Some(6_000))),
             Record::Put(item(b"expired", b"\0v", 2, Some(4_000))),
@@ -241,10 +241,10 @@ mod tests {
             Record::Edit(item(b"list", b"\x02\x00\x01c", 7, None), Base(6, 6)),
             Record::Remove(7, Slice(b"moved")),
         ];
-        let file = file_of(&[&records, &[Record::Mark(mark.clone())]]);
+        let file = file_of(&[&records, &[Record::Checkpoint(checkpoint.clone())]]);
         assert_eq!(file.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), GOLDEN);
         let (reader, damage) = read(&file);
-        assert_eq!((damage, &reader.mark), (Ok(Damage::default()), &Some(mark)));
+        assert_eq!((damage, &reader.checkpoint), (Ok(Damage::default()), &Some(checkpoint)));
         let values = [&b"text"[..], b"expired", b"moved", b"list"].map(|key| value(&reader, key));
         assert_eq!(values, [Some(b"\0v".to_vec()), None, None, Some(b"\x02\x02\x01a\x01b".to_vec())]);
         assert_eq!(

@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instant, Name, NodeId, codec};
 
-use super::log::Mark;
+use super::log::Checkpoint;
 use super::notes::{Losses, Moment};
 use super::{Coverage, History};
-use crate::replica::gaps::ToldOutage;
+use crate::replica::gaps::OutageReport;
 
 /// How long to wait for members whose values all have copies at those that are there. They may have later ones.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -22,17 +22,17 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) struct Saved {
     /// The node that has written them. Its files may have been copied to another one.
     pub(crate) node: String,
-    /// The last mark.
-    pub(crate) mark: Mark,
+    /// The last checkpoint.
+    pub(crate) checkpoint: Checkpoint,
     /// They travel in the [`Addendum`].
     #[serde(skip)]
     pub(crate) facts: Facts,
 }
 
-/// What is known of files besides their last mark. Those of 0.1.2 have no notes.
+/// What is known of files besides their last checkpoint. Those of 0.1.2 have no notes.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Facts {
-    /// Whether a block or a file is missing before the last mark.
+    /// Whether a block or a file is missing before the last checkpoint.
     pub(crate) is_damaged: bool,
     pub(crate) written: Option<Moment>,
     pub(crate) coverage: Coverage,
@@ -41,8 +41,8 @@ pub(crate) struct Facts {
 
 /// What a node that starts tells the others, and what they answer.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Standing {
-    /// The store time. 0: it has none yet.
+pub(crate) struct StartStatus {
+    /// The HLC time. 0: it has none yet.
     pub(crate) time: u64,
     /// Of the values that it serves. Empty: it does not serve yet.
     pub(crate) history: History,
@@ -57,7 +57,7 @@ pub(crate) struct Standing {
     pub(crate) addendum: Addendum,
 }
 
-/// What follows a [`Standing`] since 0.1.3. The facts of its files come next, and a later release may append more.
+/// What follows a [`StartStatus`] since 0.1.3. The facts of its files come next, and a later release may append more.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Addendum {
     /// A digest of the processes that its store knows.
@@ -67,7 +67,7 @@ pub(crate) struct Addendum {
     pub(crate) time_of_day_ms: u64,
 }
 
-impl Standing {
+impl StartStatus {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let facts: Vec<&Facts> = self.saved.iter().map(|saved| &saved.facts).collect();
         let mut bytes = Vec::new();
@@ -76,23 +76,23 @@ impl Standing {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (mut standing, rest): (Self, _) = codec::decode_long_prefix(bytes).ok()?;
+        let (mut status, rest): (Self, _) = codec::decode_long_prefix(bytes).ok()?;
         let (addendum, facts): (Addendum, Vec<Facts>) = codec::decode_long(rest).unwrap_or_default();
-        standing.addendum = addendum;
-        for (saved, facts) in standing.saved.iter_mut().zip(facts) {
+        status.addendum = addendum;
+        for (saved, facts) in status.saved.iter_mut().zip(facts) {
             saved.facts = facts;
         }
-        Some(standing)
+        Some(status)
     }
 
     fn serves(&self) -> bool {
         self.history.since > 0
     }
 
-    /// The present store time by this machine's clock, which may be wrong. `None` if the node has no files.
+    /// The present HLC time by this machine's clock, which may be wrong. `None` if the node has no files.
     fn estimate_time(&self) -> Option<u64> {
         let time_of_day_ms = self.addendum.time_of_day_ms;
-        let latest = self.saved.iter().max_by_key(|saved| saved.mark.at).filter(|_| time_of_day_ms > 0)?;
+        let latest = self.saved.iter().max_by_key(|saved| saved.checkpoint.at).filter(|_| time_of_day_ms > 0)?;
         let written = latest.facts.written.unwrap_or_default();
         Some(written.time_at(time_of_day_ms).unwrap_or(written.time))
     }
@@ -115,11 +115,11 @@ pub(crate) struct Resumption {
     pub(crate) history: History,
     /// The latest time of the stores that have one. 0: there are none.
     pub(super) time_of_others: u64,
-    /// Up to when the files show that the cluster has served. Nodes write marks for longer, as long as they run.
+    /// Up to when the files show that the cluster has served. Nodes write checkpoints for longer, as long as they run.
     pub(super) served_until: u64,
     /// The present as the files and the machines' clocks give it. 0: there are no files.
     pub(super) time_of_files: u64,
-    /// See [`Mark::complete_until`].
+    /// See [`Checkpoint::complete_until`].
     pub(super) complete_until: u64,
     /// Of this node's own files. `None`: it has none, or they lack values.
     pub(super) coverage: Option<Coverage>,
@@ -129,19 +129,19 @@ pub(crate) struct Resumption {
 }
 
 impl Resumption {
-    /// Whether files with this mark may have values that were deleted since, and whose deletion is forgotten.
-    pub(crate) fn is_outdated(&self, mark: &Mark) -> bool {
-        self.history.covers(mark) && mark.complete_until < self.history.forgotten
+    /// Whether files with this checkpoint may have values that were deleted since, and whose deletion is forgotten.
+    pub(crate) fn is_outdated(&self, checkpoint: &Checkpoint) -> bool {
+        self.history.covers(checkpoint) && checkpoint.complete_until < self.history.forgotten
     }
 
     /// Whether these files may lack deletions that the cluster has forgotten. Their older entries only fill gaps.
     pub(crate) fn is_doubtful(&self, saved: &Saved) -> bool {
-        saved.facts.is_damaged || self.is_outdated(&saved.mark)
+        saved.facts.is_damaged || self.is_outdated(&saved.checkpoint)
     }
 
     /// Whether these files have their node's changes for as long as the cluster has served.
     fn is_current(&self, saved: &Saved) -> bool {
-        !self.is_outdated(&saved.mark) && !saved.facts.coverage.ends_before(self.served_until)
+        !self.is_outdated(&saved.checkpoint) && !saved.facts.coverage.ends_before(self.served_until)
     }
 }
 
@@ -160,66 +160,70 @@ pub(crate) struct Start {
 
 /// What a node that starts has heard in one round.
 struct Round<'a> {
-    own: &'a Standing,
+    own: &'a StartStatus,
     /// Of all other members, by name. `None`: it has not answered.
-    answers: &'a [(String, Option<Standing>)],
+    answers: &'a [(String, Option<StartStatus>)],
 }
 
 impl<'a> Round<'a> {
-    fn others(&self) -> impl Iterator<Item = &'a Standing> + use<'a> {
-        self.answers.iter().filter_map(|(_, standing)| standing.as_ref())
+    fn others(&self) -> impl Iterator<Item = &'a StartStatus> + use<'a> {
+        self.answers.iter().filter_map(|(_, status)| status.as_ref())
     }
 
     fn files(&self) -> impl Iterator<Item = &'a Saved> + use<'a> {
-        self.others().chain([self.own]).flat_map(|standing| &standing.saved)
+        self.others().chain([self.own]).flat_map(|status| &status.saved)
     }
 
     fn latest(&self) -> Option<&'a Saved> {
-        self.files().max_by_key(|saved| saved.mark.at)
+        self.files().max_by_key(|saved| saved.checkpoint.at)
     }
 
     /// The members that the latest files name.
     fn needed(&self) -> &'a [String] {
-        self.latest().map_or(&[], |saved| &saved.mark.members)
+        self.latest().map_or(&[], |saved| &saved.checkpoint.members)
     }
 
     fn served_until(&self) -> u64 {
-        self.files().map(|saved| saved.mark.complete_until).max().unwrap_or(0)
+        self.files().map(|saved| saved.checkpoint.complete_until).max().unwrap_or(0)
     }
 
     /// The latest files, and those of the nodes that owned keys until the end. In a partition, they tell of different sides.
     fn witnesses(&self) -> impl Iterator<Item = &'a Saved> + use<'a> {
         let served_until = self.served_until();
-        let has_served =
-            move |mark: &Mark| mark.copies > 0 && !Coverage::until(mark.complete_until).ends_before(served_until);
-        self.files().filter(move |saved| saved.facts.losses.is_some() && has_served(&saved.mark)).chain(self.latest())
+        let has_served = move |checkpoint: &Checkpoint| {
+            checkpoint.copies > 0 && !Coverage::until(checkpoint.complete_until).ends_before(served_until)
+        };
+        self.files()
+            .filter(move |saved| saved.facts.losses.is_some() && has_served(&saved.checkpoint))
+            .chain(self.latest())
     }
 
     /// Whether a member serves the values that the files belong to.
     fn is_continued(&self) -> bool {
-        let mut serving = self.others().filter(|standing| standing.serves());
-        let continues = serving.any(|standing| self.latest().is_none_or(|saved| standing.history.covers(&saved.mark)));
+        let mut serving = self.others().filter(|status| status.serves());
+        let continues =
+            serving.any(|status| self.latest().is_none_or(|saved| status.history.covers(&saved.checkpoint)));
         let has_only_own = self.files().count() == self.own.saved.len();
-        continues || has_only_own && self.others().any(|standing| standing.is_earlier)
+        continues || has_only_own && self.others().any(|status| status.is_earlier)
     }
 
     /// Whether the node joins a running cluster. One node that serves other values than the saved ones has probably lost its disk.
     /// Several are a cluster that has begun anew.
     fn is_running(&self) -> bool {
-        self.is_continued() || self.others().filter(|standing| standing.serves()).count() > 1
+        self.is_continued() || self.others().filter(|status| status.serves()).count() > 1
     }
 
     /// Whether all members have answered, and know which processes are gone. Only then are the gaps known.
     fn knows_gaps(&self) -> bool {
-        let agrees = |standing: &Standing| {
-            standing.addendum.members.is_none() || standing.addendum.members == self.own.addendum.members
+        let agrees = |status: &StartStatus| {
+            status.addendum.members.is_none() || status.addendum.members == self.own.addendum.members
         };
-        self.answers.iter().all(|(_, standing)| standing.as_ref().is_some_and(agrees))
+        self.answers.iter().all(|(_, status)| status.as_ref().is_some_and(agrees))
     }
 
     /// The lower median of the machines' estimates, so that clocks which are ahead count only if most are.
     fn estimate_time(&self) -> u64 {
-        let mut estimates: Vec<u64> = self.others().chain([self.own]).filter_map(Standing::estimate_time).collect();
+        let mut estimates: Vec<u64> = self.others().chain([self.own]).filter_map(StartStatus::estimate_time).collect();
         estimates.sort_unstable();
         estimates.get(estimates.len().saturating_sub(1) / 2).copied().unwrap_or(0)
     }
@@ -234,8 +238,8 @@ impl Start {
     pub(crate) fn decide(
         &mut self,
         now: Instant,
-        own: &Standing,
-        answers: &[(String, Option<Standing>)],
+        own: &StartStatus,
+        answers: &[(String, Option<StartStatus>)],
         is_forced: bool,
     ) -> Result<Resumption, Awaited> {
         let round = Round { own, answers };
@@ -253,22 +257,22 @@ impl Start {
     }
 
     fn resumption(&self, round: &Round<'_>) -> Resumption {
-        let saved_at = round.latest().map_or(0, |saved| saved.mark.at);
+        let saved_at = round.latest().map_or(0, |saved| saved.checkpoint.at);
         let mut resumption = Resumption {
-            time_of_others: round.others().map(|standing| standing.time).max().unwrap_or(0),
+            time_of_others: round.others().map(|status| status.time).max().unwrap_or(0),
             served_until: round.served_until(),
             time_of_files: if round.is_running() { saved_at } else { saved_at.max(round.estimate_time()) },
             ..Resumption::default()
         };
         for saved in round.files() {
-            resumption.history.hear(saved.mark.history);
+            resumption.history.hear(saved.checkpoint.history);
         }
-        for standing in round.others().filter(|standing| standing.serves()) {
-            resumption.history.hear(standing.history);
-            resumption.losses.outages.extend_from_slice(&standing.addendum.losses.outages);
-            resumption.losses.missing.extend_from_slice(&standing.addendum.losses.missing);
+        for status in round.others().filter(|status| status.serves()) {
+            resumption.history.hear(status.history);
+            resumption.losses.outages.extend_from_slice(&status.addendum.losses.outages);
+            resumption.losses.missing.extend_from_slice(&status.addendum.losses.missing);
         }
-        let complete_until = round.own.saved.iter().map(|saved| saved.mark.complete_until).min();
+        let complete_until = round.own.saved.iter().map(|saved| saved.checkpoint.complete_until).min();
         resumption.complete_until = complete_until.unwrap_or(resumption.time_of_others.max(saved_at));
         if !round.is_continued() {
             resumption.lacking = self.without(round, |saved| resumption.is_current(saved) && !saved.facts.is_damaged);
@@ -296,31 +300,31 @@ impl Start {
     /// The members that the witnesses name, and that have no files which count.
     fn without(&self, round: &Round<'_>, counts: impl Fn(&Saved) -> bool) -> BTreeMap<NodeId, String> {
         let with: BTreeSet<&String> = round.files().filter(|saved| counts(saved)).map(|saved| &saved.node).collect();
-        let named: BTreeSet<&String> = round.witnesses().flat_map(|saved| &saved.mark.members).collect();
+        let named: BTreeSet<&String> = round.witnesses().flat_map(|saved| &saved.checkpoint.members).collect();
         let without = named.into_iter().filter(|name| !with.contains(name));
         without.filter_map(|name| Some((self.id_of(name)?, name.clone()))).collect()
     }
 
     /// The outages that the witnesses have saved. The files of 0.1.2 do not say which member had which keys.
-    fn saved_outages(&self, round: &Round<'_>, lacking: &BTreeMap<NodeId, String>) -> Vec<ToldOutage> {
+    fn saved_outages(&self, round: &Round<'_>, lacking: &BTreeMap<NodeId, String>) -> Vec<OutageReport> {
         if round.latest().is_some_and(|saved| saved.facts.losses.is_some()) {
             let losses = round.witnesses().filter_map(|saved| saved.facts.losses.as_ref());
             return losses.flat_map(|losses| &losses.outages).cloned().collect();
         }
         let has_gap = lacking.len() > usize::from(self.copies).min(round.needed().len().saturating_sub(1));
-        has_gap.then(|| ToldOutage::of_unknown_ring(lacking.keys().copied())).into_iter().collect()
+        has_gap.then(|| OutageReport::of_unknown_ring(lacking.keys().copied())).into_iter().collect()
     }
 
     /// Waits for the processes of the needed members. A few are awaited only for a while.
     fn await_members(&mut self, now: Instant, round: &Round<'_>, resumption: &Resumption) -> Result<(), Awaited> {
-        let answered = round.answers.iter().filter(|(_, standing)| standing.is_some()).map(|(name, _)| name);
+        let answered = round.answers.iter().filter(|(_, status)| status.is_some()).map(|(name, _)| name);
         let present: BTreeSet<&String> =
             answered.chain(round.files().map(|saved| &saved.node)).chain([&self.name]).collect();
         let needed = round.needed();
         let absent: Vec<String> = needed.iter().filter(|name| !present.contains(name)).cloned().collect();
 
-        let is_usable = |saved: &Saved| needed.contains(&saved.node) && !resumption.is_outdated(&saved.mark);
-        let copies = round.files().filter(|saved| is_usable(saved)).map(|saved| saved.mark.copies).min();
+        let is_usable = |saved: &Saved| needed.contains(&saved.node) && !resumption.is_outdated(&saved.checkpoint);
+        let copies = round.files().filter(|saved| is_usable(saved)).map(|saved| saved.checkpoint.copies).min();
         let lacking = self.without(round, is_usable).values().filter(|name| needed.contains(name)).count();
         let is_nearly_whole = lacking <= copies.unwrap_or(0).into() && 2 * lacking < needed.len();
         self.nearly_whole_since = is_nearly_whole.then(|| self.nearly_whole_since.unwrap_or(now));
@@ -340,7 +344,7 @@ impl Start {
     /// wait: there are no better ones.
     fn await_files(&self, round: &Round<'_>, resumption: &Resumption) -> Result<(), Awaited> {
         let lacking = self.without(round, |saved| resumption.is_current(saved));
-        let opens_gap = |outage: &ToldOutage| outage.depends_on(|node| lacking.contains_key(&node), self.copies);
+        let opens_gap = |outage: &OutageReport| outage.depends_on(|node| lacking.contains_key(&node), self.copies);
         if !self.saved_outages(round, &lacking).iter().any(opens_gap) {
             return Ok(());
         }
@@ -358,22 +362,22 @@ mod tests {
 
     fn saved(node: &str, at: u64, members: &str, copies: u8) -> Saved {
         let members = members.chars().map(String::from).collect();
-        let mark = Mark { places: 0, at, complete_until: at, history: OLD, copies, members };
-        Saved { node: node.into(), mark, facts: Facts::default() }
+        let checkpoint = Checkpoint { hash_sample: 0, at, complete_until: at, history: OLD, copies, members };
+        Saved { node: node.into(), checkpoint, facts: Facts::default() }
     }
 
-    fn starting(saved: Saved) -> (String, Option<Standing>) {
-        (saved.node.clone(), Some(Standing { saved: vec![saved], ..Standing::default() }))
+    fn starting(saved: Saved) -> (String, Option<StartStatus>) {
+        (saved.node.clone(), Some(StartStatus { saved: vec![saved], ..StartStatus::default() }))
     }
 
-    fn serving(node: &str, history: History) -> (String, Option<Standing>) {
-        (node.into(), Some(Standing { history, ..Standing::default() }))
+    fn serving(node: &str, history: History) -> (String, Option<StartStatus>) {
+        (node.into(), Some(StartStatus { history, ..StartStatus::default() }))
     }
 
     /// What the node `a` decides at once, and after a minute.
-    fn decide(own: &[Saved], answers: &[(String, Option<Standing>)]) -> [Result<Resumption, Awaited>; 2] {
+    fn decide(own: &[Saved], answers: &[(String, Option<StartStatus>)]) -> [Result<Resumption, Awaited>; 2] {
         let mut start = Start::new(Name::new("test").unwrap(), "a".into(), 3, 1);
-        let own = Standing { saved: own.to_vec(), ..Standing::default() };
+        let own = StartStatus { saved: own.to_vec(), ..StartStatus::default() };
         [1_000, 61_000].map(|ms| start.decide(Instant::from_millis(ms), &own, answers, false))
     }
 
@@ -398,7 +402,7 @@ mod tests {
         let [at_once, later] = decide(&[of("a")], &[starting(of("b"))]);
         assert_eq!(at_once, awaits("c"));
         assert!(later.unwrap().lacking.into_values().eq(["c"]));
-        let empty = |node: &str| (node.into(), Some(Standing::default()));
+        let empty = |node: &str| (node.into(), Some(StartStatus::default()));
         assert_eq!(decide(&[of("a")], &[empty("b"), empty("c")])[1], awaits("bc"), "two volumes are not mounted");
         assert_eq!(decide(&[], &[starting(of("b"))])[1], awaits("c"), "two disks are missing");
         assert_eq!(decide(&[saved("a", 100, "ab", 1)], &[])[1], awaits("b"), "b may have gone on alone");
@@ -411,22 +415,23 @@ mod tests {
 
     #[test]
     fn a_standing_is_one_of_the_last_release_with_more_fields() {
-        let mut standing = Standing { time: 7, saved: vec![saved("a", 100, "ab", 1)], ..Standing::default() };
+        let mut status = StartStatus { time: 7, saved: vec![saved("a", 100, "ab", 1)], ..StartStatus::default() };
         let mut earlier = Vec::new();
-        codec::encode(&standing, &mut earlier);
-        assert_eq!(Standing::decode(&earlier).as_ref(), Some(&standing));
-        standing.addendum.time_of_day_ms = 5;
-        standing.saved[0].facts.is_damaged = true;
-        standing.saved[0].facts.coverage = Coverage { from: 2, until: 3 };
-        assert_eq!(standing.encode(), [&earlier[..], &[0, 0, 0, 5], &[1, 1, 0, 2, 3, 0]].concat());
-        assert_eq!(Standing::decode(&standing.encode()), Some(standing));
+        codec::encode(&status, &mut earlier);
+        assert_eq!(StartStatus::decode(&earlier).as_ref(), Some(&status));
+        status.addendum.time_of_day_ms = 5;
+        status.saved[0].facts.is_damaged = true;
+        status.saved[0].facts.coverage = Coverage { from: 2, until: 3 };
+        assert_eq!(status.encode(), [&earlier[..], &[0, 0, 0, 5], &[1, 1, 0, 2, 3, 0]].concat());
+        assert_eq!(StartStatus::decode(&status.encode()), Some(status));
     }
 
     #[test]
     fn files_are_outdated_once_their_cluster_has_forgotten_later_deletions() {
         let own = saved("a", 100, "abc", 1);
-        let is_outdated =
-            |answers: &[_]| decide(std::slice::from_ref(&own), answers)[0].clone().map(|it| it.is_outdated(&own.mark));
+        let is_outdated = |answers: &[_]| {
+            decide(std::slice::from_ref(&own), answers)[0].clone().map(|it| it.is_outdated(&own.checkpoint))
+        };
         assert_eq!(is_outdated(&[serving("b", OLD)]), Ok(false));
         assert_eq!(is_outdated(&[serving("b", History { forgotten: 101, ..OLD })]), Ok(true));
         let anew = History { since: 500, forgotten: 900 };

@@ -22,7 +22,7 @@ use crate::replica::peer::VersionRef;
 #[derive(Debug)]
 pub(super) struct UnsetClock {
     saved: Moment,
-    /// When they were taken, by the node's clock and in store time.
+    /// When they were taken, by the node's clock and in HLC time.
     taken_at: Instant,
     taken_time: u64,
     /// What the machine's clock showed at the last look, minus the node's clock.
@@ -66,8 +66,8 @@ impl<W> Replica<W> {
 
         let losses = resumption.losses.clone();
         self.missing.hear(now, losses.missing, |node| node == self.config.me || self.peers.contains(&node));
-        if let Some(seen) = &self.surroundings {
-            self.gaps.hear(now, &seen.ring, losses.outages);
+        if let Some(view) = &self.view {
+            self.gaps.hear(now, &view.ring, losses.outages);
         }
         for (node, name) in &resumption.lacking {
             if resumption.losses.outages.iter().any(|outage| outage.involves(*node)) {
@@ -145,13 +145,13 @@ impl<W> Replica<W> {
         if self.entries.find(change.place, change.content.key()).is_none() {
             return self.entries.replace(change);
         }
-        let Change { place, ref content, version, expires, writes, copies, is_deleted } = change;
+        let Change { place: key_hash, ref content, version, expires, writes, copies, is_deleted } = change;
         let key = Slice(content.key());
         let value = Slice(content.value());
         let ttl_ms = expires.map(|at| at.since(now).as_millis() as u64);
-        let item = Item { place: place.0, version, writes, copies, is_deleted, ttl_ms, key, value };
+        let item = Item { place: key_hash.0, version, writes, copies, is_deleted, ttl_ms, key, value };
         if self.merge(now, &item, Default::default()).is_err()
-            && self.entries.find(place, key.0).is_some_and(|held| held.version() < version)
+            && self.entries.find(key_hash, key.0).is_some_and(|held| held.version() < version)
         {
             self.entries.replace(change);
         }

@@ -7,10 +7,10 @@ use super::*;
 fn entries_that_do_not_fit_into_one_message_are_all_copied() {
     let mut cluster = Cluster::new(1, 1, Trouble::Orderly);
     let now = cluster.now;
-    let terms = Terms { copies: 1, ..Terms::default() };
+    let options = WriteOptions { copies: 1, ..WriteOptions::default() };
     for length in (0..1_000).map(|key| key * 7 % 3_000) {
         let content = KeyValue::new(format!("key {length}").as_bytes(), &vec![0; length]);
-        cluster.nodes[0].store.as_mut().unwrap().put(now, place(0), content, terms).unwrap();
+        cluster.nodes[0].store.as_mut().unwrap().put(now, key_hash(0), content, options).unwrap();
     }
     cluster.start(1);
     cluster.meet(0, 1);
@@ -22,14 +22,14 @@ fn entries_that_do_not_fit_into_one_message_are_all_copied() {
 #[test]
 fn a_deleted_value_does_not_return_with_a_node_that_was_away_for_half_an_hour() {
     let mut cluster = Cluster::new(3, 2, Trouble::Crashes);
-    let away = (0..3).find(|node| cluster.nodes[*node].store.as_ref().unwrap().access(place(0)) != Access::Served);
+    let away = (0..3).find(|node| cluster.nodes[*node].store.as_ref().unwrap().access(key_hash(0)) != Access::Served);
     let away = away.expect("one node serves the key");
     let others: Vec<usize> = (0..3).filter(|node| *node != away).collect();
     for node in &others {
         cluster.write(*node, 0, false);
     }
     cluster.settle(false);
-    assert!(cluster.nodes[away].store.as_ref().unwrap().entries().find(place(0), KEYS[0]).is_some());
+    assert!(cluster.nodes[away].store.as_ref().unwrap().entries().find(key_hash(0), KEYS[0]).is_some());
     cluster.nodes[away].is_paused = true;
     for node in &others {
         cluster.give_up(*node, away);
@@ -51,7 +51,7 @@ fn a_deleted_value_does_not_return_with_a_node_that_was_away_for_half_an_hour() 
     cluster.check();
     assert_eq!(cluster.faults, [""; 0]);
     for node in &cluster.nodes[..3] {
-        let held = node.store.as_ref().unwrap().entries().find(place(0), KEYS[0]);
+        let held = node.store.as_ref().unwrap().entries().find(key_hash(0), KEYS[0]);
         assert!(held.is_none_or(Entry::is_deleted), "the value is back");
     }
 }
@@ -61,20 +61,20 @@ fn both_sides_of_a_partition_add_to_one_counter() {
     let mut cluster = Cluster::new(2, 1, Trouble::Partitions);
     let key = [KEYS_WITH_KINDS, b'n'];
     let counter = |cluster: &Cluster, node: usize| {
-        let held = cluster.nodes[node].store.as_ref().unwrap().entries().find(place(0), &key);
+        let held = cluster.nodes[node].store.as_ref().unwrap().entries().find(key_hash(0), &key);
         held.map(|entry| Counter::decode(&entry.content().value()[1..]).unwrap())
     };
     let add = |cluster: &mut Cluster, node: usize, by: i64| {
         let mut sum = counter(cluster, node).unwrap_or(Counter::new(0, 0));
         let now = cluster.now;
-        let terms = Terms { copies: 1, ..Terms::default() };
+        let options = WriteOptions { copies: 1, ..WriteOptions::default() };
         let store = cluster.nodes[node].store.as_mut().unwrap();
-        if store.access(place(0)) == Access::Served {
+        if store.access(key_hash(0)) == Access::Served {
             sum.add(store.writer(now), by).unwrap();
             let value = [&[COUNTER], &*sum.encode()].concat();
-            store.put(now, place(0), KeyValue::new(&key, &value), terms).unwrap();
+            store.put(now, key_hash(0), KeyValue::new(&key, &value), options).unwrap();
         }
-        store.access(place(0)) == Access::Served
+        store.access(key_hash(0)) == Access::Served
     };
     assert_eq!((0..2).filter(|node| add(&mut cluster, *node, 5)).count(), 1, "one node owns the key");
     cluster.settle(false);
@@ -110,12 +110,12 @@ fn after_a_crash_in_a_large_cluster_a_store_asks_a_few_others() {
         let ring = Arc::new(Ring::build(Placement { arcs_log2: 14 }, members.iter().map(|node| member(*node))));
         let owned = Arc::new(Cells::owned(layout, &ring, me.node));
         let others = members[1..].iter().map(|node| (instance(*node), false)).collect();
-        store.observe(now, Surroundings { ring, owned, others, down: Vec::new(), retaken: false });
+        store.observe(now, StoreView { ring, owned, others, down: Vec::new(), retaken: false });
         let mut asked = BTreeSet::new();
         while let Some(request) = store.poll_request(now) {
             asked.insert(request.to);
             // They have nothing.
-            store.handle_answer(now, request.id, Answer::Body(&[]));
+            store.handle_answer(now, request.id, RequestOutcome::Body(&[]));
         }
         assert_eq!(store.progress().claiming, 0, "the claims have ended");
         asked.len()
@@ -160,7 +160,7 @@ fn a_deleted_value_does_not_return_although_all_others_were_restarted_meanwhile(
     cluster.resume(2, 0);
     cluster.settle(true);
     for node in &cluster.nodes[..3] {
-        let held = node.store.as_ref().unwrap().entries().find(place(0), KEYS[0]);
+        let held = node.store.as_ref().unwrap().entries().find(key_hash(0), KEYS[0]);
         assert!(held.is_none_or(Entry::is_deleted), "the value is back");
     }
 }
@@ -168,11 +168,11 @@ fn a_deleted_value_does_not_return_although_all_others_were_restarted_meanwhile(
 #[test]
 fn what_was_changed_in_one_step_is_copied_as_a_whole() {
     let mut cluster = Cluster::new(2, 1, Trouble::Orderly);
-    let serves = |node: &usize| cluster.nodes[*node].store.as_ref().unwrap().access(place(0)) == Access::Served;
+    let serves = |node: &usize| cluster.nodes[*node].store.as_ref().unwrap().access(key_hash(0)) == Access::Served;
     let owner = (0..2).find(serves).expect("one node owns the keys");
-    let terms = Terms { copies: 1, awaits_copies: true, ..Terms::default() };
+    let options = WriteOptions { copies: 1, awaits_copies: true, ..WriteOptions::default() };
     let number_at = |cluster: &Cluster, key: &[u8]| {
-        let held = cluster.nodes[1 - owner].store.as_ref().unwrap().entries().find(place(0), key);
+        let held = cluster.nodes[1 - owner].store.as_ref().unwrap().entries().find(key_hash(0), key);
         held.map_or(0, |entry| entry.content().value()[0])
     };
     for number in 1..60 {
@@ -180,7 +180,7 @@ fn what_was_changed_in_one_step_is_copied_as_a_whole() {
         // Together, they are longer than an ordinary message.
         for key in [b"one", b"two"] {
             let content = KeyValue::new(key, &[number; 100_000]);
-            cluster.nodes[owner].store.as_mut().unwrap().put(cluster.now, place(0), content, terms).unwrap();
+            cluster.nodes[owner].store.as_mut().unwrap().put(cluster.now, key_hash(0), content, options).unwrap();
         }
         cluster.pump(owner);
         // Answers take longer than changes, and overtake each other.
@@ -196,7 +196,7 @@ fn what_was_changed_in_one_step_is_copied_as_a_whole() {
 #[test]
 fn an_owner_that_is_sent_an_old_version_makes_the_missing_copies_of_the_new_one_at_once() {
     let mut cluster = Cluster::new(3, 1, Trouble::Orderly);
-    let store = |cluster: &Cluster, node: usize| cluster.nodes[node].store.as_ref().unwrap().access(place(0));
+    let store = |cluster: &Cluster, node: usize| cluster.nodes[node].store.as_ref().unwrap().access(key_hash(0));
     let owner = (0..3).find(|node| store(&cluster, *node) == Access::Served).unwrap();
     cluster.write(owner, 0, false);
     cluster.settle(false);

@@ -72,7 +72,7 @@ fn no_value_dies_with_a_zone() {
     let ring = Arc::new(Ring::build(PLACEMENT, (0..4).map(member)));
     let layout = Layout::new(2, PLACEMENT.arcs_log2);
     let process = |node: usize| Instance { node: id(node), life: 1 };
-    let seen = |others: &[usize], down: &[usize]| Surroundings {
+    let view = |others: &[usize], down: &[usize]| StoreView {
         ring: Arc::clone(&ring),
         owned: Arc::new(Cells::owned(layout, &ring, id(0))),
         others: others.iter().map(|node| (process(*node), false)).collect(),
@@ -85,8 +85,8 @@ fn no_value_dies_with_a_zone() {
         let allocate = KeyValue::new;
         let config = StoreConfig { me: id(0), process_id: 1, layout, limits, message_bytes_max, seed: 1, allocate };
         let mut store = Replica::<u64>::new(config);
-        store.observe(Instant::ORIGIN, seen(&[1, 2, 3], &[]));
-        store.observe(Instant::ORIGIN, seen(others, down));
+        store.observe(Instant::ORIGIN, view(&[1, 2, 3], &[]));
+        store.observe(Instant::ORIGIN, view(others, down));
         store.toll(Instant::ORIGIN, 1).is_some_and(|toll| toll.loses_values)
     };
     assert!(!loses(&[1, 3], &[2]), "the copies are in the other zone");

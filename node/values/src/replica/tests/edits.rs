@@ -10,16 +10,16 @@ use swimring_ring::{KeyHash, Placement, Ring, RingMember};
 use crate::replica::cells::{Cells, Layout};
 use crate::replica::collection::{Collection, Edit, Kind, encode_edits};
 use crate::replica::entries::{KeyValue, StoreLimits};
-use crate::replica::{Answer, Replica, StoreConfig, Surroundings, Terms};
+use crate::replica::{Replica, RequestOutcome, StoreConfig, StoreView, WriteOptions};
 
 const KEY: &[u8] = b"list";
 const ELEMENTS: usize = 1_000;
-const TERMS: Terms = Terms { expires: None, copies: 1, awaits_copies: true };
+const TERMS: WriteOptions = WriteOptions { expires: None, copies: 1, awaits_copies: true };
 
 /// An owner with a long list, and the node with its copy.
 struct Pair {
     stores: [Replica<()>; 2],
-    place: KeyHash,
+    key_hash: KeyHash,
     now: Instant,
 }
 
@@ -48,19 +48,17 @@ impl Pair {
             });
             let owned = Arc::new(Cells::owned(layout, &ring, me));
             let others = vec![(process(1 - number), false)];
-            store.observe(
-                now,
-                Surroundings { ring: Arc::clone(&ring), owned, others, down: Vec::new(), retaken: false },
-            );
+            store.observe(now, StoreView { ring: Arc::clone(&ring), owned, others, down: Vec::new(), retaken: false });
             store.observe_formats(|_| takes_edits);
             store
         });
-        let place = (0..256).map(|arc| KeyHash(arc << 56)).find(|place| ring.owner(*place) == Ok(process(0).node));
-        let mut pair = Self { stores, place: place.expect("it owns some"), now };
+        let key_hash =
+            (0..256).map(|arc| KeyHash(arc << 56)).find(|key_hash| ring.owner(*key_hash) == Ok(process(0).node));
+        let mut pair = Self { stores, key_hash: key_hash.expect("it owns some"), now };
         pair.exchange(0);
         let mut list = Collection::new(Kind::List);
         list.apply(&encode_edits([Edit::Insert(0, Slice(b"element")); ELEMENTS]));
-        pair.stores[0].put(pair.now, pair.place, KeyValue::new(KEY, &list.encode()), TERMS).expect("it fits");
+        pair.stores[0].put(pair.now, pair.key_hash, KeyValue::new(KEY, &list.encode()), TERMS).expect("it fits");
         pair.exchange(0);
         pair
     }
@@ -80,7 +78,7 @@ impl Pair {
                 self.stores[from].handle_answer(
                     now,
                     request.id,
-                    answer.as_deref().map_or(Answer::Failed, Answer::Body),
+                    answer.as_deref().map_or(RequestOutcome::Failed, RequestOutcome::Body),
                 );
             }
             self.now = now + Duration::from_millis(5);
@@ -92,13 +90,13 @@ impl Pair {
     fn push(&mut self, lost: usize) -> usize {
         for element in [b"one", b"two"] {
             let edits = encode_edits([Edit::Insert(1, Slice(element))]);
-            self.stores[0].edit(self.now, (self.place, KEY), &edits, TERMS).expect("it fits");
+            self.stores[0].edit(self.now, (self.key_hash, KEY), &edits, TERMS).expect("it fits");
         }
         let bytes = self.exchange(lost);
         let [owned, copied] = self
             .stores
             .each_ref()
-            .map(|store| store.get(self.now, self.place, KEY).map(|it| (it.version(), it.whole())));
+            .map(|store| store.get(self.now, self.key_hash, KEY).map(|it| (it.version(), it.whole())));
         assert!(owned.is_some() && owned == copied);
         bytes
     }

@@ -31,8 +31,8 @@ impl Series {
             coverage: self.stamp.as_ref().map(|stamp| stamp.coverage).unwrap_or_default(),
             losses: self.reader.losses.clone().filter(|_| self.stamp.is_some()),
         };
-        // Files whose marks are all damaged name no members.
-        Saved { node: self.node.clone(), mark: self.reader.mark.clone().unwrap_or_default(), facts }
+        // Files whose checkpoints are all damaged name no members.
+        Saved { node: self.node.clone(), checkpoint: self.reader.checkpoint.clone().unwrap_or_default(), facts }
     }
 }
 
@@ -61,7 +61,7 @@ impl Files {
         let mut all = Vec::new();
         for names in names.chunk_by(|one, other| one.node == other.node) {
             let series = files.read_series(names)?;
-            if series.reader.mark.is_some() || !series.reader.entries.is_empty() {
+            if series.reader.checkpoint.is_some() || !series.reader.entries.is_empty() {
                 all.push(series);
             }
         }
@@ -104,7 +104,7 @@ impl Files {
         Ok(series)
     }
 
-    /// The last stamp of a series, and the position of its file. `None` if 0.1.2 has written the last mark.
+    /// The last stamp of a series, and the position of its file. `None` if 0.1.2 has written the last checkpoint.
     fn last_stamp(&self, names: &[FileName]) -> io::Result<Option<(usize, Stamp)>> {
         for (at, name) in names.iter().enumerate().rev() {
             let (bytes, _) = self.read_file(name)?;

@@ -11,7 +11,7 @@ use super::cells::{Cells, Layout};
 /// What a store has to know of the cluster.
 #[derive(Clone, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
-pub struct Surroundings {
+pub struct StoreView {
     /// The ring.
     pub ring: Arc<Ring>,
     /// The cells that this node owns by the ring.
@@ -24,7 +24,7 @@ pub struct Surroundings {
     pub retaken: bool,
 }
 
-impl Surroundings {
+impl StoreView {
     /// What a view says. `owned`: the cells of an earlier one, if the ring is the same.
     pub fn of(view: &View, layout: Layout, owned: Option<&Arc<Cells>>, retaken: bool) -> Self {
         let ring = Arc::clone(view.ring());
