@@ -90,28 +90,29 @@ impl Store {
         // Copied before the lock is taken: a value may be long.
         let mut new = matches!(command, Command::Put { .. }).then(|| content(&key, &value));
         let misrouted = request.view.ring().owner(key_hash) != Ok(request.view.me().node);
-        let (mode, mark) = if misrouted { (Mode::Anywhere, MISROUTED) } else { (Mode::Normal, 0) };
+        let mode = if misrouted { Mode::Anywhere } else { Mode::Normal };
+        let flag = if misrouted { MISROUTED } else { 0 };
         let options = WriteOptions { expires: None, copies: self.copies(), awaits_copies: true };
         let keys = [&*key];
         let step = self.run(&request, &keys, mode, |replica, now| match (&command, new.take()) {
             (Command::Put { .. }, Some(_))
                 if sabotage::reads_are_stale() && replica.get(now, key_hash, &key).is_some() =>
             {
-                Ok(answer(FOUND | mark, &[]))
+                Ok(answer(FOUND | flag, &[]))
             }
             (Command::Put { ttl_s }, Some(content)) => {
                 let expires = ttl_s.map(|seconds| now + Duration::from_secs(seconds.min(TTL_S_MAX)));
                 let stored = replica.put(now, key_hash, content, WriteOptions { expires, ..options });
-                stored.map(|_| answer(FOUND | mark, &[])).map_err(|_| ServiceError(Bytes::from_static(FULL)))
+                stored.map(|_| answer(FOUND | flag, &[])).map_err(|_| ServiceError(Bytes::from_static(FULL)))
             }
             _ if replica.refuses(key_hash, &key, options.copies) => {
                 Err(ServiceError(Bytes::from_static(MAY_BE_MISSING)))
             }
             (Command::Get, _) => Ok(match replica.get(now, key_hash, &key) {
-                Some(entry) => answer(FOUND | mark, &[&Entry::writes(entry).to_le_bytes(), entry.content().value()]),
-                None => answer(ABSENT | mark, &[]),
+                Some(entry) => answer(FOUND | flag, &[&Entry::writes(entry).to_le_bytes(), entry.content().value()]),
+                None => answer(ABSENT | flag, &[]),
             }),
-            _ => Ok(answer(if replica.delete(now, key_hash, &key, options) { FOUND } else { ABSENT } | mark, &[])),
+            _ => Ok(answer(if replica.delete(now, key_hash, &key, options) { FOUND } else { ABSENT } | flag, &[])),
         });
         match step.await {
             Step::Done((result, copied)) => {

@@ -29,11 +29,11 @@ mod encoding;
 mod error;
 pub(super) mod functions;
 pub(super) mod keys;
-pub(super) mod later;
 mod method;
 pub(super) mod sending;
 pub(super) mod service;
 mod stored;
+pub(super) mod timers;
 mod upgrade;
 pub(super) mod waits;
 pub(super) mod watching;
@@ -135,7 +135,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// The value of a key, if it has one.
     ///
     /// # Errors
-    /// If nobody has answered, or the value has another type.
+    /// If no owner has answered, or the value has another type.
     pub async fn get(&self, key: &K) -> Result<Option<V>, MapError> {
         Ok(self.get_with_version(key).await?.map(|(value, _)| value))
     }

@@ -9,7 +9,7 @@ use swimring_runtime::host::{Host, Prepared, StartError};
 use crate::map::functions::Functions;
 use crate::map::sending::{Sending, follow_releases};
 use crate::map::waits::Waits;
-use crate::map::{keys, later, service, watching, wire};
+use crate::map::{keys, service, timers, watching, wire};
 use crate::replica::MESSAGE_BYTES_MAX_MIN;
 use crate::store::loading::{self, Loaded};
 use crate::store::{Store, driver, gaps};
@@ -61,7 +61,7 @@ impl ValuesSetup {
         if let Some(store) = self.store {
             tokio::spawn(store.clone().follow(values.clone()));
             store.change(|replica| replica.set_merger(Arc::new(self.functions)));
-            calls.spawn(later::run_timers(store.clone(), Arc::clone(calls)));
+            calls.spawn(timers::run_timers(store.clone(), Arc::clone(calls)));
             if let Some(loaded) = self.loaded {
                 tokio::spawn(store.load(values.host().clone(), loaded));
             }

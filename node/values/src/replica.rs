@@ -1,8 +1,8 @@
 //! The entries that a node keeps, and how they follow their keys from one owner to the next.
 //!
 //! The node that the ring names *claims* its arcs before it serves them: it asks the other processes what they have. A process
-//! that served an arc until then gives it up, and nobody else has to be asked. If that process is gone, the claimant asks the next
-//! nodes of the ring, which have the copies. If it does not know who served the arc, it asks everybody. Each change has a version
+//! that served an arc until then gives it up, and no other has to be asked. If that process is gone, the claimant asks the next
+//! nodes of the ring, which have the copies. If it does not know who served the arc, it asks all members. Each change has a version
 //! that is higher than all earlier ones of the key, so a node keeps the higher of two versions. Messages may arrive late or twice.
 //!
 //! The owner *copies* changes to the next nodes of the ring. A node that has entries of another owner *offers* them to it, until
@@ -10,6 +10,9 @@
 //!
 //! All three compare entries with the current ring: after each change of the members, every group of entries is checked.
 //! The driver carries requests to other processes, and the answers back.
+//!
+//! Versions, and all *HLC times*, are readings of the hybrid logical clock that the stores share. A deleted or expired value leaves a
+//! *tombstone* for a while, so that an outdated copy cannot bring it back.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -111,7 +114,7 @@ pub enum Access {
     Elsewhere,
 }
 
-/// How a value is kept.
+/// How a new value is kept: its expiry and its copies.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct WriteOptions {
@@ -123,7 +126,7 @@ pub struct WriteOptions {
     pub awaits_copies: bool,
 }
 
-/// How a store begins.
+/// The fixed settings of a store.
 #[derive(Copy, Clone, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct StoreConfig {
@@ -137,7 +140,7 @@ pub struct StoreConfig {
     pub limits: StoreLimits,
     /// The longest message to another process, in bytes.
     pub message_bytes_max: usize,
-    /// A random number that nobody who chooses keys should know.
+    /// Seeds the hash tables. Clients must not learn it, or they could choose keys that collide.
     pub seed: u64,
     /// Makes the memory for a key and a value.
     pub allocate: fn(&[u8], &[u8]) -> KeyValue,
@@ -297,7 +300,7 @@ impl<W> Replica<W> {
         }
     }
 
-    /// Drops the entries of other owners: of a store that cannot give them to anybody. With `all`, drops the others as well.
+    /// Drops the entries of other owners, in a store that cannot hand them over. With `all`, drops its own as well.
     pub fn drop_lost(&mut self, all: bool) {
         let Some(view) = &self.view else { return };
         let owned = &view.owned;

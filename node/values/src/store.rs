@@ -85,7 +85,7 @@ struct Shared {
     node: OnceLock<(Weak<Calls>, Clock)>,
     /// Empty without the majority rule.
     majority: OnceLock<Arc<MajorityState>>,
-    /// Whether everything was here once.
+    /// Whether the initial hand-over has finished.
     was_complete: AtomicBool,
     day_offset: DayOffset,
     /// Another store of the same node.
@@ -103,6 +103,7 @@ struct Settings {
     expected: usize,
 }
 
+/// What the store's lock protects.
 #[derive(Debug, Default)]
 struct Held {
     /// Whether the node has another store, which talks to other nodes. This one drops what it loses.
@@ -139,28 +140,21 @@ impl Store {
 
     /// A store with limits of its own, whose key-value service keeps `copies` of each value at other nodes: at most 2.
     pub fn new(limits: StoreLimits, copies: u8) -> Self {
-        let held = Mutex::default();
-        let node = OnceLock::new();
-        let was_complete = AtomicBool::new(false);
-        let next = OnceLock::new();
-        let timers = Notify::new();
-        let requests = Notify::new();
-        let (settings, has_collections, awaits_nodes, awaits_files) = Default::default();
         Self(Arc::new(Shared {
             limits,
             copies,
-            settings,
-            held,
-            has_collections,
-            awaits_nodes,
-            awaits_files,
-            node,
+            settings: Mutex::default(),
+            held: Mutex::default(),
+            has_collections: AtomicBool::new(false),
+            awaits_nodes: AtomicBool::new(false),
+            awaits_files: AtomicBool::new(false),
+            node: OnceLock::new(),
             majority: OnceLock::new(),
-            was_complete,
+            was_complete: AtomicBool::new(false),
             day_offset: DayOffset::default(),
-            next,
-            timers,
-            requests,
+            next: OnceLock::new(),
+            timers: Notify::new(),
+            requests: Notify::new(),
         }))
     }
 
@@ -251,7 +245,7 @@ impl Store {
         self.0.majority.get()
     }
 
-    /// The key hash of a key on the ring.
+    /// `None` while the store belongs to no running node.
     pub(crate) fn key_hash(&self, key: &[u8]) -> Option<KeyHash> {
         self.calls().map(|calls| calls.hash(key))
     }
@@ -276,7 +270,10 @@ impl Store {
             self.0.timers.notify_one();
         }
         drop(held);
-        released.into_iter().rev().for_each(drop);
+        // The replica has returned the last one first.
+        for caller in released.into_iter().rev() {
+            drop(caller);
+        }
         if sends {
             self.0.requests.notify_one();
         }

@@ -52,7 +52,7 @@ impl<W> Database<'_, W> {
         if self.entry(key).and_then(Entry::collection).is_some() {
             drop(held);
             self.work(edits.len());
-            self.store.edit(self.now, (self.place, &stored), edits, self.terms(expires)).map_err(|_| full())?;
+            self.store.edit(self.now, self.place, &stored, edits, self.terms(expires)).map_err(|_| full())?;
             return Ok(self.entry(key).and_then(Entry::collection).map_or(0, Collection::len));
         }
         if self.store.are_too_many(growth(edits).0) {

@@ -155,7 +155,7 @@ impl<W> Database<'_, W> {
     pub(super) fn expire_at(&mut self, key: &[u8], expires: Option<Instant>) -> Result<(), Reply> {
         if self.entry(key).and_then(Entry::collection).is_some() {
             let stored = inline_key(self.number, key);
-            return self.store.edit(self.now, (self.place, &stored), &[], self.terms(expires)).map_err(|_| full());
+            return self.store.edit(self.now, self.place, &stored, &[], self.terms(expires)).map_err(|_| full());
         }
         let held = self.entry(key).and_then(|entry| entry.content().value().split_first());
         let Some((kind, value)) = held.map(|(kind, value)| (*kind, value.to_vec())) else { return Ok(()) };

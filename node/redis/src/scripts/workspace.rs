@@ -252,7 +252,7 @@ impl Transaction {
                 let content = replica.allocate(name, value);
                 replica.write(now, key_hash, content, terms(*expires), Basis::EarlierValue).is_ok()
             }
-            NewValue::Edited(edits, expires) => replica.edit(now, (key_hash, name), edits, terms(*expires)).is_ok(),
+            NewValue::Edited(edits, expires) => replica.edit(now, key_hash, name, edits, terms(*expires)).is_ok(),
         };
         let mut changes: Vec<_> = self.0.iter().filter_map(|key| Some((key, key.new.as_ref()?))).collect();
         // Only a change that grows can be refused, so those come first.

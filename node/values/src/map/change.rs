@@ -22,7 +22,11 @@ use crate::store::content_with_head;
 const REMEMBERED_LONGER: Duration = Duration::from_secs(10);
 
 /// A new entry, or a deletion.
-pub(super) type Write = (Option<KeyValue>, WriteOptions);
+pub(super) struct Write {
+    /// `None`: a deletion.
+    pub(super) content: Option<KeyValue>,
+    pub(super) options: WriteOptions,
+}
 
 /// What an operation comes to.
 pub(super) enum Decision {
@@ -49,8 +53,8 @@ pub(super) struct Change<'a> {
 impl Operation<'_> {
     /// How the caller wants a new value to be kept.
     pub(super) fn options(&self, now: Instant) -> WriteOptions {
-        let (copies, awaits_copies, _) = self.copies;
-        WriteOptions { expires: self.ttl_ms.map(|ttl| now + Duration::from_millis(ttl)), copies, awaits_copies }
+        let expires = self.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
+        WriteOptions { expires, copies: self.copies.count, awaits_copies: self.copies.is_awaited }
     }
 }
 
@@ -68,10 +72,10 @@ impl<'a> Change<'a> {
             }
             Action::Get | Action::GetUnless(_) => Decision::Reply(found(self.stored)),
             Action::Put(..) if self.needs_names() => only(&Reply::NeedsNames),
-            Action::Put(value, expected) => self.put((Positional, value.0), expected, options),
-            Action::PutNamed(value, expected) => self.put((Named, value.0), expected, options),
+            Action::Put(value, expected) => self.put(Positional, value.0, expected, options),
+            Action::PutNamed(value, expected) => self.put(Named, value.0, expected, options),
             Action::Rewrite(encoding, value, version) => {
-                self.put((encoding, value.0), Some(version), self.same_options())
+                self.put(encoding, value.0, Some(version), self.same_options())
             }
             Action::Touch | Action::Remove if self.value().is_none() => only(&Reply::Absent),
             Action::Touch => {
@@ -121,15 +125,16 @@ impl<'a> Change<'a> {
         self.stored.map(|stored| stored.options).unwrap_or_default()
     }
 
-    /// The hybrid logical clock after `delay`.
+    /// The reading of the hybrid logical clock after `delay`.
     fn after(&self, delay: Duration) -> u64 {
         self.writer.time.saturating_add(u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX))
     }
 
-    fn put(&self, value: (Encoding, &[u8]), expected: Option<u64>, options: WriteOptions) -> Decision {
-        match expected.is_some_and(|expected| expected != version_of(self.stored)) {
-            true => only(&Reply::OtherVersion),
-            false => Decision::Write(self.write(Some(value), self.notes(), options), None),
+    fn put(&self, encoding: Encoding, value: &[u8], expected: Option<u64>, options: WriteOptions) -> Decision {
+        if expected.is_some_and(|expected| expected != version_of(self.stored)) {
+            only(&Reply::OtherVersion)
+        } else {
+            Decision::Write(self.write(Some((encoding, value)), self.notes(), options), None)
         }
     }
 
@@ -137,11 +142,13 @@ impl<'a> Change<'a> {
     fn write(&self, value: Option<(Encoding, &[u8])>, mut notes: Notes<'_>, mut options: WriteOptions) -> Write {
         let value = match value {
             Some((Positional, value)) => {
-                return (Some(content_with_head(self.keys.of(Positional), &[], value)), options);
+                return Write { content: Some(content_with_head(self.keys.of(Positional), &[], value)), options };
             }
             Some((Named, value)) => value,
             None => {
-                let Some(until) = notes.calls.iter().map(|call| call.until).max() else { return (None, options) };
+                let Some(until) = notes.calls.iter().map(|call| call.until).max() else {
+                    return Write { content: None, options };
+                };
                 notes.timers.clear();
                 options.expires = Some(self.now + Duration::from_nanos(until - self.writer.time));
                 options.copies = options.copies.max(self.same_options().copies);
@@ -151,7 +158,7 @@ impl<'a> Change<'a> {
         if !notes.history.is_empty() || self.functions.merges.contains_key(self.operation.map) {
             notes.history.add(self.writer, self.last_version);
         }
-        (Some(content_with_head(self.keys.of(Named), &notes.encode(), value)), options)
+        Write { content: Some(content_with_head(self.keys.of(Named), &notes.encode(), value)), options }
     }
 
     fn run(&self, function: &Function, argument: &[u8], encoding: Encoding) -> Result<Output, Failure> {
@@ -167,9 +174,10 @@ impl<'a> Change<'a> {
     /// Whether a function has left everything as it was.
     fn only_reads(&self, Output { has_changed, effects, .. }: &Output) -> bool {
         let cancels = |method: &&str| self.notes().timers.iter().any(|timer| timer.method == *method);
-        match effects.removes {
-            true => self.value().is_none(),
-            false => !has_changed && effects.timers.is_empty() && !effects.cancelled.iter().any(cancels),
+        if effects.removes {
+            self.value().is_none()
+        } else {
+            !has_changed && effects.timers.is_empty() && !effects.cancelled.iter().any(cancels)
         }
     }
 

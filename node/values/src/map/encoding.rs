@@ -133,8 +133,11 @@ mod tests {
         survives(Tagged::Device { address: [10, 0, 0, 1].into(), bytes: vec![200; PACKED_FROM], rest });
         survives((Plain::Unit, Plain::Pair(1, 'x'), Plain::Named { time: Default::default() }, Unit, Ok::<(), u8>(())));
         survives((u128::MAX, i128::MIN, f64::INFINITY, BTreeMap::from([((1, 2), 3)])));
-        [serde_json::json!({ "a": [1, null, 2.5] }), serde_json::Value::Null].into_iter().for_each(survives);
-        [None, Some(None), Some(Some(()))].into_iter().for_each(survives);
+        survives(serde_json::json!({ "a": [1, null, 2.5] }));
+        survives(serde_json::Value::Null);
+        for nested in [None, Some(None), Some(Some(()))] {
+            survives(nested);
+        }
         assert_eq!(Named.encode(&None::<()>).unwrap(), NONE);
         assert_eq!(Named.encode_value(&vec![200_u8; PACKED_FROM]).unwrap().len(), PACKED_FROM + 5);
     }

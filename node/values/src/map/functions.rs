@@ -113,7 +113,9 @@ impl Functions {
             // The stored bytes differ without any change if the type has a hash map, or other fields than the build that wrote them.
             let before = Named.encode_value(&value)?;
             let answer = Named.encode(&function(&mut value, Named.decode(input.argument)?, &mut turn))?;
-            turn.effects.failure.take().map_or(Ok(()), Err)?;
+            if let Some(failure) = turn.effects.failure.take() {
+                return Err(failure);
+            }
             let value = Named.encode_value(&value)?;
             Ok(Output { has_changed: value != before, value, effects: turn.effects, answer })
         };

@@ -122,9 +122,9 @@ async fn list(store: &Store, question: &Question<'_>) -> Option<Listing> {
                 let keys = keys_in(replica, now, question.map, group);
                 listing.count += keys.len() as u64;
                 listing.until = group + 1;
-                listing
-                    .keys
-                    .extend(keys.into_iter().filter(|_| question.limit.is_some()).map(|key| (group, Blob(key.into()))));
+                if question.limit.is_some() {
+                    listing.keys.extend(keys.into_iter().map(|key| (group, Blob(key.into()))));
+                }
             }
             Some(())
         })??;
@@ -243,7 +243,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
                 _ => return Ok(false),
             };
             let new = wanted.encode_value(&decode::<V>(encoding, held)?)?;
-            if (encoding, held.0) == (wanted, &new) {
+            if encoding == wanted && held.0 == new {
                 return Ok(false);
             }
             match reply(&self.raw.send(&key, Action::Rewrite(wanted, Slice(&new), version)).await?)? {

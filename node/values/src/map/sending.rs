@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::upgrade::EarlierMembers;
 use super::waits::lock;
-use super::wire::{Action, InGap, Operation, SERVICE};
+use super::wire::{Action, CopyPolicy, InGap, Operation, SERVICE};
 use super::{Copies, Encoding, MapError};
 use crate::encode;
 use crate::node::Values;
@@ -97,12 +97,11 @@ pub(super) struct RawMap {
 impl RawMap {
     pub(super) fn new(values: Values, name: Cow<'static, str>) -> Self {
         let shared = Arc::clone(values.sending());
-        let copies = Copies::Before(1);
         Self {
             values,
             shared,
             name,
-            copies,
+            copies: Copies::Before(1),
             ttl: None,
             timeout: CALL_TIMEOUT,
             encoding: Encoding::Named,
@@ -154,10 +153,10 @@ impl RawMap {
 
     pub(super) fn options(&self, key: &[u8], action: Action<'_>) -> CallOptions {
         let copies = match self.copies {
-            Copies::None => (0, false, false),
-            Copies::Behind(count) => (count, false, false),
-            Copies::Before(count) => (count, true, false),
-            Copies::Exactly(count) => (count, true, true),
+            Copies::None => CopyPolicy::behind(0),
+            Copies::Behind(count) => CopyPolicy::behind(count),
+            Copies::Before(count) => CopyPolicy::before(count),
+            Copies::Exactly(count) => CopyPolicy::exactly(count),
         };
         let ttl_ms = self.ttl.map(|ttl| ttl.as_millis().min(u64::MAX.into()) as u64);
         let idempotent = action.is_repeatable();

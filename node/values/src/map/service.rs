@@ -10,7 +10,7 @@ use super::Encoding;
 use super::change::{Change, Decision, Write};
 use super::functions::Functions;
 use super::stored::{StoredKeys, found};
-use super::wire::{Action, Failure, InGap, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
+use super::wire::{Action, CopyPolicy, Failure, InGap, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
 use crate::encode;
 use crate::replica::entity::NO_NOTES;
 use crate::replica::{Basis, entries};
@@ -26,8 +26,17 @@ struct Owner {
     key_locks: Box<[Mutex<()>]>,
 }
 
-/// A reply, and whether the operation has written something.
-type Answered = (Result<Bytes, Failure>, bool);
+/// What an attempt has led to.
+struct Served {
+    reply: Result<Bytes, Failure>,
+    has_written: bool,
+}
+
+impl Served {
+    fn unchanged(reply: Bytes) -> Self {
+        Self { reply: Ok(reply), has_written: false }
+    }
+}
 
 pub(crate) fn service(store: Store, functions: Functions) -> Entry {
     let key_locks = std::iter::repeat_with(Mutex::default).take(KEY_LOCKS).collect();
@@ -44,14 +53,14 @@ impl Owner {
             return Err("the name of the map is too long".into());
         }
         let attempt = || std::future::ready(self.attempt(&request, &operation, in_gap));
-        let Step::Done(((reply, has_written), copied)) = Store::retry(attempt).await else {
+        let Step::Done((Served { reply, has_written }, copied)) = Store::retry(attempt).await else {
             let answered = Box::pin(self.store.pass_on(SERVICE, &request, operation.action.is_repeatable())).await?;
             return answered.ok_or_else(|| "the key has moved to a node without maps".into());
         };
         if !copied.exist() {
             copied.wait().await?;
         }
-        let (copies, _, is_strict) = operation.copies;
+        let CopyPolicy { count: copies, is_strict, .. } = operation.copies;
         if has_written
             && is_strict
             && self.store.with(|replica| replica.has_holders(request.hash, copies)) != Some(true)
@@ -75,23 +84,18 @@ impl Owner {
     }
 
     /// The most frequent operations take the lock of the store once, and copy no entry.
-    fn attempt(
-        &self,
-        request: &Request,
-        operation: &Operation<'_>,
-        in_gap: InGap,
-    ) -> Result<(Answered, Copied), Retry> {
+    fn attempt(&self, request: &Request, operation: &Operation<'_>, in_gap: InGap) -> Result<(Served, Copied), Retry> {
         let keys = StoredKeys::new(request.hash, operation.map, &request.key);
         if self.refuses_in_gaps(&operation.action, in_gap) {
-            let may_be_missing = |replica: &mut Replica, _| keys.may_be_missing(replica, operation.copies.0);
+            let may_be_missing = |replica: &mut Replica, _| keys.may_be_missing(replica, operation.copies.count);
             if let (true, copied) = self.store.attempt(request, &keys.both, Mode::Normal, may_be_missing)? {
-                return Ok(((Ok(encode(&Reply::Failed(Failure::MayBeMissing))), false), copied));
+                return Ok((Served::unchanged(encode(&Reply::Failed(Failure::MayBeMissing))), copied));
             }
         }
         match operation.action {
             Action::Get => {
                 return self.store.attempt(request, &keys.both, Mode::Normal, |replica, now| {
-                    (Ok(found(keys.get(replica, now))), false)
+                    Served::unchanged(found(keys.get(replica, now)))
                 });
             }
             Action::PutNamed(value, None) if !self.functions.merges.contains_key(operation.map) => {
@@ -99,7 +103,8 @@ impl Owner {
                 let put = |replica: &mut Replica, now| {
                     let held = replica.get(now, keys.key_hash, new.key());
                     let is_plain = held.is_none_or(|held| held.content().value().starts_with(NO_NOTES));
-                    is_plain.then(|| write(replica, now, (operation, &keys), (Some(new), operation.options(now)), None))
+                    let new = Write { content: Some(new), options: operation.options(now) };
+                    is_plain.then(|| write(replica, now, operation, &keys, new, None))
                 };
                 if let (Some(answered), copied) = self.store.attempt(request, &keys.both, Mode::Normal, put)? {
                     return Ok((answered, copied));
@@ -116,7 +121,7 @@ impl Owner {
         request: &Request,
         operation: &Operation<'_>,
         keys: &StoredKeys,
-    ) -> Result<(Answered, Copied), Retry> {
+    ) -> Result<(Served, Copied), Retry> {
         let _turn = self.key_locks[keys.key_hash.0 as usize % KEY_LOCKS].lock().unwrap_or_else(PoisonError::into_inner);
         let mut bytes = Vec::new();
         let ((mut change, versions), copied) = self.store.read(request, &keys.both, |replica, now| {
@@ -133,23 +138,19 @@ impl Owner {
             Change { operation, key, keys, functions, stored, last_version, writer: replica.writer(now), now, deadline }
         })?;
         change.stored = change.stored.map(|stored| stored.with_bytes(&bytes));
-        if let Some((new, options)) = change.overdue_timer(request.received)
-            && self
-                .store
-                .write(request, &keys.both, &versions, |replica, now| {
-                    keys.set(replica, now, new, options, Basis::EarlierValue)
-                })?
-                .0
-                .is_ok()
-        {
-            return Err(Retry::Changed);
+        if let Some(Write { content, options }) = change.overdue_timer(request.received) {
+            let run_timer = |replica: &mut Replica, now| keys.set(replica, now, content, options, Basis::EarlierValue);
+            let (written, _) = self.store.write(request, &keys.both, &versions, run_timer)?;
+            if written.is_ok() {
+                return Err(Retry::Changed);
+            }
         }
         match change.decide() {
-            Ok(Decision::Write(new, reply)) => self.store.write(request, &keys.both, &versions, |replica, now| {
-                write(replica, now, (operation, keys), new, reply)
-            }),
-            Ok(Decision::Reply(reply)) => Ok(((Ok(reply), false), copied)),
-            Err(failure) => Ok(((Err(failure), false), copied)),
+            Ok(Decision::Write(new, reply)) => self
+                .store
+                .write(request, &keys.both, &versions, |replica, now| write(replica, now, operation, keys, new, reply)),
+            Ok(Decision::Reply(reply)) => Ok((Served::unchanged(reply), copied)),
+            Err(failure) => Ok((Served { reply: Err(failure), has_written: false }, copied)),
         }
     }
 }
@@ -157,17 +158,20 @@ impl Owner {
 fn write(
     replica: &mut Replica,
     now: Instant,
-    (operation, keys): (&Operation<'_>, &StoredKeys),
-    (new, options): Write,
+    operation: &Operation<'_>,
+    keys: &StoredKeys,
+    new: Write,
     reply: Option<Bytes>,
-) -> Answered {
-    let (copies, _, is_strict) = operation.copies;
+) -> Served {
+    let CopyPolicy { count: copies, is_strict, .. } = operation.copies;
     if is_strict && !replica.has_holders(keys.key_hash, copies) {
-        return (Ok(encode(&Reply::TooFewCopies)), false);
+        return Served::unchanged(encode(&Reply::TooFewCopies));
     }
-    match keys.set(replica, now, new, options, operation.action.basis()) {
-        Ok(version) => (Ok(reply.unwrap_or_else(|| encode(&Reply::Stored(version)))), true),
-        Err(entries::Full) => (Ok(encode(&Reply::Full)), false),
+    match keys.set(replica, now, new.content, new.options, operation.action.basis()) {
+        Ok(version) => {
+            Served { reply: Ok(reply.unwrap_or_else(|| encode(&Reply::Stored(version)))), has_written: true }
+        }
+        Err(entries::Full) => Served::unchanged(encode(&Reply::Full)),
     }
 }
 

@@ -73,7 +73,7 @@ impl StoredKeys {
 pub(super) struct Stored<'a> {
     pub(super) encoding: Encoding,
     pub(super) version: u64,
-    /// The terms under which it stays as it is.
+    /// A write with these keeps its expiry and its copies.
     pub(super) options: WriteOptions,
     pub(super) bytes: &'a [u8],
 }

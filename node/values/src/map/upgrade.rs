@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimring_membership::{Formats, Instant, Name, State};
 use swimring_proto::view::View;
 
-/// How long a member that was cut off or paused may take to come back: as long as stores remember deletions for it.
+/// How long a member that was cut off or paused may take to come back: as long as stores keep tombstones for it.
 const EXPECTED_FOR: Duration = Duration::from_secs(3_600);
 
 /// The members of 0.1.1 or earlier that have not left, and when each was last listed.
@@ -30,10 +30,11 @@ impl EarlierMembers {
         for (name, state, formats) in members {
             let is_earlier = !formats.contains(Formats::ENTITIES);
             listed = listed.or(is_earlier.then_some(name));
-            match is_earlier && state != State::Left {
-                true => self.0.insert(name.clone(), now),
-                false => self.0.remove(name),
-            };
+            if is_earlier && state != State::Left {
+                self.0.insert(name.clone(), now);
+            } else {
+                self.0.remove(name);
+            }
         }
         self.0.retain(|_, seen| now.since(*seen) < EXPECTED_FOR);
         listed.or(self.0.keys().next()).cloned()

@@ -46,8 +46,12 @@ pub(crate) struct Waits {
 
 impl Default for Waits {
     fn default() -> Self {
-        let (running, questions_so_far, streams) = Default::default();
-        Self { running, questions_so_far, questions: std::array::from_fn(|_| Semaphore::new(QUESTIONS_MAX)), streams }
+        Self {
+            running: Mutex::default(),
+            questions_so_far: AtomicU64::new(0),
+            questions: std::array::from_fn(|_| Semaphore::new(QUESTIONS_MAX)),
+            streams: Streams::default(),
+        }
     }
 }
 
@@ -109,8 +113,8 @@ impl RawMap {
                 () = callers.closed() => return None,
                 answered = Box::pin(self.ask(options)) => answered,
             };
-            let (Some(owner), Ok(Ok(Reply::NotYet(version, expires_ms)))) = (owner, ended.1.as_deref().map(reply))
-            else {
+            let Some(owner) = owner else { return Some(ended) };
+            let Ok(Ok(Reply::NotYet(version, expires_ms))) = ended.1.as_deref().map(reply) else {
                 return Some(ended);
             };
             let hash = values.host().hash(key);
@@ -122,7 +126,7 @@ impl RawMap {
                     () = tokio::time::sleep(expires_ms.map_or(Duration::MAX, Duration::from_millis)) => {}
                 }
             });
-            values.waits().streams.changed(values, owner, (&self.name, key), version, given_up).await;
+            values.waits().streams.changed(values, owner, &self.name, key, version, given_up).await;
         }
     }
 

@@ -81,7 +81,8 @@ impl Streams {
         &self,
         values: &Values,
         owner: NodeId,
-        (map, key): (&str, &[u8]),
+        map: &str,
+        key: &[u8],
         version: u64,
         given_up: impl Future<Output = ()>,
     ) {
@@ -153,10 +154,14 @@ pub(crate) fn service(store: Store) -> StreamService {
 
 /// The owner's end.
 async fn serve(store: Store, LongStream { mut reader, mut writer, .. }: LongStream) {
-    let mut watches = BTreeMap::new();
+    let mut watches: BTreeMap<u64, Option<WatcherId>> = BTreeMap::new();
     let mut ended = FuturesUnordered::new();
     let mut buffer = BytesMut::new();
-    let forget = |id: WatcherId| store.change(|replica| replica.forget_watcher(id));
+    let forget = |id: Option<WatcherId>| {
+        if let Some(id) = id {
+            store.change(|replica| replica.forget_watcher(id));
+        }
+    };
     while ended.len() <= 2 * WAITS_MAX {
         tokio::select! {
             biased;
@@ -164,7 +169,9 @@ async fn serve(store: Store, LongStream { mut reader, mut writer, .. }: LongStre
                 let mut out = Vec::new();
                 let more = std::iter::from_fn(|| ended.next().now_or_never().flatten()).take(BATCH_MAX);
                 let numbers = std::iter::once(first).chain(more).filter(|number| watches.remove(number).is_some());
-                numbers.for_each(|number: u64| append(&number, &mut out));
+                for number in numbers {
+                    append(&number, &mut out);
+                }
                 if writer.write(out).await.is_err() {
                     break;
                 }
@@ -172,20 +179,22 @@ async fn serve(store: Store, LongStream { mut reader, mut writer, .. }: LongStre
             message = next(&mut reader, &mut buffer) => match message {
                 Some(Message::Watch { number, map, key, version }) => {
                     let (watcher, changed) = caller();
-                    let replaced = watches.insert(number, watch(&store, (&map, &key.0), version, watcher));
-                    replaced.into_iter().flatten().for_each(forget);
+                    let replaced = watches.insert(number, watch(&store, &map, &key.0, version, watcher));
+                    forget(replaced.flatten());
                     ended.push(changed.map(move |_| number));
                 }
-                Some(Message::Forget(number)) => watches.remove(&number).into_iter().flatten().for_each(forget),
+                Some(Message::Forget(number)) => forget(watches.remove(&number).flatten()),
                 None => break,
             },
         }
     }
-    watches.into_values().flatten().for_each(forget);
+    for id in watches.into_values() {
+        forget(id);
+    }
 }
 
 /// Lets a watcher wait for a change. Drops it if that has happened already.
-fn watch(store: &Store, (map, key): (&str, &[u8]), version: u64, watcher: Caller) -> Option<WatcherId> {
+fn watch(store: &Store, map: &str, key: &[u8], version: u64, watcher: Caller) -> Option<WatcherId> {
     let keys = StoredKeys::new(store.key_hash(key)?, map, key);
     let now = store.now()?;
     store.change(|replica| {

@@ -18,12 +18,35 @@ pub const MAP_NAME_BYTES_MAX: usize = 64;
 pub(crate) struct Operation<'a> {
     /// The name of the map.
     pub(crate) map: &'a str,
-    /// How many copies a new value gets, and whether the answer waits for them, and whether there must be so many.
-    pub(crate) copies: (u8, bool, bool),
+    pub(crate) copies: CopyPolicy,
     /// When a new value expires.
     pub(crate) ttl_ms: Option<u64>,
     #[serde(borrow)]
     pub(crate) action: Action<'a>,
+}
+
+/// The copies of a new value. See [`Copies`](super::Copies).
+#[derive(Copy, Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct CopyPolicy {
+    pub(crate) count: u8,
+    /// Whether the answer waits for them.
+    pub(crate) is_awaited: bool,
+    /// Whether the owner refuses the write if there are too few nodes for them.
+    pub(crate) is_strict: bool,
+}
+
+impl CopyPolicy {
+    pub(super) fn behind(count: u8) -> Self {
+        Self { count, is_awaited: false, is_strict: false }
+    }
+
+    pub(super) fn before(count: u8) -> Self {
+        Self { count, is_awaited: true, is_strict: false }
+    }
+
+    pub(super) fn exactly(count: u8) -> Self {
+        Self { count, is_awaited: true, is_strict: true }
+    }
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -135,7 +158,7 @@ mod tests {
     /// Nodes of all later releases have to read these.
     #[test]
     fn the_bytes_of_each_operation_stay_the_same() {
-        let operation = |action| Operation { map: "carts", copies: (1, true, false), ttl_ms: Some(1_000), action };
+        let operation = |action| Operation { map: "carts", copies: CopyPolicy::before(1), ttl_ms: Some(1_000), action };
         let bytes = [
             encode(&operation(Action::Get)),
             encode(&operation(Action::Put(Slice(b"value"), Some(5)))),

@@ -13,9 +13,9 @@ use super::peer::Kind;
 use super::saving::Coverage;
 use super::{Replica, Sent, message};
 
-/// The first and the longest pause between two looks. It doubles, so a cluster that cannot finish is not kept busy.
-const LOOK_AFTER: Duration = Duration::from_millis(10);
-const LOOK_AFTER_MAX: Duration = Duration::from_millis(320);
+/// The first and the longest pause between two attempts to pass. It doubles, so a cluster that cannot finish is not kept busy.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_millis(320);
 
 /// The first byte of a [`Question`]: the number after that of [`Edits`](message::Edits).
 const QUESTION: u8 = 4;
@@ -66,19 +66,19 @@ pub(super) struct Barrier {
     members: u128,
     /// Only what stores say after this HLC time counts.
     since: u64,
-    /// Counts the beginnings. An answer counts only in the round of its question.
+    /// Rises each time the barrier begins anew. An answer counts only in the round of its question.
     round: u64,
-    /// When to look next, and the pause after that. `None`: all stores have finished.
-    next_look: Option<(Instant, Duration)>,
+    /// When to try next, and the pause after that. `None`: all stores have finished.
+    next_attempt: Option<(Instant, Duration)>,
 }
 
 impl Barrier {
     pub(super) fn is_passed(&self) -> bool {
-        self.next_look.is_none()
+        self.next_attempt.is_none()
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.next_look.map(|(at, _)| at)
+        self.next_attempt.map(|(at, _)| at)
     }
 
     pub(super) fn members(&self) -> u128 {
@@ -114,7 +114,7 @@ impl<W> Replica<W> {
     pub(super) fn begin_barrier(&mut self, now: Instant) {
         self.barrier.since = self.time(now);
         self.barrier.round += 1;
-        self.barrier.next_look = Some((now + LOOK_AFTER, LOOK_AFTER));
+        self.barrier.next_attempt = Some((now + FIRST_PAUSE, FIRST_PAUSE));
         for peer in self.peers.values_mut() {
             peer.stage = Stage::Busy;
             peer.is_to_be_asked = false;
@@ -132,15 +132,15 @@ impl<W> Replica<W> {
         steps_left == 0 && self.peers.values().all(|peer| peer.wanted.is_empty()) && !self.saving.has_files()
     }
 
-    /// The store whose word this one takes for all others. `None` for the first store.
+    /// The store that asks all others on behalf of this one. `None` for the first store.
     fn first_store(&self) -> Option<NodeId> {
         let mut before = self.peers.iter().take_while(|(node, _)| **node < self.config.me);
         before.find(|(_, peer)| peer.is_able && peer.stage != Stage::Absent).map(|(node, _)| *node)
     }
 
     pub(super) fn handle_barrier_timeout(&mut self, now: Instant) {
-        let Some((_, pause)) = self.barrier.next_look.filter(|(at, _)| *at <= now) else { return };
-        self.barrier.next_look = Some((now + pause, (pause * 2).min(LOOK_AFTER_MAX)));
+        let Some((_, pause)) = self.barrier.next_attempt.filter(|(at, _)| *at <= now) else { return };
+        self.barrier.next_attempt = Some((now + pause, (pause * 2).min(LONGEST_PAUSE)));
         for node in self.advance_barrier(now) {
             self.peers.get_mut(&node).expect("only peers are awaited").is_to_be_asked = true;
             self.requests.note_ready(node);
@@ -169,7 +169,7 @@ impl<W> Replica<W> {
     }
 
     fn pass_barrier(&mut self, now: Instant) {
-        self.barrier.next_look = None;
+        self.barrier.next_attempt = None;
         let Some(view) = &self.view else { return };
         let return_of = |node: NodeId, lost: &Lost| match self.peers.get(&node) {
             Some(peer) if peer.process.life == lost.life => Return::WithValues,
@@ -208,14 +208,10 @@ impl<W> Replica<W> {
         if has_same_members && from.node > self.config.me && question.since > self.barrier.since {
             self.begin_barrier(now);
         }
-        let stage = match has_same_members && self.has_finished() {
-            true if self.barrier.is_passed() => Stage::Passed,
-            true => Stage::Finished,
-            false => Stage::Busy,
-        };
-        if stage == Stage::Busy {
+        if !has_same_members || !self.has_finished() {
             return message::encode(&StageReport::default());
         }
+        let stage = if self.barrier.is_passed() { Stage::Passed } else { Stage::Finished };
         let lost = self.peers.iter().filter(|(node, _)| stage == Stage::Passed && self.gaps.is_lost(**node));
         let coverages = lost.map(|(node, peer)| (*node, peer.coverage));
         let coverages = coverages.chain([(self.config.me, self.saving.coverage())]).collect();
@@ -239,8 +235,10 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn hear_outages(&mut self, now: Instant, outages: Vec<OutageReport>) {
-        // Afterwards, nothing would take the members that have returned out of them.
-        if let Some(view) = self.view.as_ref().filter(|_| !self.barrier.is_passed()) {
+        // Only passing the barrier removes returned members from an outage, so a report that arrives later would stay for good.
+        if !self.barrier.is_passed()
+            && let Some(view) = &self.view
+        {
             self.gaps.hear(now, &view.ring, outages);
             self.gaps.forget_loss_of(Instance { node: self.config.me, life: self.config.process_id });
         }

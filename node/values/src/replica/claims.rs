@@ -218,13 +218,11 @@ impl<W> Replica<W> {
         }
     }
 
-    /// Asks those who have to answer for a claim now. Returns whether there are any.
+    /// Asks the peers whose answers a claim needs now. Returns whether there are any.
     fn ask(&mut self, group: u16) -> bool {
         let Some(claim) = self.claims.open.get(&group) else { return false };
-        let has_to_answer = |node: &NodeId| {
-            let peer = self.peers.get(node).filter(|peer| peer.is_able && !claim.heard.contains(&peer.id));
-            peer.is_some()
-        };
+        let has_to_answer =
+            |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.is_able && !claim.heard.contains(&peer.id));
         let is_gone = |node: &NodeId| *node != self.config.me && !self.peers.contains(node);
         let open: Vec<NodeId> = match &claim.last {
             Some(last) if last.iter().any(has_to_answer) => last.iter().copied().filter(has_to_answer).collect(),
@@ -232,7 +230,7 @@ impl<W> Replica<W> {
                 let next = claim.next.clone().unwrap_or_else(|| self.next_owners(group, &claim.cells));
                 let open = next.iter().copied().filter(has_to_answer).collect();
                 if let Some(claim) = self.claims.open.get_mut(&group) {
-                    claim.next = Some(next.clone());
+                    claim.next = Some(next);
                 }
                 open
             }
@@ -274,7 +272,7 @@ impl<W> Replica<W> {
         next
     }
 
-    /// Serves the cells of a claim once all who have to have answered.
+    /// Serves the cells of a claim once it has all the answers that it needs.
     fn finish_claim(&mut self, now: Instant, group: u16) {
         let Some(claim) = self.claims.open.get(&group) else { return };
         if claim.cells.iter().any(|word| *word != 0) && self.ask(group) {
@@ -343,8 +341,8 @@ impl<W> Replica<W> {
         self.requests.void_offers(|offered| asked.contains(&offered.group));
         let time = self.time(now);
         // A store that has not taken its saved values yet cannot say what it has.
-        let answers = self.peers.of_process(from).is_some() && !self.saving.has_files();
-        let Some(view) = self.view.as_ref().filter(|view| view.ring.digest() == ring && answers) else {
+        let can_answer = self.peers.of_process(from).is_some() && !self.saving.has_files();
+        let Some(view) = self.view.as_ref().filter(|view| view.ring.digest() == ring && can_answer) else {
             return message::encode(&Response::OtherRing);
         };
         let is_theirs = |key_hash| view.ring.owner(key_hash) == Ok(from.node);
@@ -470,7 +468,7 @@ fn next_claim(peer: &mut Peer, kind: Kind) -> Option<(u16, Option<Cursor>)> {
     if kind == Kind::Claim {
         let next = peer.claims.pop_first();
         if let Some((group, _)) = &next {
-            _ = peer.urgent.remove(group);
+            peer.urgent.remove(group);
         }
         return next;
     }

@@ -1,4 +1,4 @@
-//! The time that all stores share. The versions of entries are such times, so of two writes the later one wins, wherever it was made.
+//! The hybrid logical clock (HLC) that all stores share. The versions of entries are its readings, so of two writes the later one wins, wherever it was made.
 //!
 //! A store takes over the time of the first store that it hears from. If it has to serve keys before that, it begins with its
 //! machine's time of day. From then on its time only runs forward, and the highest time that any store has is that of all. So a

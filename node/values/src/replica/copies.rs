@@ -22,6 +22,13 @@ const SPREAD_MAX: usize = 3;
 /// Most bytes of small changes in one message. It then travels on a lane, ahead of large bodies.
 const SMALL_BYTES_MAX: usize = LANE_BODY_BYTES_MAX - FRAME_BYTES;
 
+#[derive(Copy, Clone)]
+pub(super) struct Sender {
+    pub(super) peer: PeerId,
+    /// Whether what it says of its entries still counts. A message that a partition has held up arrives after others that contradict it.
+    pub(super) counts: bool,
+}
+
 /// The changes for whose copies callers wait.
 #[derive(Debug)]
 pub(super) struct AwaitedCopies<W> {
@@ -55,7 +62,7 @@ struct Pending<W> {
     copies: u8,
     /// The highest version that each process has confirmed.
     confirmed: SmallVec<[(PeerId, u64); COPIES_MAX]>,
-    /// How many of them have to.
+    /// How many processes have to confirm a version.
     needed: usize,
     /// The callers, and the version that each waits for, the lowest first.
     waiting: SmallVec<[(u64, W); 1]>,
@@ -169,8 +176,8 @@ impl<W> Replica<W> {
             && peers.any(|peer| peer.changes.has(pending.change.group))
     }
 
-    /// Sends a change for whose copies a caller waits to one more node. Refusals do that only a few times, and not to the
-    /// node that has refused: it would go on without a pause.
+    /// Sends an awaited change to one more node. After a refusal, it does so only a few times and skips the node that has refused.
+    /// Otherwise the two would exchange messages without a pause.
     fn spread(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
         if let Some(pending) =
             self.awaited.pending.get_mut(&key).filter(|pending| refused_by.is_none() || pending.spread < SPREAD_MAX)
@@ -197,9 +204,13 @@ impl<W> Replica<W> {
     /// Lets those callers go on whose copies exist.
     fn release_copied(&mut self, now: Instant, key: u64) {
         let Some(pending) = self.awaited.pending.get(&key) else { return };
+        // Callers that wait for a version up to this one go on.
         let mut safe = pending.copied_until(|_| true);
         let is_in_doubt = pending.spread > 0 || self.majority.is_ring_unconfirmed();
-        if let Some(majority_at) = self.majority_time(now).filter(|time| is_in_doubt && *time < safe) {
+        if is_in_doubt
+            && let Some(majority_at) = self.majority_time(now)
+            && majority_at < safe
+        {
             // The key may have moved, and this node may be a holder itself.
             let holders = self.holders(pending.key_hash, pending.copies);
             let nodes = holders.iter().copied().chain(self.owner(pending.key_hash));
@@ -256,7 +267,7 @@ impl<W> Replica<W> {
             }
             let is_too_long = !items.is_empty() && bytes + length > bytes_max;
             let mut next = 0;
-            while let Some(change) = changes.get(next).filter(|_| !is_too_long) {
+            while !is_too_long && let Some(change) = changes.get(next) {
                 let is_sent = |version| peer.sent.get(&change.key) == Some(&version);
                 if let Some(entry) = latest(change).filter(|entry| !entry.is_at(peer.id) && !is_sent(entry.version())) {
                     if !items.is_empty() && bytes + peer.bytes_of(entry) > self.config.message_bytes_max {
@@ -266,16 +277,19 @@ impl<W> Replica<W> {
                     sent.entries.push(VersionRef { version: entry.version(), ..*change });
                     bytes += peer.bytes_of(entry);
                     items.push(entry, peer.lacks(entry));
-                    collections.extend(entry.collection().map(|_| *change));
+                    if entry.collection().is_some() {
+                        collections.push(*change);
+                    }
                 }
                 next += 1;
             }
             if next < changes.len() {
                 peer.changes.put_back(group, &changes[next..]);
             }
-            match sent.entries.last().is_some_and(|last| last.group == group) {
-                true => sent.groups.push(group),
-                false => peer.changes.end(group),
+            if sent.entries.last().is_some_and(|last| last.group == group) {
+                sent.groups.push(group);
+            } else {
+                peer.changes.end(group);
             }
             if is_too_long {
                 break;
@@ -336,11 +350,10 @@ impl<W> Replica<W> {
         Some((sent, items.request(now, time, bytes)?))
     }
 
-    /// The process that has sent a message at this time, and whether what it says of its entries still counts: a message that was
-    /// held up by a partition arrives later than others that contradict it.
-    pub(super) fn sender(&self, from: Instance, time: u64) -> Option<(PeerId, bool)> {
+    /// The peer that has sent a message at this HLC time.
+    pub(super) fn sender(&self, from: Instance, time: u64) -> Option<Sender> {
         let peer = self.peers.of_process(from)?;
-        Some((peer.id, time >= peer.counts_since))
+        Some(Sender { peer: peer.id, counts: time >= peer.counts_since })
     }
 
     /// Keeps copies that another process sends, and takes over entries that it gives up.
@@ -352,7 +365,7 @@ impl<W> Replica<W> {
         items: &[Item<'_>],
         bases: &[(u32, Base)],
     ) -> Vec<u8> {
-        let peer = self.sender(from, time);
+        let sender = self.sender(from, time);
         self.clock.hear(now, time);
         let apart_since = self.peers.get(&from.node).and_then(|peer| peer.apart_since);
         let mut refused = Vec::new();
@@ -366,8 +379,9 @@ impl<W> Replica<W> {
             let key_hash = item.key_hash();
             let owner = self.owner(key_hash);
             let is_mine = owner == Some(self.config.me);
-            // Copies come from the owner, and lost entries go to it. Anybody else has an outdated ring, or this node has.
-            let Some((peer, counts)) = peer.filter(|_| is_mine || owner == Some(from.node)) else {
+            // Copies come from the owner, and entries that have moved go to it. Otherwise one of the two nodes has an outdated ring.
+            let is_expected = is_mine || owner == Some(from.node);
+            let Some(Sender { peer, counts }) = sender.filter(|_| is_expected) else {
                 refused.push(number);
                 continue;
             };
@@ -380,7 +394,9 @@ impl<W> Replica<W> {
                 Ok(at) => self.merge_edits(now, item, bases[at].1, counts.then_some(peer)),
                 Err(_) => self.merge(now, item, source),
             };
-            if let Some(version) = rival.filter(|_| merged == Ok(Merged::Newer)) {
+            if merged == Ok(Merged::Newer)
+                && let Some(version) = rival
+            {
                 conflicts.push(Replaced { number, version });
             }
             match merged {

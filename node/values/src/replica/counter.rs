@@ -24,7 +24,7 @@ const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 pub struct Writer {
     /// The number of the sum that it adds to. No other process uses it, and this one not after the ring has changed.
     pub id: u64,
-    /// The time that all stores share. It is later with each change.
+    /// The reading of the hybrid logical clock. It rises with each change.
     pub time: u64,
     /// All members know what was changed up to this time.
     pub settled: u64,
@@ -39,8 +39,17 @@ pub struct Counter {
     /// The sum of everything up to `until`.
     start: i64,
     until: u64,
-    /// Later sums: the writer, when it has last added, and what.
-    sums: Vec<(u64, u64, i64)>,
+    /// The later sums, sorted by writer.
+    sums: Vec<Sum>,
+}
+
+/// What one writer has added.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct Sum {
+    writer: u64,
+    /// The time of its last addition.
+    last: u64,
+    total: i64,
 }
 
 impl Counter {
@@ -57,7 +66,7 @@ impl Counter {
 
     /// The present number.
     pub fn value(&self) -> i64 {
-        let sum: i128 = self.sums.iter().map(|(.., sum)| i128::from(*sum)).sum();
+        let sum: i128 = self.sums.iter().map(|sum| i128::from(sum.total)).sum();
         (sum + i128::from(self.start)).clamp(i64::MIN.into(), i64::MAX.into()) as i64
     }
 
@@ -65,16 +74,16 @@ impl Counter {
     pub fn add(&mut self, writer: Writer, by: i64) -> Option<i64> {
         let new = self.value().checked_add(by)?;
         // What one writer has added can overflow although the counter does not.
-        if self.sums.iter().any(|(id, _, sum)| *id == writer.id && sum.checked_add(by).is_none()) {
+        if self.sums.iter().any(|sum| sum.writer == writer.id && sum.total.checked_add(by).is_none()) {
             self.shorten(writer.time - 1);
         }
-        let at = self.sums.binary_search_by_key(&writer.id, |(id, ..)| *id).unwrap_or_else(|at| {
-            self.sums.insert(at, (writer.id, 0, 0));
+        let at = self.sums.binary_search_by_key(&writer.id, |sum| sum.writer).unwrap_or_else(|at| {
+            self.sums.insert(at, Sum { writer: writer.id, last: 0, total: 0 });
             at
         });
-        let (_, last, sum) = &mut self.sums[at];
-        *last = writer.time;
-        *sum = sum.checked_add(by)?;
+        let sum = &mut self.sums[at];
+        sum.last = writer.time;
+        sum.total = sum.total.checked_add(by)?;
         if self.sums.len() > SUMS_MAX {
             let is_too_long = self.sums.len() > NEW_SUMS_MAX;
             self.shorten(if is_too_long { writer.time - 1 } else { writer.settled });
@@ -84,10 +93,12 @@ impl Counter {
 
     /// Adds the sums up to a time to the start.
     fn shorten(&mut self, until: u64) {
-        let is_old = |(_, last, _): &(u64, u64, i64)| *last <= until;
+        let is_old = |sum: &Sum| sum.last <= until;
         let old = self.sums.iter().filter(|sum| is_old(sum));
-        let sum = old.clone().map(|(.., sum)| i128::from(*sum)).sum::<i128>() + i128::from(self.start);
-        if let (Some(last), Ok(start)) = (old.map(|(_, last, _)| *last).max(), i64::try_from(sum)) {
+        let sum = old.clone().map(|sum| i128::from(sum.total)).sum::<i128>() + i128::from(self.start);
+        if let Some(last) = old.map(|sum| sum.last).max()
+            && let Ok(start) = i64::try_from(sum)
+        {
             // Not later than necessary: a process that has not heard the time of the others yet adds with an earlier one.
             self.start = start;
             self.until = last;
@@ -101,9 +112,9 @@ impl Counter {
         if one.origin != other.origin {
             return None;
         }
-        for theirs in other.sums.into_iter().filter(|(_, last, _)| *last > one.until) {
-            match one.sums.binary_search_by_key(&theirs.0, |(id, ..)| *id) {
-                Ok(at) if one.sums[at].1 < theirs.1 => one.sums[at] = theirs,
+        for theirs in other.sums.into_iter().filter(|sum| sum.last > one.until) {
+            match one.sums.binary_search_by_key(&theirs.writer, |sum| sum.writer) {
+                Ok(at) if one.sums[at].last < theirs.last => one.sums[at] = theirs,
                 Ok(_) => {}
                 Err(at) => one.sums.insert(at, theirs),
             }

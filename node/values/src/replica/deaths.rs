@@ -13,7 +13,7 @@ use super::{Replica, StoreView};
 const NOTICED_WITHIN: Duration = Duration::from_secs(5);
 /// Most entries that are looked at to estimate how many copies are missing. The store is locked meanwhile: for 1 ms with five
 /// members, and for 50 ms with a thousand.
-const ENTRIES_LOOKED_AT: usize = 2_000;
+const SAMPLE_ENTRIES: usize = 2_000;
 
 /// The owners of keys that died before all values had their copies again.
 #[derive(Debug, Default)]
@@ -45,7 +45,10 @@ impl<W> Replica<W> {
         self.deaths.dead.retain(|_, dead| !view.others.iter().any(|(other, _)| *other == dead.process));
         let was_here = |process: &&Instance| self.peers.of_process(**process).is_some();
         let mut died = view.down.iter().filter(was_here).peekable();
-        let Some(before) = self.view.as_ref().filter(|_| died.peek().is_some()) else { return };
+        if died.peek().is_none() {
+            return;
+        }
+        let Some(before) = &self.view else { return };
         let owners = before.ring.members();
         let owner =
             |process: &Instance| Some(&owners[owners.binary_search_by_key(&process.node, |owner| owner.id).ok()?]);
@@ -98,7 +101,7 @@ impl<W> Replica<W> {
         let mut looked_at = 0;
         let mut missing = 0;
         for (done, group) in groups.iter().enumerate() {
-            if looked_at >= ENTRIES_LOOKED_AT {
+            if looked_at >= SAMPLE_ENTRIES {
                 return missing * groups.len() / done;
             }
             let entries = self.entries.group(*group);

@@ -2,7 +2,7 @@
 //!
 //! They are one entry, so they move, are copied and are restored together. Its key is the length of the map's name plus [`MARK`], that
 //! name, and the application's key. Its bytes are the time of the first timer (0: none), the [`Notes`] as a byte string (empty: none),
-//! and the value (empty: none). All times are those that the stores share.
+//! and the value (empty: none). All times are readings of the hybrid logical clock.
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Slice};
@@ -25,15 +25,18 @@ pub fn split_key(stored: &[u8]) -> Option<(&str, &[u8])> {
     Some((std::str::from_utf8(map).ok()?, key))
 }
 
+pub(super) fn is_entity(stored_key: &[u8]) -> bool {
+    stored_key.first().is_some_and(|first| *first >= MARK)
+}
+
 /// Whether only the answers to recent calls are left of an entity.
 pub fn is_removed(key: &[u8], bytes: &[u8]) -> bool {
-    key.first().is_some_and(|first| *first >= MARK)
-        && matches!(Entity::of(bytes), Entity { value: None, due: None, .. })
+    is_entity(key) && matches!(Entity::of(bytes), Entity { value: None, due: None, .. })
 }
 
 /// When the first timer of an entry is due.
 pub(super) fn due(content: &KeyValue) -> Option<u64> {
-    content.key().first().filter(|first| **first >= MARK).and_then(|_| Entity::of(content.value()).due)
+    if is_entity(content.key()) { Entity::of(content.value()).due } else { None }
 }
 
 /// Names a call in all its attempts. A process uses a slot of a key for one call at a time, with rising numbers. So an entity remembers
@@ -51,7 +54,7 @@ pub struct CallId {
 
 impl CallId {
     fn shares_slot(self, other: Self) -> bool {
-        (self.process, self.slot) == (other.process, other.slot)
+        self.process == other.process && self.slot == other.slot
     }
 }
 
@@ -59,7 +62,7 @@ impl CallId {
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Remembered<'a> {
-    /// Which one.
+    /// The id of the call.
     pub id: CallId,
     /// Until when its caller may ask again.
     pub until: u64,
@@ -72,7 +75,7 @@ pub struct Remembered<'a> {
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Timer<'a> {
-    /// When.
+    /// When it is due, by the hybrid logical clock.
     pub at: u64,
     /// The write that has set it.
     pub set_by: Write,
@@ -131,7 +134,7 @@ impl<'a> Notes<'a> {
         // A timer that sets itself again has done so on both sides, and must not double.
         let is_on_both_sides = |theirs: &Timer<'_>| {
             let mut new = self.timers.iter().filter(|timer| !earlier.history.has(timer.set_by));
-            new.any(|timer| (timer.method, timer.argument) == (theirs.method, theirs.argument))
+            new.any(|timer| timer.method == theirs.method && timer.argument == theirs.argument)
         };
         let new = earlier.timers.iter().filter(|timer| !self.history.has(timer.set_by) && !is_on_both_sides(timer));
         let new: Vec<Timer<'a>> = new.copied().collect();
@@ -210,7 +213,7 @@ mod tests {
         Remembered { id: CallId { process, slot: 1, number }, until: 9, answer: Some(Slice(answer)) }
     }
 
-    fn set(notes: &mut Notes<'static>, (id, time): Write, method: &'static str) {
+    fn set(notes: &mut Notes<'static>, id: u64, time: u64, method: &'static str) {
         notes.history.add(Writer { id, time, settled: 0 }, 0);
         notes.timers.push(Timer { at: time + 10, set_by: (id, time), method, argument: Slice(b"a") });
     }
@@ -220,7 +223,7 @@ mod tests {
     fn the_bytes_of_an_entity_stay_the_same() {
         let mut notes = Notes::default();
         assert_eq!(notes.encode(), NO_NOTES);
-        set(&mut notes, (2, 3), "m");
+        set(&mut notes, 2, 3, "m");
         assert!(notes.remember(call(4, 5, b"r")));
         let bytes = b"\x0d\x14\0\x01\x02\x03\x01\x0d\x02\x03\x01m\x01a\x01\x04\x01\x05\x09\x01\x01rvalue";
         assert_eq!([&notes.encode(), &b"value"[..]].concat(), bytes);
@@ -244,10 +247,10 @@ mod tests {
     #[test]
     fn a_value_that_wins_against_a_removal_keeps_its_timers() {
         let mut kept = Notes::default();
-        set(&mut kept, (1, 1), "close");
+        set(&mut kept, 1, 1, "close");
         let mut removed = Notes { timers: Vec::new(), ..kept.clone() };
         removed.history.add(Writer { id: 2, time: 2, settled: 0 }, 0);
-        set(&mut kept, (3, 3), "remind");
+        set(&mut kept, 3, 3, "remind");
         let joined =
             Entity::of(&[&kept.encode(), &b"v"[..]].concat()).join(&Entity::of(&removed.encode()), |_, _| None);
         assert_eq!(Entity::of(&joined).notes().timers, kept.timers);
@@ -257,15 +260,16 @@ mod tests {
     fn a_join_keeps_the_timers_that_neither_side_has_run() {
         let mut one = Notes::default();
         for method in ["ran here", "waits", "ran there"] {
-            set(&mut one, (1, 1), method);
+            set(&mut one, 1, 1, method);
         }
         let mut other = one.clone();
-        _ = (one.timers.remove(0), other.timers.pop());
+        one.timers.remove(0);
+        other.timers.pop();
         for method in ["tick", "new here"] {
-            set(&mut one, (2, 3), method);
+            set(&mut one, 2, 3, method);
         }
         for method in ["tick", "new there"] {
-            set(&mut other, (3, 2), method);
+            set(&mut other, 3, 2, method);
         }
         one.join(&other);
         assert_eq!(

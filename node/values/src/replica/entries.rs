@@ -56,7 +56,7 @@ impl Default for StoreLimits {
 /// Most copies that an entry has besides the one at its owner.
 pub const COPIES_MAX: usize = 2;
 
-/// How long a deletion is remembered. Meanwhile, outdated copies of the entry cannot bring it back.
+/// How long a tombstone is kept. Meanwhile, outdated copies of the entry cannot bring it back.
 pub(super) const TOMBSTONE_LIFETIME: Duration = Duration::from_secs(120);
 
 /// Another process, as the entries of this node refer to it. A process that comes back after it was considered dead gets another
@@ -71,7 +71,7 @@ pub struct PeerId(pub u32);
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Full;
 
-/// One entry, or the memory of a deleted one.
+/// One entry, or a tombstone.
 #[derive(Debug)]
 pub struct Entry {
     key_hash: KeyHash,
@@ -90,7 +90,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Where the entry lies on the ring.
+    /// The key hash: where the entry lies on the ring.
     pub fn place(&self) -> KeyHash {
         self.key_hash
     }
@@ -120,14 +120,14 @@ impl Entry {
         self.is_deleted
     }
 
-    /// When it expires. A deleted entry is forgotten then.
+    /// When it expires. A tombstone is dropped then.
     pub fn expires(&self) -> Option<Instant> {
         Some(self.expires).filter(|at| *at != NEVER)
     }
 
     /// When its first timer is due, by the hybrid logical clock.
     pub(super) fn due(&self) -> Option<u64> {
-        self.has_timers.then(|| entity::due(&self.content))?
+        if self.has_timers { entity::due(&self.content) } else { None }
     }
 
     /// Whether there is a value now.
@@ -160,6 +160,18 @@ impl Entry {
         self.known_at = Default::default();
     }
 
+    /// What is left of a value that expires now.
+    fn to_tombstone(&self, now: Instant) -> Self {
+        Self {
+            expires: now + TOMBSTONE_LIFETIME,
+            is_deleted: true,
+            has_timers: false,
+            used: AtomicU32::new(0),
+            content: Content::Flat(KeyValue::new(self.content.key(), b"")),
+            ..*self
+        }
+    }
+
     /// What it counts towards the limit of bytes.
     pub(super) fn bytes(&self) -> usize {
         match &self.content {
@@ -175,11 +187,11 @@ impl Entry {
 pub struct Change {
     /// The key hash on the ring.
     pub place: KeyHash,
-    /// The key and the value. The value of a deletion is empty.
+    /// The key and the value. The value of a tombstone is empty.
     pub content: KeyValue,
     /// The version.
     pub version: u64,
-    /// When the value expires, or the deletion is forgotten.
+    /// When the value expires, or the tombstone is dropped.
     pub expires: Option<Instant>,
     /// How often a value was stored since the key was last absent.
     pub writes: u32,
@@ -201,6 +213,25 @@ pub enum Merged {
     Older,
 }
 
+/// How much room a write needs, or an eviction has freed.
+#[derive(Copy, Clone, Debug, Default)]
+pub(super) struct Room {
+    pub(super) entries: usize,
+    pub(super) bytes: usize,
+}
+
+impl Room {
+    /// For a key without a value.
+    pub(super) fn for_new(content: &KeyValue) -> Self {
+        Self { entries: 1, bytes: content.bytes() }
+    }
+
+    /// For a value that grows.
+    pub(super) fn for_bytes(bytes: usize) -> Self {
+        Self { entries: 0, bytes }
+    }
+}
+
 /// All entries of a node.
 #[derive(Debug)]
 pub struct Entries {
@@ -209,10 +240,10 @@ pub struct Entries {
     /// When each group has to be looked at for expired entries.
     due: BTreeSet<(Instant, u32)>,
     limits: StoreLimits,
-    /// The entries with a value, and those without.
+    /// The numbers of values and of tombstones.
     live: usize,
     deleted: usize,
-    /// The bytes of the keys of deletions.
+    /// The bytes of the keys of tombstones.
     tombstone_bytes: usize,
     /// The values that expire.
     expiring: usize,
@@ -220,14 +251,14 @@ pub struct Entries {
     cached: Cached,
     hasher: FixedState,
     uses: Uses,
-    /// The highest version of a deletion that is not remembered any more.
+    /// The highest version of a tombstone that was dropped.
     forgotten: u64,
     /// The changes that still have to be saved.
     pub(super) log: Log,
 }
 
 impl Entries {
-    /// No entries yet. Nobody who chooses keys should know the `seed`: keys with equal hashes are slow to find.
+    /// No entries yet. Clients must not learn the `seed`: keys with equal hashes are slow to find.
     pub fn new(layout: Layout, limits: StoreLimits, seed: u64) -> Self {
         let groups = std::iter::repeat_with(Group::default).take(layout.groups()).collect();
         let hasher = FixedState::with_seed(seed);
@@ -259,12 +290,12 @@ impl Entries {
         self.live == 0
     }
 
-    /// How many deleted entries are remembered.
+    /// How many tombstones there are.
     pub fn deleted(&self) -> usize {
         self.deleted
     }
 
-    /// The bytes of their keys.
+    /// The bytes of the keys of all tombstones.
     pub(crate) fn tombstone_bytes(&self) -> usize {
         self.tombstone_bytes
     }
@@ -368,14 +399,15 @@ impl Entries {
     }
 
     /// Compares a version of another node with what this one has. Of two values with the same version, which only a partition
-    /// can cause, all nodes take the same one.
+    /// can cause, all nodes take the same one. `theirs`: the version, whether it is a tombstone, and the value.
     pub fn compare(&self, key_hash: KeyHash, key: &[u8], theirs: (u64, bool, &[u8])) -> Merged {
-        let held = self.find(key_hash, key);
-        let by_version = |held: &Entry| (held.version, held.is_deleted).cmp(&(theirs.0, theirs.1));
-        match held.map(|held| by_version(held).then_with(|| (*held.whole()).cmp(theirs.2))) {
-            Some(Ordering::Equal) => Merged::Same,
-            Some(Ordering::Greater) => Merged::Older,
-            Some(Ordering::Less) | None => Merged::Newer,
+        let Some(held) = self.find(key_hash, key) else { return Merged::Newer };
+        let (version, is_deleted, value) = theirs;
+        let order = held.version.cmp(&version).then(held.is_deleted.cmp(&is_deleted));
+        match order.then_with(|| (*held.whole()).cmp(value)) {
+            Ordering::Equal => Merged::Same,
+            Ordering::Greater => Merged::Older,
+            Ordering::Less => Merged::Newer,
         }
     }
 
@@ -392,20 +424,20 @@ impl Entries {
     }
 
     /// Whether so many more values and bytes fit into a multiple of the limits.
-    pub(super) fn fits(&self, (count, bytes): (usize, usize), factor: usize) -> bool {
-        self.live + count <= self.limits.entries_max.saturating_mul(factor)
-            && self.bytes + bytes <= self.limits.bytes_max.saturating_mul(factor)
+    pub(super) fn fits(&self, room: Room, factor: usize) -> bool {
+        self.live + room.entries <= self.limits.entries_max.saturating_mul(factor)
+            && self.bytes + room.bytes <= self.limits.bytes_max.saturating_mul(factor)
     }
 
     /// How many values and bytes a new value adds. `None` if it does not grow: that fits even into a node that has taken over more than its
     /// limits from others.
-    pub(super) fn growth(&self, now: Instant, key_hash: KeyHash, content: &KeyValue) -> Option<(usize, usize)> {
-        let Some(held) = self.get(now, key_hash, content.key()) else { return Some((1, content.bytes())) };
-        content.bytes().checked_sub(held.bytes()).filter(|more| *more > 0).map(|more| (0, more))
+    pub(super) fn growth(&self, now: Instant, key_hash: KeyHash, content: &KeyValue) -> Option<Room> {
+        let Some(held) = self.get(now, key_hash, content.key()) else { return Some(Room::for_new(content)) };
+        content.bytes().checked_sub(held.bytes()).filter(|more| *more > 0).map(Room::for_bytes)
     }
 
     fn has_room_for(&self, now: Instant, change: &Change, factor: usize) -> bool {
-        self.fits((1, change.content.bytes()), factor)
+        self.fits(Room::for_new(&change.content), factor)
             || self.growth(now, change.place, &change.content).is_none_or(|growth| self.fits(growth, factor))
     }
 
@@ -479,9 +511,9 @@ impl Entries {
         self.schedule(group, due);
     }
 
-    /// Looks for expired entries in the group that has some for the longest time. Returns false if no group has any.
+    /// Removes the expired entries of the group that is most overdue. Returns false if no group has any.
     ///
-    /// An expired value becomes a deletion, which is remembered for a while, and longer while `keeps` says so.
+    /// An expired value becomes a tombstone. That is kept for a while, and longer while `keeps` says so.
     pub fn sweep_next(&mut self, now: Instant, keeps: impl Fn(&Entry) -> bool) -> bool {
         let Some(group) = self.due.first().filter(|(due, _)| *due <= now).map(|(_, group)| *group as usize) else {
             return false;
@@ -489,34 +521,20 @@ impl Entries {
         let too_many = self.deleted > self.limits.entries_max;
         let mut expired = Vec::new();
         let mut forgotten = self.forgotten;
-        self.retain(group, |entry| match entry.expires <= now {
-            false => true,
-            true if entry.is_deleted && !too_many && keeps(entry) => {
+        self.retain(group, |entry| {
+            if entry.expires > now {
+                return true;
+            }
+            if entry.is_deleted && !too_many && keeps(entry) {
                 entry.expires = now + TOMBSTONE_LIFETIME;
-                true
+                return true;
             }
-            true if entry.is_deleted || too_many => {
+            if entry.is_deleted || too_many {
                 forgotten = forgotten.max(written_at(entry.version));
-                false
+            } else {
+                expired.push(entry.to_tombstone(now));
             }
-            true => {
-                let Entry { key_hash, version, writes, copies, known_at, .. } = *entry;
-                let content = KeyValue::new(entry.content.key(), b"");
-                let expires = now + TOMBSTONE_LIFETIME;
-                expired.push(Entry {
-                    key_hash,
-                    expires,
-                    version,
-                    writes,
-                    copies,
-                    is_deleted: true,
-                    has_timers: false,
-                    known_at,
-                    used: AtomicU32::new(0),
-                    content: Content::Flat(content),
-                });
-                false
-            }
+            false
         });
         self.forgotten = forgotten;
         for entry in expired {
@@ -536,12 +554,14 @@ impl Entries {
         let number = group as u32;
         if next != before {
             self.due.remove(&(before, number));
-            self.due.extend((next != NEVER).then_some((next, number)));
+            if next != NEVER {
+                self.due.insert((next, number));
+            }
         }
     }
 }
 
-/// When a deletion that happens now is forgotten.
+/// When a tombstone that is made now expires.
 pub fn deletion_ends(now: Instant) -> Instant {
     now + TOMBSTONE_LIFETIME
 }
@@ -598,7 +618,9 @@ mod tests {
     proptest! {
         #[test]
         fn entries_behave_like_a_map_with_expiry(steps in prop::collection::vec(step(), 0..400)) {
-            let (mut entries, mut model, mut now) = (entries(NO_LIMITS), BTreeMap::new(), 0);
+            let mut entries = entries(NO_LIMITS);
+            let mut model = BTreeMap::new();
+            let mut now = 0;
             for (step, version) in steps.into_iter().zip(1..) {
                 match step {
                     Step::Put(key, value, ttl) => {
@@ -623,7 +645,9 @@ mod tests {
                         prop_assert_eq!(entries.bytes(), model.len() * 2);
                     }
                     Step::DropHalf => {
-                        (0..8).for_each(|group| entries.retain(group, |_| false));
+                        for group in 0..8 {
+                            entries.retain(group, |_| false);
+                        }
                         model.retain(|key, _| key_hash(*key).0 >> 63 == 1);
                     }
                 }
@@ -669,7 +693,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_value_is_remembered_as_deleted_for_a_while() {
+    fn an_expired_value_leaves_a_tombstone_for_a_while() {
         let mut entries = entries(NO_LIMITS);
         entries.put(at(0), change(1, b"v", 5, Some(at(1)))).unwrap();
         while entries.sweep_next(at(1), |_| false) {}

@@ -75,14 +75,14 @@ pub(super) struct OutageReport {
 impl OutageReport {
     /// An ongoing outage under a ring of only these members. Once they are lost, it covers all keys.
     pub(super) fn of_unknown_ring(members: impl Iterator<Item = NodeId>) -> Self {
-        let ring = members.map(|id| (id, 1, None)).collect();
+        let ring = members.map(ReportedMember::unknown).collect();
         Self { rings: vec![ring], lost: BTreeMap::new(), is_over: false, ends_in_s: 0 }
     }
 
     /// The loss of a member that may have any key, and of which only the id is known.
     pub(super) fn of_unknown_member(node: NodeId) -> Self {
         let lost = Lost { name: format!("the node with the id {node}"), life: 0, heard_at: 0 };
-        let ring = vec![(node, 1, None)];
+        let ring = vec![ReportedMember::unknown(node)];
         Self { rings: vec![ring], lost: [(node, lost)].into(), is_over: true, ends_in_s: LASTS.as_secs() }
     }
 
@@ -93,7 +93,7 @@ impl OutageReport {
 
     /// Whether it is ongoing, and this member has owned keys in it.
     pub(super) fn involves(&self, node: NodeId) -> bool {
-        !self.is_over && self.rings.iter().flatten().any(|(id, ..)| *id == node)
+        !self.is_over && self.rings.iter().flatten().any(|member| member.id == node)
     }
 
     /// Whether it is ongoing, and values with so many copies would be missing without these members.
@@ -106,12 +106,27 @@ impl OutageReport {
     }
 }
 
-/// A member of a ring in a message: its id, weight and zone.
-type ReportedMember = (NodeId, u16, Option<String>);
+/// A member of a ring in a message.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct ReportedMember {
+    id: NodeId,
+    weight: u16,
+    zone: Option<String>,
+}
 
-fn ring_member(told: ReportedMember) -> RingMember {
-    let (id, weight, zone) = told;
-    RingMember { id, weight, zone }
+impl ReportedMember {
+    fn of(member: &RingMember) -> Self {
+        Self { id: member.id, weight: member.weight, zone: member.zone.clone() }
+    }
+
+    /// A member of which only the id is known.
+    fn unknown(id: NodeId) -> Self {
+        Self { id, weight: 1, zone: None }
+    }
+}
+
+fn ring_member(member: ReportedMember) -> RingMember {
+    RingMember { id: member.id, weight: member.weight, zone: member.zone }
 }
 
 /// The outages that a store knows of.
@@ -270,7 +285,7 @@ impl Gaps {
         self.note_ring(now, ring);
     }
 
-    /// Takes the values of all lost members for lost, or only of those whose outage has ended by a time.
+    /// Stops waiting for lost members: for all, or only for those whose outage has ended by a time.
     pub(super) fn give_up(&mut self, ended_by: Option<Instant>) {
         for outage in self.0.iter_mut().filter(|outage| ended_by.is_none_or(|now| outage.ends <= now)) {
             outage.lost.clear();
@@ -300,7 +315,9 @@ impl Gaps {
 
     fn limit(&mut self) {
         let least = |index: &usize| (!self.0[*index].is_over, self.0[*index].lost.len(), self.0[*index].ends);
-        if let Some(index) = (0..self.0.len()).min_by_key(least).filter(|_| self.0.len() > OUTAGES_MAX) {
+        if self.0.len() > OUTAGES_MAX
+            && let Some(index) = (0..self.0.len()).min_by_key(least)
+        {
             self.0.remove(index);
         }
     }
@@ -322,9 +339,7 @@ impl Gaps {
     }
 
     fn describe(&self, now: Instant, is_wanted: impl Fn(&&Outage) -> bool) -> Vec<OutageReport> {
-        let members = |ring: &Ranking| {
-            ring.members().iter().map(|member| (member.id, member.weight, member.zone.clone())).collect()
-        };
+        let members = |ring: &Ranking| ring.members().iter().map(ReportedMember::of).collect();
         let tell = |outage: &Outage| OutageReport {
             rings: outage.rings.iter().map(members).collect(),
             lost: outage.lost.clone(),

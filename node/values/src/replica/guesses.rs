@@ -48,9 +48,9 @@ pub(super) fn written_at(version: u64) -> u64 {
     if is_guess(version) { version * DIVISOR } else { version }
 }
 
-/// Whether a guess was written after a real deletion. Then the key was rightly taken for absent.
-fn follows_deletion(version: u64, deletion: u64) -> bool {
-    is_guess(version) && !is_guess(deletion) && written_at(version) > deletion
+/// Whether a guess was written after a real tombstone. Then the key was rightly taken for absent.
+fn follows_tombstone(version: u64, tombstone: u64) -> bool {
+    is_guess(version) && !is_guess(tombstone) && written_at(version) > tombstone
 }
 
 impl<W> Replica<W> {
@@ -87,7 +87,7 @@ impl<W> Replica<W> {
         self.next_version(now) / DIVISOR
     }
 
-    /// How an item compares with what this node has, if one is a guess and the other an earlier deletion. That is the only case in which the
+    /// How an item compares with what this node has, if one is a guess and the other an earlier tombstone. That is the only case in which the
     /// lower version wins.
     pub(super) fn compare_guess_with_tombstone(&mut self, now: Instant, item: &Item<'_>) -> Option<Merged> {
         let brings_value = item.is_live() && !entity::is_removed(item.key.0, item.value.0);
@@ -97,8 +97,8 @@ impl<W> Replica<W> {
         let held = self.entries.find(item.key_hash(), item.key.0)?;
         let has_value = held.is_live(now) && !entity::is_removed(item.key.0, held.content().value());
         let (merged, tombstone) = match (has_value, brings_value) {
-            (true, false) if follows_deletion(held.version(), item.version) => (Merged::Older, item.version),
-            (false, true) if follows_deletion(item.version, held.version()) => (Merged::Newer, held.version()),
+            (true, false) if follows_tombstone(held.version(), item.version) => (Merged::Older, item.version),
+            (false, true) if follows_tombstone(item.version, held.version()) => (Merged::Newer, held.version()),
             _ => return None,
         };
         let latest = self.guesses.replaced_tombstones.entry(self.entries.key_number(item.key.0)).or_default();
@@ -174,7 +174,7 @@ impl<W> Replica<W> {
         self.gaps.awaited(key_hash, copies)
     }
 
-    /// Takes the values of all lost members for lost. Guesses become real, and replace these values if the members still return.
+    /// Stops waiting for all lost members. Guesses become real, and replace these values if the members still return.
     pub(crate) fn give_up_gaps(&mut self, now: Instant) {
         self.gaps.give_up(None);
         self.saving.note_new_losses();

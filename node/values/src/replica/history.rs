@@ -27,7 +27,7 @@ impl History {
         self.last.is_empty()
     }
 
-    /// Adds a write that replaces the entry with the version `replaced`, which may be a deletion.
+    /// Adds a write that replaces the entry with the version `replaced`, which may be a tombstone.
     pub fn add(&mut self, writer: Writer, replaced: u64) {
         if self.is_empty() {
             self.floor = replaced;
@@ -42,14 +42,16 @@ impl History {
         }
     }
 
-    fn note(&mut self, (writer, time): Write) {
+    fn note(&mut self, write: Write) {
+        let (writer, time) = write;
         match self.last.iter_mut().find(|(id, _)| *id == writer) {
             Some((_, last)) => *last = time.max(*last),
             None => self.last.push((writer, time)),
         }
     }
 
-    pub(super) fn has(&self, (writer, time): Write) -> bool {
+    pub(super) fn has(&self, write: Write) -> bool {
+        let (writer, time) = write;
         time <= self.floor || self.last.iter().any(|(id, last)| *id == writer && time <= *last)
     }
 

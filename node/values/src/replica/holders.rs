@@ -53,8 +53,10 @@ impl<W> Replica<W> {
     /// The next nodes of the ring after the owner that can keep copies. If there are too few, also those
     /// that are joining.
     pub(super) fn next_nodes(&self, key_hash: KeyHash, copies: usize) -> Vec<NodeId> {
-        let has_none = copies == 0 || self.peers.is_empty();
-        let Some(view) = self.view.as_ref().filter(|_| !has_none) else { return Vec::new() };
+        if copies == 0 || self.peers.is_empty() {
+            return Vec::new();
+        }
+        let Some(view) = &self.view else { return Vec::new() };
         let owner = view.ring.owner(key_hash).ok();
         let me = self.config.me;
         let is_able = |node: &NodeId| *node == me || self.peers.get(node).is_some_and(|peer| peer.is_able);

@@ -22,7 +22,9 @@ impl<W> Replica<W> {
     }
 
     fn assert_group(&self, group: usize) {
-        if let Some(view) = self.view.as_ref().filter(|_| !self.claims.is_claiming(group as u16)) {
+        if let Some(view) = &self.view
+            && !self.claims.is_claiming(group as u16)
+        {
             let mut owned =
                 cells::numbers(view.owned.group(group)).map(|cell| self.config.layout.place_of(group, cell));
             assert!(

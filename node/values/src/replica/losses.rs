@@ -22,9 +22,12 @@ pub(super) struct Trouble {
 }
 
 impl Trouble {
-    /// Forgets trouble that is over. Not at once: a node that was cut off may hear that it was removed after it has heard the others again.
+    /// Forgets trouble that is over. The store calls this late: a node that was cut off may learn of its removal only after it has
+    /// reached the others again.
     pub(super) fn end(&mut self) {
-        self.since = self.since.filter(|_| self.has_suspects);
+        if !self.has_suspects {
+            self.since = None;
+        }
     }
 }
 
@@ -49,7 +52,7 @@ impl<W> Replica<W> {
         let is_replaced =
             |process: &&Instance| self.peers.get(&process.node).is_some_and(|peer| peer.process != **process);
         let crashed = view.down.iter().chain(successors.filter(is_replaced)).map(|process| process.node);
-        // A member that leaves while nobody owns keys hands nothing over. If this store has entries, the whole cluster is stopping.
+        // A member that leaves while no member owns keys hands nothing over. If this store has entries, the whole cluster is stopping.
         let is_in_vain = view.ring.members().is_empty() && self.entries.is_empty();
         let has_left = |node: &NodeId| is_in_vain && view.others.iter().all(|(process, _)| process.node != *node);
         for node in crashed.chain(self.peers.nodes().filter(has_left)) {
@@ -71,7 +74,10 @@ impl<W> Replica<W> {
     /// A store that saves its values knows more from its files.
     pub(super) fn lose_absent_voters(&mut self, now: Instant) {
         let knows_more = self.saving.coverage().is_some_and(|coverage| coverage != Coverage::ALL);
-        let Some(view) = self.view.as_ref().filter(|_| !knows_more) else { return };
+        if knows_more {
+            return;
+        }
+        let Some(view) = &self.view else { return };
         let absent =
             self.majority.absent_voters().iter().filter(|node| self.peers.get(node).is_none_or(|peer| peer.joins));
         let outages = absent.map(|node| OutageReport::of_unknown_member(*node)).collect();

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_ring::KeyHash;
 
 use super::conflicts::{Rival, Source};
 use super::entity::{self, Entity};
-use super::entries::{Base, Change, Edited, Entry, Full, Merged, PeerId};
+use super::entries::{Base, Change, Edited, Full, Merged, PeerId, Room};
 use super::guesses::is_guess;
 use super::message::Item;
 use super::peer::VersionRef;
@@ -58,7 +57,7 @@ impl<W> Replica<W> {
             return Ok(Merged::Older);
         }
         let merged = match self.compare_guess_with_tombstone(now, item) {
-            // Callers wait for copies of the deletion, and a lower version would not count for them.
+            // Callers wait for copies of the tombstone, and a lower version would not count for them.
             Some(Merged::Newer) if self.awaited.has(self.entries.key_number(key)) => return Err(Full),
             Some(merged) => merged,
             None => self.entries.compare(key_hash, key, (item.version, item.is_deleted, value)),
@@ -72,7 +71,9 @@ impl<W> Replica<W> {
                 .take(now, Change { place: key_hash, content, version, expires, writes, copies, is_deleted })?;
             self.release_watchers(key_hash);
         }
-        if let Some(from) = source.holder.filter(|_| merged != Merged::Older) {
+        if merged != Merged::Older
+            && let Some(from) = source.holder
+        {
             let group = self.group(key_hash);
             let key = self.entries.key_number(key);
             self.note_confirmed(now, VersionRef { group, key, version: item.version }, from);
@@ -98,8 +99,10 @@ impl<W> Replica<W> {
             Ordering::Greater => return Ok(Merged::Older),
             Ordering::Equal => Merged::Same,
             Ordering::Less => {
-                let fits = collection::growth(edits).0 == 0 || self.entries.fits((0, edits.len()), 2);
-                Entry::base(held).filter(|held| *held == base && fits).ok_or(Full)?;
+                let fits = collection::growth(edits).0 == 0 || self.entries.fits(Room::for_bytes(edits.len()), 2);
+                if held.base() != Some(base) || !fits {
+                    return Err(Full);
+                }
                 let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
                 self.entries.edit(Edited { key_hash, key, edits, version, expires, writes, copies }).ok_or(Full)?;
                 Merged::Newer
@@ -116,8 +119,11 @@ impl<W> Replica<W> {
     fn is_left_to_owner(&self, now: Instant, item: &Item<'_>) -> bool {
         let key_hash = item.key_hash();
         let key = item.key.0;
-        let is_copy = key.first() >= Some(&entity::MARK) && self.access(key_hash) == Access::Elsewhere;
-        let Some(held) = is_copy.then(|| self.entries.get(now, key_hash, key)).flatten() else { return false };
+        let is_copy = entity::is_entity(key) && self.access(key_hash) == Access::Elsewhere;
+        if !is_copy {
+            return false;
+        }
+        let Some(held) = self.entries.get(now, key_hash, key) else { return false };
         let ours = Entity::of(held.content().value());
         let theirs = Entity::of(item.value.0);
         theirs.lacks_writes_of(&ours) && ours.lacks_writes_of(&theirs)
@@ -127,18 +133,23 @@ impl<W> Replica<W> {
     fn join(&mut self, now: Instant, item: &Item<'_>) -> Option<Change> {
         let key_hash = item.key_hash();
         let key = item.key.0;
-        let held = self.entries.get(now, key_hash, key).filter(|_| item.is_live())?;
-        let (earlier, later, expires) = match item.version > held.version() {
-            true => (held.content().value(), item.value.0, item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl))),
-            false => (item.value.0, held.content().value(), held.expires()),
+        let held = self.entries.get(now, key_hash, key)?;
+        if !item.is_live() {
+            return None;
+        }
+        let (earlier, later, expires) = if item.version > held.version() {
+            (held.content().value(), item.value.0, item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl)))
+        } else {
+            (item.value.0, held.content().value(), held.expires())
         };
-        let joined = match key.first() >= Some(&entity::MARK) {
-            true => self.join_entities(key, Entity::of(earlier), Entity::of(later))?,
-            false => counter::join(key, held.content().value(), item.value.0).filter(|joined| joined != later)?,
+        let joined = if entity::is_entity(key) {
+            self.join_entities(key, Entity::of(earlier), Entity::of(later))?
+        } else {
+            counter::join(key, held.content().value(), item.value.0).filter(|joined| joined != later)?
         };
         let writes = held.writes().max(item.writes);
         let copies = held.copies().max(item.copies);
-        let content = (self.config.allocate)(key, &joined);
+        let content = self.allocate(key, &joined);
         // Not just the next number: two nodes that join different values must not give them the same version.
         let are_guesses = is_guess(held.version()) && is_guess(item.version);
         let version = if are_guesses { self.next_guess(now, key_hash) } else { self.next_version(now) };

@@ -140,7 +140,7 @@ pub struct Item<'a> {
     pub writes: u32,
     /// How many copies there should be.
     pub copies: u8,
-    /// Whether this is the memory of a deleted entry.
+    /// Whether this is a tombstone.
     pub is_deleted: bool,
     /// The time until it expires, in milliseconds. A duration, because clocks differ.
     pub ttl_ms: Option<u64>,
@@ -207,7 +207,9 @@ pub(super) struct Items<'a> {
 impl<'a> Items<'a> {
     /// Adds an entry, or only the edits that the receiver lacks.
     pub(super) fn push(&mut self, entry: &'a Entry, lacked: Option<&'a Lacked>) {
-        self.bases.extend(lacked.map(|lacked| (self.entries.len() as u32, lacked.base)));
+        if let Some(lacked) = lacked {
+            self.bases.push((self.entries.len() as u32, lacked.base));
+        }
         self.entries.push((entry, lacked.map_or_else(|| entry.whole(), |lacked| lacked.edits[..].into())));
     }
 
@@ -229,10 +231,14 @@ impl<'a> Items<'a> {
     /// The request to keep them, which has about so many bytes. `None` if there are none.
     pub(super) fn request(mut self, now: Instant, time: u64, bytes: usize) -> Option<Vec<u8>> {
         let bases = std::mem::take(&mut self.bases);
-        let items = Some(self.list(now)).filter(|items| !items.is_empty())?;
-        Some(match bases.is_empty() {
-            true => encode_long(&Request::Copy { time, items }, 0, bytes),
-            false => encode_long(&(EDITS, Edits { time, items, bases }), 0, bytes),
+        if self.is_empty() {
+            return None;
+        }
+        let items = self.list(now);
+        Some(if bases.is_empty() {
+            encode_long(&Request::Copy { time, items }, 0, bytes)
+        } else {
+            encode_long(&(EDITS, Edits { time, items, bases }), 0, bytes)
         })
     }
 }

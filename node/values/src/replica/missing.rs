@@ -11,7 +11,7 @@ use swimring_membership::{Instance, Instant, NodeId};
 use super::StoreView;
 use super::entries::deletion_ends;
 
-/// How long deletions are remembered for a process that is missing.
+/// How long tombstones are kept for a process that is missing.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3_600);
 /// Of how many processes other stores are told. Those that were lost last come first.
 const TOLD_MAX: usize = 1_024;
@@ -19,7 +19,7 @@ const TOLD_MAX: usize = 1_024;
 /// A missing process, and for how many more milliseconds it may come back.
 pub type Told = (Instance, u64);
 
-/// The missing processes, and until when deletions are remembered for them.
+/// The missing processes, and until when tombstones are kept for them.
 #[derive(Debug, Default)]
 pub(super) struct Missing(BTreeMap<NodeId, (Instance, Instant)>);
 
@@ -40,7 +40,7 @@ impl Missing {
         self.0.insert(process.node, (process, now + REMEMBERED_FOR));
     }
 
-    /// Remembers deletions for a process that is about to bring saved values.
+    /// Keeps tombstones for a process that is about to bring saved values.
     pub(super) fn expect(&mut self, process: Instance, until: Instant) {
         self.0.insert(process.node, (process, until));
     }

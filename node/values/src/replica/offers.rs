@@ -22,7 +22,7 @@ impl<W> Replica<W> {
         let mut is_expected = false;
         let mut repairs = BTreeSet::new();
         let mut offers = BTreeSet::new();
-        let mut unable = false;
+        let mut has_unable_owner = false;
         let mut timers = Vec::new();
         for entry in self.entries.group(group.into()) {
             let key_hash = entry.place();
@@ -35,12 +35,14 @@ impl<W> Replica<W> {
             } else if access == Access::Elsewhere {
                 let owner = self.owner(key_hash).and_then(|owner| Some((owner, self.peers.get(&owner)?)));
                 match owner {
-                    Some((_, peer)) if !peer.is_able => unable = true,
+                    Some((_, peer)) if !peer.is_able => has_unable_owner = true,
                     // The owner is about to claim it.
                     Some(_) if self.claims.serves(key_hash) && now < self.claims.expected_until() => is_expected = true,
                     Some((owner, peer)) => {
-                        let is_holder = self.holders(key_hash, copies).contains(&self.config.me);
-                        offers.extend((!entry.is_at(peer.id) || !is_holder).then_some(owner));
+                        let is_holder = self.is_holder(key_hash, copies);
+                        if !entry.is_at(peer.id) || !is_holder {
+                            offers.insert(owner);
+                        }
                     }
                     // No member owns keys. The next view has all groups checked.
                     None => {}
@@ -52,20 +54,20 @@ impl<W> Replica<W> {
         }
         for node in repairs {
             if let Some(peer) = self.peers.get_mut(&node) {
-                _ = peer.repairs.insert(group);
+                peer.repairs.insert(group);
             }
             self.requests.note_ready(node);
         }
         for node in offers {
             if let Some(peer) = self.peers.get_mut(&node) {
-                _ = peer.offers.insert(group);
+                peer.offers.insert(group);
             }
             self.requests.note_ready(node);
         }
         if is_expected {
             self.checks.add(self.claims.expected_until(), group);
         }
-        if unable {
+        if has_unable_owner {
             self.drop_unable(group);
         }
     }
@@ -109,22 +111,24 @@ impl<W> Replica<W> {
 
     /// Tells another process what to do with entries that this node owns.
     pub(super) fn handle_offers(&mut self, now: Instant, from: Instance, time: u64, entries: &[(u64, u64)]) -> Vec<u8> {
-        let peer = self.sender(from, time).filter(|(_, counts)| *counts).map(|(peer, _)| peer);
+        let peer = self.sender(from, time).filter(|sender| sender.counts).map(|sender| sender.peer);
         self.clock.hear(now, time);
         let mut verdicts = Vec::with_capacity(entries.len());
-        let mut last = None;
+        let mut last_group = None;
+        // The numbers of the keys in that group, by key hash and version.
         let mut held = BTreeMap::new();
         // The answer to a claim may say that the process has an entry, after it was told to drop it.
         let claims = self.requests.in_flight().filter(|sent| sent.to == from.node).flat_map(|sent| &sent.claims);
         let claimed: BTreeSet<u16> = claims.map(|asked| asked.group).collect();
         for (key_hash, version) in entries {
-            let (key_hash, group) = (KeyHash(*key_hash), self.group(KeyHash(*key_hash)));
+            let key_hash = KeyHash(*key_hash);
+            let group = self.group(key_hash);
             let is_clear = self.access(key_hash) == Access::Served && !claimed.contains(&group);
             let Some(peer) = peer.filter(|_| is_clear) else {
                 verdicts.push(Verdict::Later);
                 continue;
             };
-            if last.replace(group) != Some(group) {
+            if last_group.replace(group) != Some(group) {
                 let entries = self.entries.group(group.into()).iter();
                 let number = |key: &[u8]| self.entries.key_number(key);
                 held = entries.map(|entry| ((entry.place(), entry.version()), number(entry.content().key()))).collect();
@@ -174,14 +178,14 @@ impl<W> Replica<W> {
                 Verdict::Keep | Verdict::Drop => {
                     let entry = self.entries.by_number(offered.group.into(), offered.key);
                     let entry = entry.filter(|entry| entry.version() == offered.version);
-                    let key_hash = entry.map(|entry| {
+                    let kept = entry.map(|entry| {
                         entry.forget_all();
                         (entry.place(), entry.copies())
                     });
                     self.note_confirmed(now, *offered, sent.peer);
                     if *verdict == Verdict::Drop {
                         self.forget(offered);
-                    } else if key_hash.is_some_and(|(key_hash, copies)| !self.is_holder(key_hash, copies)) {
+                    } else if kept.is_some_and(|(key_hash, copies)| !self.is_holder(key_hash, copies)) {
                         // The owner does not know the latest ring yet.
                         self.checks.add(now + LATER, offered.group);
                     }

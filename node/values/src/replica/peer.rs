@@ -157,7 +157,7 @@ impl Peer {
 
     /// The edits that it can be sent instead of an entry.
     pub(super) fn lacks<'a>(&self, entry: &'a Entry) -> Option<&'a Lacked> {
-        entry.lacked_by(self.id).filter(|_| self.takes_edits)
+        if self.takes_edits { entry.lacked_by(self.id) } else { None }
     }
 
     /// At most about how many bytes the change of an entry takes in a message to it.
@@ -188,11 +188,11 @@ impl Peer {
         has_groups || self.changes.are_ready() || self.is_to_be_asked
     }
 
-    /// Whether a request of this kind may be sent now.
     pub(super) fn in_flight(&self, kind: Kind) -> u8 {
         self.in_flight[kind as usize]
     }
 
+    /// Whether a request of this kind may be sent now.
     pub(super) fn has_room_for(&self, kind: Kind) -> bool {
         self.in_flight[kind as usize] < kind.in_flight_max()
     }

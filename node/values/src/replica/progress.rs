@@ -33,7 +33,7 @@ impl<W> Replica<W> {
         self.claims.is_empty() && (self.entries.is_empty() || is_copied())
     }
 
-    /// How many entries other nodes still have to take over from this one, deletions included. 0 if there is nobody who could.
+    /// How many entries other nodes still have to take over from this one, tombstones included. 0 if no node could.
     pub fn leftovers(&self) -> usize {
         let can_take = |view: &StoreView| {
             !view.ring.members().is_empty()

@@ -132,7 +132,10 @@ impl<W> Replica<W> {
     }
 
     fn next_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
-        self.peers.get(&node).filter(|peer| peer.not_before <= now && peer.is_able && peer.has_work())?;
+        let peer = self.peers.get(&node)?;
+        if now < peer.not_before || !peer.is_able || !peer.has_work() {
+            return None;
+        }
         for kind in Kind::ALL {
             if !self.peers[&node].has_room_for(kind) {
                 continue;
@@ -169,7 +172,9 @@ impl<W> Replica<W> {
         let Some(sent) = self.requests.in_flight.remove(&id) else { return };
         let from = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer).map(|peer| peer.process);
         self.apply_answer(now, sent, answer);
-        if let (Some(from), RequestOutcome::Body(_)) = (from, answer) {
+        if let Some(from) = from
+            && matches!(answer, RequestOutcome::Body(_))
+        {
             self.note_heard(now, from);
         }
         self.assert_invariants();
@@ -195,7 +200,7 @@ impl<W> Replica<W> {
                 peer.sent.remove(&entry.key);
             }
         }
-        let (response, Appended { missing, history, outages, conflicts }) = match answer {
+        let decoded = match answer {
             RequestOutcome::Unable => return self.note_unable(now, sent.to),
             RequestOutcome::Body(body) if sent.kind == Kind::Barrier => {
                 return self.handle_barrier_answer(now, &sent, body);
@@ -203,51 +208,40 @@ impl<W> Replica<W> {
             // It keeps nothing, and has nothing to give.
             RequestOutcome::Body([]) if !sent.claims.is_empty() => {
                 let groups = sent.claims.iter().map(|asked| message::HeldGroup::empty(asked.group)).collect();
-                (Some(Response::Have { time: 0, groups, items: Vec::new() }), Default::default())
+                Some((Response::Have { time: 0, groups, items: Vec::new() }, Appended::default()))
             }
-            RequestOutcome::Body(body) => message::decode_with_appended(body)
-                .map_or_else(|_| Default::default(), |(response, appended)| (Some(response), appended)),
-            RequestOutcome::Failed => Default::default(),
+            RequestOutcome::Body(body) => message::decode_with_appended(body).ok(),
+            RequestOutcome::Failed => None,
         };
-        let retry_after = match &response {
-            // One of the two is a few milliseconds behind.
-            Some(Response::OtherRing) => OTHER_RING_RETRY_AFTER,
-            None => RETRY_AFTER,
-            Some(_) => Duration::ZERO,
+        let Some((response, appended)) = decoded else { return self.send_again(now, RETRY_AFTER, sent) };
+        let time = match response {
+            // One of the two nodes is a few milliseconds behind.
+            Response::OtherRing => return self.send_again(now, OTHER_RING_RETRY_AFTER, sent),
+            Response::Have { time, .. } | Response::Copied { time, .. } | Response::Offered { time, .. } => time,
         };
-        if !retry_after.is_zero() {
-            return self.send_again(now, retry_after, sent);
-        }
         peer.failures = 0;
         peer.answered = now;
-        let counts = |time: u64| time >= peer.counts_since;
+        let counts = time >= peer.counts_since;
+        let source = Source { holder: counts.then_some(sent.peer), apart_since: peer.apart_since };
+        self.clock.hear(now, time);
         match response {
-            Some(Response::Have { time, groups, items }) => {
-                let source = Source { holder: counts(time).then_some(sent.peer), apart_since: peer.apart_since };
-                self.clock.hear(now, time);
-                self.missing.hear(now, missing, |node| node == self.config.me || self.peers.contains(&node));
-                self.hear_history(now, history);
-                self.hear_outages(now, outages);
+            Response::Have { groups, items, .. } => {
+                self.missing.hear(now, appended.missing, |node| node == self.config.me || self.peers.contains(&node));
+                self.hear_history(now, appended.history);
+                self.hear_outages(now, appended.outages);
                 self.take_claimed(now, &sent, source, groups, &items);
             }
-            Some(Response::Copied { time, refused, outdated }) => {
-                let counts = counts(time);
-                self.clock.hear(now, time);
-                self.note_reported_conflicts(now, &sent, &conflicts);
-                match counts {
-                    true => self.note_copied(now, &sent, &refused, &outdated),
-                    false => self.send_again(now, Duration::ZERO, sent),
+            Response::Copied { refused, outdated, .. } => {
+                self.note_reported_conflicts(now, &sent, &appended.conflicts);
+                if counts {
+                    self.note_copied(now, &sent, &refused, &outdated);
+                } else {
+                    self.send_again(now, Duration::ZERO, sent);
                 }
             }
-            Some(Response::Offered { time, verdicts }) => {
-                let counts = counts(time);
-                self.clock.hear(now, time);
-                match counts {
-                    true => self.note_verdicts(now, &sent, &verdicts),
-                    false => self.send_again(now, Duration::ZERO, sent),
-                }
-            }
-            Some(Response::OtherRing) | None => {}
+            Response::Offered { verdicts, .. } if counts => self.note_verdicts(now, &sent, &verdicts),
+            Response::Offered { .. } => self.send_again(now, Duration::ZERO, sent),
+            Response::OtherRing => {}
         }
     }
 
@@ -268,14 +262,17 @@ impl<W> Replica<W> {
                 }
             }
             Kind::Change | Kind::LargeChange => {
-                let again = sent.entries.into_iter().map(|change| peer.changes.push(change));
-                if !again.fold(true, |all, queued| all & queued) {
+                let mut has_overflowed = false;
+                for change in sent.entries {
+                    has_overflowed |= !peer.changes.push(change);
+                }
+                if has_overflowed {
                     self.checks.begin_all(at);
                 }
             }
             Kind::Repair => peer.repairs.extend(sent.groups),
             Kind::Offer => peer.offers.extend(sent.groups),
-            // The next look at the barrier asks again.
+            // The next attempt to pass the barrier asks again.
             Kind::Barrier => {}
         }
     }

@@ -75,7 +75,7 @@ impl Default for Coverage {
 pub(crate) struct History {
     /// When the cluster began to serve values, by the hybrid logical clock. A start from saved values keeps it. 0: it has not begun.
     pub(crate) since: u64,
-    /// Deletions up to this time may be forgotten.
+    /// Tombstones up to this time may have been dropped.
     pub(crate) forgotten: u64,
 }
 
@@ -111,7 +111,7 @@ impl History {
 #[derive(Debug, Default)]
 pub(super) struct Saving {
     history: History,
-    /// When the store gave up a history of its own for an older one. Its deletions until then say nothing about the files of others.
+    /// When the store gave up a history of its own for an older one. Its tombstones until then say nothing about the files of others.
     replaced_at: u64,
     /// Whether the node has saved values that this store has not taken or rejected yet.
     has_files: bool,
@@ -132,7 +132,7 @@ pub(super) struct Saving {
     /// The clock of the files minus the node's clock, in milliseconds. See [`Moment::file_time_ms`].
     clock_offset_ms: Option<u64>,
     unset_clock: Option<UnsetClock>,
-    /// Whether the store has passed a barrier as an owner. Until then, it may lack deletions from the time in which its node was away.
+    /// Whether the store has passed a barrier as an owner. Until then, it may lack tombstones from the time in which its node was away.
     has_caught_up: bool,
     /// The members whose files a start of the whole cluster needs.
     members: BTreeMap<NodeId, String>,
@@ -158,7 +158,7 @@ impl Saving {
 
 impl<W> Replica<W> {
     pub(crate) fn history(&self, now: Instant) -> History {
-        // A store with too many deletions forgets some early. The files of nodes that are running must not count as outdated for that.
+        // A store with too many tombstones drops some early. The files of nodes that are running must not count as outdated for that.
         let remembered = if self.evicted() > 0 { EVICTED_FOR } else { TOMBSTONE_LIFETIME };
         let own = self.entries.forgotten().min(self.time(now).saturating_sub(remembered.as_nanos() as u64));
         let own = if own > self.saving.replaced_at { own } else { 0 };
@@ -211,7 +211,10 @@ impl<W> Replica<W> {
         let owners = self.view.as_ref().map_or(0, |view| view.ring.members().len());
         // This node has lost its files, and has started before the others. A cluster that serves values of its own goes on.
         let began_without = !self.saving.history.covers(checkpoint) && (owners == 1 || self.entries.is_empty());
-        let Some(peer) = self.peers.get_mut(&process.node).filter(|_| began_without) else { return };
+        if !began_without {
+            return;
+        }
+        let Some(peer) = self.peers.get_mut(&process.node) else { return };
         self.saving.awaits_files |= is_waiting;
         if !std::mem::replace(&mut peer.has_earlier_values, true) {
             self.claims.stop_serving();
@@ -295,7 +298,8 @@ impl<W> Replica<W> {
         &mut self,
         now: Instant,
         time_of_day: Duration,
-        (hash_sample, copies): (u64, u8),
+        hash_sample: u64,
+        copies: u8,
     ) -> Option<Batch> {
         self.follow_clock(now, time_of_day);
         self.entries.log_removal_of_moved(now, KEPT_FOR);

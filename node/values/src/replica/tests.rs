@@ -102,7 +102,7 @@ struct Cluster {
     acknowledged: [u64; KEYS.len()],
     budget: u8,
     lives: u64,
-    /// Whether those who are down do not come back any more.
+    /// Whether nodes that are down do not come back any more.
     is_over: bool,
     /// Whether views do not list members that are down any more.
     forgets_the_dead: bool,
@@ -196,7 +196,7 @@ impl Cluster {
             *held = (*held).max(*new);
         }
         let own = &mut node.members[index];
-        // It does not hear of it if it has just renewed its record, and the others learn that from somebody else.
+        // It does not hear of it if it has just renewed its record, and the others learn that from another node.
         let retaken = matches!(own.state, Down | Left);
         if retaken || own.life != node.life {
             *own = Record { life: node.life, ..own.next(node.phase) };
@@ -376,7 +376,7 @@ impl Cluster {
             && (0..KEYS.len()).all(|key| copies(key) > usize::from(self.copies).min(active.len() - 1))
     }
 
-    /// Ends all trouble, lets everybody hear of everybody, and all requests arrive.
+    /// Ends all trouble, lets all nodes hear of each other, and all requests arrive.
     fn settle(&mut self, is_last: bool) {
         self.side = [false; NODES];
         if !(0..NODES).any(|node| self.is_active(node)) {
@@ -520,7 +520,7 @@ impl Cluster {
                     self.log.push(format!("n{one} crashes"));
                 } else {
                     self.nodes[one].is_paused = true;
-                    self.log.push(format!("n{one} stands still"));
+                    self.log.push(format!("n{one} is paused"));
                 }
             }
             4 if rare && self.nodes[one].is_paused && self.is_active(other) && self.side[one] == self.side[other] => {

@@ -8,13 +8,13 @@ use swimring_ring::KeyHash;
 
 use super::{Access, Replica};
 
-/// When an entity is named again if its timer has not run, for example because the store is full. In nanoseconds.
+/// When [`Replica::poll_due`] returns an entity again if its timer has not run, for example because the store is full. In nanoseconds.
 const DUE_AGAIN_AFTER: u64 = 1_000_000_000;
 
 /// Later timers are looked at earlier, so that those of entities that have expired or moved are forgotten. In nanoseconds.
 const LOOKED_AT_WITHIN: u64 = 120_000_000_000;
 
-/// Names a watcher: the key hash of its key, and a number.
+/// Names a watcher: its key hash, and a number.
 pub type WatcherId = (KeyHash, u64);
 
 #[derive(Debug)]
@@ -30,8 +30,13 @@ pub(super) struct Wakeups<W> {
 
 impl<W> Default for Wakeups<W> {
     fn default() -> Self {
-        let (due, due_of, watchers) = Default::default();
-        Self { due, due_of, runner: None, watchers, watchers_so_far: 0 }
+        Self {
+            due: BTreeSet::new(),
+            due_of: BTreeMap::new(),
+            runner: None,
+            watchers: BTreeMap::new(),
+            watchers_so_far: 0,
+        }
     }
 }
 

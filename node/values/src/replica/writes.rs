@@ -6,14 +6,14 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::collection::{self, Collection, ELEMENT_BYTES};
-use super::entries::{self, Change, Edited, Entry, Eviction, Full, KeyValue, PeerId, Victim};
+use super::entries::{self, Change, Edited, Entry, Eviction, Full, KeyValue, PeerId, Room, Victim};
 use super::guesses::written_at;
 use super::peer::VersionRef;
 use super::{Access, Basis, FRAME_BYTES, Replica, WriteOptions, entity};
 
-/// How long an eviction is remembered while deletions take much memory. Its copies need far less.
+/// How long the tombstone of an evicted value is kept while tombstones take much memory. It reaches the copies far sooner.
 pub(super) const EVICTED_FOR: Duration = Duration::from_secs(5);
-/// About how much memory a deletion takes besides its key.
+/// About how much memory a tombstone takes besides its key.
 const TOMBSTONE_BYTES: usize = 130;
 
 /// How a store evicts values.
@@ -78,7 +78,7 @@ impl<W> Replica<W> {
         if self.is_too_long(content.bytes()) {
             return Err(Full);
         }
-        if !self.entries.fits((1, content.bytes()), 1)
+        if !self.entries.fits(Room::for_new(&content), 1)
             && let Some(growth) = self.entries.growth(now, key_hash, &content)
         {
             self.make_room(now, key_hash, growth)?;
@@ -107,7 +107,8 @@ impl<W> Replica<W> {
     pub fn edit(
         &mut self,
         now: Instant,
-        (key_hash, key): (KeyHash, &[u8]),
+        key_hash: KeyHash,
+        key: &[u8],
         edits: &[u8],
         options: WriteOptions,
     ) -> Result<(), Full> {
@@ -119,7 +120,7 @@ impl<W> Replica<W> {
                 return Err(Full);
             }
             let cached_bytes = held.cached_bytes().unwrap_or(0);
-            self.make_room(now, key_hash, (0, cached_bytes + bytes + elements * ELEMENT_BYTES))?;
+            self.make_room(now, key_hash, Room::for_bytes(cached_bytes + bytes + elements * ELEMENT_BYTES))?;
         }
         let WriteOptions { expires, copies, awaits_copies } = options;
         let version = self.version_for(now, key_hash, key, copies, Basis::EarlierValue);
@@ -193,14 +194,14 @@ impl<W> Replica<W> {
     /// command or transaction may use them.
     ///
     /// A store that is far above its limits, as after the death of another node, evicts twice what each write adds. So no write takes long.
-    fn make_room(&mut self, now: Instant, key_hash: KeyHash, growth: (usize, usize)) -> Result<(), Full> {
+    fn make_room(&mut self, now: Instant, key_hash: KeyHash, growth: Room) -> Result<(), Full> {
         let limits = self.entries.limits();
-        let mut freed = (0, 0);
-        if growth.0 > limits.entries_max || growth.1 > limits.bytes_max {
+        let mut freed = Room::default();
+        if growth.entries > limits.entries_max || growth.bytes > limits.bytes_max {
             return Err(Full);
         }
         while !self.entries.fits(growth, 1) {
-            if freed.0 > growth.0 && freed.1 >= 2 * growth.1 {
+            if freed.entries > growth.entries && freed.bytes >= 2 * growth.bytes {
                 break;
             }
             if self.sweep(now) {
@@ -216,9 +217,10 @@ impl<W> Replica<W> {
                 Victim::OfOthers if !self.peers.is_empty() && self.entries.fits(growth, 2) => break,
                 Victim::OfOthers | Victim::None => return Err(Full),
             };
-            freed = (freed.0 + 1, freed.1 + victim.bytes());
-            let remembered = self.entries.deleted() * TOMBSTONE_BYTES + self.entries.tombstone_bytes();
-            let ends = if self.entries.deleted() > limits.entries_max || remembered > limits.bytes_max / 4 {
+            freed.entries += 1;
+            freed.bytes += victim.bytes();
+            let tombstone_bytes = self.entries.deleted() * TOMBSTONE_BYTES + self.entries.tombstone_bytes();
+            let ends = if self.entries.deleted() > limits.entries_max || tombstone_bytes > limits.bytes_max / 4 {
                 now + EVICTED_FOR
             } else {
                 entries::deletion_ends(now)

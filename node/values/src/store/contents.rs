@@ -55,7 +55,7 @@ impl Store {
         self.0.copies
     }
 
-    /// How many entries a node that has given up its keys still keeps for others, deletions included. 0 if no other member could
+    /// How many entries a node that has given up its keys still keeps for others, tombstones included. 0 if no other member could
     /// take them.
     pub fn leftovers(&self) -> usize {
         self.with(Replica::leftovers).unwrap_or(0)

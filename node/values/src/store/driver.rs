@@ -26,7 +26,7 @@ pub(crate) const SERVICE: &str = "swimring.store";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// So many changes leave without waiting for more.
 const WORTH_A_REQUEST: usize = 16;
-/// The shortest time between two looks at the timers.
+/// The shortest time between two runs of the timers.
 const TURN: Duration = Duration::from_millis(1);
 /// After a turn of checks, the store pauses this many times as long, up to a limit. Each check leads to copies and offers that cost several times
 /// as much, and in a deploy all nodes make them at once while calls wait for claims. It does not pause while it restores copies after a death.
@@ -89,9 +89,10 @@ impl Store {
                 if self.with(Replica::is_restoring) == Some(false) {
                     pause += clock.now().since(now) * PAUSE_FACTOR;
                 }
-                match pause >= TURN {
-                    true => tokio::time::sleep(std::mem::take(&mut pause).min(PAUSE_MAX)).await,
-                    false => tokio::task::yield_now().await,
+                if pause >= TURN {
+                    tokio::time::sleep(std::mem::take(&mut pause).min(PAUSE_MAX)).await;
+                } else {
+                    tokio::task::yield_now().await;
                 }
                 continue;
             };
@@ -111,12 +112,14 @@ impl Store {
 
     fn observe_metrics(&self) {
         let is_alone = self.lock().is_alone;
-        if let Some(counts) = self.counts().filter(|_| !is_alone) {
+        if let Some(counts) = self.counts()
+            && !is_alone
+        {
             metrics::observe_store(&counts, self.awaited_members(None).len());
         }
     }
 
-    /// Does a little of what has to be done by now. Returns when the next look is due, or `None` if there is more to do.
+    /// Does a little of what has to be done by now. Returns when the next run is due, or `None` if there is more to do.
     fn handle_timeout(&self, now: Instant) -> Option<Instant> {
         let mut held = self.lock();
         let Held { replica, planned, .. } = &mut *held;
@@ -125,7 +128,9 @@ impl Store {
             replica.note_majority(majority.confirmed_at());
         }
         let has_more = replica.handle_timeout(now);
-        if let Some(calls) = self.calls().filter(|_| replica.poll_needs_majority()) {
+        if let Some(calls) = self.calls()
+            && replica.poll_needs_majority()
+        {
             calls.confirm_majority();
         }
         let next = replica.poll_timeout(now).unwrap_or(now + Duration::from_secs(1));

@@ -58,7 +58,7 @@ impl Store {
         let digest = view.ring().digest();
         let known = self.lock().owned.clone().filter(|(of, _)| *of == digest).map(|(_, owned)| owned);
         // Without the lock, because it looks at all arcs.
-        let mut seen = StoreView::of(view, layout, known.as_ref(), retaken);
+        let mut store_view = StoreView::of(view, layout, known.as_ref(), retaken);
         let calls = self.calls();
         let eviction = self.eviction();
         let saves = self.saving().is_some();
@@ -69,10 +69,10 @@ impl Store {
         }
         let is_alone = held.is_alone || self.0.node.get().is_none();
         if is_alone {
-            seen.others.clear();
+            store_view.others.clear();
         }
         held.version = view.version().max(held.version);
-        held.owned = Some((digest, Arc::clone(&seen.owned)));
+        held.owned = Some((digest, Arc::clone(&store_view.owned)));
         let lapses = self.majority().map_or(0, |majority| majority.lapses());
         let has_lost_majority = std::mem::replace(&mut held.lapses, lapses) != lapses;
         let replica = held.replica.get_or_insert_with(|| {
@@ -99,7 +99,7 @@ impl Store {
         if has_lost_majority {
             replica.note_majority_lost();
         }
-        replica.observe(now, seen);
+        replica.observe(now, store_view);
         replica.observe_suspects(now, view.members().any(|member| member.state == State::Suspect));
         replica.name_peers(|node| Some(view.member(node)?.record.profile().name.to_string()));
         let present = || view.members().filter(|member| member.state.is_present()).map(|member| &member.record);
@@ -139,8 +139,10 @@ impl Keeper for Store {
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             // After a panic, the entries may be half changed.
-            let saving = self.saving().filter(|_| !self.is_poisoned());
-            if let (Some(saving), Some((_, clock))) = (saving, self.0.node.get()) {
+            if !self.is_poisoned()
+                && let Some(saving) = self.saving()
+                && let Some((_, clock)) = self.0.node.get()
+            {
                 saving.close(clock).await;
             }
         })

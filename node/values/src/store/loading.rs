@@ -29,10 +29,11 @@ use crate::replica::saving::start::{Awaited, Resumption, Saved, Start, StartStat
 pub(crate) const SERVICE: &str = "swimring.store.start";
 /// How long a member may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause before a waiting node asks again, for each member and at least.
-const ASK_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
+/// The pause before a waiting node asks again: so long for each member, and at least the minimum.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(10);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// How often a node looks whether it has joined its cluster, or taken its values.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 /// Until then, commands wait for a node that has not joined its cluster. Later, they would only wait in vain.
 const JOINED_WITHIN: Duration = CALL_TIMEOUT;
 /// How long to wait for a process that is just ending to release the directory.
@@ -42,7 +43,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Loaded {
     files: Files,
     series: Vec<Series>,
-    /// The key hash of a fixed key in this cluster.
+    /// The hash of a fixed key in this cluster.
     hash_sample: u64,
 }
 
@@ -91,7 +92,7 @@ impl Store {
     #[doc(hidden)]
     pub async fn loaded(&self) {
         while self.saving().is_some_and(|saving| !saving.state().saved.is_empty()) {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
@@ -176,7 +177,7 @@ impl Store {
             store.0.awaits_nodes.store(false, Relaxed);
             tracing::info!(event = "loaded", values = store.len(), "this node has its saved values");
             node.release_keys().await;
-            Writer::new(store, Arc::clone(&saving), node.calls().clock(), (files, hash_sample)).run().await;
+            Writer::new(store, Arc::clone(&saving), node.calls().clock(), files, hash_sample).run().await;
         }
     }
 
@@ -194,7 +195,7 @@ impl Store {
             if saving.state().is_forced {
                 node.begin_alone().await;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
         loop {
             let view = node.view();
@@ -212,7 +213,7 @@ impl Store {
                 Ok(resumption) => return resumption,
                 Err(awaited) => self.note_awaited(saving, awaited),
             }
-            tokio::time::sleep((ASK_EVERY.0 * answers.len() as u32).max(ASK_EVERY.1)).await;
+            tokio::time::sleep((PAUSE_PER_MEMBER * answers.len() as u32).max(PAUSE_MIN)).await;
         }
     }
 
@@ -224,7 +225,7 @@ impl Store {
         };
         self.0.awaits_nodes.store(true, Relaxed);
         let report = &mut saving.state().report;
-        if (&report.awaited, report.awaited_members) != (&nodes, members) {
+        if report.awaited != nodes || report.awaited_members != members {
             let awaited = if nodes.is_empty() { format!("{members} more") } else { nodes.join(",") };
             tracing::info!(
                 awaited,

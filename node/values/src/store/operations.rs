@@ -20,7 +20,7 @@ pub enum Mode {
     Normal,
     /// At the owner, for the caller that has reserved the key hash.
     Reserved,
-    /// Here, whoever the owner is.
+    /// Here, even if another node is the owner.
     Anywhere,
 }
 

@@ -21,16 +21,17 @@ const WRITE_EVERY: Duration = Duration::from_millis(200);
 /// After a batch of so many bytes, the next one follows sooner. Otherwise a burst would overflow the log although the disk keeps up.
 const BURST_BYTES: usize = 2 << 20;
 const WRITE_EVERY_IN_BURST: Duration = Duration::from_millis(20);
-/// How often an idle store writes a checkpoint. It has to be more often than deletions are forgotten, or its files would count as outdated.
+/// How often an idle store writes a checkpoint. It has to be more often than tombstones expire, or its files would count as outdated.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(10);
 /// How often a busy store looks whether its files are still there.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const VERIFY_EVERY: Duration = Duration::from_secs(5);
 /// Smaller files are not worth a rewrite.
 const REWRITE_FROM_BYTES: u64 = 64 << 20;
 /// About how many bytes an entry takes in a file besides its key and value.
 const RECORD_BYTES: usize = 40;
 /// The first and the longest pause after the disk has failed.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How long a node that ends waits for one write.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -60,8 +61,7 @@ pub(super) struct State {
 
 impl Saving {
     pub(super) fn new(directory: PathBuf) -> Self {
-        let (state, closing, closed) = Default::default();
-        Self { directory, state, closing, closed }
+        Self { directory, state: Mutex::default(), closing: CancellationToken::new(), closed: CancellationToken::new() }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -108,7 +108,7 @@ pub(super) struct Writer {
     /// Of the last batch.
     batch_bytes: usize,
     /// When to look next whether the files are still there.
-    look_at: Instant,
+    verify_at: Instant,
     /// The last checkpoint that was written, and when.
     last_checkpoint: Option<(Checkpoint, Instant)>,
     /// How long to wait, while the disk fails.
@@ -116,7 +116,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(store: Store, saving: Arc<Saving>, clock: Clock, (files, hash_sample): (Files, u64)) -> Self {
+    pub(super) fn new(store: Store, saving: Arc<Saving>, clock: Clock, files: Files, hash_sample: u64) -> Self {
         let size = files.size();
         let files = Arc::new(Mutex::new(files));
         Self {
@@ -127,7 +127,7 @@ impl Writer {
             files,
             size,
             batch_bytes: 0,
-            look_at: Instant::ORIGIN,
+            verify_at: Instant::ORIGIN,
             last_checkpoint: None,
             retry_after: None,
         }
@@ -137,7 +137,7 @@ impl Writer {
     pub(super) async fn run(mut self) {
         loop {
             let is_last = self.saving.closing.is_cancelled();
-            self.look_for_files(is_last).await;
+            self.verify_files(is_last).await;
             let had_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
             let written = self.write_next(is_last).await;
             let has_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
@@ -170,11 +170,11 @@ impl Writer {
     }
 
     /// Has all values written anew if files were removed under the node.
-    async fn look_for_files(&mut self, is_last: bool) {
-        if !is_last && self.clock.now() < self.look_at {
+    async fn verify_files(&mut self, is_last: bool) {
+        if !is_last && self.clock.now() < self.verify_at {
             return;
         }
-        self.look_at = self.clock.now() + LOOK_EVERY;
+        self.verify_at = self.clock.now() + VERIFY_EVERY;
         let directory = self.saving.directory.display();
         match self.on_disk(Files::find_removed).await {
             Ok(removed) if removed.is_empty() => {}
@@ -213,7 +213,7 @@ impl Writer {
         }
         let now = clock.now();
         let batch =
-            store.change(|replica| replica.take_batch(now, clock.time_of_day(), (self.hash_sample, store.copies())));
+            store.change(|replica| replica.take_batch(now, clock.time_of_day(), self.hash_sample, store.copies()));
         let batch = batch.ok_or_else(|| io::Error::other("the disk is too slow for the changes"))?;
         self.batch_bytes = batch.len();
         if !is_last && !self.is_needed(now, &batch) {
@@ -230,7 +230,7 @@ impl Writer {
         };
         self.size = self.on_disk(write).await?;
         // After a rewrite, the next checkpoint says that the files are complete.
-        self.last_checkpoint = Some((checkpoint, now)).filter(|_| rewritten.is_none());
+        self.last_checkpoint = rewritten.is_none().then_some((checkpoint, now));
         if rewritten == Some(true) {
             store.change(Replica::end_rewrite);
         }
@@ -291,6 +291,6 @@ impl Writer {
                 tracing::debug!(%problem, "cannot remove a file to make room");
             }
         }
-        *self.retry_after.insert(self.retry_after.map_or(RETRY_AFTER.0, |last| (last * 2).min(RETRY_AFTER.1)))
+        *self.retry_after.insert(self.retry_after.map_or(FIRST_PAUSE, |last| (last * 2).min(LONGEST_PAUSE)))
     }
 }

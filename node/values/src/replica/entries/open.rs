@@ -17,7 +17,8 @@ use super::{Change, Entries, Entry, KeyValue, NEVER, PeerId};
 use crate::replica::collection::{Collection, ELEMENT_BYTES, growth};
 
 /// A collection with more elements or bytes is kept open. Up to here, decoding it takes less time than a call.
-const FLAT_MAX: (usize, usize) = (32, 4_096);
+const FLAT_ELEMENTS_MAX: usize = 32;
+const FLAT_BYTES_MAX: usize = 4_096;
 /// Most processes whose edits are remembered: those with copies, and those that stand in for slow ones.
 const FOLLOWERS_MAX: usize = 5;
 
@@ -146,6 +147,7 @@ pub(crate) struct Edited<'a> {
 }
 
 impl Entries {
+    /// The group of a key, and its position there.
     fn position(&self, key_hash: KeyHash, key: &[u8]) -> Option<(usize, usize)> {
         let group = self.group_of(key_hash);
         Some((group, self.groups[group].position(self.key_number(key), key)?))
@@ -153,20 +155,20 @@ impl Entries {
 
     /// The collection under a key, which is opened unless it is small. `None` if the key has none.
     pub(crate) fn open(&mut self, key_hash: KeyHash, key: &[u8]) -> Option<Collection> {
-        let at = self.position(key_hash, key)?;
-        let entry = &self.groups[at.0].entries[at.1];
+        let (group, at) = self.position(key_hash, key)?;
+        let entry = &self.groups[group].entries[at];
         if let Some(collection) = entry.collection() {
             return Some(collection.clone());
         }
         let collection = Collection::decode(entry.content.value())?;
-        if collection.len() > FLAT_MAX.0 || collection.whole_bytes() > FLAT_MAX.1 {
-            self.keep_open(at, collection.clone());
+        if collection.len() > FLAT_ELEMENTS_MAX || collection.whole_bytes() > FLAT_BYTES_MAX {
+            self.keep_open(group, at, collection.clone());
             self.trim_cache(key_hash, key);
         }
         Some(collection)
     }
 
-    fn keep_open(&mut self, (group, at): (usize, usize), collection: Collection) {
+    fn keep_open(&mut self, group: usize, at: usize, collection: Collection) {
         let entry = &mut self.groups[group].entries[at];
         let before = entry.bytes();
         entry.content = Content::Open(Open::new(entry.content.key(), entry.content.value(), collection));
@@ -174,7 +176,7 @@ impl Entries {
         self.cached.count(group, &self.hasher, entry, 1);
     }
 
-    /// Makes values of cached collections until the rest fits. The one under this key stays, because it is in use.
+    /// Turns cached collections back into plain values until the rest fits. The one under this key stays, because it is in use.
     pub(super) fn trim_cache(&mut self, key_hash: KeyHash, key: &[u8]) {
         // A store may take twice its limit when it takes over from others. The cache borrows half of that reserve.
         let bytes_max = self.limits.bytes_max.saturating_add(self.limits.bytes_max / 2);
@@ -197,9 +199,9 @@ impl Entries {
         let key_hash = head.place;
         let key = head.content.key().to_vec();
         self.replace(head);
-        let Some(at) = self.position(key_hash, &key) else { return };
-        self.keep_open(at, collection);
-        self.groups[at.0].entries[at.1].set_follows(follower, true);
+        let Some((group, at)) = self.position(key_hash, &key) else { return };
+        self.keep_open(group, at, collection);
+        self.groups[group].entries[at].set_follows(follower, true);
     }
 
     /// Changes a collection in place, whatever the limits say. `None` if the key has none.
@@ -208,12 +210,13 @@ impl Entries {
         let entry = &self.groups[group].entries[at];
         let base = entry.base()?;
         if entry.collection().is_none() {
-            self.keep_open((group, at), Collection::decode(entry.content.value())?);
+            self.keep_open(group, at, Collection::decode(entry.content.value())?);
         }
         let due = self.groups[group].next_expiry;
         let expires = edited.expires.unwrap_or(NEVER);
         let entry = &mut self.groups[group].entries[at];
-        let before = (entry.bytes(), usize::from(entry.expires != NEVER));
+        let bytes_before = entry.bytes();
+        let was_expiring = entry.expires != NEVER;
         self.cached.count(group, &self.hasher, entry, -1);
         let Content::Open(open) = &mut entry.content else { return None };
         open.is_cached &= growth(edited.edits).0 == 0;
@@ -222,7 +225,7 @@ impl Entries {
         }
         open.collection.apply(edited.edits);
         // A process that lacks much gets the whole value.
-        let bytes_max = (open.collection.whole_bytes() / 2).max(FLAT_MAX.1);
+        let bytes_max = (open.collection.whole_bytes() / 2).max(FLAT_BYTES_MAX);
         open.followers.retain(|(_, lacked)| lacked.edits.len() + edited.edits.len() <= bytes_max);
         for (_, lacked) in &mut open.followers {
             lacked.edits.extend_from_slice(edited.edits);
@@ -232,8 +235,8 @@ impl Entries {
         entry.writes = edited.writes;
         entry.copies = edited.copies;
         entry.used.store(self.uses.tick(), std::sync::atomic::Ordering::Relaxed);
-        self.bytes = self.bytes - before.0 + entry.bytes();
-        self.expiring = self.expiring - before.1 + usize::from(expires != NEVER);
+        self.bytes = self.bytes - bytes_before + entry.bytes();
+        self.expiring = self.expiring - usize::from(was_expiring) + usize::from(expires != NEVER);
         self.cached.count(group, &self.hasher, entry, 1);
         self.log.edit(entry, base, edited.edits);
         self.groups[group].next_expiry = due.min(expires);

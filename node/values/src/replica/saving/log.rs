@@ -40,7 +40,7 @@ pub(super) enum Record<'a> {
 /// What the node knew when it wrote the records before.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
-    /// The key hash of a fixed key on the ring. Key hashes depend on the secret of the cluster.
+    /// The hash of a fixed key. It tells whether the files were written with the secret of this cluster.
     pub(crate) hash_sample: u64,
     /// When it was written, by the hybrid logical clock.
     pub(crate) at: u64,
@@ -132,7 +132,10 @@ impl Log {
     /// Takes entries that have moved at least `age` ago.
     pub(in crate::replica) fn poll_moved(&mut self, now: Instant, age: Duration) -> Option<Vec<Entry>> {
         self.date_moved(now);
-        self.moved_earlier.front().filter(|(at, _)| *at + age <= now)?;
+        let (moved_at, _) = self.moved_earlier.front()?;
+        if now < *moved_at + age {
+            return None;
+        }
         self.moved_earlier.pop_front().map(|(_, entries)| entries)
     }
 

@@ -116,7 +116,7 @@ impl Reader {
         Ok(())
     }
 
-    /// What has expired meanwhile expires now. It stays as a deletion, so that no earlier version of its key comes back.
+    /// What has expired meanwhile expires now. It stays as a tombstone, so that no earlier version of its key comes back.
     fn expires(&self, item: &Item<'_>) -> Option<Instant> {
         item.ttl_ms.map(|at| self.now + Duration::from_millis(at.saturating_sub(self.time_of_day_ms).min(1 << 43)))
     }

@@ -92,7 +92,10 @@ impl StartStatus {
     /// The present HLC time by this machine's clock, which may be wrong. `None` if the node has no files.
     fn estimate_time(&self) -> Option<u64> {
         let time_of_day_ms = self.addendum.time_of_day_ms;
-        let latest = self.saved.iter().max_by_key(|saved| saved.checkpoint.at).filter(|_| time_of_day_ms > 0)?;
+        if time_of_day_ms == 0 {
+            return None;
+        }
+        let latest = self.saved.iter().max_by_key(|saved| saved.checkpoint.at)?;
         let written = latest.facts.written.unwrap_or_default();
         Some(written.time_at(time_of_day_ms).unwrap_or(written.time))
     }
@@ -129,12 +132,12 @@ pub(crate) struct Resumption {
 }
 
 impl Resumption {
-    /// Whether files with this checkpoint may have values that were deleted since, and whose deletion is forgotten.
+    /// Whether files with this checkpoint may have values that were deleted since, and whose tombstones are gone.
     pub(crate) fn is_outdated(&self, checkpoint: &Checkpoint) -> bool {
         self.history.covers(checkpoint) && checkpoint.complete_until < self.history.forgotten
     }
 
-    /// Whether these files may lack deletions that the cluster has forgotten. Their older entries only fill gaps.
+    /// Whether these files may lack tombstones that the cluster has dropped. Their older entries only fill gaps.
     pub(crate) fn is_doubtful(&self, saved: &Saved) -> bool {
         saved.facts.is_damaged || self.is_outdated(&saved.checkpoint)
     }
@@ -312,7 +315,7 @@ impl Start {
             return losses.flat_map(|losses| &losses.outages).cloned().collect();
         }
         let has_gap = lacking.len() > usize::from(self.copies).min(round.needed().len().saturating_sub(1));
-        has_gap.then(|| OutageReport::of_unknown_ring(lacking.keys().copied())).into_iter().collect()
+        if has_gap { vec![OutageReport::of_unknown_ring(lacking.keys().copied())] } else { Vec::new() }
     }
 
     /// Waits for the processes of the needed members. A few are awaited only for a while.
@@ -414,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_standing_is_one_of_the_last_release_with_more_fields() {
+    fn a_status_is_one_of_the_last_release_with_more_fields() {
         let mut status = StartStatus { time: 7, saved: vec![saved("a", 100, "ab", 1)], ..StartStatus::default() };
         let mut earlier = Vec::new();
         codec::encode(&status, &mut earlier);
@@ -427,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_outdated_once_their_cluster_has_forgotten_later_deletions() {
+    fn files_are_outdated_once_their_cluster_has_dropped_later_tombstones() {
         let own = saved("a", 100, "abc", 1);
         let is_outdated = |answers: &[_]| {
             decide(std::slice::from_ref(&own), answers)[0].clone().map(|it| it.is_outdated(&own.checkpoint))

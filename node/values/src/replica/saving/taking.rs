@@ -25,14 +25,14 @@ pub(super) struct UnsetClock {
     /// When they were taken, by the node's clock and in HLC time.
     taken_at: Instant,
     taken_time: u64,
-    /// What the machine's clock showed at the last look, minus the node's clock.
+    /// What the machine's clock showed at the last reading, minus the node's clock.
     offset_ms: i64,
     deadlines: Vec<(VersionRef, Instant)>,
 }
 
 /// A clock that is not set by then probably never will be.
 const CLOCK_SET_WITHIN: Duration = Duration::from_secs(3_600);
-/// A clock that goes forward by more between two looks has been set.
+/// A clock that goes forward by more between two readings has been set.
 const JUMP_MIN_MS: i64 = 1_000;
 
 fn offset_ms(now: Instant, time_of_day_ms: u64) -> i64 {
@@ -174,8 +174,10 @@ impl<W> Replica<W> {
         let Some(clock) = &mut self.saving.unset_clock else { return };
         let time_of_day_ms = time_of_day.as_millis() as u64;
         let offset_before_ms = std::mem::replace(&mut clock.offset_ms, offset_ms(now, time_of_day_ms));
-        let is_set = clock.offset_ms - offset_before_ms > JUMP_MIN_MS;
-        let Some(time) = clock.saved.time_at(time_of_day_ms).filter(|_| is_set) else { return };
+        if clock.offset_ms - offset_before_ms <= JUMP_MIN_MS {
+            return;
+        }
+        let Some(time) = clock.saved.time_at(time_of_day_ms) else { return };
         let counted = Duration::from_nanos(clock.taken_time) + now.since(clock.taken_at);
         let downtime = Duration::from_nanos(time).saturating_sub(counted);
         for (taken, deadline) in std::mem::take(&mut clock.deadlines) {

@@ -14,7 +14,7 @@ use crate::replica::{Replica, RequestOutcome, StoreConfig, StoreView, WriteOptio
 
 const KEY: &[u8] = b"list";
 const ELEMENTS: usize = 1_000;
-const TERMS: WriteOptions = WriteOptions { expires: None, copies: 1, awaits_copies: true };
+const OPTIONS: WriteOptions = WriteOptions { expires: None, copies: 1, awaits_copies: true };
 
 /// An owner with a long list, and the node with its copy.
 struct Pair {
@@ -58,7 +58,7 @@ impl Pair {
         pair.exchange(0);
         let mut list = Collection::new(Kind::List);
         list.apply(&encode_edits([Edit::Insert(0, Slice(b"element")); ELEMENTS]));
-        pair.stores[0].put(pair.now, pair.key_hash, KeyValue::new(KEY, &list.encode()), TERMS).expect("it fits");
+        pair.stores[0].put(pair.now, pair.key_hash, KeyValue::new(KEY, &list.encode()), OPTIONS).expect("it fits");
         pair.exchange(0);
         pair
     }
@@ -90,7 +90,7 @@ impl Pair {
     fn push(&mut self, lost: usize) -> usize {
         for element in [b"one", b"two"] {
             let edits = encode_edits([Edit::Insert(1, Slice(element))]);
-            self.stores[0].edit(self.now, (self.key_hash, KEY), &edits, TERMS).expect("it fits");
+            self.stores[0].edit(self.now, self.key_hash, KEY, &edits, OPTIONS).expect("it fits");
         }
         let bytes = self.exchange(lost);
         let [owned, copied] = self

@@ -12,7 +12,7 @@ use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::host::CALL_TIMEOUT;
 
 use super::reply;
-use super::wire::{Action, Operation, Reply, SERVICE};
+use super::wire::{Action, CopyPolicy, Operation, Reply, SERVICE};
 use crate::encode;
 use crate::replica::entity::split_key;
 use crate::store::{Store, caller};
@@ -49,10 +49,10 @@ pub(crate) async fn run_timers(store: Store, calls: Arc<Calls>) {
     }
 }
 
-/// Runs one timer. Returns the map and the reason if the owner could not. A timer that is still there is named again.
+/// Runs one timer. Returns the map and the reason if the owner could not. A timer that is still there is tried again.
 async fn run(calls: &Arc<Calls>, stored_key: Vec<u8>) -> Option<(String, &'static str)> {
     let (map, key) = split_key(&stored_key)?;
-    let operation = encode(&Operation { map, copies: (0, true, false), ttl_ms: None, action: Action::RunTimer });
+    let operation = encode(&Operation { map, copies: CopyPolicy::before(0), ttl_ms: None, action: Action::RunTimer });
     let body = calls.call(CallOptions::new(SERVICE, key.to_vec(), operation, CALL_TIMEOUT)).await.into_result().ok()?;
     match reply(&body).ok()? {
         Reply::Failed(failure) => Some((map.into(), failure.summary())),
