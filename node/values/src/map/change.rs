@@ -219,7 +219,10 @@ impl<'a> Change<'a> {
     fn call(&self, name: &str, argument: &[u8], id: CallId) -> Result<Decision, Failure> {
         let mut notes = self.notes();
         if let Some(call) = notes.recall(id) {
-            return Ok(only(&Reply::Updated(call.answer.filter(|_| call.id == id).ok_or(Failure::AnswerLost)?)));
+            return match call.answer {
+                Some(answer) if call.id == id => Ok(only(&Reply::Updated(answer))),
+                _ => Err(Failure::AnswerLost),
+            };
         }
         let output = self.run_method(name, argument)?;
         if self.only_reads(&output) {

@@ -137,7 +137,10 @@ fn keys_in<'a>(replica: &'a Replica, now: Instant, map: &str, group: u16) -> BTr
         replica.entries().group(group.into()).iter().filter(|entry| replica.access(entry.place()) == Access::Served);
     let keys = served.filter_map(|entry| {
         let (length, rest) = entry.content().key().split_first()?;
-        let key = rest.strip_prefix(map.as_bytes()).filter(|_| usize::from(length & !MARK) == map.len())?;
+        if usize::from(length & !MARK) != map.len() {
+            return None;
+        }
+        let key = rest.strip_prefix(map.as_bytes())?;
         (version_of(StoredKeys::new(entry.place(), map, key).get(replica, now)) > 0).then_some(key)
     });
     keys.collect()

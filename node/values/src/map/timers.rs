@@ -35,10 +35,10 @@ pub(crate) async fn run_timers(store: Store, calls: Arc<Calls>) {
             running.extend(due.map(|stored_key| run(&calls, stored_key)));
             replica.await_due(now, runner)
         });
-        let next = next.filter(|_| running.len() < AT_ONCE_MAX).map(|left| now + left.min(SLEEP_MAX));
+        let next = if running.len() < AT_ONCE_MAX { next.map(|left| now + left.min(SLEEP_MAX)) } else { None };
         tokio::select! {
             biased;
-            Some(failed) = running.next() => if let Some((map, why)) = failed.filter(|_| logs_from <= now) {
+            Some(failed) = running.next() => if let Some((map, why)) = failed && logs_from <= now {
                 logs_from = now + LOG_EVERY;
                 tracing::warn!(event = "timer_failed", map, why, "a timer of a value has failed");
             },

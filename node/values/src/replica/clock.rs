@@ -53,7 +53,7 @@ mod tests {
         let year = Duration::from_secs(365 * 86_400);
         let mut time = HybridClock::default();
         time.propose(now, year);
-        assert_eq!(time.at(now), 0, "others must not follow a time that nobody has agreed to");
+        assert_eq!(time.at(now), 0, "others must not follow a time that is only proposed");
         time.hear(now, 5_000);
         assert_eq!(time.at(now + Duration::from_nanos(1)), 5_001, "its own clock was far ahead");
         time.hear(now, 4_000);

@@ -381,9 +381,12 @@ impl<W> Replica<W> {
             let is_mine = owner == Some(self.config.me);
             // Copies come from the owner, and entries that have moved go to it. Otherwise one of the two nodes has an outdated ring.
             let is_expected = is_mine || owner == Some(from.node);
-            let Some(Sender { peer, counts }) = sender.filter(|_| is_expected) else {
-                refused.push(number);
-                continue;
+            let Sender { peer, counts } = match sender {
+                Some(sender) if is_expected => sender,
+                _ => {
+                    refused.push(number);
+                    continue;
+                }
             };
             if is_mine && !counts {
                 self.checks.add(now, self.group(key_hash));

@@ -228,8 +228,11 @@ mod tests {
         let bytes = b"\x0d\x14\0\x01\x02\x03\x01\x0d\x02\x03\x01m\x01a\x01\x04\x01\x05\x09\x01\x01rvalue";
         assert_eq!([&notes.encode(), &b"value"[..]].concat(), bytes);
         let entity = Entity::of(bytes);
-        assert_eq!((entity.due, entity.notes(), entity.value), (Some(13), notes, Some(&b"value"[..])));
-        assert_eq!((split_key(b"\x83mapkey"), split_key(b"\x03mapkey")), (Some(("map", &b"key"[..])), None));
+        assert_eq!(entity.due, Some(13));
+        assert_eq!(entity.notes(), notes);
+        assert_eq!(entity.value, Some(&b"value"[..]));
+        assert_eq!(split_key(b"\x83mapkey"), Some(("map", &b"key"[..])));
+        assert_eq!(split_key(b"\x03mapkey"), None);
     }
 
     #[test]

@@ -697,7 +697,8 @@ mod tests {
         let mut entries = entries(NO_LIMITS);
         entries.put(at(0), change(1, b"v", 5, Some(at(1)))).unwrap();
         while entries.sweep_next(at(1), |_| false) {}
-        assert_eq!((entries.len(), entries.deleted()), (0, 1));
+        assert_eq!(entries.len(), 0);
+        assert_eq!(entries.deleted(), 1);
         assert_eq!(
             entries.compare(key_hash(1), &[1], (5, false, b"v")),
             Merged::Older,

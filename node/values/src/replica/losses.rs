@@ -47,7 +47,10 @@ impl<W> Replica<W> {
 
     /// Adds the processes that are gone without having left to the gaps, and a new ring. Called before the store follows a view.
     pub(super) fn note_losses(&mut self, now: Instant, view: &StoreView) {
-        let lost_at = self.trouble.since.filter(|_| self.trouble.has_suspects).unwrap_or(self.trouble_began(now));
+        let lost_at = match self.trouble.since {
+            Some(since) if self.trouble.has_suspects => since,
+            _ => self.trouble_began(now),
+        };
         let successors = view.others.iter().map(|(process, _)| process);
         let is_replaced =
             |process: &&Instance| self.peers.get(&process.node).is_some_and(|peer| peer.process != **process);

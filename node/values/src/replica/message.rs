@@ -91,7 +91,7 @@ pub struct HeldGroup {
     pub group: u16,
     /// Where to continue if there is more.
     pub more: Option<Cursor>,
-    /// The cells that the process served until now: it knows all of them, and nobody else has to be asked.
+    /// The cells that the process served until now: it knows all of them, and no other process has to be asked.
     pub served: Vec<u16>,
 }
 

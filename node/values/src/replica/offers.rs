@@ -124,9 +124,12 @@ impl<W> Replica<W> {
             let key_hash = KeyHash(*key_hash);
             let group = self.group(key_hash);
             let is_clear = self.access(key_hash) == Access::Served && !claimed.contains(&group);
-            let Some(peer) = peer.filter(|_| is_clear) else {
-                verdicts.push(Verdict::Later);
-                continue;
+            let peer = match peer {
+                Some(peer) if is_clear => peer,
+                _ => {
+                    verdicts.push(Verdict::Later);
+                    continue;
+                }
             };
             if last_group.replace(group) != Some(group) {
                 let entries = self.entries.group(group.into()).iter();

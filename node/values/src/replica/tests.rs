@@ -318,7 +318,10 @@ impl Cluster {
         let now = self.now + Duration::from_nanos(index as u64);
         let copies = self.copies;
         let is_paused = self.nodes[index].is_paused;
-        let Some(store) = self.nodes[index].store.as_mut().filter(|_| !is_paused) else { return };
+        if is_paused {
+            return;
+        }
+        let Some(store) = &mut self.nodes[index].store else { return };
         if store.access(key_hash(key)) != Access::Served {
             return;
         }

@@ -219,7 +219,8 @@ mod tests {
                     model.insert(at, new);
                 } else if !model.is_empty() {
                     let at = [0, model.len() - 1, random.index(model.len())][random.index(3)];
-                    assert_eq!((tree.get(at).copied(), tree.remove(at)), (Some(model[at]), model.remove(at)));
+                    assert_eq!(tree.get(at).copied(), Some(model[at]));
+                    assert_eq!(tree.remove(at), model.remove(at));
                 }
                 if step % 500 == 0 {
                     clones.push((tree.clone(), model.clone()));

@@ -64,7 +64,7 @@ impl Copied {
         for key in keys {
             replica.await_copies(key.as_ref(), || waiting.get_or_insert_with(caller).0.clone());
         }
-        let majority = store.majority().filter(|_| waiting.is_some());
+        let majority = if waiting.is_some() { store.majority() } else { None };
         Self {
             copied: waiting.map(|(_, copied)| copied),
             majority: majority.map(|majority| (Arc::clone(majority), majority.lapses())),

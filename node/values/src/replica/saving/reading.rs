@@ -244,7 +244,8 @@ mod tests {
         let file = file_of(&[&records, &[Record::Checkpoint(checkpoint.clone())]]);
         assert_eq!(file.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), GOLDEN);
         let (reader, damage) = read(&file);
-        assert_eq!((damage, &reader.checkpoint), (Ok(Damage::default()), &Some(checkpoint)));
+        assert_eq!(damage, Ok(Damage::default()));
+        assert_eq!(reader.checkpoint, Some(checkpoint));
         let values = [&b"text"[..], b"expired", b"moved", b"list"].map(|key| value(&reader, key));
         assert_eq!(values, [Some(b"\0v".to_vec()), None, None, Some(b"\x02\x02\x01a\x01b".to_vec())]);
         assert_eq!(
@@ -274,7 +275,8 @@ mod tests {
             // Torn, with and without zeros where the rest should be.
             for torn in [file[..at].to_vec(), [&file[..at], &[0; 64][..]].concat()] {
                 let (reader, damage) = read(&torn);
-                assert_eq!((reader.entries.len(), damage.map(|damage| damage.within)), (at / block_bytes, Ok(0)));
+                assert_eq!(reader.entries.len(), at / block_bytes);
+                assert_eq!(damage.map(|damage| damage.within), Ok(0));
             }
         }
     }

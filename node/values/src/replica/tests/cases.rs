@@ -190,7 +190,8 @@ fn what_was_changed_in_one_step_is_copied_as_a_whole() {
         assert_eq!(number_at(&cluster, b"one"), number_at(&cluster, b"two"));
     }
     cluster.settle(true);
-    assert_eq!((number_at(&cluster, b"one"), number_at(&cluster, b"two")), (59, 59));
+    assert_eq!(number_at(&cluster, b"one"), 59);
+    assert_eq!(number_at(&cluster, b"two"), 59);
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn values_are_lost_only_if_their_owner_and_its_copies_die_at_once() {
     cluster.now = cluster.now + Duration::from_secs(10);
     kill(&mut cluster, 3);
     assert_eq!(are_lost(&cluster, 0), Some(false));
-    // This one dies at the same time, and nobody knows that all copies existed again in between.
+    // This one dies at the same time, and no store knows that all copies existed again in between.
     kill(&mut cluster, 2);
     assert_eq!(are_lost(&cluster, 0), Some(true));
     cluster.settle(false);

@@ -29,7 +29,7 @@ impl Series {
             is_damaged: self.is_damaged,
             written: self.stamp.as_ref().map(|stamp| stamp.written),
             coverage: self.stamp.as_ref().map(|stamp| stamp.coverage).unwrap_or_default(),
-            losses: self.reader.losses.clone().filter(|_| self.stamp.is_some()),
+            losses: if self.stamp.is_some() { self.reader.losses.clone() } else { None },
         };
         // Files whose checkpoints are all damaged name no members.
         Saved { node: self.node.clone(), checkpoint: self.reader.checkpoint.clone().unwrap_or_default(), facts }
