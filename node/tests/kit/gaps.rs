@@ -165,7 +165,7 @@ fn what_a_lone_node_deletes_without_having_it_stays_deleted() {
 
 #[test]
 fn a_list_that_one_side_deletes_and_another_begins_anew_does_not_return_from_a_third() {
-    test_kit::seeds([0]).run(async |sim| {
+    test_kit::seeds(0..4).run(async |sim| {
         let nodes = sim.start(3, app).await;
         run_on_all(&nodes[0], &["RPUSH", "KEY", "old", "older"]).await;
         sim.partition(&[1], &[2]);
@@ -175,9 +175,9 @@ fn a_list_that_one_side_deletes_and_another_begins_anew_does_not_return_from_a_t
         let begun = run_on_all(&nodes[0], &["RPUSH", "KEY", "new"]).await;
         assert!(begun.contains(&Reply::Integer(1)), "it has all lists");
 
-        // The guesses meet the tombstones before they meet the old lists.
-        sim.heal();
-        cut(&sim, &[0, 1], &[2]).await;
+        // The guesses meet the tombstones a moment before they meet the old lists.
+        sim.latency_from(2, 0, Duration::from_millis(50)..Duration::from_millis(60));
+        sim.latency_from(2, 1, Duration::from_millis(50)..Duration::from_millis(60));
         heal(&sim).await;
         assert_eq!(run_on_all(&nodes[2], &["LLEN", "KEY"]).await, begun);
     });
