@@ -6,6 +6,8 @@
 //! The guarantee: every call has one outcome by its deadline. A call that is not idempotent never has more than one
 //! attempt that may still run. [`Outcome::NotExecuted`] always has proof: either the call was never handed to the
 //! transport, or the process that it was sent to refused it.
+//!
+//! `DESIGN.md` in this package has the rules and their reasons.
 #![no_std]
 
 extern crate alloc;

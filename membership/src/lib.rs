@@ -22,6 +22,7 @@
 //! health after Lifeguard (Dadgar, Phillips, Currey 2018) and range reconciliation that never removes healthy members.
 //!
 //! This crate knows nothing of keys and rings.
+//! `DESIGN.md` in this package has the rules and their reasons.
 #![no_std]
 
 extern crate alloc;

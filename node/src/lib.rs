@@ -58,6 +58,8 @@
 //! The crates `swimring-membership`, `swimring-ring` and `swimring-forwarder` make the protocol decisions, without
 //! sockets, clocks or threads. Their types need no further dependency: import them from `swimring::membership`,
 //! `swimring::ring` and `swimring::forwarder`.
+//!
+//! `DESIGN.md` in this package has the rules of the front door, the test kit and the command, and their reasons.
 
 // On docs.rs, each item says which feature it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]

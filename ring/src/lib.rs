@@ -6,6 +6,7 @@
 //! equal rings on every platform and in every release; golden tests check that.
 //!
 //! This crate knows no SWIM states, no time and no I/O. It is `no_std`.
+//! `DESIGN.md` in this package has the rules and their reasons.
 #![no_std]
 
 extern crate alloc;

@@ -1,6 +1,7 @@
 //! Redis clients: the protocol and its commands (`commands`), connections (`clients`), and what runs at the owners of keys.
 //!
 //! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
+//! `DESIGN.md` in this package has the rules and their reasons.
 
 pub mod commands;
 pub mod rdb;
