@@ -49,7 +49,9 @@ pub mod runtime {
     pub use swimring_runtime::transport::stream_limits::{DUPLEX_MAX, LANES};
     pub use swimring_runtime::transport::{certs, identity, system};
     pub use swimring_runtime::{bodies, bodies as streaming, service, typed};
-    pub use swimring_values::store;
+    pub mod store {
+        pub use swimring_values::store::{BYTES_MAX, ENTRIES_MAX, Store, StoredData};
+    }
 
     #[cfg(feature = "runtime")]
     pub use crate::server::{admin, http, kv, readiness, web};

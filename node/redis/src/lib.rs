@@ -3,6 +3,8 @@
 //! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
 //! `DESIGN.md` in this package has the rules and their reasons.
 
+#![cfg_attr(not(feature = "clients"), allow(dead_code, reason = "parts of the commands serve only `clients`"))]
+
 pub mod commands;
 pub mod rdb;
 

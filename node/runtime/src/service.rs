@@ -154,6 +154,7 @@ const SLOW_COST_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Services(Arc<BTreeMap<Arc<str>, Arc<Entry>>>);
 
 /// A service, and how its calls begin.
+#[doc(hidden)]
 pub struct Entry {
     make_handle: Box<dyn Fn() -> Handle + Send + Sync>,
     /// Whether the task that reads a call may begin it in place.

@@ -145,6 +145,8 @@ fn answer(first: u8, rest: &[&[u8]]) -> Bytes {
 }
 
 /// The error for a key in a gap, under the majority rule.
+#[doc(hidden)]
 pub const MAY_BE_MISSING: &[u8] = b"the value may be at members that cannot be reached";
 /// The error for a value that does not fit.
+#[doc(hidden)]
 pub const FULL: &[u8] = b"the store is full";

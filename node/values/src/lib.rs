@@ -2,6 +2,8 @@
 //!
 //! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
 
+#![cfg_attr(not(feature = "kv"), allow(dead_code, reason = "parts of it serve only `store` and `kv`"))]
+
 #[cfg(feature = "kv")]
 pub mod kv;
 #[cfg(feature = "store")]

@@ -325,11 +325,13 @@ impl<W> Replica<W> {
     }
 
     /// How many bytes of values operations have read and written so far. The sum wraps around.
+    #[doc(hidden)]
     pub fn worked(&self) -> usize {
         self.worked.load(Relaxed)
     }
 
     /// Adds to [`worked`](Self::worked).
+    #[doc(hidden)]
     pub fn note_work(&self, bytes: usize) {
         self.worked.store(self.worked().wrapping_add(bytes), Relaxed);
     }

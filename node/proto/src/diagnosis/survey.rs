@@ -14,6 +14,7 @@ const LOST_WRITES_NOTED_S: u64 = 86_400;
 
 /// The result of asking all members.
 #[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
+#[doc(hidden)]
 pub struct Survey {
     pub situation: Situation,
     /// One for each member of the situation.

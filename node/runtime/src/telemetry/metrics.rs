@@ -16,6 +16,7 @@ use swimring_proto::report::DataCounts;
 use super::labels::{LABEL_VALUES_MAX, LabelValues};
 
 /// How often the gauges are updated.
+#[doc(hidden)]
 pub const OBSERVE_EVERY: Duration = Duration::from_secs(1);
 
 /// UDP datagrams received, by class.

@@ -76,6 +76,7 @@ pub(crate) fn parse_pem<T: PemObject>(bytes: &[u8], wanted: PemKind) -> Result<V
 }
 
 /// Whether a text is the content of a PEM file, as it is or in base64. Such a text must not be shown as a path.
+#[cfg(feature = "clients")]
 pub(crate) fn is_pem(text: &str) -> bool {
     text.contains(BEGIN) || text.contains(BEGIN_ENCODED)
 }

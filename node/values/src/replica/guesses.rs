@@ -58,6 +58,7 @@ impl<W> Replica<W> {
     ///
     /// With the majority rule, an entry from before the loss does not count either. In a gap, it comes from a node that the owner did not keep
     /// up to date, such as one that was on the small side of an earlier partition.
+    #[doc(hidden)]
     pub fn may_lack(&self, key_hash: KeyHash, key: &[u8], copies: u8) -> bool {
         let is_outdated =
             |entry: &Entry| self.majority.is_on() && Some(entry.version()) <= self.gaps.lost_at(key_hash, copies);
@@ -68,6 +69,7 @@ impl<W> Replica<W> {
     }
 
     /// Whether any member is lost. If not, no key is in a gap.
+    #[doc(hidden)]
     pub fn has_losses(&self) -> bool {
         self.gaps.has_losses()
     }

@@ -64,6 +64,7 @@ impl<W> Replica<W> {
     }
 
     /// Whether operations that depend on the value of a key have to be refused.
+    #[doc(hidden)]
     pub fn refuses(&self, key_hash: KeyHash, key: &[u8], copies: u8) -> bool {
         self.majority.is_on() && self.may_lack(key_hash, key, copies)
     }

@@ -26,6 +26,7 @@ impl<W> Replica<W> {
     }
 
     /// Whether an operation has reserved this key hash.
+    #[doc(hidden)]
     pub fn is_reserved(&self, key_hash: KeyHash) -> bool {
         self.reservations.waiting.contains_key(&key_hash)
     }

@@ -173,6 +173,7 @@ impl<W> Replica<W> {
     }
 
     /// Notes that an operator imports values. They take the place of any that were saved before the cluster began.
+    #[doc(hidden)]
     pub fn note_import(&mut self) {
         self.saving.history.close_to_earlier();
     }

@@ -43,11 +43,13 @@ impl<W> Replica<W> {
     }
 
     /// Whether a key and its value, with so many bytes together, are too long to be copied.
+    #[doc(hidden)]
     pub fn is_too_long(&self, bytes: usize) -> bool {
         bytes + FRAME_BYTES > self.config.message_bytes_max
     }
 
     /// Whether a collection with so many elements could not be opened even in an empty store.
+    #[doc(hidden)]
     pub fn are_too_many(&self, elements: usize) -> bool {
         elements.saturating_mul(ELEMENT_BYTES) > self.entries.limits().bytes_max
     }
@@ -104,6 +106,7 @@ impl<W> Replica<W> {
     ///
     /// # Errors
     /// If the key has none, or if it may not fit or be too long afterwards. It has not changed then.
+    #[doc(hidden)]
     pub fn edit(
         &mut self,
         now: Instant,
@@ -143,6 +146,7 @@ impl<W> Replica<W> {
     }
 
     /// Like [`restore`](Self::restore), for an open collection. The entry then remembers its edits for `follower`.
+    #[doc(hidden)]
     pub fn restore_open(&mut self, head: Change, collection: Collection, follower: PeerId) {
         self.versions.raise_to(head.version);
         self.entries.share(head, collection, follower);

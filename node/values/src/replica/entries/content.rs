@@ -37,6 +37,7 @@ impl KeyValue {
     }
 
     /// The same bytes, of which the first `length` are the key.
+    #[doc(hidden)]
     pub fn with_key_of(mut self, length: usize) -> Self {
         let (Self::Owned(held, _) | Self::Provided(held, _)) = &mut self;
         *held = key_bytes(length);

@@ -84,6 +84,7 @@ pub(crate) struct Base(pub(crate) u64, pub(crate) usize);
 
 /// The edits since the version that a process was sent last.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct Lacked {
     pub(crate) base: Base,
     pub edits: Vec<u8>,
@@ -100,16 +101,19 @@ impl Entry {
     }
 
     /// The collection, if it is open.
+    #[doc(hidden)]
     pub fn collection(&self) -> Option<&Collection> {
         self.open().map(|open| &open.collection)
     }
 
     /// The whole value. That of an open collection has to be encoded.
+    #[doc(hidden)]
     pub fn whole(&self) -> Cow<'_, [u8]> {
         self.collection().map_or(self.content.value().into(), |collection| collection.encode().into())
     }
 
     /// The length of the whole value.
+    #[doc(hidden)]
     pub fn whole_bytes(&self) -> usize {
         self.collection().map_or(self.content.value().len(), Collection::whole_bytes)
     }
@@ -120,6 +124,7 @@ impl Entry {
     }
 
     /// The edits that bring a process up to date, if they are known.
+    #[doc(hidden)]
     pub fn lacked_by(&self, peer: PeerId) -> Option<&Lacked> {
         self.open()?.followers.iter().find(|(follower, _)| *follower == peer).map(|(_, lacked)| lacked)
     }
