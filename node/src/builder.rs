@@ -260,7 +260,7 @@ impl Builder {
     /// Starts the node: it listens, joins its cluster in the background, and then owns keys. [`Swimring::ready`]
     /// waits for that. Must be called within a tokio runtime, which the node uses for its calls.
     ///
-    /// Metrics go to the recorder of the [`metrics`](::metrics) facade, if one was installed before.
+    /// Metrics go to the recorder of the [`metrics`](https://docs.rs/metrics) facade, if one was installed before.
     ///
     /// # Errors
     /// If the identity, an address, the state directory, a service or a setting is invalid or cannot be used.

@@ -2,7 +2,7 @@
 //!
 //! A node whose lease is getting old *polls* all members. Once a quorum has answered, it *grants* each of them the rest of its new lease. So
 //! one poll serves the whole cluster, and no leader is needed. After a cut, no node of the small side gets a lease that begins later than
-//! the cut. The list of [`voters`] changes by [`paxos`].
+//! the cut. The list of `voters` changes by `paxos`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

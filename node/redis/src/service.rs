@@ -62,7 +62,7 @@ struct ReceivedBatch<'a> {
     batch: Batch<'a>,
     /// The time of day at the client's node. 0.1.1 sends none.
     unix_ms: Option<i64>,
-    /// In a [`SharedBatch`], the positions at which the commands of another client begin.
+    /// In a `SharedBatch`, the positions at which the commands of another client begin.
     further_clients: Vec<usize>,
 }
 
@@ -78,7 +78,7 @@ impl<'a> ReceivedBatch<'a> {
 /// The replies to a [`Batch`]. `None`: nothing has run, because a watched key has changed.
 ///
 /// A command without a reply has not run: this node does not serve its key, a script or a rename has reserved the key, or the
-/// batch has reached a limit. The first command always has a reply, except in a [`SharedBatch`].
+/// batch has reached a limit. The first command always has a reply, except in a `SharedBatch`.
 pub type BatchReplies = Option<Vec<Option<Reply>>>;
 
 /// Soft limits for one batch: commands, bytes of replies, and bytes of values read and written. Beyond them, only the

@@ -11,7 +11,7 @@
 //! | `duplex` | one call whose bodies are written and read in chunks |
 //! | `long_streams` | bytes in both directions, without a call or a deadline |
 //!
-//! Mutexes are locked in the order of [`rank`] and never held across an await. No application code runs under a lock,
+//! Mutexes are locked in the order of `rank` and never held across an await. No application code runs under a lock,
 //! except under a caller thread's own cache (`local.rs`).
 
 use std::pin::Pin;

@@ -182,7 +182,7 @@ pub(crate) async fn ready(entry: &Entry) -> Result<Handle, Bytes> {
     catch_panic(ready).await?.map_err(|error: ServiceError| error.0)
 }
 
-/// Begins one call with a handle that is [`ready`], and runs it to its end.
+/// Begins one call with a handle that is [`ready()`], and runs it to its end.
 pub(crate) async fn run(handle: Handle, request: Request) -> Result<Bytes, Bytes> {
     let mut call = Some((handle, request));
     // The handle and the future are dropped in here, because a layer may panic then.

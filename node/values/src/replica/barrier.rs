@@ -1,4 +1,4 @@
-//! Finds out when no store has anything left to claim, copy or offer under the present members. [Gaps](super::gaps) close only then.
+//! Finds out when no store has anything left to claim, copy or offer under the present members. Gaps close only then.
 //!
 //! A store that has finished asks the first store in the order of ids, which asks all others. So a change of the members costs each
 //! store a few messages, and no store depends on a first one that has an earlier release or keeps no values.
