@@ -7,6 +7,7 @@
 //! a [`backlog::Backlog`] of answers and a circuit breaker.
 //!
 //! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
+//! `DESIGN.md` in this package has the rules and their reasons.
 
 pub mod arcs;
 pub mod backlog;

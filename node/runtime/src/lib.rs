@@ -2,6 +2,7 @@
 //! [`host::Host`] is the handle through which the layers above use them.
 //!
 //! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
+//! `DESIGN.md` in this package has the rules and their reasons.
 
 pub mod arcs;
 pub mod bodies;
