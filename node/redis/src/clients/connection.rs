@@ -109,8 +109,13 @@ impl<S: Stream> Connection<'_, S> {
             self.malformed = take_commands(&mut self.parser, &mut self.input, self.session, &mut self.commands);
         }
         let has_commands = !self.commands.is_empty();
-        if has_commands {
-            // On the heap, so that an idle connection takes little memory.
+        if let [command] = &*self.commands
+            && let Some(reply) = self.session.run_single(command).await
+        {
+            reply.write(self.session.is_resp3(), &mut self.output);
+            self.commands.clear();
+        } else if has_commands {
+            // On the heap, so that the memory that a client needs for single commands is small, and stays in the CPU's cache.
             Box::pin(answer(self.session, &mut self.commands, &mut self.output)).await;
         } else if self.parser.is_within_command() {
             // Reading a long command must not keep other clients waiting.

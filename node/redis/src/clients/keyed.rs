@@ -129,6 +129,25 @@ pub(super) async fn run(redis: &Redis, database: u8, commands: &[Keyed]) -> Vec<
     commands.iter().map(|command| command.answer(&mut answers)).collect()
 }
 
+/// Runs one short command, as most clients send them, without splitting and joining. `None`: it has not run.
+pub(super) async fn run_single(redis: &Redis, database: u8, command: &Command, is_read: bool) -> Option<Reply> {
+    if !sharing::takes(redis, [command].into_iter()) {
+        return None;
+    }
+    let view = redis.host().view();
+    let key_hash = redis.host().hash(tag(&command[1]));
+    let owner = view.ring().owner(key_hash).ok()?;
+    // Writes for this node share a call as well: their copies then leave in the packets of the other calls.
+    if owner != view.me().node || !is_read {
+        drop(view);
+        let replies = sharing::ask(redis, Route { owner, database, is_read }, [command].into_iter()).await;
+        return replies.map_or_else(Some, |mut replies| replies.pop()?);
+    }
+    let store = redis.store().filter(|_| redis.calls().is_confirmed_now(&view))?;
+    let (mut replies, copied) = run_now(store, &redis.calls().clock, database, &[(key_hash, command)]);
+    if copied.exist() { replies.pop()? } else { Box::pin(wait(redis, vec![copied])).await.err().or(replies.pop()?) }
+}
+
 impl<'a> Progress<'a> {
     async fn run(&mut self) -> Result<(), Reply> {
         let is_long = pacing::weight(self.left.iter().map(|part| part.command)) > SHORT_WEIGHT_MAX;

@@ -224,6 +224,13 @@ impl Client {
         *self.state.lock().expect("nothing panics while it holds the lock") = state;
     }
 
+    /// Like [`note`](Self::note), for a command that changes nothing of the client.
+    pub(super) fn note_command(&self, command: &'static str) {
+        let mut state = self.state.lock().expect("nothing panics while it holds the lock");
+        state.command = command;
+        state.at = Some(Instant::now());
+    }
+
     fn kill(&self) {
         self.is_killed.store(true, Ordering::Release);
         self.task.wake();

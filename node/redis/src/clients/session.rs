@@ -187,6 +187,22 @@ impl Session {
         pacing::weight(commands) + earlier.max().unwrap_or(0)
     }
 
+    /// Runs one short command on one key, as most clients send them, with less work than [`run`](Self::run). `None`: it has not run.
+    pub(super) async fn run_single(&mut self, command: &Command) -> Option<Reply> {
+        let definition = table::definition(&command[0]).filter(|definition| definition.spec.has_one_key())?;
+        let spec = &definition.spec;
+        let is_plain = self.is_authenticated && self.transaction.is_none() && self.reply_mode == ReplyMode::All;
+        self.check_known(definition, command).ok().filter(|()| is_plain)?;
+        let reply = keyed::run_single(&self.shared.redis, self.database, command, spec.is_read).await?;
+        self.count_commands(1);
+        if spec.is_read {
+            self.shared.redis.common.statistics.count_read(&reply);
+        }
+        count_full(std::slice::from_ref(&reply));
+        self.client.note_command(spec.name);
+        Some(reply)
+    }
+
     /// Runs commands that have arrived together, and returns their answers. If these get too long, the last commands are left.
     pub(super) async fn run(&mut self, commands: &mut Vec<Command>) -> Vec<Reply> {
         if commands.is_empty() {
