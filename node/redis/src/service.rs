@@ -209,6 +209,10 @@ fn run_all<'a>(
 ) -> (Vec<Option<Reply>>, Copied) {
     let number = database.number;
     let is_shared = !further_clients.is_empty();
+    if commands.len() > 1 {
+        let keys = commands.clone().map(|(key_hash, arguments)| (key_hash, inline_key(number, arguments[1])));
+        database.store.entries().prefetch(keys);
+    }
     let worked_before = database.store.worked();
     let mut further_clients = further_clients.iter().peekable();
     let mut last_key_hash = None;

@@ -371,6 +371,7 @@ impl<W> Replica<W> {
         let mut refused = Vec::new();
         let mut outdated = Vec::new();
         let mut conflicts = Vec::new();
+        self.entries.prefetch(items.iter().map(|item| (KeyHash(item.place), item.key.0)));
         // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
         let me = self.config.me;
         let is_leaving =

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
+use smallvec::SmallVec;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
@@ -319,6 +320,19 @@ impl Entries {
     pub fn find(&self, key_hash: KeyHash, key: &[u8]) -> Option<&Entry> {
         let group = &self.groups[self.layout.group_of(key_hash)];
         group.position(self.hasher.hash_one(key), key).map(|at| &group.entries[at])
+    }
+
+    /// Loads the entries of several keys into the CPU's cache. Each takes four loads from memory that depend on each other.
+    /// Stage by stage, those of all keys overlap.
+    #[doc(hidden)]
+    pub fn prefetch(&self, keys: impl Iterator<Item = (KeyHash, impl AsRef<[u8]>)>) {
+        let hashed =
+            keys.map(|(key_hash, key)| (&self.groups[self.layout.group_of(key_hash)], self.key_number(key.as_ref())));
+        let hashed: SmallVec<[(&Group, u64); 32]> = hashed.collect();
+        let found: SmallVec<[&Entry; 32]> =
+            hashed.iter().filter_map(|(group, number)| group.candidate(*number)).collect();
+        let keys: SmallVec<[&[u8]; 32]> = found.iter().map(|entry| entry.content.parts().0).collect();
+        std::hint::black_box(keys.iter().filter_map(|key| key.first()).fold(0, |all, byte| all ^ byte));
     }
 
     /// The entry of a key, unless it has expired or was deleted.

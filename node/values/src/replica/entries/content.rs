@@ -44,7 +44,7 @@ impl KeyValue {
         self
     }
 
-    fn parts(&self) -> (&[u8], &[u8]) {
+    pub(super) fn parts(&self) -> (&[u8], &[u8]) {
         match self {
             Self::Owned(length, bytes) => bytes.split_at(usize::from(*length)),
             Self::Provided(length, bytes) => bytes.split_at(usize::from(*length)),

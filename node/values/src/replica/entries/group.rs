@@ -25,6 +25,11 @@ impl Default for Group {
 }
 
 impl Group {
+    /// The entry that a key with this number most likely has. Its key is not compared.
+    pub(super) fn candidate(&self, number: u64) -> Option<&Entry> {
+        self.entries.get(*self.index.find(number, |_| true)? as usize)
+    }
+
     /// The position of a key with this `hash`.
     pub(super) fn position(&self, hash: u64, key: &[u8]) -> Option<usize> {
         let is_it = |at: &u32| self.entries[*at as usize].content.key() == key;
