@@ -82,8 +82,8 @@ impl Counter {
             at
         });
         let sum = &mut self.sums[at];
-        sum.last = writer.time;
         sum.total = sum.total.checked_add(by)?;
+        sum.last = writer.time;
         if self.sums.len() > SUMS_MAX {
             let is_too_long = self.sums.len() > NEW_SUMS_MAX;
             self.shorten(if is_too_long { writer.time - 1 } else { writer.settled });

@@ -38,8 +38,8 @@ impl Turn<'_> {
     ) -> Self {
         let work = WORK_PER_CLIENT.saturating_mul(clients.try_into().unwrap_or(u32::MAX));
         let is_large = clients >= CLIENTS_PER_OWNER_MIN * (round_trips.len() + 1);
-        let is_near = round_trips.all(|round_trip| round_trip.is_some_and(|time| time <= work));
-        if is_large && is_near { self } else { Self(None) }
+        let is_near = |round_trip: Option<Duration>| round_trip.is_some_and(|time| time <= work);
+        if is_large && round_trips.all(is_near) { self } else { Self(None) }
     }
 
     /// Runs the calls of a round, and passes the turn on.
