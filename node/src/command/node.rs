@@ -352,7 +352,7 @@ fn builder(args: &NodeArgs, store: Store, state: &Path, journal: Journal, advert
         .weight(args.weight)
         .preset(preset)
         .store(store.clone())
-        .quick_service(kv::SERVICE, handler(move |request| store.clone().serve(request)));
+        .quick_service(kv::SERVICE, handler(move |request| store.clone().serve_as_service(request)));
     if let Some(name) = &args.name {
         builder = builder.name(name.clone());
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::{Deserialize, Serialize};
 use swimring_runtime::sabotage;
-use swimring_runtime::service::{Request, ServiceError};
+use swimring_runtime::service::{Request, ServiceError, Unfulfilled};
 use sync_wrapper::SyncFuture;
 
 use crate::replica::WriteOptions;
@@ -82,6 +82,19 @@ impl Store {
     /// # Errors
     /// If the body is not a command, or the store is full.
     pub async fn serve(self, request: Request) -> Result<Bytes, ServiceError> {
+        match self.serve_as_service(request).await {
+            // The application's handler may have had effects of its own, or may wrap the error. Only the deadline says safely
+            // that the outcome is unknown.
+            Err(ServiceError(error)) if Unfulfilled::Unknown.is(&error) || Unfulfilled::NotOwner.is(&error) => {
+                std::future::pending().await
+            }
+            result => result,
+        }
+    }
+
+    /// Like [`serve`](Self::serve), where it is the whole handler. It may return [`Unfulfilled`].
+    #[doc(hidden)]
+    pub async fn serve_as_service(self, request: Request) -> Result<Bytes, ServiceError> {
         let Some((command, value)) = Command::decode(&request.body) else {
             return Err(ServiceError(Bytes::from_static(b"the body is not a command")));
         };

@@ -31,7 +31,7 @@ impl Unfulfilled {
     }
 
     /// Whether the error of a handler is this answer.
-    pub(crate) fn is(self, error: &Bytes) -> bool {
+    pub fn is(self, error: &Bytes) -> bool {
         std::ptr::eq(self.text(), &**error)
     }
 }
