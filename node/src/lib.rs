@@ -128,6 +128,6 @@ pub use {
 struct Pages;
 
 /// Compiles and runs the example in the page about tests.
-#[cfg(all(doctest, feature = "test-kit"))]
+#[cfg(all(doctest, feature = "library-test-kit"))]
 #[doc = include_str!("../../docs/testing.md")]
 struct TestingPage;

@@ -84,7 +84,10 @@ fn manuals_name_releases_by_their_numbers() {
     let pages = pages.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let others = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "sim/README.md"].map(PathBuf::from);
     let releases = Release::all();
-    for page in pages.chain(others) {
+    let packages =
+        ["membership", "ring", "forwarder", "node", "node/proto", "node/runtime", "node/values", "node/redis"];
+    let designs = packages.map(|package| Path::new(package).join("DESIGN.md"));
+    for page in pages.chain(others).chain(designs) {
         let text = read(&page);
         for Release { number, commit } in &releases {
             assert!(!text.contains(commit), "{} says {commit} instead of {number}", page.display());
