@@ -43,13 +43,29 @@ pub struct Counter {
     sums: Vec<Sum>,
 }
 
-/// What one writer has added.
+/// What one writer has added. It is serialized as a tuple, as in earlier releases.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "SerializedSum", into = "SerializedSum")]
 struct Sum {
     writer: u64,
     /// The time of its last addition.
     last: u64,
     total: i64,
+}
+
+type SerializedSum = (u64, u64, i64);
+
+impl From<SerializedSum> for Sum {
+    fn from(serialized: SerializedSum) -> Self {
+        let (writer, last, total) = serialized;
+        Self { writer, last, total }
+    }
+}
+
+impl From<Sum> for SerializedSum {
+    fn from(sum: Sum) -> Self {
+        (sum.writer, sum.last, sum.total)
+    }
 }
 
 impl Counter {
@@ -198,5 +214,12 @@ mod tests {
         copy.add(Writer { id: 2_000, time: 1_000, settled: 0 }, 1).unwrap();
         assert_eq!(copy.join(counter).unwrap().value(), 1_001);
         assert_eq!(Counter::new(0, i64::MAX).add(Writer { id: 1, time: 1, settled: 0 }, 1), None);
+    }
+
+    #[test]
+    fn a_sum_has_no_field_names_in_formats_that_would_show_them() {
+        let sum = Sum { writer: 1, last: 2, total: -3 };
+        assert_eq!(serde_json::to_string(&sum).unwrap(), "[1,2,-3]");
+        assert_eq!(serde_json::from_str::<Sum>("[1,2,-3]").unwrap(), sum);
     }
 }
