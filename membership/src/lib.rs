@@ -36,6 +36,7 @@ mod formats;
 mod id;
 mod members;
 mod membership;
+mod offers;
 mod record;
 mod rng;
 mod roster;
@@ -53,6 +54,7 @@ pub use formats::Formats;
 pub use id::{Incarnation, Instance, InvalidName, NAME_BYTES_MAX, Name, NodeId, Peer};
 pub use members::Members;
 pub use membership::{Delivery, Destination, Loss, Membership, Observers, Start, Transmit, observers};
+pub use offers::{OfferId, Offers, SERVICES_MAX, SHARDS_MAX, WORK_MAX, WorkOffer};
 pub use record::{
     InvalidProfile, Phase, Profile, RECORD_BYTES_MAX, Reader, Record, TAG_KEY_BYTES_MAX, TAG_VALUE_BYTES_MAX, TAGS_MAX,
     WEIGHT_MAX, ZONE_BYTES_MAX,

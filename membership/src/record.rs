@@ -5,8 +5,8 @@
 //!
 //! # How a later release adds a field
 //!
-//! - [`Record::mint`] writes the field after [`Body`] and all fields added before it, with [`codec::encode`]. It always
-//!   writes every such field, because fields are found by their position.
+//! - [`Record::mint_with_offers`] writes the field after [`Body`] and all fields added before it, with [`codec::encode`]. Fields
+//!   are found by their position, so only the last one may be left out if it has its default.
 //! - [`Record::parse`] reads the field from the bytes after [`Body`], with [`codec::decode_appended`]. That returns the
 //!   default for a record of a release without the field. It must not refuse a value, since earlier releases accept the
 //!   record: replace a value that breaks a limit by the default.
@@ -24,7 +24,8 @@ use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, Malformed};
-use crate::{Formats, Incarnation, Name, NodeId, Peer};
+use crate::offers::OFFERS_BYTES_MAX;
+use crate::{Formats, Incarnation, Name, NodeId, Offers, Peer};
 
 /// The most tags of a node.
 pub const TAGS_MAX: usize = 16;
@@ -40,7 +41,8 @@ pub const WEIGHT_MAX: u16 = 1_024;
 /// length.
 pub const RECORD_BYTES_MAX: usize = 4_096;
 
-const _: () = assert!(TAGS_MAX * (TAG_KEY_BYTES_MAX + TAG_VALUE_BYTES_MAX + 4) + 512 < RECORD_BYTES_MAX);
+const _: () =
+    assert!(TAGS_MAX * (TAG_KEY_BYTES_MAX + TAG_VALUE_BYTES_MAX + 4) + OFFERS_BYTES_MAX + 512 < RECORD_BYTES_MAX);
 
 /// How far a node is in its life, which decides whether it owns keys. Set by the node itself.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -145,6 +147,7 @@ struct Inner {
     process_id: u64,
     profile: Profile,
     formats: Formats,
+    offers: Offers,
     bytes: Vec<u8>,
     hash: u128,
 }
@@ -166,10 +169,22 @@ struct Body {
 }
 
 impl Record {
-    /// Mints a record. Only the subject may do so.
+    /// Mints a record without offers.
     pub(crate) fn mint(
         cluster: &Name,
         profile: &Profile,
+        incarnation: Incarnation,
+        phase: Phase,
+        process_id: u64,
+    ) -> Self {
+        Self::mint_with_offers(cluster, profile, &Offers::default(), incarnation, phase, process_id)
+    }
+
+    /// Mints a record. Only the subject may do so.
+    pub(crate) fn mint_with_offers(
+        cluster: &Name,
+        profile: &Profile,
+        offers: &Offers,
         incarnation: Incarnation,
         phase: Phase,
         process_id: u64,
@@ -189,6 +204,9 @@ impl Record {
         let mut bytes = Vec::new();
         codec::encode(&body, &mut bytes);
         codec::encode(&Formats::OWN, &mut bytes);
+        if *offers != Offers::default() {
+            codec::encode(offers, &mut bytes);
+        }
         assert!(bytes.len() <= RECORD_BYTES_MAX, "a valid profile fits a record");
         Self::parse(cluster, bytes).expect("a minted record is well-formed because its profile was validated")
     }
@@ -200,6 +218,8 @@ impl Record {
         }
         let (body, mut appended): (Body, &[u8]) = codec::decode_prefix(&bytes)?;
         let formats = codec::decode_appended(&mut appended);
+        let offers: Offers = codec::decode_appended(&mut appended);
+        let offers = if offers.is_valid() { offers } else { Offers::default() };
         let name = Name::new(&body.name).map_err(|_| Malformed::OutOfRange("name"))?;
         if body.incarnation.boot == 0 {
             return Err(Malformed::OutOfRange("boot"));
@@ -220,6 +240,7 @@ impl Record {
             process_id: body.process_id,
             profile,
             formats,
+            offers,
             hash: hash(&bytes),
             bytes,
         })))
@@ -259,6 +280,16 @@ impl Record {
     /// What the subject's release understands. Empty for 0.1.1 or earlier, which does not say so.
     pub fn formats(&self) -> Formats {
         self.0.formats
+    }
+
+    /// The subject's services and work.
+    pub fn offers(&self) -> &Offers {
+        &self.0.offers
+    }
+
+    /// The subject's share of the services and the work that it offers, relative to other members.
+    pub fn service_weight(&self) -> u16 {
+        self.0.offers.services_only_weight.unwrap_or(self.0.profile.weight)
     }
 
     /// The subject as the peer of a gossip connection.

@@ -4,12 +4,14 @@
 //! table has no timeouts and sends nothing.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::codec;
 use crate::members::Members;
 use crate::wire::Belief;
-use crate::{Incarnation, Instant, NodeId, Phase, Record};
+use crate::{Incarnation, Instant, NodeId, Offers, Phase, Record};
 
 /// What a node believes of a member, from the least to the most final state.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -56,6 +58,20 @@ impl Member {
     fn ownership(&self) -> Option<Ownership<'_>> {
         let profile = self.record.profile();
         self.owns().then_some(Ownership { weight: profile.weight, zone: profile.zone.as_deref() })
+    }
+
+    /// Whether the member takes its share of the services and the work that it offers: it is present and ready, and its
+    /// [weight for them](Record::service_weight) is not 0.
+    pub fn serves(&self) -> bool {
+        self.state.is_present() && self.record.phase() == Phase::Ready && self.record.service_weight() > 0
+    }
+
+    /// What decides the member's share of services and work, or `None` if it has none.
+    fn serving(&self) -> Option<Serving<'_>> {
+        let offers = self.record.offers();
+        let zone = self.record.profile().zone.as_deref();
+        let weight = self.record.service_weight();
+        (self.serves() && !offers.is_empty()).then_some(Serving { weight, zone, offers })
     }
 
     fn rank(&self) -> Rank {
@@ -119,6 +135,7 @@ pub struct Roster {
     counts: [usize; 4],
     version: u64,
     owners: u128,
+    servers: u128,
 }
 
 impl Roster {
@@ -192,6 +209,11 @@ impl Roster {
     /// A digest of the owners of keys with their weights and zones: the sum of a hash per owner.
     pub fn owners_digest(&self) -> u128 {
         self.owners
+    }
+
+    /// A digest of everything that decides which members own the keys of services, and the shards of work.
+    pub fn servers_digest(&self) -> u128 {
+        self.servers
     }
 
     /// Admits a record, which says that its subject is alive at its incarnation.
@@ -275,6 +297,12 @@ impl Roster {
             let hash = |ownership: Option<Ownership<'_>>| ownership.map_or(0, |ownership| owner_hash(id, ownership));
             self.owners = self.owners.wrapping_sub(hash(before)).wrapping_add(hash(after));
         }
+        let before = self.members.get(id).and_then(Member::serving);
+        let after = row.serving();
+        if before != after {
+            let hash = |serving: Option<Serving<'_>>| serving.map_or(0, |serving| server_hash(id, serving));
+            self.servers = self.servers.wrapping_sub(hash(before)).wrapping_add(hash(after));
+        }
         if row.state.is_present() {
             self.digest = self.digest.wrapping_add(row.record.hash());
         }
@@ -311,6 +339,23 @@ fn owner_hash(id: NodeId, Ownership { weight, zone }: Ownership<'_>) -> u128 {
     u128::from_le_bytes(out)
 }
 
+/// What decides, besides its id, which keys of services and which shards a member owns.
+#[derive(Copy, Clone, PartialEq, Eq, Serialize)]
+struct Serving<'a> {
+    weight: u16,
+    zone: Option<&'a str>,
+    offers: &'a Offers,
+}
+
+/// The hash of one member in the digest of all that serve.
+fn server_hash(id: NodeId, serving: Serving<'_>) -> u128 {
+    let mut bytes = Vec::from(id.to_bytes());
+    codec::encode(&serving, &mut bytes);
+    let mut out = [0; 16];
+    blake3::Hasher::new_derive_key("swimring 1 server").update(&bytes).finalize_xof().fill(&mut out);
+    u128::from_le_bytes(out)
+}
+
 /// Whether `new` replaces `held`, a record of the same member. The higher incarnation wins. If two processes minted the
 /// same one, the higher hash wins, so that all nodes keep the same record.
 fn newer_record(new: &Record, held: &Record) -> bool {
@@ -319,8 +364,6 @@ fn newer_record(new: &Record, held: &Record) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
-
     use proptest::prelude::*;
 
     use super::*;

@@ -14,7 +14,7 @@ use crate::record::InvalidProfile;
 use crate::rumours::{Rumours, record_update};
 use crate::token_bucket::TokenBucket;
 use crate::wire::{Belief, Message, Update};
-use crate::{Incarnation, Instant, Name, NodeId, Peer, Phase, Profile, Record, State};
+use crate::{Incarnation, Instant, Name, NodeId, Offers, Peer, Phase, Profile, Record, State};
 
 /// How many members get a goodbye on a stream. The others get a datagram, and the rumour in any case.
 const GOODBYE_STREAMS: usize = 16;
@@ -33,6 +33,7 @@ pub(super) struct LocalNode {
     pub(super) id: NodeId,
     pub(super) cluster: Name,
     pub(super) profile: Profile,
+    offers: Offers,
     pub(super) incarnation: Incarnation,
     pub(super) phase: Phase,
     pub(super) process_id: u64,
@@ -57,6 +58,7 @@ impl LocalNode {
             id: record.id(),
             cluster: start.cluster,
             profile: start.profile,
+            offers: Offers::default(),
             incarnation,
             phase: Phase::Joining,
             process_id: start.process_id,
@@ -68,6 +70,11 @@ impl LocalNode {
             boots: Boots::new(),
             announcements: TokenBucket::new(ANNOUNCEMENT_BURST, ANNOUNCEMENT_INTERVAL),
         }
+    }
+
+    fn mint(&self) -> Record {
+        let Self { cluster, profile, offers, incarnation, phase, process_id, .. } = self;
+        Record::mint_with_offers(cluster, profile, offers, *incarnation, *phase, *process_id)
     }
 
     fn belief(&self) -> (State, Incarnation) {
@@ -90,9 +97,14 @@ impl Membership {
     /// # Errors
     /// If the profile breaks a limit. Nothing has changed then.
     pub fn update_profile(&mut self, now: Instant, change: impl FnOnce(&mut Profile)) -> Result<(), InvalidProfile> {
-        let mut profile = self.me.profile.clone();
+        let mut profile = Profile { weight: self.me.record.service_weight(), ..self.me.profile.clone() };
         change(&mut profile);
         profile.validate()?;
+        // A member that stays out of the ring has its weight in its offers.
+        if self.me.offers.services_only_weight.is_some() {
+            let weight = core::mem::take(&mut profile.weight);
+            self.update_offers(now, |offers| offers.services_only_weight = Some(weight));
+        }
         profile.name = self.me.profile.name.clone();
         profile.gossip = self.me.profile.gossip;
         profile.calls = self.me.profile.calls;
@@ -105,6 +117,23 @@ impl Membership {
             }
         }
         Ok(())
+    }
+
+    /// Publishes changed services or work.
+    ///
+    /// # Panics
+    /// If the offers are not sorted, or break a limit.
+    pub fn update_offers(&mut self, now: Instant, change: impl FnOnce(&mut Offers)) {
+        let mut offers = self.me.offers.clone();
+        change(&mut offers);
+        assert!(offers.is_valid(), "invalid offers: {offers:?}");
+        if offers != self.me.offers && !self.me.stopped {
+            self.me.offers = offers;
+            self.restate(now);
+            if self.is_joined() {
+                self.tell_neighbours(now);
+            }
+        }
     }
 
     /// Publishes new addresses at which other members reach this node.
@@ -140,7 +169,7 @@ impl Membership {
             Incarnation::new(own.boot, own.count + 1)
         };
         self.me.incarnation = next;
-        self.me.record = Record::mint(&self.me.cluster, &self.me.profile, next, self.me.phase, self.me.process_id);
+        self.me.record = self.me.mint();
         let record = self.me.record.clone();
         self.admit_and_spread(now, record);
         true

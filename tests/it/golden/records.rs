@@ -5,8 +5,8 @@ use std::net::Ipv6Addr;
 use swimring_membership::codec::{self, Blob};
 use swimring_membership::wire::{Header, Message, Update};
 use swimring_membership::{
-    Config, Formats, Incarnation, Instant, Membership, Name, NodeId, Peer, Phase, Preset, Profile, Record, Settings,
-    Start,
+    Config, Formats, Incarnation, Instant, Membership, Name, NodeId, OfferId, Offers, Peer, Phase, Preset, Profile,
+    Record, Settings, Start, WorkOffer,
 };
 
 use super::{bytes, hex, text};
@@ -95,6 +95,24 @@ fn a_record_ends_with_the_formats_that_its_node_understands() {
     let all =
         Record::parse(&cluster, bytes(&format!("{of_first_release}fdffffffffffffffff"))).expect("the record is valid");
     assert!(all.formats().contains(Formats::OWN), "bits of later releases are ignored");
+}
+
+#[test]
+fn offers_follow_the_formats() {
+    let now = Instant::from_millis(1_000);
+    let mut member = member("a", now);
+    member.update_offers(now, |offers| {
+        offers.services = Some(vec![OfferId::of("a")]);
+        offers.services_only_weight = Some(3);
+        offers.work = vec![WorkOffer::new(OfferId::of("foobar"), 16, true)];
+    });
+    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f000100001f";
+    assert_eq!(hex(member.record().bytes()), format!("{without_offers}0101e40c292c010301bf9cf9681001"));
+
+    let cluster = Name::new("test").expect("the name is valid");
+    let without_shards = bytes(&format!("{without_offers}0101e40c292c010301bf9cf9680001"));
+    let record = Record::parse(&cluster, without_shards).expect("earlier releases accept it, so this one has to");
+    assert_eq!(*record.offers(), Offers::default());
 }
 
 /// Asks `member` for the record of `id`, as `asker`, and returns the records in its answer.
