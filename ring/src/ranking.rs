@@ -2,12 +2,14 @@
 
 use alloc::vec::Vec;
 
+use swimring_membership::NodeId;
+
 use crate::hash::KeyHash;
 use crate::ring::{Owners, Placement, Ring, RingMember, ZonedOwner};
 
 /// A ring without its table. It is small and quick to make, and each lookup looks at every member.
 ///
-/// A node keeps one to know where keys were under an earlier ring.
+/// A node keeps one to know where keys were under an earlier ring, and one for each service that only some members offer.
 #[derive(Clone, Debug)]
 pub struct Ranking {
     placement: Placement,
@@ -39,6 +41,11 @@ impl Ranking {
         self.digest
     }
 
+    /// The same as [`Ring::owner`]. `None` if no member has a weight.
+    pub fn owner(&self, key: KeyHash) -> Option<NodeId> {
+        self.owners.winner(key.arc(self.placement.arcs_log2))
+    }
+
     /// The same as [`Ring::owners`].
     pub fn owners(&self, key: KeyHash, count: usize) -> Vec<ZonedOwner<'_>> {
         self.owners.first(key.arc(self.placement.arcs_log2), count)
@@ -47,8 +54,6 @@ impl Ranking {
 
 #[cfg(test)]
 mod tests {
-    use swimring_membership::NodeId;
-
     use super::*;
 
     #[test]
@@ -65,6 +70,7 @@ mod tests {
         assert_eq!(ranking.members(), earlier.members());
         for key in (0..1_000_u64).map(|step| KeyHash(step.wrapping_mul(0x9E37_79B9_7F4A_7C15))) {
             assert_eq!(ranking.owners(key, 3), earlier.owners(key, 3));
+            assert_eq!(ranking.owner(key), earlier.owner(key).ok());
         }
     }
 }

@@ -181,6 +181,12 @@ impl Owners {
         &self.members
     }
 
+    /// The owner whose dart is the first to arrive at an arc.
+    pub(crate) fn winner(&self, arc: Arc) -> Option<NodeId> {
+        let arrivals = self.racers.iter().map(|racer| racer.arrival(arc.0));
+        arrivals.zip(&self.ids).min().map(|(_, id)| *id)
+    }
+
     /// See [`Ring::owners`].
     pub(crate) fn first(&self, arc: Arc, count: usize) -> Vec<ZonedOwner<'_>> {
         let mut later = self.arrivals(arc);
