@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use swimring_forwarder::Limits;
 use swimring_forwarder::wire::SERVICE_BYTES_MAX;
 use swimring_membership::{Name, Preset, Settings};
+use swimring_proto::view::RESERVED_PREFIX;
 #[cfg(feature = "runtime")]
 use swimring_redis::node::RedisSetup;
 use swimring_ring::{Hashing, Placement};
@@ -19,16 +20,20 @@ use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::host::HostSettings;
 use swimring_runtime::service::Entry;
 use swimring_runtime::transport::tls::IdleTimeouts;
+use swimring_runtime::work::InvalidWork;
 use swimring_values::node::ValuesSetup;
+use tokio_util::sync::CancellationToken;
 use tower::Service;
 
 use crate::system::System;
-use crate::{Journal, LongStream, Method, Request, ServiceError, StartError, Store, Swimring, Turn};
+use crate::work::RegisteredWork;
+use crate::{
+    Journal, LongStream, Method, Request, ServiceError, Shard, Shards, StartError, Store, Swimring, TaskResult, Tick,
+    Turn,
+};
 
 /// The shortest idle timeout. QUIC takes zero for "never", and needs time for a few keep-alive packets.
 const IDLE_MIN: Duration = Duration::from_secs(1);
-/// Reserved for the node's own services, including those of later releases.
-const RESERVED_PREFIX: &str = "swimring.";
 
 /// Configures a node. [`start`](Self::start) starts it.
 ///
@@ -51,6 +56,8 @@ const RESERVED_PREFIX: &str = "swimring.";
 pub struct Builder {
     host: HostSettings,
     values: ValuesSetup,
+    /// `start` reports the first error.
+    work: Vec<Result<RegisteredWork, InvalidWork>>,
     /// The last service name that was invalid or taken. `start` reports it.
     invalid_service: Option<String>,
 }
@@ -59,7 +66,12 @@ impl Builder {
     /// A node with the identity in this directory, which `swimring certs issue` or
     /// [`certs::issue`](crate::certs::issue) creates.
     pub fn new(identity: impl Into<PathBuf>) -> Self {
-        Self { host: HostSettings::new(identity.into()), values: ValuesSetup::default(), invalid_service: None }
+        Self {
+            host: HostSettings::new(identity.into()),
+            values: ValuesSetup::default(),
+            work: Vec::new(),
+            invalid_service: None,
+        }
     }
 
     /// The name that the certificate must be for. Default: any; the node takes its name from the certificate.
@@ -126,6 +138,13 @@ impl Builder {
         self
     }
 
+    /// Keeps this node out of the ring: it owns no values of maps or of Redis clients, and needs no store. It still takes its
+    /// share, by [weight](Self::weight), of the services and the [work](Self::work) that it registers, and can use maps.
+    pub fn services_only(mut self) -> Self {
+        self.host.services_only = true;
+        self
+    }
+
     /// A key and a value that other members see in this node's profile. Swimring does not use them. At most 16 tags,
     /// each with a different key of 1 to 32 printable bytes and a value of at most 128.
     pub fn tag(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
@@ -172,6 +191,8 @@ impl Builder {
 
     /// Registers a service, which runs the calls for keys that this node owns. `name` has 1 to 64 bytes and is unique
     /// on the node. Names that begin with `swimring.` are reserved.
+    ///
+    /// The keys of a service are divided among the members that have registered it, so members can run different programs.
     ///
     /// A call from another node runs in a task of its own. A call from this node runs within the caller's future.
     pub fn service<S>(self, name: &str, service: S) -> Self
@@ -263,18 +284,19 @@ impl Builder {
     /// Metrics go to the recorder of the [`metrics`](https://docs.rs/metrics) facade, if one was installed before.
     ///
     /// # Errors
-    /// If the identity, an address, the state directory, a service or a setting is invalid or cannot be used.
+    /// If the identity, an address, the state directory, a service, work or a setting is invalid or cannot be used.
     pub async fn start(mut self) -> Result<Swimring, StartError> {
         if let Some(name) = self.invalid_service {
             return Err(StartError::Service(name));
         }
+        let work: Vec<RegisteredWork> = self.work.into_iter().collect::<Result<_, _>>()?;
         self.host.check()?;
         self.values.check(&self.host.limits)?;
         let mut prepared = self.host.prepare().await?;
         self.values.prepare(&mut prepared).await?;
         #[cfg(feature = "runtime")]
         let redis = RedisSetup::prepare(&mut prepared, self.values.store.as_ref());
-        prepared.start(|host| {
+        let node = prepared.start(|host| {
             let values = self.values.start(host.clone());
             Swimring {
                 #[cfg(feature = "runtime")]
@@ -282,7 +304,71 @@ impl Builder {
                 host,
                 values,
             }
-        })
+        })?;
+        for RegisteredWork { settings, runner_at } in work {
+            node.host.work().offer(settings, runner_at(node.clone()), CancellationToken::new()).await?;
+        }
+        Ok(node)
+    }
+}
+
+/// # Owned work
+impl Builder {
+    /// Runs `task` for each shard at one member. The shards are spread evenly over the members that register this work.
+    ///
+    /// When a shard moves, [`Shard::stopping`] is cancelled, and the next owner starts only after the task has ended. A task that ends
+    /// by itself or panics starts again after 1 to 30 s. If this node is paused or loses its [majority](Self::majority), its tasks are
+    /// dropped at their current `await`. In a partition without the majority rule, each side runs all shards.
+    ///
+    /// ```
+    /// use swimring::{Builder, Shard, Shards};
+    ///
+    /// # async fn next_order(partition: u32) -> String { String::new() }
+    /// # async fn ship(order: String) {}
+    /// fn register(builder: Builder) -> Builder {
+    ///     builder.work(Shards::new("orders", 16), async |shard: Shard| {
+    ///         while let Some(order) = shard.stopping().run_until_cancelled(next_order(shard.number())).await {
+    ///             ship(order).await;
+    ///         }
+    ///     })
+    /// }
+    /// ```
+    pub fn work<F>(self, shards: Shards, task: impl Fn(Shard) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output: TaskResult> + Send + 'static,
+    {
+        self.add_work(Ok(RegisteredWork::of_shards(shards, task)))
+    }
+
+    /// Runs `job` once in each period, at one of the members that register it. `name` follows the rules of [`Shards::new`].
+    ///
+    /// Runs are due at the multiples of the period: an hourly job on the hour, and a daily one at midnight UTC. They never overlap. A
+    /// deploy neither repeats nor skips one, but a run that a crash has cut off begins again. A run that fails or panics is logged, and
+    /// not repeated.
+    ///
+    /// The job keeps its last run in a map, so this gives the node a default [store](Self::store) if it has none.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use swimring::{Builder, Tick};
+    ///
+    /// fn register(builder: Builder) -> Builder {
+    ///     builder.every("report", Duration::from_secs(3_600), async |tick: Tick| println!("the report of {:?}", tick.due()))
+    /// }
+    /// ```
+    pub fn every<F>(mut self, name: &str, period: Duration, job: impl Fn(Tick) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output: TaskResult> + Send + 'static,
+    {
+        self.values.store.get_or_insert_default();
+        self.add_work(RegisteredWork::of_job(name, period, job))
+    }
+
+    fn add_work(mut self, work: Result<RegisteredWork, InvalidWork>) -> Self {
+        let earlier: Vec<_> = self.work.iter().flatten().map(|earlier| &earlier.settings).collect();
+        let checked = work.and_then(|work| work.settings.check(earlier.into_iter()).map(|()| work));
+        self.work.push(checked);
+        self
     }
 }
 

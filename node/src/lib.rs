@@ -36,6 +36,7 @@
 //! | configure, start and stop a node | [`Builder`], [`Swimring`] |
 //! | handle calls | [`handler`] and [`Request`], or [`typed`] for serde values |
 //! | call the owner of a key | [`CallRequest`], [`CallResponse`] |
+//! | run a task or a job at one member | [`Builder::work`], [`Builder::every`] |
 //! | keep values in the cluster | [`Map`], [`Method`], [`Store`] |
 //! | follow members and ownership | [`View`], [`Event`] |
 //!
@@ -78,12 +79,15 @@ pub mod proto;
 pub mod server;
 #[cfg(feature = "library-test-kit")]
 pub mod test_kit;
+#[cfg(feature = "library")]
+mod work;
 
 #[cfg(feature = "library")]
 #[doc(inline)]
 pub use {
     self::builder::Builder,
     self::node::Swimring,
+    self::work::{Shard, Shards, TaskResult, Tick},
     swimring_proto::shutdown::Unfinished,
     swimring_runtime::bodies::LongStream,
     swimring_runtime::calls::CallResponse,
@@ -93,6 +97,7 @@ pub use {
     swimring_runtime::service::{Handler, Request, ServiceError, handler},
     swimring_runtime::telemetry::journal::Journal,
     swimring_runtime::transport::{certs, system},
+    swimring_runtime::work::InvalidWork,
     swimring_runtime::{arcs, bodies as streaming, typed},
     swimring_values::map::{Copies, Encoding, KeyCursor, KeyPage, ListedKey, Map, MapError, Method, Turn, Watch},
     swimring_values::replica::entries::{Eviction, StoreLimits},
@@ -125,6 +130,7 @@ pub use {
 #[cfg(all(doctest, feature = "runtime"))]
 #[doc = include_str!("../../README.md")]
 #[doc = include_str!("../../docs/library.md")]
+#[doc = include_str!("../../docs/work.md")]
 struct Pages;
 
 /// Compiles and runs the example in the page about tests.

@@ -77,7 +77,13 @@ impl Swimring {
         self.host.uncordon().await;
     }
 
-    /// Leaves the cluster without failing calls: gives up the keys, finishes the calls in flight, tells the other
+    /// Stops this node's [work](Builder::work) and [jobs](Builder::every) for good, and waits until their tasks have ended. Other
+    /// members take them over. [`leave`](Self::leave) does this too; call it before that if a job may take longer than the grace period.
+    pub async fn stop_work(&self) {
+        self.host.work().finish().await;
+    }
+
+    /// Leaves the cluster without failing calls: stops its work, gives up the keys, finishes the calls in flight, tells the other
     /// members, and closes.
     ///
     /// Calls in flight may run until the last 1.5 s of `grace` (or its last quarter, if that is shorter); the rest is
@@ -156,7 +162,8 @@ impl Swimring {
 
     /// Runs the call at every member that is present in this node's view and not draining, this node included,
     /// whatever the key. At most 1,024 calls (`CALLS_AT_ONCE_MAX`) are in flight at a time. Waits for all of them, and
-    /// returns one response for each member. The timeout counts from now.
+    /// returns one response for each member. The timeout counts from now. If only some members have registered the service,
+    /// the others are left out.
     ///
     /// The service must be registered with [`Builder::service_everywhere`].
     pub async fn call_members(&self, request: CallRequest) -> Vec<(NodeId, CallResponse)> {
@@ -234,12 +241,19 @@ impl Swimring {
         self.host.hash(key)
     }
 
-    /// The owner of `key` in this node's view.
+    /// The owner of `key` on the ring of this node's view. It has the key's values, and runs the calls of all services that all
+    /// members have registered.
     ///
     /// # Errors
     /// If no member owns keys.
     pub fn owner(&self, key: &[u8]) -> Result<NodeId, swimring_ring::EmptyRing> {
         self.host.owner(key)
+    }
+
+    /// The member that runs the calls and streams of `service` for `key`: the key's owner among the members that have
+    /// registered the service. `None` while none of them is ready.
+    pub fn owner_of(&self, service: &str, key: &[u8]) -> Option<NodeId> {
+        self.view().owner_of(service, self.hash(key))
     }
 
     /// Subscribes to membership events. When an event arrives, [`view`](Self::view) already contains the change. A

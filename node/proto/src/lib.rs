@@ -45,3 +45,5 @@ pub mod survey;
 pub mod timebase;
 pub mod transient_owners;
 pub mod view;
+#[doc(hidden)]
+pub mod work;

@@ -37,6 +37,8 @@ pub struct Publishing {
     published: Option<Published>,
     /// The owners of the last edition.
     owners: Option<Arc<Owners>>,
+    /// The roster's digest of the members that ran services and work in the last edition.
+    servers: u128,
     transient_owners: TransientOwners,
     retaken: bool,
 }
@@ -49,6 +51,7 @@ impl Publishing {
             rings,
             published: None,
             owners: None,
+            servers: 0,
             transient_owners: TransientOwners::new(me),
             retaken: false,
         }
@@ -71,7 +74,7 @@ impl Publishing {
     }
 
     /// The edition to publish now, if anything has changed. A new ring gets a new fence before any call can run by it. So
-    /// does the same ring if other nodes owned this node's keys in between.
+    /// does the same ring if other nodes owned this node's keys in between, or if other members run a service.
     pub fn next(&mut self, now: Instant, control: &mut Control) -> Option<Edition> {
         let membership = control.membership();
         let state = Published {
@@ -87,7 +90,9 @@ impl Publishing {
         let transient = self.transient_owners.next(Arc::clone(view.owners()));
         retaken |= transient.retaken;
         let same = self.owners.as_ref().is_some_and(|held| held.is_same(view.owners()));
-        let takes_new_fence = !same || retaken || !transient.owners.is_empty();
+        let servers = membership.roster().servers_digest();
+        let has_same_servers = std::mem::replace(&mut self.servers, servers) == servers;
+        let takes_new_fence = !same || !has_same_servers || retaken || !transient.owners.is_empty();
         self.owners = Some(Arc::clone(view.owners()));
         let fence = control.command(now, |membership| membership.hold(takes_new_fence));
         self.published = Some(Published { fence, ..state });

@@ -28,6 +28,31 @@ pub struct Supplement {
     /// `None`: it has no store, or no memory limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Memory>,
+    /// The owned work that it offers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub work: Vec<WorkReport>,
+}
+
+/// A member's part in one owned work.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WorkReport {
+    pub name: String,
+    /// The number of shards that the members agree on.
+    pub shards: u32,
+    /// Shards whose tasks run here.
+    pub running: Vec<u32>,
+    /// Shards that belong to this member and have not started, because their last owner may still run them.
+    pub waiting: Vec<u32>,
+    /// The members that have not yet agreed to that, and for how long the oldest of these shards has waited.
+    pub waits_for: Vec<String>,
+    pub waited_s: u64,
+    /// Shards whose tasks were asked to stop, and have not ended.
+    pub stopping: Vec<u32>,
+    /// Those of `stopping` that are past their time limit: their tasks block their threads.
+    pub overdue: Vec<u32>,
+    /// Shards whose tasks have ended by themselves within the last minute, and are or will be started again.
+    pub failing: Vec<u32>,
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -1,17 +1,23 @@
 //! An immutable snapshot of what a node knows: its members, their ring, and where a call for a key goes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use swimring_forwarder::wire::Scope;
 use swimring_forwarder::{Ownership, Resolution};
-use swimring_membership::codec::Blob;
 use swimring_membership::{Instance, Member, Members, Membership, NodeId, Peer, Phase, State};
 use swimring_ring::{KeyHash, Placement, Ring, RingMember};
 
 pub use self::rings::{Owners, Rings, ring_member};
+use self::roles::Roles;
+#[doc(hidden)]
+pub use self::roles::{RESERVED_PREFIX, listed_id};
+#[doc(hidden)]
+pub use self::routes::Routes;
 
 mod rings;
+mod roles;
+mod routes;
 
 /// An immutable snapshot of what one node knows. A clone is cheap: it shares nearly all data.
 #[derive(Clone, Debug)]
@@ -23,6 +29,8 @@ pub struct View {
     fence: u64,
     members: Members,
     owners: Arc<Owners>,
+    /// Computed for the first call.
+    roles: Arc<OnceLock<Roles>>,
     placement: Placement,
     rings: Arc<Rings>,
 }
@@ -50,6 +58,7 @@ impl View {
             fence: membership.fence(),
             members: membership.roster().members().clone(),
             owners: same.unwrap_or_else(owners),
+            roles: Arc::default(),
             placement,
             rings: Arc::clone(rings),
         }
@@ -78,7 +87,7 @@ impl View {
     }
 
     /// The fence for this node's keys. It orders this ownership against that of earlier and later owners, and exists even while
-    /// the node owns nothing. It rises when the ring changes, when others may have owned the keys, and when a node with an equal
+    /// the node owns nothing. It rises when the ring or the members of a service change, when others may have owned the keys, and when a node with an equal
     /// view has a higher one.
     pub fn fence(&self) -> u64 {
         self.fence
@@ -180,37 +189,35 @@ impl View {
         self.owners.ring(&self.rings, self.placement)
     }
 
-    /// The process that gets a call for `key`.
+    /// The member that runs the calls and streams of `service` for `key`: the key's owner among the members that have
+    /// registered the service. `None` while none of them is ready.
+    pub fn owner_of(&self, service: &str, key: KeyHash) -> Option<NodeId> {
+        self.routes(service).owner(key)
+    }
+
+    /// The process that gets a call for `key`, if the ring decides.
     pub fn resolve(&self, key: KeyHash) -> Resolution {
-        match self.ring().owner(key) {
-            Ok(owner) => self.instance(owner),
-            Err(_) => Resolution::Nobody,
-        }
+        self.ring_routes().resolve(key)
     }
 
     /// The process of the node `id`, if a call for `key` may run there according to `scope`. [`Resolution::Gone`] if the
     /// node is not present, or is not one of those in `scope` any more.
     pub fn resolve_at(&self, id: NodeId, key: KeyHash, scope: Scope) -> Resolution {
-        let is_for = match scope {
-            Scope::Owner => self.ring().owner(key) == Ok(id),
-            Scope::Owners(count) => self.ring().place(key, id).is_some_and(|rank| rank < usize::from(count)),
-            // This includes draining members: the new owners of their arcs fetch the values from them.
-            Scope::Members => true,
-        };
-        match self.instance(id) {
-            Resolution::Nobody => Resolution::Gone,
-            _ if !is_for => Resolution::Gone,
-            found => found,
-        }
+        self.ring_routes().resolve_at(id, key, scope)
     }
 
     /// The process of the node `id`, which another node has named as the owner of `key`. If that is this node, its own
     /// ring must agree.
     pub fn named(&self, id: NodeId, key: KeyHash) -> Resolution {
-        match self.instance(id) {
-            Resolution::Here if self.ring().owner(key) != Ok(id) => Resolution::Nobody,
-            found => found,
-        }
+        self.ring_routes().named(id, key)
+    }
+
+    /// Whether a call for `key` may run here.
+    ///
+    /// If the call is for the owner, and that is another node, returns that node and the member record that decides so:
+    /// this node's own record if it takes no keys, otherwise the owner's.
+    pub fn ownership(&self, key: KeyHash, scope: Scope) -> Ownership {
+        self.ring_routes().ownership(key, scope)
     }
 
     /// The current process of the node `id`. A node that is down or has left gets no calls, even if another node still
@@ -221,32 +228,6 @@ impl View {
         }
         let present = self.member(id).filter(|member| member.state.is_present());
         present.map_or(Resolution::Nobody, |member| Resolution::There(member.record.instance()))
-    }
-
-    /// Whether a call for `key` may run here.
-    ///
-    /// If the call is for the owner, and that is another node, returns that node and the member record that decides so:
-    /// this node's own record if it takes no keys, otherwise the owner's.
-    pub fn ownership(&self, key: KeyHash, scope: Scope) -> Ownership {
-        let here = match scope {
-            Scope::Owner => return self.ownership_of_owner(key),
-            Scope::Owners(count) => self.ring().place(key, self.me.node).is_some_and(|rank| rank < usize::from(count)),
-            Scope::Members => true,
-        };
-        if here { Ownership::Mine } else { Ownership::Nobody }
-    }
-
-    fn ownership_of_owner(&self, key: KeyHash) -> Ownership {
-        let Ok(owner) = self.ring().owner(key) else {
-            return Ownership::Nobody;
-        };
-        if owner == self.me.node {
-            return Ownership::Mine;
-        }
-        let takes_keys = self.member(self.me.node).is_some_and(Member::owns);
-        let deciding = if takes_keys { owner } else { self.me.node };
-        let record = self.member(deciding).map(|member| member.record.bytes().to_vec());
-        Ownership::Theirs(owner, Blob(record.unwrap_or_default()))
     }
 }
 

@@ -28,6 +28,7 @@ use crate::losses::LostMember;
 use crate::publisher::{RingChange, listen};
 use crate::telemetry::journal::Journal;
 use crate::transport::system::Clock;
+use crate::work::Work;
 
 mod address;
 mod call_request;
@@ -36,6 +37,7 @@ mod discovery;
 mod fan_out;
 mod leaving;
 mod majority;
+mod offers;
 mod renewal;
 mod report;
 mod start;
@@ -58,6 +60,7 @@ struct Parts {
     name: Name,
     gossip: Gossip,
     calls: Arc<Calls>,
+    work: Work,
     renewal: Renewal,
     /// Recent warnings of this node, for the reports that other members ask for.
     journal: Journal,

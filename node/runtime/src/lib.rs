@@ -24,3 +24,5 @@ mod state;
 pub mod telemetry;
 pub mod transport;
 pub mod typed;
+#[expect(missing_docs, reason = "only the packages of Swimring use it")]
+pub mod work;

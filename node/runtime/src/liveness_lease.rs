@@ -17,6 +17,8 @@ pub(crate) const RENEW_EVERY: Duration = Duration::from_millis(200);
 pub(crate) struct LivenessLease {
     /// When the lease expires, in nanoseconds of the clock. 0 if this process must not run the calls of other nodes.
     until: AtomicU64,
+    /// Rises whenever the lease is granted after a break.
+    term: AtomicU64,
 }
 
 impl LivenessLease {
@@ -24,7 +26,20 @@ impl LivenessLease {
     /// the lease.
     pub(crate) fn renew(&self, now: Instant, confirmed_for: Option<Duration>) {
         let until = confirmed_for.map_or(0, |duration| (now + duration).as_nanos());
+        if until > 0 && !self.is_valid(now) {
+            self.term.fetch_add(1, Ordering::AcqRel);
+        }
         self.until.store(until, Ordering::Release);
+    }
+
+    /// The number of the period for which the lease has been valid without a break. `None` if it is not valid.
+    pub(crate) fn term(&self, now: Instant) -> Option<u64> {
+        self.is_valid(now).then(|| self.term.load(Ordering::Acquire))
+    }
+
+    /// When the lease expires, unless it is renewed.
+    pub(crate) fn until(&self) -> Instant {
+        Instant::from_nanos(self.until.load(Ordering::Acquire))
     }
 
     /// Whether the lease is valid.
@@ -46,5 +61,18 @@ mod tests {
         assert!(lease.is_valid(now + Duration::from_secs(1)) && !lease.is_valid(now + Duration::from_secs(2)));
         lease.renew(now, None);
         assert!(!lease.is_valid(now));
+    }
+
+    #[test]
+    fn a_term_ends_with_any_break_of_the_lease() {
+        let lease = LivenessLease::default();
+        let renew = |millis| {
+            lease.renew(Instant::from_millis(millis), Some(Duration::from_secs(2)));
+            lease.term(Instant::from_millis(millis))
+        };
+        let first = renew(1_000);
+        assert_eq!(renew(2_000), first);
+        assert_eq!(lease.term(Instant::from_millis(5_000)), None);
+        assert!(renew(5_000) > first);
     }
 }

@@ -62,6 +62,8 @@ pub(crate) struct Published {
     pub(crate) rings: broadcast::WeakSender<RingChange>,
     pub(crate) events: broadcast::WeakSender<Event>,
     pub(crate) behind: Behind,
+    /// How often other members have removed this node. It rises before the view that follows is published.
+    pub(crate) removals: Arc<AtomicU64>,
     /// Notified when this node knows other members, and has built the ring that it expects with them.
     pub(crate) has_ring: Arc<Notify>,
     /// Follows each view before that is published.
@@ -136,6 +138,7 @@ struct Publisher {
     rings: broadcast::Sender<RingChange>,
     events: broadcast::Sender<Event>,
     behind: Behind,
+    removals: Arc<AtomicU64>,
     /// The digest of the last ring.
     last_digest: Option<u128>,
     transient_owners: TransientOwners,
@@ -160,6 +163,7 @@ impl Publisher {
             rings: broadcast::Sender::new(RING_CHANGES_LAG_MAX),
             events: broadcast::Sender::new(EVENTS_LAG_MAX),
             behind: Behind::default(),
+            removals: Arc::default(),
             last_digest: None,
             transient_owners,
             _expected: None,
@@ -173,6 +177,7 @@ impl Publisher {
             rings: publisher.rings.downgrade(),
             events: publisher.events.downgrade(),
             behind: Arc::clone(&publisher.behind),
+            removals: Arc::clone(&publisher.removals),
             has_ring: Arc::clone(&publisher.has_ring),
             keeper: Arc::clone(&publisher.keeper),
         };
@@ -201,6 +206,7 @@ impl Publisher {
             }
         }
         if let Some(view) = newest {
+            self.removals.fetch_add(retaken.into(), Ordering::AcqRel);
             self.publish_view(view, retaken);
         }
         for event in events_waiting {

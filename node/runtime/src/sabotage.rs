@@ -13,7 +13,7 @@ pub(crate) fn calls_run_twice() -> bool {
 }
 
 /// Whether calls go to a node that does not own their key, and run there.
-pub(crate) fn calls_are_misrouted() -> bool {
+pub fn calls_are_misrouted() -> bool {
     is_active("misroute")
 }
 

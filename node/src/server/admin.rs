@@ -26,7 +26,7 @@ use super::kv::Store;
 use super::overview::Overviews;
 use super::readiness::{Departure, HealthReport};
 use super::web::{self, WebLimits};
-use super::{dashboard, http, transfer};
+use super::{dashboard, http, transfer, work};
 use crate::Swimring;
 
 /// The admin endpoint of a node.
@@ -159,6 +159,7 @@ impl Admin {
     fn router(self) -> Router {
         let kv = http::router(self.node.clone());
         let transfers = transfer::router(self.node.clone());
+        let work = work::router(self.node.clone());
         let overviews = Overviews::new(self.node.clone(), self.expect).of_admin();
         Router::new()
             .route("/members", get(members))
@@ -178,6 +179,7 @@ impl Admin {
             .with_state(self)
             .merge(kv)
             .merge(transfers)
+            .merge(work)
             .merge(overviews.clone().router())
             .merge(overviews.explain_router())
             .merge(dashboard::router())
@@ -328,7 +330,7 @@ async fn cordon(State(admin): State<Admin>, Query(Force { force }): Query<Force>
 }
 
 /// The error for cordoning the last owner.
-const LAST_OWNER: &str = "not cordoned: no other live member takes keys, so every call for a key would fail; start another node \
+const LAST_OWNER: &str = "not cordoned: no other live member takes the keys of this node, so calls for them would fail; start another node \
     first, or use --force\n";
 
 async fn uncordon(State(admin): State<Admin>) -> StatusCode {

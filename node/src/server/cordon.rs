@@ -1,7 +1,7 @@
 //! Cordons a node for an operator, unless no other member could take its keys. [`Swimring::cordon`] does not check
 //! that.
 
-use swimring_membership::{Member, State};
+use swimring_membership::{Member, OfferId, State};
 
 use crate::Swimring;
 
@@ -9,7 +9,7 @@ use crate::Swimring;
 /// fail.
 pub(crate) async fn cordon_unless_last(node: &Swimring) -> bool {
     let view = node.host.newest_view().await;
-    if !view.member(view.me().node).is_some_and(Member::owns) {
+    if !view.member(view.me().node).is_some_and(Member::serves) {
         // This node has no keys that need a successor.
         node.cordon(true).await;
         return true;
@@ -26,10 +26,18 @@ pub(crate) async fn cordon_unless_last(node: &Swimring) -> bool {
     !is_last
 }
 
-/// Whether another live member takes keys. Uses everything that the node knows now, because another owner may have been
-/// cordoned a moment ago. Suspects do not count, because they may be dead.
+/// Whether other live members take this node's keys: those of the ring, and those of each of its services. Uses everything that
+/// the node knows now, because another owner may have been cordoned a moment ago. Suspects do not count, because they may be dead.
 pub(crate) async fn has_successor(node: &Swimring) -> bool {
     let view = node.host.newest_view().await;
     let me = view.me().node;
-    view.members().any(|member| member.record.id() != me && member.owns() && member.state == State::Alive)
+    let Some(offers) = view.member(me).map(|own| own.record.offers()) else { return true };
+    let is_taken_over = |service: Option<OfferId>| {
+        let routes = view.routes_by_id(service);
+        view.members()
+            .any(|member| member.record.id() != me && member.state == State::Alive && routes.takes_keys(member))
+    };
+    let is_in_ring = offers.services_only_weight.is_none();
+    let mut services = offers.services.iter().flatten();
+    (!is_in_ring || is_taken_over(None)) && services.all(|service| is_taken_over(Some(*service)))
 }

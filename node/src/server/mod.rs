@@ -13,6 +13,8 @@ pub mod redis;
 #[doc(hidden)]
 pub mod transfer;
 pub mod web;
+#[doc(hidden)]
+pub mod work;
 
 #[doc(inline)]
 pub use swimring_runtime::telemetry::client_places;

@@ -18,12 +18,14 @@ mod maps;
 mod old_copies;
 mod pair;
 mod repetition;
+mod roles;
 mod router;
 mod saving;
 mod sharing;
 mod silent_streams;
 mod speed;
 mod values;
+mod work;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

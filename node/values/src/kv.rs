@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::{Deserialize, Serialize};
+use swimring_forwarder::wire::Scope;
 use swimring_runtime::sabotage;
 use swimring_runtime::service::{Request, ServiceError, Unfulfilled};
 use sync_wrapper::SyncFuture;
@@ -102,7 +103,9 @@ impl Store {
         let key = stored_key(SERVICE, &request.key);
         // Copied before the lock is taken: a value may be long.
         let mut new = matches!(command, Command::Put { .. }).then(|| content(&key, &value));
-        let misrouted = request.view.ring().owner(key_hash) != Ok(request.view.me().node);
+        // A service that only some members have gets keys whose values are elsewhere. Those are passed on like keys that have moved.
+        let is_at_its_owner = request.scope == Scope::Owner && !sabotage::calls_are_misrouted();
+        let misrouted = !is_at_its_owner && request.view.ring().owner(key_hash) != Ok(request.view.me().node);
         let mode = if misrouted { Mode::Anywhere } else { Mode::Normal };
         let flag = if misrouted { MISROUTED } else { 0 };
         let options = WriteOptions { expires: None, copies: self.copies(), awaits_copies: true };

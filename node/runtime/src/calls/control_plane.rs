@@ -38,6 +38,11 @@ impl ControlPlane {
         _ = self.inbox.try_send(Input::ControlRequest(ControlRequest::ConfirmMajority));
     }
 
+    pub(super) fn remember_fence(&self, fence: u64) {
+        // Dropped if the gossip thread is busy. The members that offer the work know the fence as well.
+        _ = self.inbox.try_send(Input::ControlRequest(ControlRequest::RememberFence(fence)));
+    }
+
     /// Waits until the published view contains everything that this node knows, and `record` if there is one.
     pub(super) async fn catch_up(&self, from: NodeId, record: Option<Vec<u8>>, timeout: Duration) {
         let (done, published) = oneshot::channel();

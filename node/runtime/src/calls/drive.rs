@@ -7,8 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Budget, CallSpec, Outcome, Ownership, Resolution, Why};
-use swimring_membership::{Instance, Instant, NodeId};
+use swimring_membership::{Instance, Instant, NodeId, OfferId};
 use swimring_proto::outbound_call::{Caller, Next, OutboundCall};
+use swimring_proto::view::listed_id;
 use swimring_ring::KeyHash;
 use tokio::sync::oneshot;
 
@@ -21,6 +22,7 @@ use crate::{sabotage, service};
 pub(super) struct Driver<'a> {
     calls: &'a Arc<Calls>,
     call: OutboundCall<Bytes>,
+    service: Option<OfferId>,
     duplex: Option<Arc<DuplexCall>>,
     /// The attempt that is in flight.
     pending: Option<PendingAttempt>,
@@ -38,15 +40,18 @@ struct PendingAttempt {
 /// The state of this node, as [`OutboundCall`] sees it. Made anew after every wait.
 struct LocalState<'a> {
     calls: &'a Arc<Calls>,
+    service: Option<OfferId>,
     /// The current time, read once.
     now: Option<Instant>,
     /// The owner, if it has been looked up already.
     found: Option<Resolution>,
 }
 
-impl<'a> LocalState<'a> {
-    fn new(calls: &'a Arc<Calls>) -> Self {
-        Self { calls, now: None, found: None }
+impl LocalState<'_> {
+    fn has_owners(&self) -> bool {
+        let view = self.calls.routing.peek();
+        let routes = view.routes_by_id(self.service);
+        view.members().any(|member| routes.takes_keys(member))
     }
 }
 
@@ -57,7 +62,7 @@ impl Caller for LocalState<'_> {
 
     fn is_ending(&self) -> bool {
         // `is_leaving` comes first, because it takes no lock. The last node of a cluster waits for no other owner.
-        let is_over = || self.calls.tasks.has_ended() || self.calls.routing.peek().ring_members().is_empty();
+        let is_over = || self.calls.tasks.has_ended() || !self.has_owners();
         self.calls.is_leaving() && is_over()
     }
 
@@ -67,14 +72,15 @@ impl Caller for LocalState<'_> {
         }
         let misrouted_by = if sabotage::calls_are_misrouted() { 32 } else { 0 };
         let view = self.calls.routing.peek();
+        let routes = view.routes_by_id(self.service);
         match at {
-            None => view.resolve(KeyHash(hash.0.rotate_left(misrouted_by))),
-            Some(node) => view.resolve_at(node, hash, scope),
+            None => routes.resolve(KeyHash(hash.0.rotate_left(misrouted_by))),
+            Some(node) => routes.resolve_at(node, hash, scope),
         }
     }
 
     fn named(&mut self, node: NodeId, hash: KeyHash) -> Resolution {
-        self.calls.routing.peek().named(node, hash)
+        self.calls.routing.peek().routes_by_id(self.service).named(node, hash)
     }
 
     fn budget(&mut self) -> impl DerefMut<Target = Budget> {
@@ -86,15 +92,20 @@ impl<'a> Driver<'a> {
     pub(super) fn new(calls: &'a Arc<Calls>, now: Instant, options: CallOptions, hash: KeyHash) -> Self {
         let CallOptions { payload, at, timeout, idempotent, duplex, hash: _ } = options;
         let spec = CallSpec { deadline: now + timeout, idempotent };
+        let service = listed_id(&payload.service);
         let call = OutboundCall::new(calls.me.node, spec, Arc::new(payload), hash, at, calls.retry_budget.begin_call());
-        Self { calls, call, duplex, pending: None, has_begun: false }
+        Self { calls, call, service, duplex, pending: None, has_begun: false }
+    }
+
+    fn state(&self) -> LocalState<'a> {
+        LocalState { calls: self.calls, service: self.service, now: None, found: None }
     }
 
     /// Drives the call to its outcome. It begins `now`; `found` is the owner, if it has been looked up already. Rare
     /// steps are boxed, which keeps this future small.
     pub(super) async fn drive(&mut self, now: Instant, found: Option<Resolution>) -> CallResponse {
         let calls = self.calls;
-        let mut state = LocalState { calls, now: Some(now), found };
+        let mut state = LocalState { now: Some(now), found, ..self.state() };
         loop {
             match self.call.next(&mut state) {
                 Next::Run => {
@@ -130,7 +141,7 @@ impl<'a> Driver<'a> {
                 }
                 Next::Done(outcome) => return self.response(outcome),
             }
-            state = LocalState::new(calls);
+            state = self.state();
         }
     }
 
@@ -147,7 +158,7 @@ impl<'a> Driver<'a> {
         let hash = self.call.hash();
         let scope = payload.scope;
         let Some(entry) = calls.services.find(&payload.service, scope) else {
-            return self.call.not_run(&mut LocalState::new(calls), Refusal::NoService);
+            return self.call.not_run(&mut self.state(), Refusal::NoService);
         };
         let service = tokio::select! {
             biased;
@@ -157,12 +168,13 @@ impl<'a> Driver<'a> {
         // Checked right before the handler begins, because a layer of the service may have made the call wait.
         let now = calls.clock.now();
         let view = calls.view();
-        let owned = if sabotage::calls_are_misrouted() { Ownership::Mine } else { view.ownership(hash, scope) };
+        let routes = view.routes_by_id(self.service);
+        let owned = if sabotage::calls_are_misrouted() { Ownership::Mine } else { routes.ownership(hash, scope) };
         let refusal = self.call.refusal_here(now, calls.is_confirmed(&view, now), &owned);
         let service = match (refusal, service) {
             (None, Some(Ok(service))) => service,
             (None, Some(Err(error))) => return self.call.ran(Err(error)),
-            (refusal, _) => return self.call.not_run(&mut LocalState::new(calls), refusal.unwrap_or(Refusal::Expired)),
+            (refusal, _) => return self.call.not_run(&mut self.state(), refusal.unwrap_or(Refusal::Expired)),
         };
         self.call.runs_here(view.fence());
         let parts = CallParts { key: payload.key.clone(), hash, scope, context: payload.context.clone() };
@@ -172,7 +184,7 @@ impl<'a> Driver<'a> {
         tokio::select! {
             biased;
             result = service::run(service, request) => match result {
-                Err(error) if Unfulfilled::NotOwner.is(&error) => self.call.not_run(&mut LocalState::new(calls), Refusal::NotOwner),
+                Err(error) if Unfulfilled::NotOwner.is(&error) => self.call.not_run(&mut self.state(), Refusal::NotOwner),
                 result => self.call.ran(result),
             },
             () = calls.clock.wait_until(deadline) => self.call.timeout(calls.clock.now().max(deadline)),
@@ -197,7 +209,7 @@ impl<'a> Driver<'a> {
                 () = calls.within(calls.control.catch_up(from, Some(record.0.clone()), timeout)) => {}
             }
         }
-        self.call.report(&mut LocalState::new(calls), attempt, report);
+        self.call.report(&mut self.state(), attempt, report);
     }
 
     fn take_pending(&mut self) -> Option<PendingAttempt> {

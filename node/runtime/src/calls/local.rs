@@ -151,7 +151,7 @@ impl Calls {
         options: &mut CallOptions,
     ) -> LocalStart<'_> {
         let view = cache.view.load();
-        let found = view.resolve(hash);
+        let found = view.routes(&options.payload.service).resolve(hash);
         let may_begin = found == Resolution::Here && options.duplex.is_none() && !options.timeout.is_zero();
         if !may_begin || !self.is_confirmed(view, now) {
             return LocalStart::NotStarted(Some(found), self.counts.begin());

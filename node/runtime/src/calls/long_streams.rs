@@ -15,6 +15,7 @@ use swimring_forwarder::wire::{Refusal, Scope, StreamHeader};
 use swimring_forwarder::{Ownership, Resolution, Unsent, Why};
 use swimring_membership::{Formats, Instance, NodeId};
 use swimring_proto::report::{ConnectionCounts, LONG_STREAMS};
+use swimring_proto::view::listed_id;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -175,7 +176,8 @@ impl Calls {
     async fn try_open(self: &Arc<Self>, header: StreamHeader<'_>, at: Option<NodeId>) -> Result<LongStream, Why> {
         let view = self.view();
         let hash = self.hash(header.key.0);
-        let to = match at.map_or_else(|| view.resolve(hash), |node| view.resolve_at(node, hash, header.scope)) {
+        let routes = view.routes(header.service);
+        let to = match at.map_or_else(|| routes.resolve(hash), |node| routes.resolve_at(node, hash, header.scope)) {
             Resolution::Here => self.me,
             Resolution::There(to) => to,
             Resolution::Nobody => return Err(Why::NoOwner),
@@ -243,7 +245,7 @@ impl Calls {
     ) -> Result<(StreamService, Vec<OwnedSemaphorePermit>), u8> {
         let streams = &self.long_streams;
         let view = self.view();
-        let is_owner = view.ownership(self.hash(header.key.0), header.scope) == Ownership::Mine;
+        let is_owner = view.routes(header.service).ownership(self.hash(header.key.0), header.scope) == Ownership::Mine;
         if !is_owner || !self.is_confirmed_now(&view) || streams.leaving.is_cancelled() {
             return Err(NOT_OWNER);
         }
@@ -272,12 +274,15 @@ impl Calls {
         let calls = Arc::clone(self);
         let hash = self.hash(header.key.0);
         let scope = header.scope;
+        let service = listed_id(header.service);
         self.spawn(async move {
             let _permits = permits;
             let _ends = ending.clone().drop_guard();
             let pump = Pump::new(calls.clock(), ending.clone());
-            let moved =
-                calls.long_streams.views.wait_for(|view| view.resolve_at(server, hash, scope) == Resolution::Gone);
+            let moved = calls
+                .long_streams
+                .views
+                .wait_for(|view| view.routes_by_id(service).resolve_at(server, hash, scope) == Resolution::Gone);
             let drained = async {
                 ending.run_until_cancelled(moved).await;
                 ending.cancel();

@@ -65,6 +65,23 @@ impl Calls {
         view.is_confirmed() && self.routing.lease.is_valid(now)
     }
 
+    /// See [`LivenessLease::term`].
+    pub(crate) fn lease_term(&self) -> Option<u64> {
+        self.routing.lease.term(self.clock.now())
+    }
+
+    /// Until when no other member takes over this node's keys and shards, even if this process is paused or cut off now.
+    pub fn lease_until(&self) -> Instant {
+        self.routing.lease.until()
+    }
+
+    /// Makes all later fences of the cluster higher than this one.
+    pub(crate) fn announce_fence(&self, fence: u64) {
+        if fence > self.routing.peek().fence() {
+            self.control.remember_fence(fence);
+        }
+    }
+
     /// Whether this process may serve its keys right now: it holds its name, and has not been paused.
     pub fn is_confirmed_now(&self, view: &View) -> bool {
         self.is_confirmed(view, self.clock.now())

@@ -11,10 +11,10 @@ use quinn::{RecvStream, VarInt};
 use swimring_forwarder::wire::{CallHeader, Refusal, Scope};
 use swimring_forwarder::{Incoming, Ownership, Permit, Verdict};
 use swimring_membership::codec::{Blob, Slice};
-use swimring_membership::{Instant, NodeId};
+use swimring_membership::{Instant, NodeId, OfferId};
 use swimring_proto::inbound_call;
 use swimring_proto::peers::ConnId;
-use swimring_proto::view::View;
+use swimring_proto::view::{View, listed_id};
 use swimring_ring::KeyHash;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
@@ -80,7 +80,7 @@ pub(super) fn on_call(session: &Session, header: CallHeader<'_>, body: Body, rea
     // not be published yet. Checked before the view is loaded, so that the view contains an update that is published in
     // between.
     let is_behind = header.record.is_some() || calls.routing.is_behind();
-    let lookup = Lookup::now(calls, hash, header.scope);
+    let lookup = Lookup::now(calls, listed_id(header.service), hash, header.scope);
     if is_behind
         && lookup.ownership != Ownership::Mine
         && let Some(permit) = calls.inbound.try_reserve_merge()
@@ -117,7 +117,7 @@ fn admit_later(
         let context = Slice(&context);
         let header =
             CallHeader { seq, floor, process_id, deadline, error_us, hop, service, key, record, scope, context };
-        let lookup = Lookup::now(&session.calls, hash, scope);
+        let lookup = Lookup::now(&session.calls, listed_id(service), hash, scope);
         admit(&session, read, header, lookup, body, None);
     });
 }
@@ -125,6 +125,7 @@ fn admit_later(
 /// An admitted call that runs in its own task.
 struct Admitted {
     slot: CallSlot,
+    service: Option<OfferId>,
     entry: Arc<Entry>,
     parts: CallParts,
     read: Instant,
@@ -135,16 +136,18 @@ struct Admitted {
 /// A view, and who owns a key by it. Made before any shared lock is taken, because it takes a while when there are many
 /// members.
 struct Lookup {
+    service: Option<OfferId>,
     hash: KeyHash,
     view: Arc<View>,
     ownership: Ownership,
 }
 
 impl Lookup {
-    fn now(calls: &Calls, hash: KeyHash, scope: Scope) -> Self {
+    fn now(calls: &Calls, service: Option<OfferId>, hash: KeyHash, scope: Scope) -> Self {
         let view = calls.view();
-        let ownership = if sabotage::calls_are_misrouted() { Ownership::Mine } else { view.ownership(hash, scope) };
-        Self { hash, view, ownership }
+        let routes = view.routes_by_id(service);
+        let ownership = if sabotage::calls_are_misrouted() { Ownership::Mine } else { routes.ownership(hash, scope) };
+        Self { service, hash, view, ownership }
     }
 }
 
@@ -158,7 +161,7 @@ fn admit(
 ) {
     let calls = &session.calls;
     let scope = header.scope;
-    let Lookup { hash, view, ownership } = lookup;
+    let Lookup { service, hash, view, ownership } = lookup;
     let now = reader.as_ref().and_then(|reader| reader.now).unwrap_or_else(|| calls.clock.now());
     let incoming = Incoming { caller: session.from, header: &header, body_bytes: body.len() };
     let confirmed = calls.is_confirmed(&view, now);
@@ -196,7 +199,7 @@ fn admit(
         }
         (body, ..) => (ticket, parts, body),
     };
-    let call = Admitted { slot: CallSlot::new(session, permit, span), entry, parts, read, latest };
+    let call = Admitted { slot: CallSlot::new(session, permit, span), service, entry, parts, read, latest };
     spawn_call(session, seq, deadline, Box::pin(run(call, body)));
 }
 
@@ -234,7 +237,7 @@ fn spawn_call(session: &Session, seq: u64, deadline: Instant, call: Pin<Box<dyn 
 }
 
 async fn run(call: Admitted, body: Body) {
-    let Admitted { slot, entry, parts, read, latest } = call;
+    let Admitted { slot, service: service_id, entry, parts, read, latest } = call;
     let calls = Arc::clone(&slot.calls);
     let link = Arc::clone(&slot.link);
     let on = slot.on;
@@ -245,7 +248,7 @@ async fn run(call: Admitted, body: Body) {
     };
     let service = service::ready(&entry).await;
     let now = calls.clock.now();
-    let Lookup { view, ownership, .. } = Lookup::now(&calls, parts.hash, parts.scope);
+    let Lookup { view, ownership, .. } = Lookup::now(&calls, service_id, parts.hash, parts.scope);
     let confirmed = calls.is_confirmed(&view, now);
     let reads_replies = !link.lock().is_over_soft_limit();
     let begins =

@@ -56,7 +56,7 @@ fn update_metrics(calls: &Calls, reported: &mut ReportedTotals) {
     metrics::observe_hops(reported, calls.hops());
 
     let view = calls.view();
-    let owns_keys = view.member(view.me().node).is_some_and(Member::owns);
+    let owns_keys = view.member(view.me().node).is_some_and(Member::serves);
     metrics::observe_ready(calls.is_confirmed_now(&view) && owns_keys);
 
     // Copied out, because the application's recorder of metrics must not run under a lock.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quinn::Connection;
-use swimring_membership::{Instant, InvalidProfile, NodeId, Peer, Profile};
+use swimring_membership::{Instant, InvalidProfile, NodeId, Peer, Profile, WorkOffer};
 use tokio::sync::oneshot;
 
 use super::Driver;
@@ -37,6 +37,10 @@ pub(crate) enum ControlRequest {
     /// Return the gossip connections.
     Connections(oneshot::Sender<Vec<Connection>>),
     Profile(Box<dyn FnOnce(&mut Profile) + Send>, oneshot::Sender<ProfileChanged>),
+    /// List this work in the node's record. Answered once the published view says so.
+    OfferWork(Vec<WorkOffer>, oneshot::Sender<()>),
+    /// Take only higher fences from now on.
+    RememberFence(u64),
     /// Advertise these addresses for gossip and for calls. Answered once the published view says so.
     Move([SocketAddr; 2], oneshot::Sender<()>),
     /// Tell the other members that this node leaves. Answered when the messages were handed to the transport.
@@ -92,6 +96,13 @@ impl Driver {
                 // The application's closure may panic. The profile is unchanged then, and the node keeps running.
                 let state = || self.control.command(now, |membership| membership.update_profile(now, change));
                 let _ = done.send(catch_unwind(AssertUnwindSafe(state)));
+            }
+            ControlRequest::OfferWork(work, done) => {
+                self.control.command(now, |membership| membership.update_offers(now, |offers| offers.work = work));
+                self.publish_waiters.push(done);
+            }
+            ControlRequest::RememberFence(fence) => {
+                self.control.command(now, |membership| membership.remember_fence(fence))
             }
             ControlRequest::Move([gossip, calls], done) => {
                 self.control.move_to(now, gossip, calls);

@@ -74,8 +74,9 @@ impl Host {
     pub async fn call_owners(&self, request: CallRequest, count: u8, quorum: usize) -> Gathered {
         let count = count.min(OWNERS_MAX);
         let view = self.view();
-        let nodes = view.ring().owners(self.hash(&request.options.payload.key), usize::from(count));
-        let owners = nodes.iter().map(|owner| (owner.id, None)).collect::<Vec<_>>();
+        let payload = &request.options.payload;
+        let nodes = view.routes(&payload.service).owners(self.hash(&payload.key), usize::from(count));
+        let owners = nodes.into_iter().map(|owner| (owner, None)).collect();
         let mut gathered = Gathered { owners, quorum };
         if gathered.owners.len() < quorum {
             return gathered;
@@ -114,7 +115,9 @@ impl Host {
     pub async fn call_members(&self, request: CallRequest) -> Vec<(NodeId, CallResponse)> {
         let view = self.view();
         let stays = |member: &&Member| member.state.is_present() && member.record.phase() != Phase::Draining;
-        let nodes: Vec<NodeId> = view.members().filter(stays).map(|member| member.record.id()).collect();
+        let routes = view.routes(&request.options.payload.service);
+        let called = view.members().filter(stays).filter(|member| !routes.is_lacking_at(member));
+        let nodes: Vec<NodeId> = called.map(|member| member.record.id()).collect();
         // Collected first: with a closure over references across the `await`, the compiler would not take this future for `Send`.
         let requests: Vec<CallOptions> = nodes.iter().map(|node| request.at(*node, Scope::Members)).collect();
         let responses = self.each(requests.into_iter()).await;

@@ -47,16 +47,23 @@ impl Host {
         let clock = self.clock();
         let mut shutdown = Shutdown::new(clock.now(), grace);
         shutdown.note_cordoned(*self.cordoned_since());
+        let work = self.work();
+        // Tasks stop first, so that they can save their positions even at the last node. Values need the rest of the time.
+        _ = calls.within(async { tokio::time::timeout(grace / 3, work.finish()).await }).await;
         calls.long_streams.leaving.cancel();
         let mut cut_off = Unfinished::default();
         let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;
         loop {
             let unfinished = calls.unfinished();
             let is_voter = clock.now() < votes_until && self.is_needed_as_voter();
-            shutdown.note_entries(is_voter || self.keeper().is_some_and(Keeper::has_leftovers));
+            let has_leftovers = self.keeper().is_some_and(Keeper::has_leftovers);
+            shutdown.note_entries(is_voter || has_leftovers || !work.is_finished());
             match shutdown.next(clock.now(), unfinished, calls.connections().open_count()) {
                 ShutdownStep::GiveUpKeys => self.ask_by(shutdown.last(), ControlRequest::Drain).await,
-                ShutdownStep::StopAccepting => calls.stop_accepting(),
+                ShutdownStep::StopAccepting => {
+                    work.cut_off();
+                    calls.stop_accepting();
+                }
                 ShutdownStep::StopCalling => calls.leave(),
                 ShutdownStep::SayGoodbye => {
                     cut_off = unfinished;
@@ -93,6 +100,7 @@ impl Host {
     }
 
     pub async fn close(&self) {
+        self.work().cut_off();
         self.0.calls.close().await;
         self.ask(ControlRequest::Close).await;
         _ = tokio::time::timeout(CLOSE_MAX, self.0.gossip.inbox.closed()).await;

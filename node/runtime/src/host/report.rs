@@ -128,6 +128,7 @@ impl Host {
         let mut own =
             Supplement { release: Some(RELEASE.into()), majority: self.majority_report(), ..Supplement::default() };
         own.memory = report.data.as_ref().and_then(|data| self.memory(data));
+        own.work = self.work().reports().await;
         if let Some(keeper) = self.keeper() {
             keeper.supplement(&mut own);
         }

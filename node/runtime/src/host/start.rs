@@ -33,6 +33,7 @@ use crate::transport::identity::Identity;
 use crate::transport::relay::Relay;
 use crate::transport::system::{Clock, OperatingSystem, Socket, System};
 use crate::transport::tls::{IdleTimeouts, Tls};
+use crate::work::{self, Work};
 
 /// What `swimring::Builder` collects. Its methods document the fields.
 #[non_exhaustive]
@@ -48,6 +49,7 @@ pub struct HostSettings {
     pub seeds: Vec<String>,
     pub zone: Option<String>,
     pub weight: u16,
+    pub services_only: bool,
     pub tags: Vec<(String, String)>,
     pub membership: Settings,
     pub idle: IdleTimeouts,
@@ -89,6 +91,7 @@ impl HostSettings {
             seeds: Vec::new(),
             zone: None,
             weight: 1,
+            services_only: false,
             tags: Vec::new(),
             membership: Settings::preset(Preset::Lan),
             idle: IdleTimeouts::default(),
@@ -150,7 +153,7 @@ impl HostSettings {
         let directory = std::path::absolute(&directory).unwrap_or(directory);
         let state = open_state(self.system.as_ref(), &directory, identity.id()).await?;
         self.tags.sort();
-        let profile = Profile {
+        let mut profile = Profile {
             name: identity.name.clone(),
             gossip: gossip_address,
             calls: calls_address,
@@ -159,6 +162,9 @@ impl HostSettings {
             tags: std::mem::take(&mut self.tags),
         };
         profile.validate()?;
+        if self.services_only {
+            profile.weight = 0;
+        }
         let hasher = KeyHasher::new(self.hashing, &identity.secret);
         Ok(Prepared {
             settings: self,
@@ -232,13 +238,16 @@ impl Prepared {
     pub fn start<T>(mut self, before_joining: impl FnOnce(Host) -> T) -> Result<T, StartError> {
         let answering = report::Answering::default();
         self.add_service(report::SERVICE, report::service(answering.clone()));
+        let (work, work_inputs) = Work::new();
+        self.add_service(swimring_proto::work::SERVICE, work.service());
         let local = self.gossip_socket.local_addr();
         let seeds = std::mem::take(&mut self.settings.seeds);
         let remembered = self.state.members();
-        let host = Host(Arc::new(self.assemble()?));
+        let host = Host(Arc::new(self.assemble(work.clone())?));
         answering.set(Arc::downgrade(&host.0)).expect("it is set once");
 
         let started = before_joining(host.clone());
+        host.calls().spawn(work::Driver::new(host.clone(), work).run(work_inputs));
         tokio::spawn(follow_departures(host.clone()));
         tokio::spawn(keep_identity(host.clone()));
         if local.ip().is_unspecified() {
@@ -248,7 +257,7 @@ impl Prepared {
         Ok(started)
     }
 
-    fn assemble(self) -> Result<Parts, StartError> {
+    fn assemble(self, work: Work) -> Result<Parts, StartError> {
         let Self {
             settings,
             identity,
@@ -261,6 +270,7 @@ impl Prepared {
             calls_socket,
             withholds_keys,
         } = self;
+        let offers = settings.offers();
         let system = settings.system;
         let fingerprint = identity.fingerprint(settings.placement, settings.hashing);
         let secret = state.secret();
@@ -272,6 +282,7 @@ impl Prepared {
         let seed = system.seed();
         let start = Start { cluster, profile, boot: state.boot(), process_id, seed };
         let mut control = Control::new(clock.now(), config, PeersConfig::default(), start, fingerprint)?;
+        control.command(clock.now(), |membership| membership.update_offers(clock.now(), |own| *own = offers));
         state.remind(clock.now(), &mut control);
         let majority = settings.majority.map(|expected| {
             control.obey_majority(clock.now(), expected);
@@ -318,6 +329,7 @@ impl Prepared {
             probe_period: settings.membership.probe_period,
             gossip,
             calls,
+            work,
         })
     }
 }

@@ -9,6 +9,7 @@ use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN};
 
 use crate::transport::identity::IdentityError;
 use crate::transport::tls::TlsError;
+use crate::work::InvalidWork;
 
 /// Why a node could not start. The cause is the configuration or the machine.
 #[derive(Debug, thiserror::Error)]
@@ -86,6 +87,9 @@ pub enum StartError {
         "invalid service name {0:?}: it must have 1 to 64 bytes, be unique on the node, and not begin with \"swimring.\""
     )]
     Service(String),
+    /// Work or a job has an invalid name, number of shards or period.
+    #[error(transparent)]
+    Work(#[from] InvalidWork),
     /// A seed is not `HOST:PORT`.
     #[error("{0:?} is not a seed: expected one HOST:PORT")]
     Seed(String),

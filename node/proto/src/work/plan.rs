@@ -1,0 +1,84 @@
+//! Which shards of one kind of work belong to this node, by one view.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use swimring_membership::{Member, NodeId, OfferId, codec};
+use swimring_ring::{RingMember, shard_owners};
+
+use crate::view::View;
+
+/// How the members that list a kind of work divide it. Members with equal digests have the same plan.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Plan {
+    pub(super) digest: u128,
+    /// The lowest number of shards that a member offers. They differ during a deploy that changes it.
+    pub(super) shards: u32,
+    pub(super) own: BTreeSet<u32>,
+    /// The other members that list the work, including those that take no shards. Sorted.
+    pub(super) peers: Vec<NodeId>,
+}
+
+/// What a plan takes from the record of a present member that lists the work. Other changes of a record must not delay a handover.
+#[derive(Serialize)]
+struct Listing {
+    id: NodeId,
+    process_id: u64,
+    shards: u32,
+    /// 0 if it takes no shards.
+    weight: u16,
+}
+
+impl Listing {
+    fn of(member: &Member, work: OfferId) -> Option<Self> {
+        let record = &member.record;
+        let offer = record.offers().work(work).filter(|_| member.state.is_present())?;
+        let weight = if offer.takes_shards && member.serves() { record.service_weight() } else { 0 };
+        Some(Self { id: record.id(), process_id: record.process_id(), shards: offer.shards, weight })
+    }
+}
+
+impl Plan {
+    /// The plan of the view, unless it is this one.
+    pub(super) fn next(&self, view: &View, work: OfferId) -> Option<Self> {
+        let listings: Vec<Listing> = view.members().filter_map(|member| Listing::of(member, work)).collect();
+        let digest = digest(&listings);
+        if digest == self.digest {
+            return None;
+        }
+        let me = view.me().node;
+        let shards = listings.iter().map(|listing| listing.shards).min().unwrap_or_default();
+        let taker = |listing: &Listing| RingMember { id: listing.id, weight: listing.weight, zone: None };
+        let takers: Vec<RingMember> = listings.iter().map(taker).collect();
+        let owners = (0..).zip(shard_owners(work, shards, &takers));
+        Some(Self {
+            digest,
+            shards,
+            own: owners.filter(|(_, owner)| *owner == me).map(|(shard, _)| shard).collect(),
+            peers: listings.iter().map(|listing| listing.id).filter(|id| *id != me).collect(),
+        })
+    }
+
+    pub(super) fn has_more_peers_than(&self, other: &Self) -> bool {
+        self.peers.iter().any(|peer| other.peers.binary_search(peer).is_err())
+    }
+}
+
+fn digest(listings: &[Listing]) -> u128 {
+    let mut bytes = Vec::new();
+    codec::encode(&listings, &mut bytes);
+    let mut out = [0; 16];
+    blake3::Hasher::new_derive_key("swimring 1 plan").update(&bytes).finalize_xof().fill(&mut out);
+    u128::from_le_bytes(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_digest_is_the_same_in_every_release() {
+        let listing = Listing { id: NodeId::from_u128(1), process_id: 2, shards: 16, weight: 1 };
+        assert_eq!(digest(&[listing]), 34_401_877_439_249_869_581_447_298_730_554_977_412);
+    }
+}

@@ -1,0 +1,364 @@
+//! One node's part in one kind of work: what it offers, and which tasks it starts and stops.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use swimring_membership::{Instant, NodeId, OfferId, Phase, WorkOffer};
+
+use super::claim::Claim;
+use super::message::{Answer, Question};
+use super::plan::Plan;
+use super::task::{State, Task};
+use crate::supplement::WorkReport;
+use crate::view::View;
+
+/// How long a node lists the work before it takes shards. Meanwhile, nodes that begin at the same time hear of each other.
+const LISTED_FOR: Duration = Duration::from_secs(2);
+/// For how long after it has learnt of its removal a node may still meet members from the other side of a partition.
+const REUNITED_WITHIN: Duration = Duration::from_secs(10);
+
+/// What the driver has to do.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Command {
+    /// Start the task of a shard, and report its end with [`Worker::handle_ended`].
+    Start { shard: u32, shards: u32, fence: u64 },
+    /// Ask the task to stop.
+    Stop { shard: u32 },
+    /// End the task at once.
+    Abort { shard: u32 },
+    /// Send the question, and report its result with [`Worker::handle_answer`].
+    Ask { peer: NodeId, question: Question },
+}
+
+/// Whether other members may have taken over this node's shards.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
+pub struct Liveness {
+    /// Numbers the periods for which the node has had its liveness lease without a break. `None`: it has none now, because it was
+    /// paused or has lost its majority.
+    pub term: Option<u64>,
+    /// How often the node has learnt that other members had removed it.
+    pub removals: u64,
+}
+
+/// How far the node's offer is.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+enum Stage {
+    /// The node has not been ready yet. Others would wait for its answers, although they may not be able to reach it.
+    Unlisted,
+    Listed {
+        since: Instant,
+    },
+    Taking,
+    /// The offer stays listed until the tasks have ended.
+    Withdrawing,
+}
+
+/// One node's part in one kind of work.
+#[derive(Debug)]
+pub struct Worker {
+    work: OfferId,
+    /// The number of shards that this node offers.
+    shards: u32,
+    stop_within: Duration,
+    stage: Stage,
+    plan: Plan,
+    /// The version of the view that the plan was last compared with.
+    view_version: Option<u64>,
+    liveness: Liveness,
+    reuniting_until: Instant,
+    fences: Fences,
+    tasks: BTreeMap<u32, Task>,
+    claim: Option<Claim>,
+    /// Since when shards have been waiting, through all claims.
+    waiting_since: Option<Instant>,
+    commands: VecDeque<Command>,
+}
+
+/// The fences under which members have asked for shards.
+#[derive(Debug, Default)]
+struct Fences {
+    /// The fence of the node's view. It covers earlier owners that no present member has heard of.
+    of_view: u64,
+    /// The highest that was asked for, by any member.
+    highest: u64,
+    /// The highest under earlier plans. Under one plan, members ask for different shards, so their fences need no order.
+    of_earlier_plans: u64,
+}
+
+impl Fences {
+    fn take_next(&mut self) -> u64 {
+        self.highest = self.highest.saturating_add(1).max(self.of_view);
+        self.highest
+    }
+}
+
+impl Worker {
+    /// A node that is going to offer this work. Its tasks get `stop_within` to stop.
+    pub fn new(work: OfferId, shards: u32, stop_within: Duration) -> Self {
+        Self {
+            work,
+            shards,
+            stop_within,
+            stage: Stage::Unlisted,
+            plan: Plan::default(),
+            view_version: None,
+            liveness: Liveness::default(),
+            reuniting_until: Instant::ORIGIN,
+            fences: Fences::default(),
+            tasks: BTreeMap::new(),
+            claim: None,
+            waiting_since: None,
+            commands: VecDeque::new(),
+        }
+    }
+
+    /// What the node's record has to say about this work.
+    pub fn offer(&self) -> Option<WorkOffer> {
+        let is_listed = self.stage != Stage::Unlisted && !self.is_withdrawn();
+        is_listed.then(|| WorkOffer::new(self.work, self.shards, self.stage == Stage::Taking))
+    }
+
+    /// Stops the tasks, and ends the offer once they have ended.
+    pub fn withdraw(&mut self, now: Instant) {
+        self.stage = Stage::Withdrawing;
+        self.stop_unwanted(now);
+        self.claim_anew(now);
+    }
+
+    /// Whether the offer has ended.
+    pub fn is_withdrawn(&self) -> bool {
+        self.stage == Stage::Withdrawing && self.tasks.is_empty()
+    }
+
+    /// Follows the node's view, and carries out what is due. Call it before every other input. `liveness` has to be read before
+    /// the view, because a view from before a pause proves nothing.
+    pub fn follow(&mut self, now: Instant, view: &View, liveness: Liveness) {
+        self.advance_stage(now, view);
+        self.fences.of_view = view.fence();
+        let earlier_plan = self.follow_plan(view);
+        let before = std::mem::replace(&mut self.liveness, liveness);
+        let was_removed = liveness.removals != before.removals;
+        if was_removed {
+            self.reuniting_until = now + REUNITED_WITHIN;
+        }
+        let meets_more = earlier_plan.as_ref().is_some_and(|earlier| self.plan.has_more_peers_than(earlier));
+        if liveness.term != before.term {
+            // Other members may start the shards at any moment.
+            self.abort_all();
+        } else if was_removed || (meets_more && now < self.reuniting_until) {
+            // Other members may have run the shards under higher fences.
+            self.stop_where(now, |_, _| true);
+        }
+        if earlier_plan.is_some() || liveness != before {
+            self.stop_unwanted(now);
+            self.claim_anew(now);
+        }
+        self.handle_timeout(now);
+    }
+
+    /// Takes the plan of the view. Returns the earlier one if they differ.
+    fn follow_plan(&mut self, view: &View) -> Option<Plan> {
+        if self.view_version.replace(view.version()) == Some(view.version()) {
+            return None;
+        }
+        let plan = self.plan.next(view, self.work)?;
+        self.fences.of_earlier_plans = self.fences.highest;
+        Some(std::mem::replace(&mut self.plan, plan))
+    }
+
+    fn advance_stage(&mut self, now: Instant, view: &View) {
+        let is_ready = || view.member(view.me().node).is_some_and(|own| own.record.phase() == Phase::Ready);
+        match self.stage {
+            Stage::Unlisted if is_ready() => self.stage = Stage::Listed { since: now },
+            Stage::Listed { since } if now >= since + LISTED_FOR => self.stage = Stage::Taking,
+            _ => {}
+        }
+    }
+
+    /// The shards that this node should run.
+    fn wanted(&self) -> BTreeSet<u32> {
+        let may_run = self.stage == Stage::Taking && self.liveness.term.is_some();
+        if may_run { self.plan.own.clone() } else { BTreeSet::new() }
+    }
+
+    fn stop_unwanted(&mut self, now: Instant) {
+        let wanted = self.wanted();
+        let shards = self.plan.shards;
+        self.stop_where(now, |shard, task| !wanted.contains(&shard) || task.shards != shards);
+    }
+
+    fn stop_where(&mut self, now: Instant, has_to_stop: impl Fn(u32, &Task) -> bool) {
+        let deadline = now + self.stop_within;
+        self.tasks.retain(|&shard, task| match task.state {
+            State::Resting { .. } => !has_to_stop(shard, task),
+            State::Running if has_to_stop(shard, task) => {
+                task.state = State::Stopping { deadline };
+                self.commands.push_back(Command::Stop { shard });
+                true
+            }
+            _ => true,
+        });
+    }
+
+    fn abort_all(&mut self) {
+        self.tasks.retain(|_, task| !matches!(task.state, State::Resting { .. }));
+        for (&shard, task) in &mut self.tasks {
+            if std::mem::replace(&mut task.state, State::Aborted) != State::Aborted {
+                self.commands.push_back(Command::Abort { shard });
+            }
+        }
+    }
+
+    /// Forgets all answers, and asks again for the shards that do not run here.
+    fn claim_anew(&mut self, now: Instant) {
+        let mut missing = self.wanted();
+        missing.retain(|shard| !self.tasks.get(shard).is_some_and(Task::is_active));
+        if missing.is_empty() {
+            self.end_claim();
+        } else {
+            self.claim = Some(Claim::new(now, self.fences.take_next(), missing, &self.plan.peers));
+            self.waiting_since.get_or_insert(now);
+        }
+    }
+
+    fn end_claim(&mut self) {
+        self.claim = None;
+        self.waiting_since = None;
+    }
+
+    fn handle_timeout(&mut self, now: Instant) {
+        for (&shard, task) in &mut self.tasks {
+            match task.state {
+                State::Resting { until } if now >= until => {
+                    task.state = State::Running;
+                    self.commands.push_back(Command::Start { shard, shards: task.shards, fence: task.fence });
+                }
+                State::Stopping { deadline } if now >= deadline => {
+                    task.state = State::Aborted;
+                    self.commands.push_back(Command::Abort { shard });
+                }
+                _ => {}
+            }
+        }
+        if let Some(claim) = &mut self.claim {
+            let question = Question { work: self.work, plan: self.plan.digest, fence: claim.fence };
+            for peer in claim.take_due(now) {
+                self.commands.push_back(Command::Ask { peer, question: question.clone() });
+            }
+        }
+        self.start_free_shards();
+    }
+
+    fn start_free_shards(&mut self) {
+        if self.runs_another_count() {
+            return;
+        }
+        let Some(claim) = &mut self.claim else { return };
+        let shards = self.plan.shards;
+        let fence = claim.fence;
+        for shard in claim.free_shards() {
+            // This node's own earlier task may still be stopping.
+            if self.tasks.contains_key(&shard) {
+                continue;
+            }
+            claim.shards.remove(&shard);
+            self.tasks.insert(shard, Task::new(shards, fence));
+            self.commands.push_back(Command::Start { shard, shards, fence });
+        }
+        if claim.shards.is_empty() {
+            self.end_claim();
+        }
+        self.check_invariants();
+    }
+
+    /// Whether tasks from before a change of the number of shards have not ended. They overlap with all new shards.
+    fn runs_another_count(&self) -> bool {
+        self.tasks.values().any(|task| task.shards != self.plan.shards)
+    }
+
+    /// Answers a member that has won shards.
+    pub fn handle_question(&mut self, question: &Question) -> Answer {
+        // With equal plans, two winners that have not heard of each other cannot both get this member's consent.
+        if question.plan != self.plan.digest || self.runs_another_count() {
+            return Answer::NotYet;
+        }
+        if question.fence <= self.fences.of_earlier_plans {
+            return Answer::FenceTooLow(self.fences.of_earlier_plans);
+        }
+        self.fences.highest = self.fences.highest.max(question.fence);
+        Answer::Stopping(self.tasks.keys().copied().filter(|shard| !self.plan.own.contains(shard)).collect())
+    }
+
+    /// Handles the result of a question. `None`: the call has failed.
+    pub fn handle_answer(&mut self, now: Instant, peer: NodeId, question: &Question, answer: Option<Answer>) {
+        let Some(claim) = self.claim.as_mut().filter(|claim| claim.fence == question.fence) else { return };
+        match answer {
+            Some(Answer::Stopping(shards)) => claim.on_stopping(now, peer, &shards),
+            Some(Answer::FenceTooLow(fence)) => {
+                self.fences.highest = self.fences.highest.max(fence);
+                self.claim_anew(now);
+            }
+            Some(Answer::NotYet) | None => claim.ask_again(now, peer),
+        }
+        self.start_free_shards();
+    }
+
+    /// The task of a shard has ended. Returns whether it did so by itself, in which case it starts again later.
+    pub fn handle_ended(&mut self, now: Instant, shard: u32) -> bool {
+        if let Some(task) = self.tasks.get_mut(&shard).filter(|task| task.state == State::Running) {
+            task.rest(now);
+            return true;
+        }
+        self.tasks.remove(&shard);
+        self.start_free_shards();
+        false
+    }
+
+    /// The next thing that the driver has to do.
+    pub fn poll_command(&mut self) -> Option<Command> {
+        self.commands.pop_front()
+    }
+
+    /// When [`follow`](Self::follow) has to be called, even if nothing changes.
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let of_stage = match self.stage {
+            Stage::Listed { since } => Some(since + LISTED_FOR),
+            _ => None,
+        };
+        let of_claim = self.claim.as_ref().and_then(Claim::poll_timeout);
+        self.tasks.values().filter_map(Task::poll_timeout).chain(of_stage).chain(of_claim).min()
+    }
+
+    /// What operators see of this work at this node.
+    pub fn report(&self, now: Instant, name: &str, view: &View) -> WorkReport {
+        let shards_where = |is_so: &dyn Fn(&Task) -> bool| {
+            self.tasks.iter().filter(|(_, task)| is_so(task)).map(|(shard, _)| *shard).collect()
+        };
+        let holdouts = self.claim.iter().flat_map(Claim::holdouts).filter_map(|peer| view.member(peer));
+        WorkReport {
+            name: name.into(),
+            shards: if self.plan.shards == 0 { self.shards } else { self.plan.shards },
+            running: shards_where(&Task::is_active),
+            waiting: self.claim.iter().flat_map(|claim| &claim.shards).copied().collect(),
+            waits_for: holdouts.map(|member| member.record.profile().name.to_string()).collect(),
+            waited_s: self.waiting_since.map_or(0, |since| now.since(since).as_secs()),
+            stopping: shards_where(&|task| !task.is_active()),
+            overdue: shards_where(&|task| task.state == State::Aborted),
+            failing: shards_where(&|task| task.is_active() && task.is_failing(now)),
+        }
+    }
+
+    fn check_invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let wanted = self.wanted();
+        let active: BTreeSet<u32> =
+            self.tasks.iter().filter(|(_, task)| task.is_active()).map(|(shard, _)| *shard).collect();
+        let claimed = self.claim.as_ref().map(|claim| claim.shards.clone()).unwrap_or_default();
+        assert!(active.is_disjoint(&claimed), "a shard that runs is not claimed");
+        assert_eq!(&active | &claimed, wanted, "each shard of this node runs or is claimed, and no other");
+    }
+}

@@ -1,0 +1,55 @@
+//! What a node lists in its record: its services, so that it gets only calls that it can run, and its work.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use swimring_membership::{OfferId, Offers, SERVICES_MAX, WorkOffer};
+use swimring_proto::view::listed_id;
+use tokio::sync::oneshot;
+
+use super::{Host, HostSettings};
+use crate::gossip::ControlRequest;
+use crate::work::Work;
+
+impl Host {
+    pub fn work(&self) -> &Work {
+        &self.0.work
+    }
+
+    /// Lists this work in the node's record. Returns once the node's own view has it.
+    pub(crate) async fn publish_work(&self, work: Vec<WorkOffer>) {
+        let (done, published) = oneshot::channel();
+        self.ask(ControlRequest::OfferWork(work, done)).await;
+        // This fails only if the node has ended.
+        _ = published.await;
+    }
+
+    /// How often this node has learnt that other members had removed it.
+    pub(crate) fn removals(&self) -> u64 {
+        self.0.gossip.published.removals.load(Ordering::Acquire)
+    }
+}
+
+impl HostSettings {
+    /// The offers with which the node starts. It adds its work once it is ready.
+    pub(super) fn offers(&self) -> Offers {
+        let mut offers = Offers::default();
+        offers.services = self.listed_services();
+        offers.services_only_weight = self.services_only.then_some(self.weight);
+        offers
+    }
+
+    fn listed_services(&self) -> Option<Vec<OfferId>> {
+        let of_calls = self.services.keys().map(|name| &**name);
+        let of_streams = self.stream_services.keys().map(String::as_str);
+        let services: BTreeSet<OfferId> = of_calls.chain(of_streams).filter_map(listed_id).collect();
+        if services.len() > SERVICES_MAX {
+            tracing::warn!(
+                services = services.len(),
+                "a node can list at most {SERVICES_MAX} services: this one gets the calls of all services for its keys of the ring, and no others"
+            );
+            return None;
+        }
+        Some(services.into_iter().collect())
+    }
+}

@@ -1,0 +1,190 @@
+//! Owned work: runs the tasks of the shards that belong to this node. `swimring_proto::work` decides which, and when.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use swimring_membership::{OfferId, SHARDS_MAX, WORK_MAX, codec};
+use swimring_proto::supplement::WorkReport;
+use swimring_proto::work::Question;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+pub use self::assignment::Assignment;
+pub(crate) use self::driver::{Driver, Input};
+use crate::service::{Entry, Request, ServiceError, handler};
+
+mod assignment;
+mod driver;
+
+/// The longest name of work, in bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// The longest time that a task may get to stop.
+const STOP_WITHIN_MAX: Duration = Duration::from_secs(86_400);
+
+/// Starts the task of a shard. The node holds the shard until the future has ended. The error says why the task has failed.
+pub type Runner = Arc<dyn Fn(Assignment) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// One kind of work, as a node offers it.
+#[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
+pub struct WorkSettings {
+    pub name: String,
+    pub shards: u32,
+    pub stop_within: Duration,
+}
+
+/// Why a node cannot offer work.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InvalidWork {
+    /// The name is empty, too long, or has other characters than are allowed.
+    #[error(
+        "{0:?} is not a name for work: it needs 1 to {NAME_BYTES_MAX} ASCII letters, digits or characters of \"-_.:\""
+    )]
+    Name(String),
+    /// The number of shards is out of range.
+    #[error("work has 1 to {SHARDS_MAX} shards, not {0}")]
+    Shards(u32),
+    /// The period of a job is shorter than a millisecond.
+    #[error("the job {0:?} needs a period of at least a millisecond")]
+    Period(String),
+    /// The node offers work or a job with this name already.
+    #[error("this node offers {0:?} already: each kind of work and each job needs a name of its own")]
+    Taken(String),
+    /// The node has reached its limit.
+    #[error("a node can offer at most {WORK_MAX} kinds of work and jobs")]
+    TooMany,
+}
+
+impl WorkSettings {
+    pub fn id(&self) -> OfferId {
+        OfferId::of(&self.name)
+    }
+
+    /// Checks whether a node can offer this beside `others`.
+    pub fn check<'a>(&self, mut others: impl ExactSizeIterator<Item = &'a Self>) -> Result<(), InvalidWork> {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
+        let is_full = others.len() >= WORK_MAX;
+        if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) || !self.name.bytes().all(is_allowed) {
+            Err(InvalidWork::Name(self.name.clone()))
+        } else if !(1..=SHARDS_MAX).contains(&self.shards) {
+            Err(InvalidWork::Shards(self.shards))
+        } else if let Some(other) = others.find(|other| other.id() == self.id()) {
+            Err(InvalidWork::Taken(other.name.clone()))
+        } else if is_full {
+            Err(InvalidWork::TooMany)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub fn stop_within(&self) -> Duration {
+        self.stop_within.min(STOP_WITHIN_MAX)
+    }
+}
+
+/// Work that a node offers. The offer stays if this is dropped.
+#[derive(Clone, Debug, Default)]
+pub struct Offer {
+    withdrawing: CancellationToken,
+    withdrawn: CancellationToken,
+}
+
+impl Offer {
+    /// Stops the tasks, and ends the offer once they have ended.
+    pub fn withdraw(&self) {
+        self.withdrawing.cancel();
+    }
+
+    /// Whether the offer has ended.
+    pub fn is_withdrawn(&self) -> bool {
+        self.withdrawn.is_cancelled()
+    }
+
+    /// Waits until all tasks have ended, because the offer was withdrawn or the node has left.
+    pub async fn withdrawn(&self) {
+        self.withdrawn.cancelled().await;
+    }
+}
+
+/// The handle to the task that drives the work of a node.
+#[derive(Clone)]
+pub struct Work {
+    /// Unbounded, because each sender waits for its result, or sends once for each shard.
+    inbox: mpsc::UnboundedSender<Input>,
+    /// Cancelled when the node begins to leave. It withdraws all offers.
+    leaving: CancellationToken,
+    /// Cancelled when the node has no time left for its tasks to stop.
+    cut_off: CancellationToken,
+    /// Cancelled when all offers have ended.
+    finished: CancellationToken,
+}
+
+impl Work {
+    pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<Input>) {
+        let (inbox, inputs) = mpsc::unbounded_channel();
+        let token = CancellationToken::new;
+        (Self { inbox, leaving: token(), cut_off: token(), finished: token() }, inputs)
+    }
+
+    /// Offers work until the node leaves, or `withdrawing` is cancelled. If the node leaves or has ended, the offer ends at once.
+    pub async fn offer(
+        &self,
+        settings: WorkSettings,
+        runner: Runner,
+        withdrawing: CancellationToken,
+    ) -> Result<Offer, InvalidWork> {
+        let offer = Offer { withdrawing, withdrawn: self.finished.child_token() };
+        let (reply, checked) = oneshot::channel();
+        self.send(Input::Offer { settings, runner, offer: offer.clone(), reply });
+        checked.await.unwrap_or(Ok(()))?;
+        Ok(offer)
+    }
+
+    /// Withdraws all offers for good, and waits until their tasks have ended.
+    pub async fn finish(&self) {
+        self.leaving.cancel();
+        self.finished.cancelled().await;
+    }
+
+    /// Whether a node that leaves has no more tasks.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.finished.is_cancelled()
+    }
+
+    /// Aborts all tasks.
+    pub(crate) fn cut_off(&self) {
+        self.cut_off.cancel();
+    }
+
+    pub(crate) async fn reports(&self) -> Vec<WorkReport> {
+        let (reply, reports) = oneshot::channel();
+        self.send(Input::Report(reply));
+        reports.await.unwrap_or_default()
+    }
+
+    /// The service that answers members that have won shards.
+    pub(crate) fn service(&self) -> Entry {
+        let work = self.clone();
+        let answer = move |request: Request| {
+            let work = work.clone();
+            async move {
+                let question: Question = codec::decode_known(&request.body).map_err(ServiceError::new)?;
+                let (reply, answer) = oneshot::channel();
+                work.send(Input::Question(question, reply));
+                let answer = answer.await.map_err(|_| ServiceError::from("this node does not offer the work"))?;
+                let mut body = Vec::new();
+                codec::encode(&answer, &mut body);
+                Ok(Bytes::from(body))
+            }
+        };
+        Entry::new(handler(answer)).everywhere()
+    }
+
+    fn send(&self, input: Input) {
+        // This fails only if the node has ended. The input is dropped then, which ends the wait for its result.
+        _ = self.inbox.send(input);
+    }
+}

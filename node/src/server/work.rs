@@ -1,0 +1,265 @@
+//! Owned work for applications in other languages: an event stream at the admin endpoint. The node offers the work while the stream
+//! is open. docs/work.md describes the protocol.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Path, Query, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{delete, get};
+use serde::{Deserialize, Serialize};
+use swimring_runtime::work::{Assignment, InvalidWork, Offer, Runner, WorkSettings};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::Swimring;
+use crate::work::jobs::{self, Periodic};
+
+/// How often the client hears for how long it may go on.
+const LEASE_EVERY: Duration = Duration::from_millis(200);
+/// How long the node keeps the shards of a client whose stream has ended, so that the client can end their processes.
+const KEPT_AFTER_STREAM: Duration = Duration::from_millis(500);
+
+/// What the node tells its client.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Event {
+    /// Begin a run, and report its end.
+    Start(Run),
+    /// Ask a run to end.
+    #[non_exhaustive]
+    Stop {
+        /// Its number.
+        run: u64,
+    },
+    /// End a run at once.
+    #[non_exhaustive]
+    Abort {
+        /// Its number.
+        run: u64,
+    },
+    /// End all runs at once if no further event of this kind arrives in time.
+    #[non_exhaustive]
+    Lease {
+        /// That time.
+        lease_ms: u64,
+    },
+    /// An event of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// One run of a shard or a job.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Run {
+    /// Identifies the run at this node.
+    pub run: u64,
+    /// The number of the shard, from 0.
+    pub shard: u32,
+    /// The number of shards.
+    pub shards: u32,
+    /// Higher than the fences of the shard's earlier owners.
+    pub fence: u64,
+    /// For a job: when the run was due, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due_ms: Option<u64>,
+}
+
+impl Event {
+    fn encode(&self) -> String {
+        let data = serde_json::json!(self);
+        format!("event: {}\ndata: {data}\n\n", data["event"].as_str().unwrap_or_default())
+    }
+}
+
+/// The clients of one admin endpoint.
+struct Clients {
+    node: Swimring,
+    /// By the name of their work.
+    offers: Mutex<BTreeMap<String, Offer>>,
+    /// Where the end of each run is awaited.
+    runs: Mutex<BTreeMap<u64, oneshot::Sender<Result<(), String>>>>,
+    last_run: AtomicU64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(super) fn router(node: Swimring) -> Router {
+    let clients = Clients { node, offers: Mutex::default(), runs: Mutex::default(), last_run: AtomicU64::new(0) };
+    Router::new()
+        .route("/work/{name}", get(offer).delete(withdraw))
+        .route("/runs/{run}", delete(end_run))
+        .with_state(Arc::new(clients))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OfferQuery {
+    shards: Option<u32>,
+    every_ms: Option<u64>,
+    stop_within_ms: Option<u64>,
+}
+
+async fn offer(
+    State(clients): State<Arc<Clients>>,
+    Path(name): Path<String>,
+    Query(query): Query<OfferQuery>,
+) -> Response {
+    match clients.open_stream(name, &query).await {
+        Ok(stream) => {
+            let next =
+                |mut stream: EventStream| async move { Some((Ok::<_, Infallible>(stream.next().await?), stream)) };
+            let body = Body::from_stream(futures_util::stream::unfold(stream, next));
+            ([(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")], body).into_response()
+        }
+        Err(problem @ InvalidWork::Taken(_)) => (StatusCode::CONFLICT, format!("{problem}\n")).into_response(),
+        Err(problem) => (StatusCode::BAD_REQUEST, format!("{problem}\n")).into_response(),
+    }
+}
+
+async fn withdraw(State(clients): State<Arc<Clients>>, Path(name): Path<String>) -> Response {
+    match lock(&clients.offers).get(&name).filter(|offer| !offer.is_withdrawn()) {
+        Some(offer) => {
+            offer.withdraw();
+            StatusCode::NO_CONTENT.into_response()
+        }
+        None => (StatusCode::NOT_FOUND, "no client of this node offers that work\n").into_response(),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct EndQuery {
+    failure: Option<String>,
+}
+
+async fn end_run(State(clients): State<Arc<Clients>>, Path(run): Path<u64>, Query(query): Query<EndQuery>) -> Response {
+    match lock(&clients.runs).remove(&run) {
+        Some(ended) => {
+            // This fails only if the node has ended.
+            _ = ended.send(query.failure.map_or(Ok(()), Err));
+            StatusCode::NO_CONTENT.into_response()
+        }
+        None => (StatusCode::NOT_FOUND, "there is no such run, or it has ended already\n").into_response(),
+    }
+}
+
+impl Clients {
+    async fn open_stream(self: &Arc<Self>, name: String, query: &OfferQuery) -> Result<EventStream, InvalidWork> {
+        let periodic = query.every_ms.map(|period| Periodic::new(&name, Duration::from_millis(period))).transpose()?;
+        let usual_stop = if periodic.is_some() { jobs::STOP_WITHIN } else { crate::work::STOP_WITHIN };
+        let stop_within = query.stop_within_ms.map_or(usual_stop, Duration::from_millis);
+        let settings = WorkSettings { name: name.clone(), shards: query.shards.unwrap_or(1), stop_within };
+
+        let (sender, events) = mpsc::unbounded_channel();
+        let gone = CancellationToken::new();
+        let client = Client { clients: Arc::clone(self), events: sender, gone: gone.clone() };
+        let runner = client.runner(periodic);
+        // Made before the offer, because the client may go away while this waits.
+        let withdrawing = gone.child_token();
+        let _is_gone_on_drop = gone.drop_guard();
+        let offer = self.node.host.work().offer(settings, runner, withdrawing).await?;
+
+        let mut offers = lock(&self.offers);
+        offers.retain(|_, offer| !offer.is_withdrawn());
+        offers.insert(name, offer.clone());
+        Ok(EventStream { node: self.node.clone(), events, offer, _is_gone_on_drop })
+    }
+}
+
+/// The node's side of one client.
+#[derive(Clone)]
+struct Client {
+    clients: Arc<Clients>,
+    /// Unbounded, because a shard has at most three events until the client responds.
+    events: mpsc::UnboundedSender<Event>,
+    /// Cancelled when its stream has ended.
+    gone: CancellationToken,
+}
+
+impl Client {
+    fn runner(self, periodic: Option<Periodic>) -> Runner {
+        match periodic {
+            Some(periodic) => {
+                let node = self.clients.node.clone();
+                periodic.runner(node, move |assignment, due| self.clone().run(assignment, Some(due)))
+            }
+            None => Arc::new(move |assignment| {
+                let running = self.clone().run(assignment, None);
+                Box::pin(async move { running.await.unwrap_or(Ok(())) })
+            }),
+        }
+    }
+
+    /// Lets the client run a shard, or a job that is `due`, and waits until it has ended. `None` if it was cut off.
+    async fn run(self, assignment: Assignment, due: Option<Duration>) -> Option<Result<(), String>> {
+        if !assignment.is_valid() {
+            return None;
+        }
+        let run = self.clients.last_run.fetch_add(1, Ordering::Relaxed) + 1;
+        let (report, ended) = oneshot::channel();
+        lock(&self.clients.runs).insert(run, report);
+        let Assignment { shard, shards, fence, .. } = assignment;
+        self.tell(Event::Start(Run { run, shard, shards, fence, due_ms: due.map(|due| due.as_millis() as u64) }));
+
+        let pass_on_orders = async {
+            if due.is_none() {
+                assignment.stopping.cancelled().await;
+                self.tell(Event::Stop { run });
+            }
+            assignment.aborted.cancelled().await;
+            self.tell(Event::Abort { run });
+            std::future::pending().await
+        };
+        let is_gone = async {
+            self.gone.cancelled().await;
+            tokio::time::sleep(KEPT_AFTER_STREAM).await;
+        };
+        let result = tokio::select! {
+            biased;
+            result = ended => result.ok(),
+            () = is_gone => None,
+            () = pass_on_orders => None,
+        };
+        lock(&self.clients.runs).remove(&run);
+        result.filter(|_| assignment.is_valid())
+    }
+
+    fn tell(&self, event: Event) {
+        // This fails only if the client is gone.
+        _ = self.events.send(event);
+    }
+}
+
+/// The body of the response to an offer.
+struct EventStream {
+    node: Swimring,
+    events: mpsc::UnboundedReceiver<Event>,
+    offer: Offer,
+    _is_gone_on_drop: DropGuard,
+}
+
+impl EventStream {
+    /// The next chunk. Each begins with the lease, so that no run starts without one. `None` once the offer has ended.
+    async fn next(&mut self) -> Option<String> {
+        let event = tokio::select! {
+            biased;
+            () = self.offer.withdrawn() => return None,
+            event = self.events.recv() => Some(event?),
+            () = tokio::time::sleep(LEASE_EVERY) => None,
+        };
+        let host = &self.node.host;
+        let lease_ms = host.calls().lease_until().since(host.clock().now()).as_millis() as u64;
+        Some([Event::Lease { lease_ms }].iter().chain(&event).map(Event::encode).collect())
+    }
+}
