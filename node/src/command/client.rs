@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use http_body_util::{BodyExt, Full};
-use hyper::body::Bytes;
+use hyper::body::{Bytes, Incoming};
 use hyper::http::request::Builder;
-use hyper::{HeaderMap, Method, Request, StatusCode};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use swimring::server::admin::AdminAddress;
 
@@ -55,16 +55,21 @@ pub(crate) async fn send_request(
     body: Bytes,
     timeout: Duration,
 ) -> anyhow::Result<FullResponse> {
-    let asking = ask_and_wait(address, token, request, body);
+    let asking = async {
+        let (parts, body) = open(address, token, request, body).await?.into_parts();
+        let body = body.collect().await.map_err(Unanswered::CutOff)?.to_bytes();
+        Ok(FullResponse { status: parts.status, headers: parts.headers, body })
+    };
     tokio::time::timeout(timeout, asking).await.map_err(|_| Unanswered::Silent(timeout))?
 }
 
-async fn ask_and_wait(
+/// Sends a request, and returns the response as soon as its head has arrived.
+pub(crate) async fn open(
     address: &AdminAddress,
     token: Option<&str>,
     request: Builder,
     body: Bytes,
-) -> anyhow::Result<FullResponse> {
+) -> anyhow::Result<Response<Incoming>> {
     let host = match address {
         AdminAddress::Socket(_) => "localhost".to_owned(),
         AdminAddress::Tcp(address) => address.to_string(),
@@ -114,11 +119,8 @@ fn explain_port(problem: io::Error) -> anyhow::Error {
 async fn send(
     stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
     request: Request<Full<Bytes>>,
-) -> anyhow::Result<FullResponse> {
+) -> anyhow::Result<Response<Incoming>> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
-    let response = sender.send_request(request).await.map_err(Unanswered::CutOff)?;
-    let (parts, body) = response.into_parts();
-    let body = body.collect().await.map_err(Unanswered::CutOff)?.to_bytes();
-    Ok(FullResponse { status: parts.status, headers: parts.headers, body })
+    Ok(sender.send_request(request).await.map_err(Unanswered::CutOff)?)
 }

@@ -8,7 +8,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, Parser};
 use swimring::is_seed;
 
-use super::config;
+use super::{config, run};
 
 const PREFIX: &str = "SWIMRING_";
 /// The variable of `--seed`.
@@ -128,7 +128,8 @@ fn unused(command: &Command, matches: &ArgMatches, set: &BTreeMap<String, String
         chosen = matches.subcommand();
     }
     let own = variables(running);
-    let all = all_variables(command);
+    let mut all = all_variables(command);
+    all.extend(run::VARIABLES.map(String::from));
     let takes_seeds = own.iter().any(|name| name == SEED);
     let ours = set.iter().filter(|(name, _)| name.to_uppercase().starts_with(PREFIX) && !own.contains(name));
     let ours = ours.filter(|(name, _)| !is_service_link(name, set)).map(|(name, value)| UnusedVariable {

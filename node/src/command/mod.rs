@@ -25,6 +25,7 @@ mod demo;
 mod environment;
 mod local_node;
 mod node;
+mod run;
 mod secrets;
 mod transfer;
 mod values;
@@ -181,6 +182,11 @@ enum Command {
     Certs(Certs),
     /// Run a node with the built-in key-value service
     Node(Box<node::NodeArgs>),
+    /// Run a command on one machine of the cluster: one process for each shard, or once in each period
+    Run(run::RunArgs),
+    /// Kill the process groups that standard input has named when it ends; `run` starts this
+    #[command(hide = true)]
+    RunGuard,
     /// Check a configuration file, or show where each option of a node gets its value
     #[command(subcommand)]
     Config(Config),
@@ -382,6 +388,8 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
 
         Command::Certs(command) => certs::run(&command).map(|()| ExitCode::SUCCESS).map_err(Failure::with(REFUSED)),
         Command::Config(Config::Show { config }) => config::show(Cli::command(), config.as_deref()),
+        Command::Run(args) => run::run(args),
+        Command::RunGuard => run::guard(),
         Command::Demo(args) => demo::run(&args),
         Command::Completions { shell } => Ok(completions(shell)),
         Command::Man { command } => manual(command.as_deref()),

@@ -238,7 +238,7 @@ async fn wait_for_failure(node: &Swimring) -> Failure {
     }
 }
 
-/// Keeps serving for `--linger`, while the application finishes its requests, and while the values move to other nodes. Then
+/// Keeps serving for `--linger`, while the application finishes its requests and its work, and while the values move to other nodes. Then
 /// disconnects the clients, and leaves the cluster.
 async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
     let RunningNode { node, store, departure, servers } = running;
@@ -257,7 +257,7 @@ async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
             node.close().await;
             return Err(failure);
         }
-        () = lingering => {}
+        _ = async { tokio::join!(lingering, stop_work(node, args.front.drain_time())) } => {}
     }
     let is_handed_over = hand_over(node, store).await;
     if !servers.close(GRACE).await {
@@ -275,6 +275,15 @@ async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
     match store.save_problem() {
         Some(problem) => Err(Failure(PROBLEM_FOUND, format!("the last changes are not saved: {problem}"))),
         None => Ok(()),
+    }
+}
+
+/// Lets the processes of `swimring run` end, while the node still serves them.
+async fn stop_work(node: &Swimring, drain: Duration) {
+    if tokio::time::timeout(drain, node.stop_work()).await.is_err() {
+        tracing::warn!(
+            "--drain is over: the processes of `swimring run` that have not ended are killed in a few seconds"
+        );
     }
 }
 

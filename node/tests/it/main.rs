@@ -26,6 +26,7 @@ mod redis_tls;
 mod refusals;
 mod released;
 mod renewal;
+mod run;
 mod saving;
 mod sentinel;
 mod several;

@@ -61,7 +61,7 @@ pub(super) struct FrontArgs {
     /// Write a line to the log for each request at the front door, without its query, cookies or credentials
     #[arg(long, env = "SWIMRING_ACCESS_LOG", value_parser = FalseyValueParser::new())]
     pub(super) access_log: bool,
-    /// Seconds that requests may continue once this node leaves, or their key has moved
+    /// Seconds that requests and the processes of `swimring run` may continue once this node leaves, and requests once their key has moved
     #[arg(long, env = "SWIMRING_DRAIN", default_value_t = FrontSettings::default().drain.as_secs(), value_name = "SECONDS", value_parser = seconds(0..=3_600))]
     drain: u64,
 }
@@ -81,8 +81,12 @@ impl FrontArgs {
         settings.client_connections_max = self.client_max_connections;
         settings.client_requests_max = self.client_max_requests;
         settings.access_log = self.access_log;
-        settings.drain = Duration::from_secs(self.drain);
+        settings.drain = self.drain_time();
         settings
+    }
+
+    pub(super) fn drain_time(&self) -> Duration {
+        Duration::from_secs(self.drain)
     }
 
     /// Checks the options. `has_listener` says whether this node accepts clients at a front door.

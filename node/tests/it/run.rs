@@ -1,0 +1,162 @@
+//! `swimring run`: processes for shards and jobs, beside real nodes.
+
+use std::collections::BTreeMap;
+use std::process::{Child, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, swimring, text, wait_for_agreement};
+
+/// Logs its start and its end, and holds a lock on its shard meanwhile, as do the processes that it starts. The system frees the lock
+/// however they end.
+const WORKER: &str = r#"
+    exec 9>"$0.$SWIMRING_SHARD"
+    flock -n 9 || echo "overlap $SWIMRING_SHARD" >>"$0"
+    trap 'sleep 0.2; echo "stop $SWIMRING_SHARD" >>"$0"; exit' TERM
+    echo "start $SWIMRING_SHARD $1 $SWIMRING_FENCE" >>"$0"
+    sleep 1000 & wait"#;
+
+/// A process of `swimring run`, which is killed at the end of the test.
+struct Runner(Child);
+
+impl Drop for Runner {
+    fn drop(&mut self) {
+        _ = self.0.kill();
+        _ = self.0.wait();
+    }
+}
+
+impl Runner {
+    /// Runs `script` beside the node `name`. It gets the path of the log, and that name.
+    fn start(testbed: &Testbed, name: &str, options: &[&str], script: &str) -> Self {
+        let mut command = swimring();
+        command.args(["run", "--admin", &testbed.path_to(&format!("{name}.sock"))]).args(options);
+        command.args(["--", "sh", "-c", script, &testbed.path_to("runs"), name]);
+        Self(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().expect("the process starts"))
+    }
+
+    fn stop(mut self) {
+        kill_process(Pid::from_child(&self.0), Signal::TERM).expect("the process runs");
+        assert!(eventually("`run` ends", TIMEOUT, || self.0.try_wait().ok().flatten()).success());
+    }
+}
+
+fn lines(testbed: &Testbed) -> Vec<String> {
+    std::fs::read_to_string(testbed.path_to("runs")).unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
+/// Waits until the last starts of the shards are at these nodes, in any order. Checks all starts so far.
+fn wait_for_owners(testbed: &Testbed, expected: &[&str]) {
+    eventually(&format!("the shards run at {expected:?}"), TIMEOUT, || {
+        let lines = lines(testbed);
+        let mut owners = BTreeMap::new();
+        let mut fences = BTreeMap::new();
+        for line in &lines {
+            match line.split(' ').collect::<Vec<_>>()[..] {
+                ["start", shard, owner, fence] => {
+                    let fence: u64 = fence.parse().expect("a fence is a number");
+                    assert!(fences.insert(shard, fence) < Some(fence), "{lines:?}");
+                    owners.insert(shard, owner);
+                }
+                ["stop", shard] => _ = owners.remove(shard),
+                _ => panic!("{lines:?}"),
+            }
+        }
+        let mut owners: Vec<&str> = owners.into_values().collect();
+        owners.sort_unstable();
+        (owners == expected).then_some(())
+    });
+}
+
+fn start_three(testbed: &Testbed) -> [Node; 3] {
+    let a = testbed.start("a", &[]);
+    let b = testbed.start("b", &[&a]);
+    let c = testbed.start("c", &[&a]);
+    wait_for_agreement(&[&a, &b, &c], 3);
+    [a, b, c]
+}
+
+#[test]
+fn each_shard_has_one_process_through_a_stop_and_a_kill_of_run() {
+    let testbed = Testbed::new();
+    let [a, _b, _c] = start_three(&testbed);
+    let start = |name| Runner::start(&testbed, name, &["--work", "orders", "--shards", "3"], WORKER);
+    let _at_a = start("a");
+    let at_b = start("b");
+    let at_c = start("c");
+    wait_for_owners(&testbed, &["a", "b", "c"]);
+    let status = text(&run(&["status", "--admin", &a.admin.to_string_lossy()]).stdout);
+    assert!(status.contains("orders"), "{status}");
+
+    at_c.stop();
+    assert!(lines(&testbed).iter().any(|line| line.starts_with("stop")), "the process had time to end");
+    drop(at_b);
+    wait_for_owners(&testbed, &["a", "a", "a"]);
+}
+
+#[test]
+#[ignore = "it waits until dead nodes are noticed"]
+fn processes_end_before_others_start_if_their_node_is_paused_or_killed() {
+    let testbed = Testbed::new();
+    let [mut a, b, mut c] = start_three(&testbed);
+    let runners =
+        ["a", "b", "c"].map(|name| Runner::start(&testbed, name, &["--work", "orders", "--shards", "6"], WORKER));
+    wait_for_owners(&testbed, &["a", "a", "b", "b", "c", "c"]);
+    b.signal(Signal::STOP);
+    wait_for_owners(&testbed, &["a", "a", "a", "c", "c", "c"]);
+    b.signal(Signal::CONT);
+    wait_for_owners(&testbed, &["a", "a", "b", "b", "c", "c"]);
+    // The locks are free only if the guard has killed the processes.
+    kill_process(Pid::from_child(&runners[0].0), Signal::STOP).expect("the process runs");
+    a.kill();
+    wait_for_owners(&testbed, &["b", "b", "b", "c", "c", "c"]);
+    c.kill();
+    wait_for_owners(&testbed, &["b"; 6]);
+}
+
+#[test]
+#[ignore = "it watches a job for half a minute"]
+fn a_job_runs_once_in_each_second_through_a_rolling_deploy() {
+    const NAMES: [&str; 3] = ["a", "b", "c"];
+    let testbed = Testbed::new();
+    let mut nodes = Vec::from(start_three(&testbed));
+    let job = r#"sleep 0.5; echo "$SWIMRING_DUE_MS" >>"$0""#;
+    let start = |name| Runner::start(&testbed, name, &["--work", "report", "--every", "1s"], job);
+    let mut runners = Vec::from(NAMES.map(start));
+    let wait_for_runs = || {
+        let count = lines(&testbed).len();
+        eventually("the job runs", TIMEOUT, || (lines(&testbed).len() >= count + 3).then_some(()));
+    };
+    wait_for_runs();
+    for name in NAMES.into_iter().cycle().take(6) {
+        let mut node = nodes.remove(0);
+        node.signal(Signal::TERM);
+        runners.remove(0).stop();
+        assert_eq!(node.wait_for_exit(), Some(0));
+        runners.push(start(name));
+        nodes.push(testbed.start(name, &[&nodes[0]]));
+        wait_for_agreement(&nodes.iter().collect::<Vec<_>>(), 3);
+        wait_for_runs();
+    }
+    let due: Vec<u64> = lines(&testbed).iter().map(|line| line.parse().expect("it is a number")).collect();
+    assert!(due.windows(2).all(|pair| pair[1] == pair[0] + 1_000), "{due:?}");
+}
+
+#[test]
+fn mistakes_are_refused_at_once_with_their_cause() {
+    let testbed = Testbed::new();
+    let node = testbed.start("a", &[]);
+    let admin = node.admin.to_string_lossy();
+    for (arguments, cause) in [
+        (&["--", "true"][..], "--work"),
+        (&["--work", "a"], "COMMAND"),
+        (&["--work", "a", "--shards", "0", "--", "true"], "from 1 to 4096"),
+        (&["--every", "soon", "--", "true"], "such as 60"),
+        (&["--every", "1d", "--", "echo hello"], "sh -c"),
+        (&["--work", "my orders", "--", "true"], "is not a name for work"),
+    ] {
+        let output = run(&[&["run", "--admin", &admin], arguments].concat());
+        assert_eq!(output.status.code(), Some(2), "{arguments:?}");
+        assert!(text(&output.stderr).contains(cause), "{}", text(&output.stderr));
+    }
+}
