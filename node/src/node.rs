@@ -384,6 +384,12 @@ impl Swimring {
     pub fn on_report(&self, reporter: impl Fn(&Question, &mut Report) + Send + Sync + 'static) {
         self.host.on_report(reporter);
     }
+
+    /// Adds a request that `member` serves outside of a call to that member's load and hot keys. For proxies.
+    #[doc(hidden)]
+    pub fn count_request(&self, member: NodeId, service: &str, key: &[u8]) {
+        self.host.calls().count_request(member, service, key);
+    }
 }
 
 impl Debug for Swimring {

@@ -9,11 +9,14 @@ pub use self::situation::SurveyedMember as MemberSeen;
 pub use self::situation::{Death, Difference, Situation, SurveyedMember, ViewGroup};
 pub use self::survey::Survey;
 pub use self::wording::{duration, names};
+#[doc(hidden)]
+pub use self::work::shard_ranges;
 use crate::report::DataCounts;
 
 mod applications;
 mod certificates;
 mod limits;
+mod load;
 mod machines;
 mod majority;
 mod members;
@@ -25,6 +28,7 @@ mod situation;
 mod survey;
 mod values;
 mod wording;
+mod work;
 
 /// How long a death is the most important problem, in seconds. Afterwards the member was probably removed on purpose.
 const DEATH_IS_NEWS_S: u64 = 600;

@@ -25,6 +25,8 @@ pub mod hello;
 pub mod inbound_call;
 pub mod link;
 #[doc(hidden)]
+pub mod load;
+#[doc(hidden)]
 pub mod losses;
 #[doc(hidden)]
 pub mod majority;

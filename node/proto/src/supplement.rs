@@ -28,9 +28,59 @@ pub struct Supplement {
     /// `None`: it has no store, or no memory limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Memory>,
+    /// `None`: it runs 0.1.2 or earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load: Option<Load>,
     /// The owned work that it offers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub work: Vec<WorkReport>,
+}
+
+/// What a member serves for its keys: calls, operations of maps, Redis commands, and requests with a key from the front door.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Load {
+    /// The calls since its start, including those that it has refused as overloaded.
+    pub served: u64,
+    /// The CPU time of its process since the start. `None`: its system does not tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpu_ms: Option<u64>,
+    /// An estimate of the calls in the last `recent_s` seconds, which are about a minute.
+    pub recent_calls: u64,
+    pub recent_s: u64,
+    /// The calls a second in the quietest 10 s of that minute. `None`: it has not run for a minute.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub steady_per_s: Option<u64>,
+    /// The keys with a large share of `recent_calls`, the hottest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hot_keys: Vec<HotKey>,
+}
+
+impl Load {
+    /// The mean rate of the recent calls.
+    pub fn per_s(&self) -> f64 {
+        self.recent_calls as f64 / self.recent_s.max(1) as f64
+    }
+
+    /// A key's share of the recent calls, from 0 to 1.
+    pub fn share_of(&self, key: &HotKey) -> f64 {
+        key.calls as f64 / self.recent_calls.max(1) as f64
+    }
+}
+
+/// A key with a large share of its owner's calls.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HotKey {
+    /// The name of its service, `map NAME`, `redis`, `redis DATABASE` or `front door`.
+    pub service: String,
+    /// The key, escaped and cut for display. It may be a secret. `None`: it is hidden from this reader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// A hash of the key under the cluster's secret. All members give the same one.
+    pub hash: String,
+    /// An estimate of its recent calls.
+    pub calls: u64,
 }
 
 /// A member's part in one owned work.

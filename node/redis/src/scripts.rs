@@ -51,6 +51,13 @@ pub(super) struct Script {
     seed: u64,
 }
 
+impl Script {
+    /// The key that stands for the script in the node's load: its first one, or else its tag.
+    pub(super) fn main_key(&self) -> &[u8] {
+        self.keys.iter().find(|key| !key.is_empty()).unwrap_or(&self.tag)
+    }
+}
+
 /// Runs scripts at the owner of their keys.
 pub(super) struct Runner {
     store: Store,

@@ -103,6 +103,9 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
             let ReceivedBatch { batch, unix_ms, further_clients } = ReceivedBatch::decode(&request.body)?;
             let unix_ms = unix_ms.or_else(|| unix_ms_of(&store)).ok_or("the node has ended")?;
             if let Some(script) = runner.script_in(&batch, unix_ms, &request) {
+                if let Some(calls) = store.calls() {
+                    calls.served_counter().count(script.main_key(), || label(batch.database));
+                }
                 return match Box::pin(runner.run(script, &request)).await? {
                     Step::Done(answer) => Ok(answer),
                     Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
@@ -114,7 +117,13 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
             }
         }
     };
-    Entry::new(handler(answer)).quick()
+    // A call has the commands of many keys, so each command is counted where it runs.
+    Entry::new(handler(answer)).quick().uncounted()
+}
+
+/// What operators see as the service of a hot key.
+fn label(database: u8) -> String {
+    if database == 0 { "redis".into() } else { format!("redis {database}") }
 }
 
 /// Runs commands. Returns their encoded [`BatchReplies`] once the copies exist.
@@ -140,7 +149,6 @@ async fn run_batch(
     } else {
         Mode::Normal
     };
-    drop(calls);
     // A client that watches keys has read them, and builds on what it has found.
     let basis = if batch.watched.is_empty() { Basis::Nothing } else { Basis::EarlierValue };
     let run = |replica: &mut Replica, now| {
@@ -159,8 +167,8 @@ async fn run_batch(
             return (encode(&BatchReplies::None), Copied::of(store, replica, keys));
         }
         let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
-        let (replies, copied) =
-            run_all(store, &mut database, key_hashes.iter().copied().zip(commands), further_clients, basis);
+        let commands = key_hashes.iter().copied().zip(commands);
+        let (replies, copied) = run_all(store, &calls, &mut database, commands, further_clients, basis);
         (shared::encode_within(replies, bytes_max), copied)
     };
     let Step::Done(((answers, copied), _)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
@@ -173,19 +181,19 @@ async fn run_batch(
 /// Runs commands for keys that this node serves, without a call. Await the returned `Copied` before sending the replies.
 pub(crate) fn run_now(
     store: &Store,
-    clock: &Clock,
+    calls: &Calls,
     number: u8,
     commands: &[(KeyHash, &Command)],
 ) -> (Vec<Option<Reply>>, Copied) {
     let now = store.now().unwrap_or_default();
-    let unix_ms = store.unix_ms_at(now, unix_ms(clock));
+    let unix_ms = store.unix_ms_at(now, unix_ms(&calls.clock));
     let commands =
         commands.iter().map(|(key_hash, command)| (*key_hash, command.iter().map(|argument| &**argument).collect()));
     store.change(|replica| {
         // `run_all` sets the key hash for each command.
         let mut database =
             Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies: store.copies(), writer: None };
-        run_all(store, &mut database, commands, &[], Basis::Nothing)
+        run_all(store, calls, &mut database, commands, &[], Basis::Nothing)
     })
 }
 
@@ -202,6 +210,7 @@ enum Decision {
 /// Runs commands for keys that this node serves. Those of one client at one key hash run together or not at all.
 fn run_all<'a>(
     store: &Store,
+    calls: &Calls,
     database: &mut Database<'_, Caller>,
     commands: impl ExactSizeIterator<Item = (KeyHash, Few<&'a [u8]>)> + Clone,
     further_clients: &[usize],
@@ -220,6 +229,7 @@ fn run_all<'a>(
     let mut replies = Vec::with_capacity(commands.len());
     let mut count = 0;
     let mut reply_bytes = 0;
+    let mut served = calls.served_counter();
     for (at, (key_hash, arguments)) in commands.clone().enumerate() {
         let worked = database.store.worked().wrapping_sub(worked_before);
         let is_next_client = further_clients.next_if_eq(&&at).is_some();
@@ -245,6 +255,7 @@ fn run_all<'a>(
             Decision::Run(basis) => {
                 let is_too_much = worked > TOGETHER_WORK_BYTES_MAX || reply_bytes > TOGETHER_ANSWER_BYTES_MAX;
                 let reply = if is_too_much { too_much() } else { database.run_on(basis, &arguments) };
+                served.count(arguments[1], || label(number));
                 count += 1;
                 reply_bytes += reply.memory();
                 Some(reply)

@@ -36,6 +36,9 @@ use self::drive::Driver;
 use self::in_flight::Counts;
 use self::inbound_limits::InboundLimits;
 use self::links::Links;
+pub(crate) use self::load::LOAD_SERVICE;
+use self::load::LoadMeter;
+pub use self::load::ServedCounter;
 use self::local::{CallerThreads, LocalStart};
 use self::long_streams::LongStreams;
 pub use self::options::CallOptions;
@@ -63,6 +66,7 @@ mod inbound_limits;
 pub mod lanes;
 mod large_bodies;
 mod links;
+mod load;
 mod local;
 pub mod long_streams;
 mod options;
@@ -170,6 +174,7 @@ pub struct Calls {
     // Inbound calls.
     services: Services,
     inbound: InboundLimits,
+    load: LoadMeter,
 
     // Outbound calls.
     threads: CallerThreads,
@@ -208,6 +213,7 @@ impl Calls {
             routing: start.routing,
             control: ControlPlane::new(start.control),
             connections: start.connections,
+            load: LoadMeter::new(start.clock.now()),
             links: Links::new(start.clock),
             corks: Arc::default(),
             services: start.services,

@@ -161,9 +161,19 @@ pub struct Entry {
     quick: bool,
     /// Whether the service also runs calls at members that do not own the key.
     everywhere: bool,
+    counting: Counting,
     /// Until when the calls of a quick service get their own tasks, because some were slow. In nanoseconds of the
     /// node's clock.
     slow_until: AtomicU64,
+}
+
+/// How the calls of a service appear in the node's load.
+enum Counting {
+    /// Under the name of the service, which [`Services::new`] fills in.
+    Named(Arc<str>),
+    /// Under a label that the body of each call decides.
+    Labelled(fn(&[u8]) -> String),
+    Off,
 }
 
 impl Entry {
@@ -174,7 +184,8 @@ impl Entry {
         S::Future: Send + 'static,
     {
         let make_handle = Box::new(move || starting::handle(service.clone()));
-        Self { make_handle, quick: false, everywhere: false, slow_until: AtomicU64::new(0) }
+        let counting = Counting::Named(Arc::default());
+        Self { make_handle, quick: false, everywhere: false, counting, slow_until: AtomicU64::new(0) }
     }
 
     /// Allows the tasks that read calls to begin them in place.
@@ -185,6 +196,30 @@ impl Entry {
     /// Also allows calls at members that do not own the key.
     pub fn everywhere(self) -> Self {
         Self { everywhere: true, ..self }
+    }
+
+    /// Lists the service's hot keys under the label that `label` makes of a call's body. The body of a refused call may be empty.
+    pub fn labelled(self, label: fn(&[u8]) -> String) -> Self {
+        Self { counting: Counting::Labelled(label), ..self }
+    }
+
+    /// Leaves the service's calls out of the node's load, because their keys are not those that the work is for.
+    pub fn uncounted(self) -> Self {
+        Self { counting: Counting::Off, ..self }
+    }
+
+    #[inline]
+    pub(crate) fn is_counted(&self) -> bool {
+        !matches!(self.counting, Counting::Off)
+    }
+
+    /// What operators see as the service of a hot key.
+    pub(crate) fn label(&self, body: &[u8]) -> String {
+        match &self.counting {
+            Counting::Named(name) => name.to_string(),
+            Counting::Labelled(label) => label(body),
+            Counting::Off => String::new(),
+        }
     }
 
     /// Whether the task that reads a call may begin it in place now.
@@ -208,7 +243,12 @@ impl Entry {
 }
 
 impl Services {
-    pub(crate) fn new(services: BTreeMap<Arc<str>, Entry>) -> Self {
+    pub(crate) fn new(mut services: BTreeMap<Arc<str>, Entry>) -> Self {
+        for (name, entry) in &mut services {
+            if let Counting::Named(label) = &mut entry.counting {
+                *label = Arc::clone(name);
+            }
+        }
         Self(Arc::new(services.into_iter().map(|(name, entry)| (name, Arc::new(entry))).collect()))
     }
 

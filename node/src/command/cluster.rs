@@ -1,9 +1,11 @@
 //! Commands about the whole cluster: they ask one node, which asks all others. Those about one node are in `admin.rs`.
 
 mod front;
+mod keys;
+mod members;
+mod table;
+mod work;
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -14,11 +16,12 @@ use hyper::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use swimring::proto::diagnosis::{Severity, duration};
+use swimring::proto::diagnosis::Severity;
 use swimring::server::admin::AdminAddress;
 use swimring::server::overview::{ClusterEvent, Events, Explanation, MemberOverview, Overview, Plan};
+use swimring_proto::supplement::{Supplement, Supplements};
 
-use super::admin::readable;
+use self::members::Earlier;
 use super::client::{self, FullResponse};
 use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE};
 
@@ -28,7 +31,7 @@ const WATCH_EVERY: Duration = Duration::from_secs(2);
 const FOLLOW_EVERY: Duration = Duration::from_secs(1);
 /// Moves the cursor to the first column and row, and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
-/// Most members in a table.
+/// Most rows in a table.
 const MEMBERS_MAX: usize = 40;
 /// Most problems of one kind that are shown.
 const ALIKE_MAX: usize = 4;
@@ -36,6 +39,8 @@ const ALIKE_MAX: usize = 4;
 const REASONS_MAX: usize = 10;
 /// The widest line.
 const COLUMNS: usize = 100;
+/// Like `/cluster`, with hot keys beside their hashes. At a TCP port, it needs the token.
+const WITH_KEYS: &str = "/cluster/keys";
 
 /// What an operator wants to know.
 pub(super) enum Inquiry {
@@ -55,27 +60,33 @@ pub(super) enum Inquiry {
     Events {
         follow: bool,
     },
-    Top,
+    Top {
+        /// Whether to show hot keys instead of members.
+        keys: bool,
+    },
     Bundle,
 }
 
-/// The releases in the answer to `/cluster`. The frozen [`Overview`] lacks them.
+/// The supplements in the answer to `/cluster`. The frozen [`Overview`] lacks them.
 #[derive(Deserialize)]
-struct Releases {
-    members: Vec<MemberRelease>,
+struct Supplemented {
+    members: Vec<SupplementedMember>,
 }
 
 #[derive(Deserialize)]
-struct MemberRelease {
+struct SupplementedMember {
     name: String,
-    /// `None` if the member does not answer, or the node that was asked runs 0.1.2 or earlier.
-    release: Option<String>,
+    state: String,
+    /// Empty if the member does not answer, or the node that was asked runs 0.1.2 or earlier.
+    #[serde(flatten)]
+    supplement: Supplement,
 }
 
-impl Releases {
-    fn of(&self, name: &str) -> Option<&str> {
-        self.members.iter().find(|member| member.name == name)?.release.as_deref()
-    }
+/// The supplements of the members that are not gone.
+fn supplements(body: &[u8]) -> Result<Supplements, Failure> {
+    let members = parse::<Supplemented>(body)?.members.into_iter();
+    let present = members.filter(|member| member.state != "down" && member.state != "left");
+    Ok(present.map(|member| (member.name, member.supplement)).collect())
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
@@ -102,7 +113,8 @@ pub(super) fn run(options: &AdminArgs, inquiry: &Inquiry) -> Result<ExitCode, Fa
             Inquiry::Explain(key) => endpoint.explain(key).await,
             Inquiry::Plan { without, add } => endpoint.plan(without, add).await,
             Inquiry::Events { follow } => endpoint.events(*follow).await,
-            Inquiry::Top => endpoint.top().await,
+            Inquiry::Top { keys: false } => endpoint.top().await,
+            Inquiry::Top { keys: true } => endpoint.top_keys().await,
             Inquiry::Bundle => endpoint.bundle().await,
         }
     })
@@ -156,7 +168,15 @@ impl Endpoint {
     }
 
     async fn status(&self) -> Result<ExitCode, Failure> {
-        let (overview, body): (Overview, _) = self.get("/cluster").await?;
+        let (mut overview, mut body): (Overview, _) = self.get("/cluster").await?;
+        // Scripts store the JSON, so only the text names a hot key. If the node refuses, the note has the key's hash.
+        let may_see_keys = !self.json && (self.token.is_some() || matches!(self.address, AdminAddress::Socket(_)));
+        if may_see_keys
+            && overview.problems.iter().any(|problem| problem.kind == "uneven_load")
+            && let Ok(with_keys) = self.get(WITH_KEYS).await
+        {
+            (overview, body) = with_keys;
+        }
         let is_healthy = overview.problems.iter().all(|problem| problem.severity == Severity::Note);
         if self.json {
             show_json(&body);
@@ -164,8 +184,10 @@ impl Endpoint {
             show_problems(&overview, is_healthy);
             outln!("");
             outln!("cluster {}, as {} sees it at {}", overview.cluster, overview.own, overview.at);
-            show_members(&overview.members, &parse(&body)?, &BTreeMap::new());
-            show_proxies(&overview.members, &front::Rates::new());
+            let supplements = supplements(&body)?;
+            show_lines(members::table(&overview.members, &supplements, None));
+            show_lines(front::table(front::proxies(&overview.members), &front::Rates::new()));
+            show_lines(work::table(&supplements));
         }
         Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
     }
@@ -269,26 +291,36 @@ impl Endpoint {
     }
 
     async fn top(&self) -> Result<ExitCode, Failure> {
-        let mut before: Option<(Instant, Overview)> = None;
+        let mut before: Option<Snapshot> = None;
         loop {
             let (overview, body): (Overview, _) = self.get("/cluster").await?;
-            let now = Instant::now();
+            let now = Snapshot { at: Instant::now(), overview, supplements: supplements(&body)? };
             if self.json {
                 show_json(&body);
             } else {
-                let rates = before.as_ref().map(|(at, before)| rates(before, &overview, now - *at)).unwrap_or_default();
-                clear();
-                outln!("{}", plain(&overview.summary));
-                show_members(&overview.members, &parse(&body)?, &rates);
-                let requests = before.as_ref().map(|(at, before)| {
-                    front::rates(&front::proxies(&before.members), &front::proxies(&overview.members), now - *at)
-                });
-                show_proxies(&overview.members, &requests.unwrap_or_default());
+                show_top(&now, before.as_ref());
             }
             if super::is_output_closed() {
                 return Ok(ExitCode::SUCCESS);
             }
-            before = Some((now, overview));
+            before = Some(now);
+            tokio::time::sleep(WATCH_EVERY).await;
+        }
+    }
+
+    async fn top_keys(&self) -> Result<ExitCode, Failure> {
+        loop {
+            let (overview, body): (Overview, _) = self.get(WITH_KEYS).await?;
+            if self.json {
+                show_json(&body);
+            } else {
+                clear();
+                outln!("{}", plain(&overview.summary));
+                show_lines(keys::table(&supplements(&body)?));
+            }
+            if super::is_output_closed() {
+                return Ok(ExitCode::SUCCESS);
+            }
             tokio::time::sleep(WATCH_EVERY).await;
         }
     }
@@ -380,91 +412,33 @@ fn show_suspects(members: &[MemberOverview]) {
     }
 }
 
-/// The calls per second of each member.
-fn rates(before: &Overview, now: &Overview, passed: Duration) -> BTreeMap<String, f64> {
-    let calls = |overview: &Overview| -> BTreeMap<String, u64> {
-        let members = overview.members.iter();
-        members.filter_map(|member| Some((member.line.name.clone(), member.report.as_ref()?.calls.ok))).collect()
-    };
-    let before = calls(before);
-    let grown = |(name, calls): (String, u64)| {
-        let grown = calls.saturating_sub(*before.get(&name)?);
-        Some((name, grown as f64 / passed.as_secs_f64()))
-    };
-    calls(now).into_iter().filter_map(grown).collect()
+/// One answer that `top` has got.
+struct Snapshot {
+    at: Instant,
+    overview: Overview,
+    supplements: Supplements,
 }
 
-/// The members that fit on one screen: all, or those that are unhealthy, make the most calls, or see most of them fail.
-fn pick<'a>(members: &'a [MemberOverview], rates: &BTreeMap<String, f64>) -> Vec<&'a MemberOverview> {
-    let mut picked: Vec<&MemberOverview> = members.iter().collect();
-    if members.len() > MEMBERS_MAX {
-        picked.sort_by_key(|member| {
-            let is_healthy = member.answered && member.line.state == "alive" && member.line.phase == "ready";
-            let failed = member.report.as_ref().map_or(0, |report| report.calls.failed + report.calls.unknown);
-            let rate = rates.get(&member.line.name).map_or(0, |rate| *rate as u64);
-            (is_healthy, Reverse(rate), Reverse(failed))
-        });
-        picked.truncate(MEMBERS_MAX);
+/// Shows rates if there is an earlier answer, and otherwise totals.
+fn show_top(now: &Snapshot, before: Option<&Snapshot>) {
+    let proxies = front::proxies(&now.overview.members);
+    let mut earlier = None;
+    let mut requests = front::Rates::new();
+    if let Some(before) = before {
+        let ago = now.at - before.at;
+        earlier = Some(Earlier { totals: members::totals(&before.overview.members, &before.supplements), ago });
+        requests = front::rates(&front::proxies(&before.overview.members), &proxies, ago);
     }
-    picked
+    clear();
+    outln!("{}", plain(&now.overview.summary));
+    show_lines(members::table(&now.overview.members, &now.supplements, earlier.as_ref()));
+    show_lines(front::table(proxies, &requests));
+    show_lines(work::table(&now.supplements));
 }
 
-fn show_members(members: &[MemberOverview], releases: &Releases, rates: &BTreeMap<String, f64>) {
-    let names = members.iter().map(|member| member.line.name.len()).max().unwrap_or(0).clamp(4, 18);
-    let calls = if rates.is_empty() { "CALLS" } else { "CALLS/S" };
-    outln!(
-        "{:<names$} {:<7} {:<8} {:>6} {calls:>9} {:>6} {:>7} {:>8} {:>9} {:>8} {:>7}",
-        "NAME",
-        "STATE",
-        "PHASE",
-        "SHARE",
-        "FAILED",
-        "P99",
-        "VALUES",
-        "MEMORY",
-        "UPTIME",
-        "RELEASE"
-    );
-    let picked = pick(members, rates);
-    for MemberOverview { line, report, answered } in &picked {
-        let shown = |value: Option<String>| value.unwrap_or_else(|| "-".into());
-        let report = report.as_ref();
-        let calls = report.map(|report| &report.calls);
-        let rate = rates.get(&line.name).map(|rate| format!("{rate:.0}"));
-        let data = report.and_then(|report| report.data.as_ref());
-        let state = if *answered || line.state != "alive" { &line.state } else { "silent" };
-        outln!(
-            "{:<names$} {:<7} {:<8} {:>5.1}% {:>9} {:>6} {:>7} {:>8} {:>9} {:>8} {:>7}",
-            line.name,
-            state,
-            if line.state == "down" || line.state == "left" { "-" } else { &line.phase },
-            line.share * 100.0,
-            shown(rate.or_else(|| calls.map(|calls| calls.ok.to_string()))),
-            shown(calls.map(|calls| (calls.failed + calls.not_executed + calls.unknown).to_string())),
-            shown(calls.and_then(|calls| calls.p99_us).map(short_time)),
-            shown(data.map(|data| data.entries.to_string())),
-            shown(data.map(|data| readable(data.bytes))),
-            shown(report.map(|report| duration(report.uptime_s))),
-            shown(releases.of(&line.name).map(plain))
-        );
-    }
-    if picked.len() < members.len() {
-        outln!("and {} more, which `swimring members` lists", members.len() - picked.len());
-    }
-}
-
-fn show_proxies(members: &[MemberOverview], rates: &front::Rates) {
-    for line in &front::table(front::proxies(members), rates) {
+fn show_lines(lines: Vec<String>) {
+    for line in lines {
         outln!("{line}");
-    }
-}
-
-/// Microseconds in at most seven characters.
-fn short_time(micros: u64) -> String {
-    match micros {
-        0..10_000 => format!("{micros} us"),
-        10_000..10_000_000 => format!("{} ms", micros / 1_000),
-        _ => format!("{} s", micros / 1_000_000),
     }
 }
 

@@ -210,8 +210,14 @@ enum Command {
     },
     /// Show which members disagree about the cluster, and about what
     Views(AdminArgs),
-    /// Show calls, latency and values of all members, again every two seconds
-    Top(AdminArgs),
+    /// Show calls, latency, load and values of all members, again every two seconds
+    Top {
+        /// Show the keys that get a large share of their owners' calls
+        #[arg(long)]
+        keys: bool,
+        #[command(flatten)]
+        options: AdminArgs,
+    },
     /// Show the cluster's events of the last day
     Events {
         /// Keep printing new events
@@ -397,7 +403,7 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
         Command::Status { watch, options } => cluster::run(&options, &Inquiry::Status { watch }),
         Command::Check { wait, options } => cluster::run(&options, &Inquiry::Check { wait }),
         Command::Views(options) => cluster::run(&options, &Inquiry::Views),
-        Command::Top(options) => cluster::run(&options, &Inquiry::Top),
+        Command::Top { keys, options } => cluster::run(&options, &Inquiry::Top { keys }),
         Command::Events { follow, options } => cluster::run(&options, &Inquiry::Events { follow }),
         Command::Explain { key, options } => cluster::run(&options, &Inquiry::Explain(key)),
         Command::Bundle(options) => cluster::run(&options, &Inquiry::Bundle),

@@ -1,8 +1,9 @@
-//! What operators see of the proxy: its metrics, and its part in the node's report.
+//! What operators see of the proxy: its metrics, its part in the node's report, and the load of its keys.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use hyper::http::request::Parts;
 use metrics::{Counter, counter, describe_counter, describe_gauge, gauge};
 
 use super::Shared;
@@ -103,6 +104,16 @@ pub(super) fn note_health(health: Health) {
 }
 
 impl Shared {
+    /// Adds a request with a key to the load of the member whose instance is its first choice.
+    pub(super) fn count_load(&self, head: &Parts, affinity: Affinity) {
+        if matches!(affinity, Affinity::Key(_))
+            && let Some(key) = self.settings.keys.iter().find_map(|rule| rule.find(&head.uri, &head.headers))
+            && let Some((route, _)) = self.instances().choose(affinity, &[])
+        {
+            self.node.count_request(route.to, "front door", &key);
+        }
+    }
+
     pub(super) fn report(&self, question: &Question, report: &mut Report) {
         let front = report.front.insert(FrontReport::default());
         if let Some(application) = self.application.as_deref() {

@@ -99,6 +99,7 @@ pub(super) async fn answer(
         headers::prepare_request(&mut head, protocol, has_body, client)?;
         visit.admit(&shared)?;
         let (affinity, session) = shared.take_affinity(&mut head).await;
+        shared.count_load(&head, affinity);
         let logins = state.logins.applies_to(&head.headers, is_http1).then_some(&state.logins);
         let delivery = Delivery { affinity, protocol, is_http2: !is_http1, logins };
         let mut upstream = forward(&shared, Request::from_parts(head, Upload::default()), body, delivery).await?;

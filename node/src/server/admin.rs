@@ -181,7 +181,7 @@ impl Admin {
             .merge(transfers)
             .merge(work)
             .merge(overviews.clone().router())
-            .merge(overviews.explain_router())
+            .merge(overviews.keys_router())
             .merge(dashboard::router())
     }
 

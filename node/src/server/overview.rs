@@ -1,5 +1,5 @@
 //! The whole cluster as one node sees it: for `swimring status`, the dashboard, and scripts. Shows no keys and no values, except in
-//! `/explain`, which only the admin endpoint serves.
+//! `/explain` and `/cluster/keys`, which only the admin endpoint serves.
 
 mod events;
 mod explain;
@@ -80,7 +80,10 @@ pub struct MemberOverview {
 
 struct Cached {
     at: Instant,
-    overview: Arc<Value>,
+    /// With the hot keys.
+    survey: Survey,
+    /// With their hashes only.
+    overview: Value,
 }
 
 /// Asks the members of a node's cluster, at most once a second.
@@ -89,7 +92,7 @@ pub struct Overviews {
     node: Swimring,
     expected: usize,
     is_admin: bool,
-    cache: Arc<Mutex<Option<Cached>>>,
+    cache: Arc<Mutex<Option<Arc<Cached>>>>,
     /// Held while this node plans a ring or asks for events, so that many clients do not keep the cluster busy.
     turn: Arc<Mutex<()>>,
 }
@@ -107,24 +110,26 @@ impl Overviews {
     }
 
     /// `None` once this node is stopping: it no longer reaches the others, and must not blame them for it.
-    async fn latest(&self) -> Option<Arc<Value>> {
+    async fn latest(&self) -> Option<Arc<Cached>> {
         let mut cache = self.cache.lock().await;
         if let Some(cached) = &*cache
             && cached.at.elapsed() < CACHED_FOR
         {
-            return Some(Arc::clone(&cached.overview));
+            return Some(Arc::clone(cached));
         }
-        let overview = Arc::new(self.ask().await);
+        let survey = self.node.host.survey(self.expected).await;
         if self.node.host.is_stopping() {
             return None;
         }
-        *cache = Some(Cached { at: Instant::now(), overview: Arc::clone(&overview) });
-        Some(overview)
+        let mut public = survey.clone();
+        public.hide_keys();
+        let cached = Arc::new(Cached { at: Instant::now(), survey, overview: self.overview_of(public) });
+        *cache = Some(Arc::clone(&cached));
+        Some(cached)
     }
 
-    async fn ask(&self) -> Value {
+    fn overview_of(&self, survey: Survey) -> Value {
         let node = &self.node;
-        let survey = node.host.survey(self.expected).await;
         let problems = survey.problems();
         let Survey { situation, supplements } = survey;
         let summary = situation.summary(&problems);
@@ -163,9 +168,12 @@ impl Overviews {
             .with_state(self)
     }
 
-    /// Serves `/explain`.
-    pub(super) fn explain_router<S: Clone + Send + Sync + 'static>(self) -> Router<S> {
-        Router::new().route("/explain", get(explain::serve)).with_state(self)
+    /// Serves `/explain` and `/cluster/keys`, which reveal keys.
+    pub(super) fn keys_router<S: Clone + Send + Sync + 'static>(self) -> Router<S> {
+        Router::new()
+            .route("/explain", get(explain::serve))
+            .route("/cluster/keys", get(cluster_with_keys))
+            .with_state(self)
     }
 }
 
@@ -183,10 +191,20 @@ fn with_supplements(overview: &Overview, mut supplements: Supplements) -> Value 
 }
 
 async fn cluster(State(overviews): State<Overviews>) -> Response {
+    let latest = overviews.latest().await;
+    respond(latest.as_ref().map(|cached| &cached.overview))
+}
+
+async fn cluster_with_keys(State(overviews): State<Overviews>) -> Response {
+    let latest = overviews.latest().await;
+    respond(latest.map(|cached| overviews.overview_of(cached.survey.clone())).as_ref())
+}
+
+fn respond(overview: Option<&Value>) -> Response {
     // Scripts and browsers must not get an earlier answer.
     let headers = [(header::CACHE_CONTROL, "no-store")];
-    match overviews.latest().await {
-        Some(overview) => (headers, Json(&*overview)).into_response(),
+    match overview {
+        Some(overview) => (headers, Json(overview)).into_response(),
         None => {
             let text = "this node is stopping: ask another member\n";
             (StatusCode::SERVICE_UNAVAILABLE, headers, text).into_response()

@@ -91,6 +91,10 @@ impl System for SimulatedSystem {
         None
     }
 
+    fn cpu_time(&self) -> Option<Duration> {
+        None
+    }
+
     fn resolve(&self, seed: &str) -> Resolving {
         let named = seed.strip_prefix('n').and_then(|rest| rest.split_once(':'));
         let named = named.and_then(|(number, port)| Some((address_of(number.parse().ok()?), port.parse().ok()?)));

@@ -11,7 +11,7 @@ export const TOKEN = '5d1f0c0de5d1f0c0de5d1f0c0de5d1f0';
 export const POLICY =
   "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; img-src data:; " +
   "base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-export const SITUATIONS = ['well', 'dead', 'cut_off', 'calls_blocked', 'views_differ', 'moving', 'front', 'hostile', 'sparse'];
+export const SITUATIONS = ['well', 'dead', 'cut_off', 'calls_blocked', 'views_differ', 'moving', 'front', 'load', 'hostile', 'sparse'];
 
 /** Names that a page must show as they are. Each would set `window.broken` if it ran. */
 export const HOSTILE = [
@@ -183,6 +183,16 @@ export class Cluster {
             advice: "look at the application's log, and check --app and --app-health",
           },
         ];
+      case 'load':
+        return [
+          {
+            severity: 'note',
+            kind: 'uneven_load',
+            members: [names[1]],
+            text: `${names[1]} serves 2000 calls a second, 2.6 times the mean: 75 % are for the key with the hash 5d1f0c0de5d1 (chat)`,
+            advice: 'split that key, or cache its value at the callers',
+          },
+        ];
       case 'hostile':
         return [
           {
@@ -222,6 +232,37 @@ export class Cluster {
     if (this.situation !== 'front') return null;
     if (index === 1) return { ...well, unsaved_for_s: 90, problem: 'No space left on device', damaged_bytes: 4_096 };
     return index === 3 ? { ...well, is_loading: true, awaited: ['old-1'] } : well;
+  }
+
+  /** In the situation `load`, the second member has a hot key, and the third runs a release that reports no load. */
+  load(index) {
+    const { situation } = this;
+    if (situation === 'load' && index === 2) return undefined;
+    const isBusy = index === 1 && ['load', 'hostile'].includes(situation);
+    const pace = isBusy ? 2_000 : 100;
+    const hot = { service: situation === 'hostile' ? HOSTILE[1] : 'chat', hash: '5d1f0c0de5d1', calls: 90_000 };
+    return {
+      served: Math.round(1e6 + pace * this.elapsed()),
+      cpu_ms: Math.round(90_000 + (pace / 4) * this.elapsed()),
+      recent_calls: 60 * pace,
+      recent_s: 60,
+      hot_keys: isBusy ? [hot] : undefined,
+    };
+  }
+
+  /** The first member hands two shards to the second. No member runs the work `report`. */
+  work(index) {
+    if (!['load', 'hostile'].includes(this.situation) || index > 1) return undefined;
+    const idle = { shards: 8, running: [], waiting: [], waits_for: [], waited_s: 0, stopping: [], overdue: [], failing: [] };
+    const name = this.situation === 'hostile' ? HOSTILE[1] : 'orders';
+    const own =
+      index === 0
+        ? { running: [7, 0, 1, 2, 3], stopping: [4, 5], overdue: [5] }
+        : { waiting: [4, 5], waits_for: [this.self], waited_s: 12, failing: [6] };
+    return [
+      { ...idle, name, ...own },
+      { ...idle, name: 'report', shards: 1 },
+    ];
   }
 
   report(name, index) {
@@ -292,6 +333,8 @@ export class Cluster {
         silent_s: name === dead ? 130 + Math.round(this.elapsed()) : null,
         release: name === dead ? null : this.report(name, i).release,
         report: name === dead ? null : this.report(name, i),
+        load: name === dead ? undefined : this.load(i),
+        work: this.work(i),
       }))
       .sort((a, b) => (a.name < b.name ? -1 : 1));
     const problems = this.problems();
@@ -305,7 +348,7 @@ export class Cluster {
       self,
       at,
       view: digest('view'),
-      summary: problems[0]?.text ?? `all well: ${names.length} members, ${thousands.format(values)} values, every value has its copies`,
+      summary: problems.find(problem => problem.severity !== 'note')?.text ?? `all well: ${names.length} members, ${thousands.format(values)} values, every value has its copies`,
       problems,
       members,
       views,

@@ -263,6 +263,7 @@ if (!real) {
     views_differ: /c believes that a is dead/,
     moving: /^All well/,
     front: /the application at c is ill/,
+    load: /^Note:\s+all well/,
     hostile: /<img src=x/,
     sparse: /did not answer/,
   };
@@ -304,9 +305,9 @@ if (!real) {
   );
 
   await visit({ members: 3, situation: 'well' }, page =>
-    check('a cluster without a front door or saved values shows neither', async () => {
+    check('a cluster without a front door, saved values, work or hot keys shows none of them', async () => {
       await page.locator('.open').first().click();
-      assert.doesNotMatch(await text(page, 'body'), /front door|application|requests|saving|on disk/i);
+      assert.doesNotMatch(await text(page, 'body'), /front door|application|requests|saving|on disk|who runs|hot keys/i);
     }),
   );
   await visit({ members: 6, situation: 'front', hash: `#token=${TOKEN}` }, async (page, { mock }) => {
@@ -349,6 +350,31 @@ if (!real) {
       await page.locator('#front-panel').waitFor({ state: 'hidden' });
     });
   });
+  await visit({ members: 3, situation: 'load', width: 1920 }, async page => {
+    const rows = async table =>
+      (await page.locator(`${table} tbody tr`).allInnerTexts()).map(row => row.replace(/\s+/g, ' ').trim());
+    await check('each member shows what it serves and its CPU use, and an earlier release shows dashes', async () => {
+      const wanted = [/^a .*% (99|100|101) [23] % /, /^b .*% (1,99\d|2,00\d) 50 % /, /^c .*% – – /];
+      await until(
+        'no load',
+        async () => (await rows('#members')).sort(),
+        shown => wanted.every((row, i) => row.test(shown[i])),
+      );
+    });
+    await check('a hot key is shown by its hash', async () => assert.deepEqual(await rows('#hot'), ['5d1f0c0de5d1 chat b 1,500 75.0 %']));
+    await check('the shards of each member are shown as ranges, with those that wait, stop or fail', async () =>
+      assert.deepEqual(await rows('#work'), [
+        'orders a 5 of 8 0-3, 7 stopping: 4 overdue: 5',
+        'orders b 0 of 8 waiting: 4-5 (12 s, for a) failing: 6',
+        'report none 0 of 1',
+      ]),
+    );
+    await check('hot keys and work fit a phone, and axe finds nothing serious', async () => {
+      await page.setViewportSize({ width: 320, height: 700 });
+      assert(!(await isWide(page)), 'the page is too wide');
+      assert.deepEqual(await violations(page), []);
+    });
+  });
   for (const [scheme, width] of Object.entries({ light: 320, dark: 1280 })) {
     await visit({ members: 300, situation: 'front', scheme, width }, page =>
       check(`300 front doors: the ill application comes first, and axe finds nothing serious at ${width} pixels`, async () => {
@@ -370,7 +396,7 @@ if (!real) {
         await page.locator('#found dl').waitFor();
         const shown = await page.locator('#members tbody tr:not(.more) bdi').allTextContents();
         for (const name of HOSTILE) assert(shown.includes(name.replace('\u202E', '\\u202e')), `${name} is not shown as it is`);
-        for (const part of ['#front', '#members .facts']) assert((await text(page, part)).includes(HOSTILE[1]), `${part} lacks the reason`);
+        for (const part of ['#front', '#work', '#hot', '#members .facts']) assert((await text(page, part)).includes(HOSTILE[1]), `${part} lacks the reason`);
         assert.equal(await page.evaluate(() => globalThis.broken), undefined);
         assert.equal(await page.locator('img, iframe, object, a, body script ~ script').count(), 0);
         assert(!(await isWide(page)), 'the page is too wide');

@@ -12,6 +12,7 @@ mod clients;
 mod headers;
 mod http2;
 mod library;
+mod load;
 mod logins;
 mod operating;
 mod outcomes;

@@ -17,6 +17,7 @@ mod identities;
 mod incidents;
 mod library;
 mod lifecycle;
+mod load;
 mod mistakes;
 mod redis;
 mod redis_limits;

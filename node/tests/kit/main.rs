@@ -12,6 +12,7 @@ mod faults;
 mod full_stops;
 mod gaps;
 mod lifecycle;
+mod load;
 mod long_streams;
 mod majority;
 mod maps;

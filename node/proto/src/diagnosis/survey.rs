@@ -12,7 +12,8 @@ use crate::view::View;
 const LOST_WRITES_WARN_S: u64 = 600;
 const LOST_WRITES_NOTED_S: u64 = 86_400;
 
-/// The result of asking all members.
+/// The result of asking all members. It contains hot keys until [`hide_keys`](Self::hide_keys) is called.
+#[derive(Clone)]
 #[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
 #[doc(hidden)]
 pub struct Survey {
@@ -39,6 +40,14 @@ impl Survey {
         Self { situation, supplements }
     }
 
+    /// Leaves only the hashes of hot keys, in the supplements and so in the problems.
+    pub fn hide_keys(&mut self) {
+        let loads = self.supplements.values_mut().filter_map(|supplement| supplement.load.as_mut());
+        for hot in loads.flat_map(|load| &mut load.hot_keys) {
+            hot.key = None;
+        }
+    }
+
     /// Everything that an operator should know, the most important first.
     pub fn problems(&self) -> Vec<Problem> {
         let mut found = self.situation.problems();
@@ -52,6 +61,9 @@ impl Survey {
         found.extend(self.gaps());
         found.extend(self.lost_writes());
         found.extend(self.short_memory());
+        found.extend(self.stuck_work());
+        found.extend(self.failing_work());
+        found.extend(self.uneven_load());
         found.extend(self.mixed_releases());
         found.sort_by_key(|problem| problem.severity);
         found

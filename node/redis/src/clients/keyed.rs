@@ -144,7 +144,7 @@ pub(super) async fn run_single(redis: &Redis, database: u8, command: &Command, i
         return replies.map_or_else(Some, |mut replies| replies.pop()?);
     }
     let store = redis.store().filter(|_| redis.calls().is_confirmed_now(&view))?;
-    let (mut replies, copied) = run_now(store, &redis.calls().clock, database, &[(key_hash, command)]);
+    let (mut replies, copied) = run_now(store, redis.calls(), database, &[(key_hash, command)]);
     if copied.exist() { replies.pop()? } else { Box::pin(wait(redis, vec![copied])).await.err().or(replies.pop()?) }
 }
 
@@ -193,7 +193,7 @@ impl<'a> Progress<'a> {
                 && let Some(store) = redis.store()
             {
                 let commands: Vec<_> = batch.parts.iter().map(|part| (part.key_hash, part.command)).collect();
-                let (replies, copied) = run_now(store, &calls.clock, database, &commands);
+                let (replies, copied) = run_now(store, calls, database, &commands);
                 self.copied.push(copied);
                 self.take_answers(batch.parts, replies);
                 // Many keys must not starve other tasks.

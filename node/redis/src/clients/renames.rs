@@ -90,7 +90,7 @@ pub(crate) fn service(store: Store) -> Entry {
             Ok::<_, ServiceError>(encode(&reply))
         }
     };
-    Entry::new(handler(answer))
+    Entry::new(handler(answer)).uncounted()
 }
 
 impl Transfer {

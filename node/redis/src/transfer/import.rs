@@ -70,7 +70,7 @@ pub(crate) fn service(store: Store) -> Entry {
             Ok::<_, ServiceError>(encode(&verdicts))
         }
     };
-    Entry::new(handler(answer))
+    Entry::new(handler(answer)).uncounted()
 }
 
 async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<(Vec<Option<Verdict>>, Vec<Copied>)> {

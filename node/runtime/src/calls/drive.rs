@@ -13,6 +13,7 @@ use swimring_proto::view::listed_id;
 use swimring_ring::KeyHash;
 use tokio::sync::oneshot;
 
+use super::load::ServedCall;
 use super::{CallOptions, CallResponse, Calls, Report};
 use crate::bodies::DuplexCall;
 use crate::service::{CallParts, Unfulfilled};
@@ -177,6 +178,7 @@ impl<'a> Driver<'a> {
             (refusal, _) => return self.call.not_run(&mut self.state(), refusal.unwrap_or(Refusal::Expired)),
         };
         self.call.runs_here(view.fence());
+        calls.count_served(entry, ServedCall { scope, key: &payload.key, body: &payload.body });
         let parts = CallParts { key: payload.key.clone(), hash, scope, context: payload.context.clone() };
         let mut request = parts.request(payload.body.clone(), calls.me, now, deadline, view);
         request.duplex = self.duplex.as_ref().map(|duplex| duplex.ends.clone()).unwrap_or_default();

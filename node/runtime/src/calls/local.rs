@@ -30,12 +30,16 @@ struct CallerThread {
     cache: Mutex<ThreadCache>,
     /// Calls that succeeded while `cache` was locked. Only the thread that holds that lock writes this.
     succeeded: AtomicU64,
+    /// A copy of the cache's `served`, which can be read without the lock.
+    served: AtomicU64,
 }
 
 /// What one call can reuse from the call before.
 struct ThreadCache {
     view: ThreadView,
     handles: Handles,
+    /// How many calls of the node's load have begun with this cache.
+    served: u64,
 }
 
 /// A copy of the published view for one thread. Every request holds a reference to its view; with one shared counter,
@@ -76,13 +80,17 @@ pub(super) enum LocalStart<'a> {
 
 impl ThreadCache {
     fn new(view: &Arc<ArcSwap<View>>) -> Self {
-        Self { view: ThreadView::new(view), handles: Handles::default() }
+        Self { view: ThreadView::new(view), handles: Handles::default(), served: 0 }
     }
 }
 
 impl CallerThreads {
     pub(super) fn new(view: &Arc<ArcSwap<View>>) -> Self {
-        let thread = || CallerThread { cache: Mutex::new(ThreadCache::new(view)), succeeded: AtomicU64::new(0) };
+        let thread = || CallerThread {
+            cache: Mutex::new(ThreadCache::new(view)),
+            succeeded: AtomicU64::new(0),
+            served: AtomicU64::new(0),
+        };
         Self(std::iter::repeat_with(thread).take(CACHES).collect())
     }
 
@@ -101,6 +109,11 @@ impl CallerThreads {
     /// Returns how many calls have succeeded.
     pub(super) fn succeeded(&self) -> u64 {
         self.0.iter().map(|thread| thread.succeeded.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Returns how many calls of the node's load have begun with a cache.
+    pub(super) fn served(&self) -> u64 {
+        self.0.iter().map(|thread| thread.served.load(Ordering::Relaxed)).sum()
     }
 }
 
@@ -126,6 +139,7 @@ impl Calls {
             Err(TryLockError::WouldBlock) => return self.begin_uncached(now, hash, options),
         };
         let beginning = self.begin_with(&mut cache, now, hash, options);
+        own.served.store(cache.served, Ordering::Relaxed);
         if matches!(beginning, LocalStart::Finished(_, Ok(_))) {
             own.count();
         }
@@ -136,7 +150,10 @@ impl Calls {
     /// or from another thread with the same cache.
     fn begin_uncached(&self, now: Instant, hash: KeyHash, options: &mut CallOptions) -> LocalStart<'_> {
         let in_flight = self.counts.begin();
-        let beginning = self.begin_with(&mut ThreadCache::new(self.routing.published()), now, hash, options);
+        let mut counter = self.served_counter();
+        let mut cache = ThreadCache { served: counter.next, ..ThreadCache::new(self.routing.published()) };
+        let beginning = self.begin_with(&mut cache, now, hash, options);
+        counter.next = cache.served;
         if matches!(beginning, LocalStart::Finished(_, Ok(_))) {
             in_flight.succeeds();
         }
@@ -161,10 +178,20 @@ impl Calls {
         };
         let fence = view.fence();
         let deadline = now + options.timeout;
+        // Picked before the request takes the key.
+        let sample = self.pick_local(cache.served, entry, &options.payload);
         let Payload { key, body, context, scope, .. } = &mut options.payload;
         let parts = CallParts { key: take(key), hash, scope: *scope, context: take(context) };
         let mut request = Some(parts.request(take(body), self.me, now, deadline, Arc::clone(view)));
-        match cache.handles.begin(entry, &mut request) {
+        let begun = cache.handles.begin(entry, &mut request);
+        // The general path counts a call that has not begun.
+        if !matches!(begun, Begun::NotReady) {
+            cache.served = cache.served.wrapping_add(entry.is_counted().into());
+            if let Some(sample) = sample {
+                self.load.record(*sample);
+            }
+        }
+        match begun {
             Begun::Done(result) => {
                 LocalStart::Finished(fence, within_limit(result.map_err(|error| error.0), self.body_bytes_max))
             }

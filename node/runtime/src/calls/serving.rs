@@ -23,6 +23,7 @@ use super::connections::Session;
 use super::control_plane::MERGE_TIMEOUT;
 use super::duplex::Exchange;
 use super::large_bodies::read_body;
+use super::load::ServedCall;
 use super::peer_link::PeerLink;
 use super::reader::Reader;
 use super::waiting::Ticket;
@@ -49,6 +50,14 @@ impl Body {
             Self::Received(body) => body.len(),
             Self::Streamed(_, length) => *length,
             Self::Opening(_, _, bytes) => *bytes,
+        }
+    }
+
+    /// Returns the body or the opening body, unless it still has to be read.
+    fn received(&self) -> Option<&[u8]> {
+        match self {
+            Self::Received(body) | Self::Opening(body, ..) => Some(body),
+            Self::Streamed(..) => None,
         }
     }
 
@@ -169,6 +178,13 @@ fn admit(
     let permit = match verdict {
         Verdict::Run(permit) => permit,
         Verdict::Refuse(why, owner) => {
+            // Otherwise a key would look colder once it overloads its owner.
+            if matches!(why, Refusal::Overloaded { .. })
+                && let Some(entry) = calls.services.find(header.service, scope)
+            {
+                let body = body.received().unwrap_or_default();
+                calls.count_served(entry, ServedCall { scope, key: header.key.0, body });
+            }
             refuse(&session.link, session.conn, read, header.seq, why, owner);
             return body.refuse();
         }
@@ -179,6 +195,9 @@ fn admit(
         refuse(&session.link, session.conn, read, header.seq, Refusal::NoService, None);
         return body.refuse();
     };
+    if let Some(body) = body.received() {
+        calls.count_served(entry, ServedCall { scope, key: header.key.0, body });
+    }
     let span = trace::of_owner(header.service, header.context.0);
     let key = Bytes::copy_from_slice(header.key.0);
     let context = Bytes::copy_from_slice(header.context.0);
@@ -242,10 +261,14 @@ async fn run(call: Admitted, body: Body) {
     let link = Arc::clone(&slot.link);
     let on = slot.on;
     let seq = slot.permit().seq();
+    let is_counted = body.received().is_some();
     let Some((body, exchange)) = body.whole().await else {
         drop(slot);
         return refuse(&link, on, read, seq, Refusal::Expired, None);
     };
+    if !is_counted {
+        calls.count_served(&entry, ServedCall { scope: parts.scope, key: &parts.key, body: &body });
+    }
     let service = service::ready(&entry).await;
     let now = calls.clock.now();
     let Lookup { view, ownership, .. } = Lookup::now(&calls, service_id, parts.hash, parts.scope);

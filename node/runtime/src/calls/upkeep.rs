@@ -25,7 +25,10 @@ pub(super) async fn run_upkeep(calls: Arc<Calls>) {
             _ = upkeep.tick() => upkeep_links(&calls),
             () = calls.clock.wait_for(timeout) => calls.handle_connection_timeout(),
             () = calls.connections.timeout_changed() => {}
-            _ = observe.tick() => update_metrics(&calls, &mut reported),
+            _ = observe.tick() => {
+                update_metrics(&calls, &mut reported);
+                calls.tick_load();
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
-use swimring_membership::NodeId;
+use swimring_membership::{NodeId, codec};
 use swimring_proto::footprint::Footprint;
 pub(crate) use swimring_proto::report::SERVICE;
 use swimring_proto::report::{DataCounts, KeyReport, Question, Report};
@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use super::renewal::CertificateSummary;
 use super::{Host, Parts};
+pub(crate) use crate::calls::LOAD_SERVICE;
 use crate::gossip::ControlRequest;
 use crate::keeper::Keeper;
 use crate::sabotage;
@@ -49,6 +50,20 @@ pub(crate) fn service(node: Answering) -> service::Entry {
         }
     };
     service::Entry::new(handler(answer)).everywhere()
+}
+
+/// The service through which proxies tell this node of the requests that it has served for them.
+pub(crate) fn load_service(node: Answering) -> service::Entry {
+    let add = move |request: Request| {
+        let node = node.get().and_then(Weak::upgrade);
+        async move {
+            let node = node.ok_or("this node has not started yet")?;
+            let counts = codec::decode_long(&request.body).map_err(|_| "these are not counts of requests")?;
+            node.calls.handle_proxied(counts);
+            Ok(Bytes::new())
+        }
+    };
+    service::Entry::new(handler(add)).everywhere()
 }
 
 type Reporter = Box<dyn Fn(&Question, &mut Report) + Send + Sync>;
@@ -129,6 +144,7 @@ impl Host {
             Supplement { release: Some(RELEASE.into()), majority: self.majority_report(), ..Supplement::default() };
         own.memory = report.data.as_ref().and_then(|data| self.memory(data));
         own.work = self.work().reports().await;
+        own.load = Some(self.0.calls.load_report(&blake3::derive_key("swimring hashes of hot keys", &self.0.secret)));
         if let Some(keeper) = self.keeper() {
             keeper.supplement(&mut own);
         }
@@ -167,6 +183,7 @@ pub fn timestamp(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use swimring_proto::report::{CallCounts, Finding};
+    use swimring_proto::supplement::Load;
 
     use super::*;
     use crate::telemetry::journal::unix_ms;
@@ -200,7 +217,15 @@ mod tests {
             findings: vec![finding],
             ..Report::default()
         };
-        let supplement = Supplement { release: Some("10.20.30".into()), ..Supplement::default() };
+        let load = Load {
+            served: 1 << 40,
+            cpu_ms: Some(1 << 32),
+            recent_calls: 6_000_000,
+            recent_s: 60,
+            steady_per_s: Some(100_000),
+            hot_keys: Vec::new(),
+        };
+        let supplement = Supplement { release: Some("10.20.30".into()), load: Some(load), ..Supplement::default() };
         let report = FullReport { report, supplements: [("sessions-eu-west-999".into(), supplement)].into() };
         let bytes = serde_json::to_vec(&report).unwrap();
         assert!(bytes.len() * 1_000 < 1 << 20, "{} bytes", bytes.len());

@@ -240,6 +240,7 @@ impl Prepared {
         self.add_service(report::SERVICE, report::service(answering.clone()));
         let (work, work_inputs) = Work::new();
         self.add_service(swimring_proto::work::SERVICE, work.service());
+        self.add_service(report::LOAD_SERVICE, report::load_service(answering.clone()));
         let local = self.gossip_socket.local_addr();
         let seeds = std::mem::take(&mut self.settings.seeds);
         let remembered = self.state.members();

@@ -123,6 +123,14 @@ pub trait System: Send + Sync + 'static {
         cgroup::memory_limit()
     }
 
+    /// The CPU time that the process has used, in all its threads. `None`: the system does not tell.
+    fn cpu_time(&self) -> Option<Duration> {
+        #[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd"))]
+        return clock_gettime(ClockId::ProcessCPUTime).try_into().ok();
+        #[cfg(not(any(target_os = "linux", target_os = "macos", target_os = "freebsd")))]
+        None
+    }
+
     /// Looks up the addresses of a seed, which is given as `HOST:PORT`.
     fn resolve(&self, seed: &str) -> Resolving {
         let seed = seed.to_owned();

@@ -41,7 +41,12 @@ impl Served {
 pub(crate) fn service(store: Store, functions: Functions) -> Entry {
     let key_locks = std::iter::repeat_with(Mutex::default).take(KEY_LOCKS).collect();
     let owner = Arc::new(Owner { store, functions, key_locks });
-    Entry::new(handler(move |request| Arc::clone(&owner).serve(request))).quick()
+    Entry::new(handler(move |request| Arc::clone(&owner).serve(request))).quick().labelled(label)
+}
+
+/// What operators see as the service of a hot key. An [`Operation`] begins with the name of its map.
+fn label(operation: &[u8]) -> String {
+    codec::decode_long::<&str>(operation).map_or_else(|_| "map".into(), |name| format!("map {name}"))
 }
 
 impl Owner {

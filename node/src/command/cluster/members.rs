@@ -1,0 +1,197 @@
+//! The table of members in `status` and `top`.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swimring::proto::diagnosis::duration;
+use swimring::server::overview::MemberOverview;
+use swimring_proto::supplement::Supplements;
+
+use super::super::admin::readable;
+use super::table::Column::{self, Left, Right};
+use super::{MEMBERS_MAX, table};
+
+/// The counts of a member that only grow while its process runs. `None`: it does not report this one.
+#[derive(Copy, Clone, Default)]
+pub(super) struct Totals {
+    calls: Option<u64>,
+    served: Option<u64>,
+    cpu_ms: Option<u64>,
+}
+
+/// The totals of all members at an earlier time, from which rates follow.
+pub(super) struct Earlier {
+    pub(super) totals: BTreeMap<String, Totals>,
+    pub(super) ago: Duration,
+}
+
+/// A member with its totals, or with their growth a second.
+struct Row<'a> {
+    member: &'a MemberOverview,
+    counts: Totals,
+}
+
+impl Totals {
+    fn of(member: &MemberOverview, supplements: &Supplements) -> Self {
+        let load = supplements.get(&member.line.name).and_then(|supplement| supplement.load.as_ref());
+        Self {
+            calls: member.report.as_ref().map(|report| report.calls.ok),
+            served: load.map(|load| load.served),
+            cpu_ms: load.and_then(|load| load.cpu_ms),
+        }
+    }
+
+    fn per_second_since(self, earlier: Self, ago: Duration) -> Self {
+        // The counts of a member that has restarted are lower than before.
+        let rate = |now: Option<u64>, earlier: Option<u64>| {
+            Some((now?.saturating_sub(earlier?) as f64 / ago.as_secs_f64()).round() as u64)
+        };
+        Self {
+            calls: rate(self.calls, earlier.calls),
+            served: rate(self.served, earlier.served),
+            cpu_ms: rate(self.cpu_ms, earlier.cpu_ms),
+        }
+    }
+}
+
+pub(super) fn totals(members: &[MemberOverview], supplements: &Supplements) -> BTreeMap<String, Totals> {
+    members.iter().map(|member| (member.line.name.clone(), Totals::of(member, supplements))).collect()
+}
+
+/// The lines of the table. Without `earlier`, it counts since each member's start.
+pub(super) fn table(members: &[MemberOverview], supplements: &Supplements, earlier: Option<&Earlier>) -> Vec<String> {
+    let mut rows = Vec::new();
+    for member in members {
+        let mut counts = Totals::of(member, supplements);
+        if let Some(Earlier { totals, ago }) = earlier {
+            counts = counts.per_second_since(totals.get(&member.line.name).copied().unwrap_or_default(), *ago);
+        }
+        rows.push(Row { member, counts });
+    }
+    if rows.len() > MEMBERS_MAX {
+        rows.sort_by_key(Row::rank);
+    }
+    let has_rates = earlier.is_some();
+    let rows: Vec<_> = rows.iter().map(|row| row.cells(supplements, has_rates)).collect();
+    table::lines(columns(has_rates), &rows)
+}
+
+fn columns(has_rates: bool) -> [Column; 13] {
+    [
+        Left("NAME"),
+        Left("STATE"),
+        Left("PHASE"),
+        Right("SHARE"),
+        Right(if has_rates { "CALLS/S" } else { "CALLS" }),
+        Right("FAILED"),
+        Right("P99"),
+        Right(if has_rates { "SERVED/S" } else { "SERVED" }),
+        Right("CPU"),
+        Right("VALUES"),
+        Right("MEMORY"),
+        Right("UPTIME"),
+        Right("RELEASE"),
+    ]
+}
+
+impl Row<'_> {
+    /// Members that are unhealthy come first, then those that serve or make the most calls, then those that see most of them fail.
+    fn rank(&self) -> impl Ord + use<> {
+        let MemberOverview { line, report, answered } = self.member;
+        let is_healthy = *answered && line.state == "alive" && line.phase == "ready";
+        let failed = report.as_ref().map_or(0, |report| report.calls.failed + report.calls.unknown);
+        (is_healthy, Reverse(self.counts.served.max(self.counts.calls)), Reverse(failed))
+    }
+
+    fn cells(&self, supplements: &Supplements, has_rates: bool) -> [String; 13] {
+        let MemberOverview { line, report, answered } = self.member;
+        let shown = |value: Option<String>| value.unwrap_or_else(|| "-".into());
+        let number = |value: Option<u64>| shown(value.map(|value| value.to_string()));
+        let cpu = |ms: u64| if has_rates { format!("{:.0}%", ms as f64 / 10.0) } else { cpu_time(ms) };
+        let report = report.as_ref();
+        let calls = report.map(|report| &report.calls);
+        let data = report.and_then(|report| report.data.as_ref());
+        let state = if *answered || line.state != "alive" { &line.state } else { "silent" };
+        let phase = if line.state == "down" || line.state == "left" { "-" } else { &line.phase };
+        [
+            line.name.clone(),
+            state.into(),
+            phase.into(),
+            format!("{:.1}%", line.share * 100.0),
+            number(self.counts.calls),
+            number(calls.map(|calls| calls.failed + calls.not_executed + calls.unknown)),
+            shown(calls.and_then(|calls| calls.p99_us).map(short_time)),
+            number(self.counts.served),
+            shown(self.counts.cpu_ms.map(cpu)),
+            shown(data.map(|data| data.entries.to_string())),
+            shown(data.map(|data| readable(data.bytes))),
+            shown(report.map(|report| duration(report.uptime_s))),
+            shown(supplements.get(&line.name).and_then(|supplement| supplement.release.clone())),
+        ]
+    }
+}
+
+fn cpu_time(ms: u64) -> String {
+    if ms < 10_000 { format!("{:.1} s", ms as f64 / 1e3) } else { duration(ms / 1_000) }
+}
+
+/// Microseconds in at most seven characters.
+fn short_time(micros: u64) -> String {
+    match micros {
+        0..10_000 => format!("{micros} us"),
+        10_000..10_000_000 => format!("{} ms", micros / 1_000),
+        _ => format!("{} s", micros / 1_000_000),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use swimring_proto::supplement::{Load, Supplement};
+
+    use super::*;
+
+    fn member(name: &str) -> MemberOverview {
+        let member = json!({
+            "name": name, "id": "", "state": "alive", "phase": "ready", "incarnation": "1.0", "gossip": "", "calls": "",
+            "weight": 1, "tags": {}, "arcs": 1, "share": 0.5, "answered": true, "report": {},
+        });
+        serde_json::from_value(member).unwrap()
+    }
+
+    /// Only the member a reports its load.
+    fn supplements(served: u64, cpu_ms: u64) -> Supplements {
+        let load = Load { served, cpu_ms: Some(cpu_ms), ..Load::default() };
+        [("a".into(), Supplement { load: Some(load), ..Supplement::default() })].into()
+    }
+
+    /// The cells under `SERVED` and `CPU`.
+    fn load_in(line: &str) -> Vec<&str> {
+        line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).skip(7).take(2).collect()
+    }
+
+    #[test]
+    fn load_is_a_total_then_a_rate_and_a_dash_for_earlier_releases() {
+        let members = [member("a"), member("old")];
+        let first = table(&members, &supplements(4_000, 1_500), None);
+        assert_eq!(
+            Vec::from_iter(first.iter().map(|line| load_in(line))),
+            [["SERVED", "CPU"], ["4000", "1.5 s"], ["-", "-"]]
+        );
+
+        let earlier = Earlier { totals: totals(&members, &supplements(4_000, 1_500)), ago: Duration::from_secs(2) };
+        let next = table(&members, &supplements(5_000, 4_500), Some(&earlier));
+        assert_eq!(
+            Vec::from_iter(next.iter().map(|line| load_in(line))),
+            [["SERVED/S", "CPU"], ["500", "150%"], ["-", "-"]]
+        );
+    }
+
+    #[test]
+    fn a_large_cluster_shows_its_busiest_member_first() {
+        let mut members = vec![member("idle"); MEMBERS_MAX];
+        members.push(member("a"));
+        assert!(table(&members, &supplements(1, 0), None)[1].starts_with("a "));
+    }
+}
