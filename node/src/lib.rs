@@ -37,6 +37,7 @@
 //! | handle calls | [`handler`] and [`Request`], or [`typed`] for serde values |
 //! | call the owner of a key | [`CallRequest`], [`CallResponse`] |
 //! | run a task or a job at one member | [`Builder::work`], [`Builder::every`] |
+//! | run HTTP requests at the owner of their key | the module `router` |
 //! | keep values in the cluster | [`Map`], [`Method`], [`Store`] |
 //! | follow members and ownership | [`View`], [`Event`] |
 //!
@@ -47,20 +48,21 @@
 //! | feature | includes | adds |
 //! |---|---|---|
 //! | `library` | | a node inside your application: membership, calls and maps |
+//! | `router` | `library` | the module `router`: each request to an axum router runs at the owner of its key |
 //! | `runtime` | `library` | the module `server`: the Redis port, the key-value store, the admin endpoint and the dashboard |
-//! | `front` | `runtime` | the module `front`: the front door, a proxy for HTTP applications |
+//! | `front` | `runtime`, `router` | the module `front`: the front door, a proxy for HTTP applications |
 //! | `command` (default) | `front` | the `swimring` command |
 //! | `otlp` | `command` | export of traces to an OpenTelemetry collector |
 //! | `library-test-kit` | `library` | the module `test_kit`: whole clusters in virtual time, without Lua and axum |
 //! | `test-kit` | `library-test-kit`, `runtime` | the test kit for applications that use `server` |
 //!
-//! Most applications need only `default-features = false, features = ["library"]`.
+//! Most applications need only `default-features = false, features = ["library"]`, or `["router"]` with axum.
 //!
 //! The crates `swimring-membership`, `swimring-ring` and `swimring-forwarder` make the protocol decisions, without
 //! sockets, clocks or threads. Their types need no further dependency: import them from `swimring::membership`,
 //! `swimring::ring` and `swimring::forwarder`.
 //!
-//! `DESIGN.md` in this package has the rules of the front door, the test kit and the command, and their reasons.
+//! `DESIGN.md` in this package has the rules of the router, the front door, the test kit and the command, and their reasons.
 
 // On docs.rs, each item says which feature it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -75,6 +77,11 @@ pub mod front;
 mod node;
 #[doc(hidden)]
 pub mod proto;
+#[cfg(feature = "router")]
+#[cfg_attr(not(feature = "front"), allow(dead_code, reason = "only the front door needs all of it"))]
+mod proxying;
+#[cfg(feature = "router")]
+pub mod router;
 #[cfg(feature = "runtime")]
 pub mod server;
 #[cfg(feature = "library-test-kit")]
@@ -127,10 +134,11 @@ pub use {
 };
 
 /// Compiles the examples in the README and the docs.
-#[cfg(all(doctest, feature = "runtime"))]
+#[cfg(all(doctest, feature = "runtime", feature = "router"))]
 #[doc = include_str!("../../README.md")]
 #[doc = include_str!("../../docs/library.md")]
 #[doc = include_str!("../../docs/work.md")]
+#[doc = include_str!("../../docs/router.md")]
 struct Pages;
 
 /// Compiles and runs the example in the page about tests.

@@ -32,6 +32,14 @@ fn protocol_crates_do_not_depend_on_tokio_or_quinn() {
     assert!(!dependencies("swimring", &["--no-default-features"]).contains("tokio"));
 }
 
+#[test]
+fn the_library_builds_no_http_server_and_the_router_no_lua() {
+    let library = dependencies("swimring", &["--no-default-features", "--features", "library"]);
+    assert!(!library.contains("axum") && !library.contains("hyper") && !library.contains("mlua"));
+    let router = dependencies("swimring", &["--no-default-features", "--features", "router"]);
+    assert!(router.contains("axum") && !router.contains("mlua"));
+}
+
 /// What protocol code must not contain. It gets time and randomness as arguments, does no I/O, and iterates in a fixed order.
 const FORBIDDEN: [&str; 9] =
     ["Instant::now", "SystemTime", "thread::", "env::var", "getrandom", "HashMap", "HashSet", "tokio::", "quinn::"];
@@ -56,10 +64,11 @@ fn protocol_code_uses_no_clock_randomness_or_socket() {
 /// If the front door needs something of the library, others need it too.
 #[test]
 fn the_front_door_uses_only_what_the_library_exports() {
-    let folder = root().join("node/src/front");
+    let folders = ["node/src/front", "node/src/proxying"].map(|folder| root().join(folder));
     let private =
         ["swimring_proto", "swimring_runtime", "swimring_values", "swimring_redis", "node.host", "node.values"];
-    let files: Vec<PathBuf> = sources().into_iter().filter(|path| path.starts_with(&folder)).collect();
+    let files: Vec<PathBuf> =
+        sources().into_iter().filter(|path| folders.iter().any(|folder| path.starts_with(folder))).collect();
     assert!(!files.is_empty());
     for path in files {
         let text = std::fs::read_to_string(&path).expect("sources can be read");

@@ -18,9 +18,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_io_timeout::TimeoutStream;
 
 use super::counts;
-use super::early_answers::ReadToEnd;
 use super::settings::{AppAddress, FrontSettings, HealthPath};
 use crate::Swimring;
+use crate::proxying::early_answers::ReadToEnd;
+use crate::proxying::lasting_share;
 
 /// The tag with which a member tells the others of its application. Its value is the [name](Health::name) of the health.
 pub(super) const TAG: &str = "swimring.app";
@@ -35,11 +36,6 @@ const FAILURES_MAX: u32 = 2;
 const GRACE: Duration = Duration::from_secs(30);
 /// How often a leaving node checks whether the application has finished.
 const DRAIN_POLL_EVERY: Duration = Duration::from_millis(20);
-
-/// How much of a limit WebSockets and event streams may fill. They hold their permits for long, so an eighth is reserved for other requests.
-pub(super) fn lasting_share(max: usize) -> usize {
-    (max - max.div_ceil(8)).max(1)
-}
 
 /// Whether an instance takes requests.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

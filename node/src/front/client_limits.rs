@@ -5,8 +5,8 @@ use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::pages::Problem;
 use super::settings::{FrontSettings, Network};
+use crate::proxying::pages::Problem;
 
 /// The bits of an IPv6 address that name its /64 network. One machine can use any address in it.
 const IPV6_NETWORK: u128 = !0 << 64;

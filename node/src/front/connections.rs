@@ -6,66 +6,23 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use hyper::body::Incoming;
-use hyper::client::conn::{TrySendError, http1, http2};
-use hyper::rt::Executor;
+use hyper::client::conn::TrySendError;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::application::{Admitted, Application, Unavailable};
-use super::bodies::Upload;
 use super::logins::{Login, Logins};
 use super::tunnel;
+use crate::proxying::bodies::{Carrier, Upload};
+use crate::proxying::sender::Sender;
 use crate::{Swimring, membership};
 
 /// How long a connection may be idle. If the application closed it just as a `POST` is sent, the proxy could not say whether that has run. So this is
 /// less than any usual server waits: Gunicorn 2 s, Node.js and Apache 5 s.
 pub(super) const IDLE_MAX: Duration = Duration::from_millis(750);
-/// The largest response head, and the most that is read from a connection at once.
-const BUFFER_BYTES_MAX: usize = 128 << 10;
-const HTTP2_STREAM_WINDOW: u32 = 128 << 10;
-/// Large, because h2 derives from it how many small frames may wait.
-const HTTP2_CONNECTION_WINDOW: u32 = 64 << 20;
 /// How long a client's own connection may take to finish its previous request.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Sends the requests of one connection, one at a time. That holds for HTTP/2 too: calls that shared a connection would share the
-/// application's window and its limits, so one could stall or end the others.
-#[derive(Debug)]
-pub(super) enum Sender {
-    Http1(http1::SendRequest<Upload>),
-    Http2(http2::SendRequest<Upload>, Tasks),
-}
-
-impl Sender {
-    fn is_closed(&self) -> bool {
-        match self {
-            Self::Http1(sender) => sender.is_closed(),
-            Self::Http2(sender, _) => sender.is_closed(),
-        }
-    }
-
-    /// Whether the connection is of this kind, and can send a request now.
-    fn is_ready_for(&self, kind: ConnectionKind) -> bool {
-        match self {
-            Self::Http1(sender) => kind != ConnectionKind::Http2 && sender.is_ready(),
-            Self::Http2(sender, _) => kind == ConnectionKind::Http2 && sender.is_ready(),
-        }
-    }
-}
-
-/// Runs the tasks of an HTTP/2 connection until it is cancelled.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Tasks(CancellationToken);
-
-impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
-    fn execute(&self, task: F) {
-        tokio::spawn(self.0.clone().run_until_cancelled_owned(task));
-    }
-}
 
 /// What a request needs of its connection.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -76,6 +33,16 @@ pub(super) enum ConnectionKind {
     /// For a WebSocket or an event stream. The instance's node has to confirm that it has room for one.
     Lasting,
     Http2,
+}
+
+impl ConnectionKind {
+    /// Whether a connection is of this kind, and can send a request now.
+    fn can_use(self, sender: &Sender) -> bool {
+        match sender {
+            Sender::Http1(sender) => self != Self::Http2 && sender.is_ready(),
+            Sender::Http2(sender, _) => self == Self::Http2 && sender.is_ready(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -179,15 +146,19 @@ impl Instance {
         let at = idle
             .shared
             .iter()
-            .rposition(|connection| connection.sender.is_ready_for(kind) && !connection.has_expired(now))?;
+            .rposition(|connection| kind.can_use(&connection.sender) && !connection.has_expired(now))?;
         Some(idle.shared.remove(at).sender)
     }
 
     async fn open(&self, node: &Swimring, kind: ConnectionKind, has_session: bool) -> Result<Sender, Unavailable> {
         let is_lasting = kind == ConnectionKind::Lasting;
+        let is_http2 = kind == ConnectionKind::Http2;
         let sender = match &self.near {
-            Some(application) => handshake(application.connect().await?, kind).await,
-            None => handshake(tunnel::open(node, self.process.node, has_session, is_lasting).await?, kind).await,
+            Some(application) => Sender::handshake(application.connect().await?, is_http2).await,
+            None => {
+                let tunnel = tunnel::open(node, self.process.node, has_session, is_lasting).await?;
+                Sender::handshake(tunnel, is_http2).await
+            }
         };
         sender.map_err(|_| Unavailable::Busy)
     }
@@ -223,30 +194,7 @@ async fn take_own(login: &Login, kind: ConnectionKind) -> Option<Sender> {
     if let Sender::Http1(sender) = &mut sender {
         timeout(READY_TIMEOUT, sender.ready()).await.ok()?.ok()?;
     }
-    sender.is_ready_for(kind).then_some(sender)
-}
-
-/// Starts the task of a connection. Its errors reach the request that it carries.
-async fn handshake(
-    io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    kind: ConnectionKind,
-) -> hyper::Result<Sender> {
-    if kind == ConnectionKind::Http2 {
-        let tasks = Tasks::default();
-        let mut builder = http2::Builder::new(tasks.clone());
-        builder
-            .initial_stream_window_size(HTTP2_STREAM_WINDOW)
-            .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
-            .max_send_buf_size(BUFFER_BYTES_MAX);
-        let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
-        tasks.execute(connection);
-        return Ok(Sender::Http2(sender, tasks));
-    }
-    let mut builder = http1::Builder::new();
-    builder.max_buf_size(BUFFER_BYTES_MAX).preserve_header_case(true);
-    let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
-    tokio::spawn(connection.with_upgrades());
-    Ok(Sender::Http1(sender))
+    kind.can_use(&sender).then_some(sender)
 }
 
 impl Lease {
@@ -255,14 +203,13 @@ impl Lease {
         &mut self,
         request: Request<Upload>,
     ) -> Result<Response<Incoming>, TrySendError<Request<Upload>>> {
-        match self.sender.as_mut().expect("a lease has its connection until it ends") {
-            Sender::Http1(sender) => sender.try_send_request(request).await,
-            Sender::Http2(sender, _) => Box::pin(sender.try_send_request(request)).await,
-        }
+        self.sender.as_mut().expect("a lease has its connection until it ends").send(request).await
     }
+}
 
+impl Carrier for Lease {
     /// Ends the lease after a complete response, so that the next request can have the connection.
-    pub(super) fn give_back(mut self) {
+    fn give_back(mut self) {
         let Some(sender) = self.sender.take() else { return };
         if !self.is_reusable {
             return;
@@ -277,9 +224,8 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         self.instance.running.fetch_sub(1, Relaxed);
-        // The call has not finished. hyper would go on sending its body, which keeps it open at both ends.
-        if let Some(Sender::Http2(_, tasks)) = &self.sender {
-            tasks.0.cancel();
+        if let Some(sender) = self.sender.take() {
+            sender.abort();
         }
     }
 }

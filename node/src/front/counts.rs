@@ -8,9 +8,9 @@ use metrics::{Counter, counter, describe_counter, describe_gauge, gauge};
 
 use super::Shared;
 use super::application::Health;
-use super::pages::Problem;
 use super::routing::Affinity;
 use crate::proto::report::{FrontReport, Question, Report};
+use crate::proxying::pages::Problem;
 
 const REQUESTS: &str = "swimring_front_requests_total";
 const ROUTED: &str = "swimring_front_routed_total";

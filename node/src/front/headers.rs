@@ -1,17 +1,19 @@
-//! The headers of requests and responses: what a proxy has to check, remove and add (RFC 9110, section 7.6).
+//! What the front door checks in a request head, and what it tells the application about the client.
 
 use std::net::{IpAddr, SocketAddr};
 
-use hyper::header::{
-    self, CONNECTION, COOKIE, FORWARDED, HOST, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE, VIA,
-};
+use hyper::header::{COOKIE, FORWARDED, HOST, HeaderName, HeaderValue, TE, VIA};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Method, Uri, Version};
-use smallvec::SmallVec;
 
-use super::pages::Problem;
+use super::framing::Flaw;
 use super::settings::FrontSettings;
+use crate::proxying::headers::{
+    Protocol, add_framing, add_upgrade, clean_response, elements, has_element, is_proxy_header, is_reserved,
+    remove_hop_by_hop,
+};
+use crate::proxying::pages::Problem;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -21,40 +23,6 @@ const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 const CDN_ID: &str = "swimring";
 /// How often a request may pass a front door. An application that calls its own site often copies the headers of its request.
 const PASSES_MAX: usize = 8;
-
-/// Headers that servers and frameworks believe if they come from their proxy. A `*` stands for any ending.
-const PROXY_HEADERS: [&str; 26] = [
-    // The address of the client.
-    "forwarded*",
-    "x-forwarded*",
-    "x-real-ip*",
-    "client-ip",
-    "x-client-ip",
-    "x-cluster-client-ip",
-    "true-client-ip",
-    "cf-connecting-ip",
-    "fastly-client-ip",
-    "remote-addr",
-    // The identity of the client.
-    "remote-user",
-    "ssl-client-*",
-    "x-ssl-*",
-    "x-client-cert",
-    // The URL that the client has asked for.
-    "script-name",
-    "x-script-name",
-    "path-info",
-    "x-original-url",
-    "x-original-uri",
-    "x-original-forwarded-*",
-    "x-rewrite-url",
-    "x-scheme",
-    "x-url-scheme",
-    "front-end-https",
-    // Whether the proxy sends files for the application.
-    "x-sendfile-type",
-    "x-accel-mapping",
-];
 
 /// The client of a connection, as the forwarding headers of its requests describe it.
 #[derive(Debug)]
@@ -113,102 +81,14 @@ impl Via {
     }
 }
 
-/// The elements of a header that is a comma-separated list.
-fn elements<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
-    headers
-        .get_all(name)
-        .into_iter()
-        .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
-        .map(<[u8]>::trim_ascii)
-}
-
-pub(super) fn has_element(headers: &HeaderMap, name: &HeaderName, wanted: &str) -> bool {
-    elements(headers, name).any(|element| element.eq_ignore_ascii_case(wanted.as_bytes()))
-}
-
-/// Whether the `Content-Type` begins with `wanted`.
-pub(super) fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
-    let held = headers.get(header::CONTENT_TYPE).and_then(|held| held.as_bytes().get(..wanted.len()));
-    held.is_some_and(|held| held.eq_ignore_ascii_case(wanted.as_bytes()))
-}
-
-/// How a request is sent to its instance.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Protocol {
-    Http,
-    WebSocket,
-    /// Needs an HTTP/2 connection to the instance.
-    Grpc,
-}
-
-impl Protocol {
-    pub(super) fn of(head: &Parts, has_body: bool) -> Self {
-        let upgrades =
-            || has_element(&head.headers, &UPGRADE, "websocket") && has_element(&head.headers, &CONNECTION, "upgrade");
-        match head.version {
-            Version::HTTP_2
-                if has_type(&head.headers, "application/grpc") && !has_type(&head.headers, "application/grpc-web") =>
-            {
-                Self::Grpc
-            }
-            Version::HTTP_11 if head.method == Method::GET && !has_body && upgrades() => Self::WebSocket,
-            _ => Self::Http,
+impl From<Flaw> for Problem {
+    fn from(flaw: Flaw) -> Self {
+        match flaw {
+            Flaw::LongHead => Self::LongHead,
+            Flaw::BareLineFeed => Self::BareLineFeed,
+            Flaw::UnclearLength => Self::UnclearLength,
         }
     }
-}
-
-/// Removes the hop-by-hop headers, and those for which `is_unwanted` holds.
-fn remove_hop_by_hop(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
-    let connection: Vec<&[u8]> =
-        elements(headers, &CONNECTION).filter(|name| !name.eq_ignore_ascii_case(b"keep-alive")).collect();
-    let is_removed = |name: &str| {
-        is_hop_by_hop(name)
-            || is_unwanted(name)
-            || connection.iter().any(|named| named.eq_ignore_ascii_case(name.as_bytes()))
-    };
-    let names: SmallVec<[HeaderName; 4]> = headers.keys().filter(|name| is_removed(name.as_str())).cloned().collect();
-    for name in names {
-        headers.remove(name);
-    }
-}
-
-/// Whether a header concerns one connection only, even if `Connection` does not name it.
-fn is_hop_by_hop(name: &str) -> bool {
-    matches!(
-        name,
-        "connection"
-            | "keep-alive"
-            | "te"
-            | "transfer-encoding"
-            | "upgrade"
-            | "proxy-connection"
-            | "proxy-authenticate"
-            | "proxy-authorization"
-    )
-}
-
-/// Whether a server may read a header's name as `pattern`. CGI, WSGI and PHP turn `-`, `.` and other signs into `_`.
-fn reads_as(name: &str, pattern: &str) -> bool {
-    let start = pattern.strip_suffix('*');
-    let has_length = start.map_or(name.len() == pattern.len(), |start| name.len() >= start.len());
-    let letters = name.bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' });
-    has_length && letters.zip(start.unwrap_or(pattern).bytes()).all(|(held, wanted)| held == wanted)
-}
-
-/// Whether only a trusted proxy may send a header.
-fn is_proxy_header(name: &str) -> bool {
-    PROXY_HEADERS.iter().any(|pattern| reads_as(name, pattern))
-}
-
-/// Whether no client may send a header. Some programs take `Proxy` for their own proxy, or `Content_Length` for the length of the body.
-fn is_reserved(name: &str) -> bool {
-    let poses_as = |real| name != real && reads_as(name, real);
-    name == "proxy" || reads_as(name, "x-swimring-*") || poses_as("content-length") || poses_as("transfer-encoding")
-}
-
-/// Whether a trailer of a request has to be removed. Some servers add trailers to the headers.
-pub(super) fn is_forbidden_trailer(name: &str) -> bool {
-    is_reserved(name) || is_proxy_header(name)
 }
 
 /// The one host that a request is for.
@@ -278,8 +158,8 @@ pub(super) fn prepare_request(
         return Ok(());
     }
     headers.insert(HOST, host);
-    if has_body && !headers.contains_key(header::CONTENT_LENGTH) {
-        headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    if has_body {
+        add_framing(headers);
     }
     if protocol == Protocol::WebSocket {
         add_upgrade(headers);
@@ -303,22 +183,9 @@ fn append(headers: &mut HeaderMap, name: HeaderName, separator: &str, new: Optio
     }
 }
 
-pub(super) fn add_upgrade(headers: &mut HeaderMap) {
-    headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
-}
-
 /// Rewrites the headers of an instance's response for the client.
 pub(super) fn prepare_response(headers: &mut HeaderMap, via: &Via) -> Result<(), Problem> {
-    if headers.contains_key(TRANSFER_ENCODING) {
-        // hyper decodes chunks only. The client would get any other coding without its name.
-        if !elements(headers, &TRANSFER_ENCODING).all(|coding| coding.eq_ignore_ascii_case(b"chunked")) {
-            return Err(Problem::NoAnswer);
-        }
-        headers.remove(header::CONTENT_LENGTH);
-    }
-    // The application may have copied this header from another front door's response, so it says nothing about this request.
-    remove_hop_by_hop(headers, |name| name == "x-swimring-outcome");
+    clean_response(headers)?;
     headers.append(VIA, via.0.clone());
     Ok(())
 }

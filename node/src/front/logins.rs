@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use hyper::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use hyper::{HeaderMap, Response, StatusCode};
 
-use super::connections::{Instance, Sender};
+use super::connections::Instance;
 use crate::NodeId;
+use crate::proxying::sender::Sender;
 
 /// The authentication schemes that log a connection in.
 const SCHEMES: [&str; 4] = ["NTLM", "Negotiate", "Nego2", "Kerberos"];

@@ -44,17 +44,15 @@ use self::recent_sessions::RecentSessions;
 pub use self::settings::{
     AppAddress, CookieName, FrontSettings, HealthPath, InvalidSetting, KeyRule, Network, SessionHeader,
 };
+use crate::proxying::{bodies, lasting_share};
 use crate::server::client_places;
 use crate::{Builder, LONG_STREAMS_MAX, Swimring};
 
 mod affinity;
 mod application;
-mod bodies;
 mod client_limits;
 mod connections;
 mod counts;
-mod early_answers;
-mod endings;
 #[doc(hidden)]
 pub mod framing;
 mod guarded;
@@ -63,16 +61,15 @@ mod http2;
 mod instances;
 mod listener;
 mod logins;
-mod pages;
 mod pins;
 mod proxy;
 mod proxy_protocol;
 mod recent_sessions;
+mod response_body;
 mod routing;
 mod settings;
 mod tunnel;
 mod visit;
-mod websocket;
 
 /// The `tracing` target of the [access log](FrontSettings::access_log).
 pub const ACCESS_LOG_TARGET: &str = "swimring::access";
@@ -120,7 +117,7 @@ impl Front {
             counts: Counts::new(),
             waiting: Semaphore::new(WAITING_MAX),
             ahead_bytes: Semaphore::new(bodies::ALL_AHEAD_BYTES_MAX),
-            lasting: client_places::open("WebSocket and event stream", application::lasting_share(LONG_STREAMS_MAX)),
+            lasting: client_places::open("WebSocket and event stream", lasting_share(LONG_STREAMS_MAX)),
             leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
             clients: TaskTracker::new(),

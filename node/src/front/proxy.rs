@@ -5,25 +5,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
-use hyper::header::{ACCEPT, CONNECTION, CONTENT_ENCODING, HeaderValue};
-use hyper::http::response;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use smallvec::SmallVec;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::Shared;
 use super::application::Unavailable;
-use super::bodies::{ResponseBody, Upload, UploadStatus};
 use super::connections::{ConnectionKind, Lease};
-use super::endings::{Content, Ending, Events, Messages};
 use super::guarded::ConnectionState;
-use super::headers::{self, Client, Protocol};
+use super::headers::{self, Client};
 use super::logins::{Logins, continues_login};
-use super::pages::{ErrorFormat, Problem};
+use super::response_body::ResponseBody;
 use super::routing::Affinity;
 use super::visit::Visit;
-use super::{Shared, websocket};
+use crate::proxying::bodies::{Upload, UploadStatus};
+use crate::proxying::endings::{Content, Ending};
+use crate::proxying::headers::{Protocol, add_upgrade, asks_for_events, has_element};
+use crate::proxying::pages::{ErrorFormat, Problem};
+use crate::proxying::websocket;
 use crate::{NodeId, trace};
 
 /// How long a request waits while no instance takes it. One may be starting.
@@ -94,7 +96,7 @@ pub(super) async fn answer(
 
     let proxied = async {
         if is_http1 && let Some(flaw) = flaw {
-            return Err(Problem::Flawed(flaw));
+            return Err(flaw.into());
         }
         headers::prepare_request(&mut head, protocol, has_body, client)?;
         visit.admit(&shared)?;
@@ -156,9 +158,7 @@ async fn forward(
     if !is_grpc {
         Upload::read_ahead(&mut request, &shared.ahead_bytes).await?;
     }
-    // An idempotent request is sent once more if its instance fails, but only if it has no body, because bodies are not kept.
-    let may_repeat = uploaded.is_none() && request.method().is_idempotent() && !is_grpc;
-    let mut spare = may_repeat.then(|| copy_head(&request));
+    let mut spare = Upload::spare(&request, protocol);
     let kind = connection_kind(&request, protocol);
     let lasting_permit = match kind {
         ConnectionKind::Lasting => Some(Arc::clone(&shared.lasting).try_acquire_owned().map_err(|_| Problem::Busy)?),
@@ -210,24 +210,11 @@ async fn forward(
 }
 
 fn connection_kind(request: &Request<Upload>, protocol: Protocol) -> ConnectionKind {
-    let is_event_stream =
-        || request.method() == Method::GET && headers::has_element(request.headers(), &ACCEPT, "text/event-stream");
     match protocol {
         Protocol::Grpc => ConnectionKind::Http2,
-        Protocol::Http if !is_event_stream() => ConnectionKind::Any,
+        Protocol::Http if !asks_for_events(request) => ConnectionKind::Any,
         Protocol::Http | Protocol::WebSocket => ConnectionKind::Lasting,
     }
-}
-
-/// The same request without a body.
-fn copy_head(request: &Request<Upload>) -> Request<Upload> {
-    let mut copy = Request::new(Upload::default());
-    *copy.method_mut() = request.method().clone();
-    *copy.uri_mut() = request.uri().clone();
-    *copy.headers_mut() = request.headers().clone();
-    // The extensions hold the letter case of the header names.
-    *copy.extensions_mut() = request.extensions().clone();
-    copy
 }
 
 /// Waits for a response. The timeout restarts with each piece of the request's body.
@@ -299,10 +286,10 @@ fn relay(
     let (mut head, body) = response.into_parts();
     let at = lease.instance.process.node;
     let drain = shared.settings.drain;
-    let is_websocket = headers::has_element(&head.headers, &hyper::header::UPGRADE, "websocket");
+    let is_websocket = has_element(&head.headers, &hyper::header::UPGRADE, "websocket");
     headers::prepare_response(&mut head.headers, &shared.via)?;
     shared.counts.note_route(lease.instance.is_near());
-    let content = body.size_hint().exact().is_none().then(|| content_of(&head, is_get));
+    let content = body.size_hint().exact().is_none().then(|| Content::of(&head, is_get));
     // The client's connection does not end because the application speaks HTTP/1.0.
     head.version = Version::HTTP_11;
     if head.status == StatusCode::SWITCHING_PROTOCOLS {
@@ -311,7 +298,7 @@ fn relay(
         }
         let client = websocket.ok_or(Problem::NoAnswer)?;
         let application = head.extensions.remove::<OnUpgrade>().ok_or(Problem::NoAnswer)?;
-        headers::add_upgrade(&mut head.headers);
+        add_upgrade(&mut head.headers);
         let ending = shared.ending(affinity, at);
         shared.clients.spawn(async move {
             let _running = lease;
@@ -323,16 +310,4 @@ fn relay(
     }
     let ending = content.map(|content| Ending::new(shared.ending(affinity, at), drain, content));
     Ok(Response::from_parts(head, ResponseBody::relayed(body, lease, ending)))
-}
-
-fn content_of(head: &response::Parts, is_get: bool) -> Content {
-    if head.version == Version::HTTP_2 && headers::has_type(&head.headers, "application/grpc") {
-        return Content::Grpc(Messages::default());
-    }
-    // Only these event streams may end early. In a compressed stream, the proxy cannot see where events end. The client of a `POST`
-    // does not reconnect, and would take a part of the response for the whole.
-    if is_get && headers::has_type(&head.headers, "text/event-stream") && !head.headers.contains_key(CONTENT_ENCODING) {
-        return Content::Events(Events::default());
-    }
-    Content::Other
 }

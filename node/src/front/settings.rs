@@ -9,7 +9,8 @@ use hyper::header::HeaderName;
 use hyper::http::uri::{Authority, PathAndQuery};
 use hyper::{HeaderMap, Uri};
 use ipnet::IpNet;
-use percent_encoding::percent_decode;
+
+use crate::proxying::key_source::KeySource;
 
 /// Longer times count as this one. Adding them to an instant could overflow.
 const DURATION_MAX: Duration = Duration::from_secs(365 * 86_400);
@@ -194,15 +195,7 @@ impl FromStr for Network {
 
 /// Where a request has its key: `header:NAME`, `path:N` for the Nth segment of the path, or `query:NAME`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct KeyRule(Source);
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Source {
-    Header(HeaderName),
-    /// From 0.
-    Segment(usize),
-    Query(String),
-}
+pub struct KeyRule(KeySource);
 
 impl FromStr for KeyRule {
     type Err = InvalidSetting;
@@ -210,9 +203,9 @@ impl FromStr for KeyRule {
     fn from_str(text: &str) -> Result<Self, InvalidSetting> {
         let (kind, name) = text.split_once(':').map_or((text, ""), |(kind, name)| (kind, name.trim()));
         let source = match &*kind.trim().to_ascii_lowercase() {
-            "header" => name.parse().ok().map(Source::Header),
-            "path" => name.parse::<usize>().ok().and_then(|number| number.checked_sub(1)).map(Source::Segment),
-            "query" if !name.is_empty() => Some(Source::Query(name.into())),
+            "header" => name.parse().ok().map(KeySource::Header),
+            "path" => name.parse::<usize>().ok().and_then(|number| number.checked_sub(1)).map(KeySource::Segment),
+            "query" if !name.is_empty() => Some(KeySource::Query(name.into())),
             "cookie" => {
                 return Err(InvalidSetting(
                     "a cookie cannot be a key: the instance that makes it does not know which one owns its value, so most sessions would be \
@@ -230,19 +223,7 @@ impl FromStr for KeyRule {
 impl KeyRule {
     /// The key of a request. Different ways to escape it give the same key.
     pub(super) fn find<'a>(&self, uri: &'a Uri, headers: &'a HeaderMap) -> Option<Cow<'a, [u8]>> {
-        let decode_form = |text: &str| percent_decode(text.replace('+', " ").as_bytes()).collect::<Vec<u8>>();
-        let key: Cow<'a, [u8]> = match &self.0 {
-            Source::Header(name) => headers.get(name)?.as_bytes().into(),
-            Source::Segment(at) => {
-                percent_decode(uri.path().split('/').filter(|part| !part.is_empty()).nth(*at)?.as_bytes()).into()
-            }
-            Source::Query(name) => {
-                let mut pairs = uri.query()?.split('&').filter_map(|pair| pair.split_once('='));
-                let (_, value) = pairs.find(|(held, _)| decode_form(held) == name.as_bytes())?;
-                decode_form(value).into()
-            }
-        };
-        Some(key).filter(|key| !key.is_empty())
+        self.0.find(uri, headers)
     }
 }
 

@@ -9,8 +9,8 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::application::{Application, Unavailable};
-use super::early_answers::ReadToEnd;
 use crate::forwarder::wire::Refusal;
+use crate::proxying::early_answers::ReadToEnd;
 use crate::streaming::StreamIo;
 use crate::{Builder, LongStream, NodeId, StreamRequest, Swimring, Why};
 

@@ -8,13 +8,13 @@ use hyper::{Response, StatusCode, Version};
 use percent_encoding::{CONTROLS, percent_encode};
 use tokio::time::Instant;
 
-use super::bodies::ResponseBody;
 use super::client_limits::ClientPermit;
 use super::guarded::ConnectionState;
 use super::headers::Client;
-use super::pages::Problem;
+use super::response_body::ResponseBody;
 use super::{ACCESS_LOG_TARGET, Shared};
 use crate::NodeId;
+use crate::proxying::pages::Problem;
 
 /// Longer values from a client are truncated in the log.
 const TEXT_BYTES_MAX: usize = 512;

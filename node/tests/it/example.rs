@@ -24,7 +24,7 @@ impl Drop for Instance {
 impl Instance {
     fn start(testbed: &Testbed, name: &str, seed: Option<&Self>) -> Self {
         testbed.issue("ca", name, name, "2");
-        let mut command = Command::new(program());
+        let mut command = Command::new(program("sessions"));
         command.args(["--identity", &testbed.path_to(name)]);
         if let Some(seed) = seed {
             command.args(["--seed", &seed.gossip]);
@@ -52,16 +52,16 @@ impl Instance {
     }
 }
 
-/// The path of the example's binary. Cargo builds examples together with all tests, but not for a single test target; then this
+/// The path of an example's binary. Cargo builds examples together with all tests, but not for a single test target; then this
 /// builds it.
-fn program() -> PathBuf {
+pub(crate) fn program(name: &str) -> PathBuf {
     let own = std::env::current_exe().expect("the test binary has a path");
     let directory = own.ancestors().nth(2).expect("tests are in target/PROFILE/deps");
-    let program = directory.join("examples/sessions");
+    let program = directory.join("examples").join(name);
     if !program.exists() {
         let release = directory.ends_with("release").then_some("--release");
         let mut build = Command::new(env!("CARGO"));
-        build.args(["build", "--locked", "--example", "sessions"]).args(release);
+        build.args(["build", "--locked", "--example", name]).args(release);
         let built = build.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("cargo runs");
         assert!(built.status.success(), "{}", text(&built.stderr));
     }

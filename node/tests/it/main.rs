@@ -1,5 +1,6 @@
 //! Integration tests: the `swimring` command in real processes, and the library over real QUIC.
 
+mod at_owner;
 mod beginnings;
 mod blocking;
 mod bodies;

@@ -2,6 +2,7 @@
 //!
 //! Each runs few seeds, so that each takes seconds. `SWIMRING_TEST_SEED=0..100` runs more.
 
+mod at_owner;
 mod clusters;
 mod collections;
 mod cuts;

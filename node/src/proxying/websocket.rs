@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink, split};
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// A close frame with the code 1012, "service restart": the client may connect again.
 const CLOSE: [u8; 4] = [0x88, 2, 0x03, 0xf4];
@@ -60,7 +61,7 @@ impl Frames {
 
 /// Runs until one end has closed. After `ending`, the client gets a close frame as soon as the current frame is complete, or is cut off
 /// after `drain`. The client's reply to that frame tells the application.
-pub(super) async fn relay(
+pub(crate) async fn relay(
     client: impl AsyncRead + AsyncWrite,
     application: impl AsyncRead + AsyncWrite,
     ending: impl Future<Output = ()>,
@@ -68,12 +69,13 @@ pub(super) async fn relay(
 ) {
     let (mut from_client, mut to_client) = split(client);
     let (mut from_app, mut to_app) = split(application);
-    let has_to_end = tokio_util::sync::CancellationToken::new();
+    let has_to_end = CancellationToken::new();
     let downwards = async {
         let mut frames = Frames::default();
         let mut buffer = vec![0; BUFFER_BYTES];
         while !(has_to_end.is_cancelled() && frames.is_between()) {
             let count = tokio::select! {
+                biased;
                 count = from_app.read(&mut buffer) => count.ok().filter(|count| *count > 0)?,
                 () = has_to_end.cancelled(), if frames.is_between() => break,
             };
@@ -98,14 +100,18 @@ pub(super) async fn relay(
         has_to_end.cancel();
         sleep(drain.max(CLOSE_TIMEOUT)).await;
     };
-    tokio::select! {
-        _ = downwards => {}
-        () = upwards => {}
-        () = overdue => {}
-    }
+    // `join!` lets them take turns. `select!` would either starve one or poll at random, which the test kit cannot repeat.
+    let over = CancellationToken::new();
+    tokio::join!(race(downwards, &over), race(upwards, &over), race(overdue, &over));
     drop(from_app);
     drop(to_app);
     _ = timeout(CLOSE_TIMEOUT, to_client.shutdown()).await;
+}
+
+/// Runs `part` until it ends, or another part with the same token does.
+async fn race(part: impl Future, over: &CancellationToken) {
+    over.run_until_cancelled(part).await;
+    over.cancel();
 }
 
 #[cfg(test)]

@@ -1,20 +1,22 @@
 //! What a client gets when no instance has answered: a page for people, or JSON for programs. Each says whether the request may have run.
 
+use bytes::Bytes;
 use hyper::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{HeaderMap, Response, StatusCode};
 
-use super::bodies::ResponseBody;
-use super::framing::Flaw;
 use super::headers::Protocol;
 
 const OUTCOME: HeaderName = HeaderName::from_static("x-swimring-outcome");
 
 /// Why the proxy sends an error of its own.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Problem {
-    Flawed(Flaw),
+pub(crate) enum Problem {
+    LongHead,
+    BareLineFeed,
+    UnclearLength,
     Host,
     Target,
+    LongKey,
     Method,
     Loop,
     ClientLimit,
@@ -36,34 +38,35 @@ struct Description {
 }
 
 impl Problem {
-    pub(super) fn may_have_run(self) -> bool {
+    pub(crate) fn may_have_run(self) -> bool {
         matches!(self, Self::BrokenBody | Self::SlowBody | Self::NoAnswer | Self::LateAnswer)
     }
 
     /// Whether the request is at fault. The rest of its connection cannot be trusted then.
-    pub(super) fn is_client_fault(self) -> bool {
+    pub(crate) fn is_client_fault(self) -> bool {
         self.describe().status.is_client_error() || self == Self::Method
     }
 
     /// A word for programs.
-    pub(super) fn kind(self) -> &'static str {
+    pub(crate) fn kind(self) -> &'static str {
         self.describe().kind
     }
 
     fn describe(self) -> Description {
         let bad = StatusCode::BAD_REQUEST;
         let (status, kind, sentence) = match self {
-            Self::Flawed(Flaw::LongHead) => (
+            Self::LongHead => (
                 StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
                 "head_too_long",
                 "The head of the request has more than 64 KiB. Deleting the cookies of this site may help.",
             ),
-            Self::Flawed(Flaw::BareLineFeed) => (bad, "line_end", "A line of the request does not end with CR LF."),
-            Self::Flawed(Flaw::UnclearLength) => {
+            Self::BareLineFeed => (bad, "line_end", "A line of the request does not end with CR LF."),
+            Self::UnclearLength => {
                 (bad, "body_length", "A request may have one Content-Length, or Transfer-Encoding: chunked.")
             }
             Self::Host => (bad, "host", "The request needs exactly one valid Host."),
             Self::Target => (bad, "target", "The target of the request is not a path."),
+            Self::LongKey => (bad, "key_too_long", "The key in the request has more than 1,024 bytes."),
             Self::Method => (StatusCode::NOT_IMPLEMENTED, "method", "This server does not take CONNECT."),
             Self::Loop => (StatusCode::LOOP_DETECTED, "loop", "The request has come back to this site too often."),
             Self::ClientLimit => {
@@ -90,7 +93,7 @@ impl Problem {
     }
 
     /// The error response. It repeats nothing that the client has sent.
-    pub(super) fn response(self, format: ErrorFormat) -> Response<ResponseBody> {
+    pub(crate) fn response<B: From<Bytes>>(self, format: ErrorFormat) -> Response<B> {
         let Description { status, kind, sentence } = self.describe();
         let is_transient = matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS);
         let outcome = if self.may_have_run() { "unknown" } else { "not_executed" };
@@ -114,7 +117,7 @@ impl Problem {
             }
             ErrorFormat::Grpc => ("application/grpc", String::new()),
         };
-        let mut response = Response::new(ResponseBody::own(body.into()));
+        let mut response = Response::new(B::from(Bytes::from(body)));
         let mut set = |name, value| _ = response.headers_mut().insert(name, HeaderValue::from_static(value));
         set(CONTENT_TYPE, content_type);
         set(CACHE_CONTROL, "no-store");
@@ -135,7 +138,7 @@ impl Problem {
 
 /// The format of error responses that a client can read.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum ErrorFormat {
+pub(crate) enum ErrorFormat {
     Page,
     /// As in RFC 9457.
     Json,
@@ -143,7 +146,7 @@ pub(super) enum ErrorFormat {
 }
 
 impl ErrorFormat {
-    pub(super) fn of(protocol: Protocol, headers: &HeaderMap) -> Self {
+    pub(crate) fn of(protocol: Protocol, headers: &HeaderMap) -> Self {
         let is_html =
             |accepted: &HeaderValue| accepted.as_bytes().windows(9).any(|part| part.eq_ignore_ascii_case(b"text/html"));
         match protocol {

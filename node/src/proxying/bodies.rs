@@ -13,13 +13,9 @@ use hyper::{HeaderMap, Method, Request, StatusCode};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
-use super::connections::Lease;
 use super::endings::Ending;
-use super::guarded::Running;
-use super::headers::{has_type, is_forbidden_trailer};
-use super::http2;
+use super::headers::{Protocol, has_type, is_forbidden_trailer, remove_where};
 use super::pages::Problem;
-use super::visit::Visit;
 
 /// How long a client may send nothing of its body. Each byte gives it some of that time back, so it has to send 250 bytes a second.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,47 +25,52 @@ const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Most bytes of a body that are read before an instance gets the request.
 const AHEAD_BYTES_MAX: usize = 64 << 10;
 /// The same for all requests of a node. Further bodies are passed on as they arrive.
-pub(super) const ALL_AHEAD_BYTES_MAX: usize = 64 << 20;
+pub(crate) const ALL_AHEAD_BYTES_MAX: usize = 64 << 20;
 /// Content types that are never streams, even without a length.
 const FORMS: [&str; 2] = ["application/x-www-form-urlencoded", "multipart/form-data"];
 /// How long an HTTP/2 request without a length waits for its first byte. Some clients end an empty body in a frame of its own.
 const EMPTY_BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
-pub(super) type Wait = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
-pub(super) type Piece = Option<Result<Frame<Bytes>, Cut>>;
+pub(crate) type Wait = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
+pub(crate) type Piece = Option<Result<Frame<Bytes>, Cut>>;
 
 /// A body has ended early.
 #[derive(Debug, thiserror::Error)]
 #[error("the body was cut off")]
-pub(super) struct Cut;
+pub(crate) struct Cut;
 
 /// How the upload of a request's body is going. The request's task reads it while hyper sends the body.
 #[derive(Debug, Default)]
-pub(super) struct UploadStatus {
+pub(crate) struct UploadStatus {
     /// Set if the client has not sent all of it.
-    pub(super) problem: OnceLock<Problem>,
+    pub(crate) problem: OnceLock<Problem>,
     /// When the instance last took a piece.
     last: std::sync::Mutex<Option<Instant>>,
 }
 
 impl UploadStatus {
-    pub(super) fn last_piece(&self) -> Option<Instant> {
+    pub(crate) fn last_piece(&self) -> Option<Instant> {
         self.last.lock().ok().and_then(|last| *last)
     }
 }
 
 /// The body of a request. `None`: it has none.
-#[derive(Default)]
-pub(super) struct Upload(Option<Box<Uploading>>);
+pub(crate) struct Upload<B = Incoming>(Option<Box<Uploading<B>>>);
 
-impl std::fmt::Debug for Upload {
+impl<B> Default for Upload<B> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<B> std::fmt::Debug for Upload<B> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Upload")
     }
 }
 
-struct Uploading {
-    body: Incoming,
+struct Uploading<B> {
+    body: B,
     /// The data that was read ahead.
     ahead: Vec<u8>,
     /// What followed that data, if it was read too: trailers, an error or the end.
@@ -86,14 +87,9 @@ struct Uploading {
     uploaded: Arc<UploadStatus>,
 }
 
-impl Upload {
+impl<B: Body<Data = Bytes> + Unpin> Upload<B> {
     /// Gives a request the body of its client. `may_pause`: the body is a stream of messages.
-    pub(super) fn attach(
-        request: &mut Request<Self>,
-        body: Incoming,
-        may_pause: bool,
-        is_http2: bool,
-    ) -> Arc<UploadStatus> {
+    pub(crate) fn attach(request: &mut Request<Self>, body: B, may_pause: bool, is_http2: bool) -> Arc<UploadStatus> {
         let held_back = request.headers().contains_key(EXPECT).then(|| wait_for_continue(request));
         let uploaded = Arc::new(UploadStatus::default());
         request.body_mut().0 = Some(Box::new(Uploading {
@@ -110,11 +106,28 @@ impl Upload {
         uploaded
     }
 
+    /// A copy to send once more if the server fails. Only an idempotent request has one, and only without a body, because bodies are
+    /// not kept.
+    pub(crate) fn spare(request: &Request<Self>, protocol: Protocol) -> Option<Request<Self>> {
+        let has_body = request.body().0.is_some();
+        if has_body || !request.method().is_idempotent() || protocol == Protocol::Grpc {
+            return None;
+        }
+        let mut copy = Request::new(Self::default());
+        *copy.method_mut() = request.method().clone();
+        *copy.uri_mut() = request.uri().clone();
+        *copy.version_mut() = request.version();
+        *copy.headers_mut() = request.headers().clone();
+        // The extensions hold the letter case of the header names.
+        *copy.extensions_mut() = request.extensions().clone();
+        Some(copy)
+    }
+
     /// Reads the beginning of a body before an instance is chosen. A request whose whole body has arrived by then gets its length.
     ///
     /// Small bodies and forms are read completely, so that a slow client does not occupy a worker of the application. Other bodies may be
     /// streams whose client waits for the response. `budget` has a permit for each byte that the node may still read ahead.
-    pub(super) async fn read_ahead(request: &mut Request<Self>, budget: &Semaphore) -> Result<(), Problem> {
+    pub(crate) async fn read_ahead(request: &mut Request<Self>, budget: &Semaphore) -> Result<(), Problem> {
         let is_form = FORMS.iter().any(|form| has_type(request.headers(), form));
         let Some(upload) = &mut request.body_mut().0 else {
             // Some servers insist on a length, which HTTP/2 clients leave out.
@@ -144,7 +157,7 @@ impl Upload {
 }
 
 /// Ends when the instance answers `request` with `100 Continue`, or after [`CONTINUE_TIMEOUT`].
-fn wait_for_continue(request: &mut Request<Upload>) -> Wait {
+fn wait_for_continue<B>(request: &mut Request<B>) -> Wait {
     let continued = Arc::new(Notify::new());
     let waiting = Arc::clone(&continued);
     hyper::ext::on_informational(request, move |response| {
@@ -155,19 +168,12 @@ fn wait_for_continue(request: &mut Request<Upload>) -> Wait {
     Box::pin(async move { _ = timeout(CONTINUE_TIMEOUT, waiting.notified()).await })
 }
 
-fn remove_forbidden(trailers: &mut HeaderMap) {
-    let names: Vec<_> = trailers.keys().filter(|name| is_forbidden_trailer(name.as_str())).cloned().collect();
-    for name in names {
-        trailers.remove(name);
-    }
-}
-
 fn set_length(headers: &mut HeaderMap, length: usize) {
     headers.remove(TRANSFER_ENCODING);
     headers.insert(CONTENT_LENGTH, length.into());
 }
 
-impl Uploading {
+impl<B: Body<Data = Bytes> + Unpin> Uploading<B> {
     fn fail(&self, problem: Problem) -> Poll<Piece> {
         self.uploaded.problem.get_or_init(|| problem);
         Poll::Ready(Some(Err(Cut)))
@@ -210,13 +216,13 @@ impl Uploading {
         let bytes = piece.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
         self.patience = (self.patience + TIME_PER_BYTE * bytes as u32).min(BODY_TIMEOUT);
         if let Some(trailers) = piece.as_mut().and_then(Frame::trailers_mut) {
-            remove_forbidden(trailers);
+            remove_where(trailers, is_forbidden_trailer);
         }
         Poll::Ready(piece.map(Ok))
     }
 }
 
-impl Body for Upload {
+impl<B: Body<Data = Bytes> + Unpin> Body for Upload<B> {
     type Data = Bytes;
     type Error = Cut;
 
@@ -243,85 +249,73 @@ impl Body for Upload {
     }
 }
 
-/// The body of a response: the proxy's own bytes, or those of an instance.
-#[derive(Default)]
-pub(super) struct ResponseBody {
-    own: Option<Bytes>,
-    relayed: Option<Relayed>,
+/// What the body of a response needs until it ends. It is dropped if the body is cut off.
+pub(crate) trait Carrier {
+    /// The response is complete.
+    fn give_back(self);
+}
+
+/// A body that needs no connection.
+impl Carrier for () {
+    fn give_back(self) {}
+}
+
+/// The body of a server's response, on its way to the client.
+pub(crate) struct Download<B, C> {
+    /// `None` once the body has ended.
+    source: Option<Source<B, C>>,
     ending: Option<Box<Ending>>,
-    pub(super) running: Option<Running>,
-    pub(super) visit: Option<Visit>,
 }
 
-/// The body of an instance's response, with the connection that carries it.
-struct Relayed {
-    body: Incoming,
-    lease: Lease,
+struct Source<B, C> {
+    body: B,
+    carrier: C,
 }
 
-impl ResponseBody {
-    pub(super) fn own(body: Bytes) -> Self {
-        Self { own: Some(body).filter(|body| !body.is_empty()), ..Self::default() }
-    }
-
-    pub(super) fn relayed(body: Incoming, lease: Lease, ending: Option<Box<Ending>>) -> Self {
+impl<B: Body, C: Carrier> Download<B, C> {
+    pub(crate) fn new(body: B, carrier: C, ending: Option<Box<Ending>>) -> Self {
         if body.is_end_stream() {
-            lease.give_back();
-            return Self::default();
+            carrier.give_back();
+            return Self { source: None, ending: None };
         }
-        Self { relayed: Some(Relayed { body, lease }), ending, ..Self::default() }
+        Self { source: Some(Source { body, carrier }), ending }
     }
+}
 
-    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Piece> {
-        let Some(Relayed { body, .. }) = &mut self.relayed else {
-            return Poll::Ready(self.own.take().map(|body| Ok(Frame::data(body))));
-        };
-        if let Some(ending) = &mut self.ending
+impl<B: Body<Data = Bytes> + Unpin, C: Carrier + Unpin> Body for Download<B, C> {
+    type Data = Bytes;
+    type Error = Cut;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Piece> {
+        let Self { source, ending } = self.get_mut();
+        let Some(Source { body, .. }) = source else { return Poll::Ready(None) };
+        if let Some(ending) = ending
             && let Poll::Ready(end) = ending.poll(context)
         {
-            self.relayed = None;
+            *source = None;
             return Poll::Ready(end);
         }
         let Ok(mut piece) = ready!(Pin::new(&mut *body).poll_frame(context)).transpose() else {
-            self.relayed = None;
-            return Poll::Ready(self.ending.as_ref().map_or(Some(Err(Cut)), |ending| ending.broken()));
+            *source = None;
+            return Poll::Ready(ending.as_ref().map_or(Some(Err(Cut)), |ending| ending.broken()));
         };
-        if let Some(ending) = &mut self.ending
+        if let Some(ending) = ending
             && let Some(bytes) = piece.as_mut().and_then(Frame::data_mut)
         {
             ending.follow(bytes);
         }
         let is_last = piece.as_ref().is_none_or(Frame::is_trailers) || body.is_end_stream();
-        if is_last && let Some(relayed) = self.relayed.take() {
-            relayed.lease.give_back();
+        if is_last && let Some(source) = source.take() {
+            source.carrier.give_back();
         }
         Poll::Ready(piece.map(Ok))
     }
-}
-
-impl Body for ResponseBody {
-    type Data = Bytes;
-    type Error = Cut;
-
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Piece> {
-        let piece = self.poll_piece(context);
-        if let Some(visit) = &mut self.visit
-            && let Poll::Ready(Some(Ok(frame))) = &piece
-        {
-            visit.note_sent(frame.data_ref().map_or(0, Bytes::len));
-        }
-        http2::note_waits_for_client(piece.is_ready());
-        piece
-    }
 
     fn is_end_stream(&self) -> bool {
-        self.own.is_none() && self.relayed.is_none()
+        self.source.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.relayed {
-            Some(relayed) => relayed.body.size_hint(),
-            None => SizeHint::with_exact(self.own.as_ref().map_or(0, Bytes::len) as u64),
-        }
+        self.source.as_ref().map_or(SizeHint::with_exact(0), |source| source.body.size_hint())
     }
 }

@@ -9,14 +9,14 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A connection that discards writes once the other end has closed it. The reader learns of the end, after the last byte.
-pub(super) struct ReadToEnd<S> {
+pub(crate) struct ReadToEnd<S> {
     stream: S,
     /// The system reports a reset only once. If a write has got that error, the reader must not take the end for a regular one.
     reset: Option<io::Error>,
 }
 
 impl<S> ReadToEnd<S> {
-    pub(super) fn new(stream: S) -> Self {
+    pub(crate) fn new(stream: S) -> Self {
         Self { stream, reset: None }
     }
 

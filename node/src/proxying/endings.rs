@@ -5,21 +5,37 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::HeaderMap;
 use hyper::body::Frame;
-use hyper::header::HeaderValue;
+use hyper::header::{CONTENT_ENCODING, HeaderValue};
+use hyper::http::response;
+use hyper::{HeaderMap, Version};
 use tokio::time::{Sleep, sleep};
 
 use super::bodies::{Cut, Piece, Wait};
+use super::headers::has_type;
 
 /// What a response consists of, which decides where it can end.
-pub(super) enum Content {
+pub(crate) enum Content {
     Events(Events),
     Grpc(Messages),
     Other,
 }
 
-pub(super) struct Ending {
+impl Content {
+    pub(crate) fn of(head: &response::Parts, is_get: bool) -> Self {
+        if head.version == Version::HTTP_2 && has_type(&head.headers, "application/grpc") {
+            return Self::Grpc(Messages::default());
+        }
+        // Only these event streams may end early. In a compressed stream, the proxy cannot see where events end. The client of a `POST`
+        // does not reconnect, and would take a part of the response for the whole.
+        if is_get && has_type(&head.headers, "text/event-stream") && !head.headers.contains_key(CONTENT_ENCODING) {
+            return Self::Events(Events::default());
+        }
+        Self::Other
+    }
+}
+
+pub(crate) struct Ending {
     /// Ready when the response has to end at its next boundary. Then `None`.
     due: Option<Wait>,
     /// How long it may take to reach that boundary.
@@ -30,7 +46,7 @@ pub(super) struct Ending {
 
 impl Ending {
     /// The response ends at most `drain` after `asked`.
-    pub(super) fn new(
+    pub(crate) fn new(
         asked: impl Future<Output = ()> + Send + Sync + 'static,
         drain: Duration,
         content: Content,
@@ -47,7 +63,7 @@ impl Ending {
     }
 
     /// The last piece of the response, once it has to end.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Piece> {
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Piece> {
         if let Some(due) = &mut self.due {
             ready!(due.as_mut().poll(context));
             self.due = None;
@@ -68,7 +84,7 @@ impl Ending {
     }
 
     /// The last piece of a response that breaks off. gRPC clients take a reset for `INTERNAL`, and connect again only after `UNAVAILABLE`.
-    pub(super) fn broken(&self) -> Piece {
+    pub(crate) fn broken(&self) -> Piece {
         if !matches!(self.content, Content::Grpc(_)) {
             return Some(Err(Cut));
         }
@@ -79,7 +95,7 @@ impl Ending {
     }
 
     /// Follows the next bytes of the response. Removes those behind the last gRPC message.
-    pub(super) fn follow(&mut self, bytes: &mut Bytes) {
+    pub(crate) fn follow(&mut self, bytes: &mut Bytes) {
         match &mut self.content {
             Content::Events(events) => events.follow(bytes),
             Content::Grpc(messages) => bytes.truncate(messages.follow(bytes, self.due.is_none())),
@@ -89,7 +105,7 @@ impl Ending {
 }
 
 /// The last bytes of an event stream.
-pub(super) struct Events([u8; 4]);
+pub(crate) struct Events([u8; 4]);
 
 impl Default for Events {
     fn default() -> Self {
@@ -113,7 +129,7 @@ impl Events {
 
 /// Where gRPC messages begin and end. Each has a prefix of one flag and a length of four bytes.
 #[derive(Default)]
-pub(super) struct Messages {
+pub(crate) struct Messages {
     /// The part of the current message's prefix that has arrived.
     prefix: Vec<u8>,
     /// How many bytes of the message are still to come.

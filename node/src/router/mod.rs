@@ -1,0 +1,164 @@
+//! Handle or forward for axum: any node accepts a request, and the router runs it at the owner of its key.
+//!
+//! ```no_run
+//! use axum::Router;
+//! use axum::extract::Path;
+//! use axum::routing::get;
+//! use swimring::Swimring;
+//! use swimring::router::{AtOwner, KeyFrom};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let router = Router::new().route("/rooms/{room}", get(async |Path(room): Path<String>| format!("I own {room}")));
+//! let rooms = AtOwner::new("rooms", KeyFrom::path_segment(2));
+//! let node = Swimring::builder("a").seed("10.0.0.1:7946").http_service(&rooms).start().await?;
+//! let listener = tokio::net::TcpListener::bind("0.0.0.0:8000").await?;
+//! axum::serve(listener, rooms.wrap(&node, router)).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Bodies are streamed, and WebSockets and gRPC work. Requests travel on the node's own connections, so the application needs no second
+//! port. `docs/router.md` is the manual.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::{Arc, Once, OnceLock, Weak};
+use std::time::Duration;
+
+use axum::Router;
+use swimring_runtime::telemetry::client_places;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+pub use self::key_from::KeyFrom;
+pub use self::ownership::Owned;
+use self::ownership::Ownership;
+use crate::proxying::lasting_share;
+use crate::{Builder, LONG_STREAMS_MAX, Swimring};
+
+mod entry;
+mod forwarding;
+mod heads;
+mod key_from;
+mod ownership;
+mod serving;
+#[cfg(feature = "library-test-kit")]
+#[cfg(test)]
+mod tests;
+
+/// The default of [`AtOwner::drain`], which the front door has too.
+const DRAIN: Duration = Duration::from_secs(30);
+/// Longer times count as this one. Adding them to an instant could overflow.
+const DRAIN_MAX: Duration = Duration::from_secs(365 * 86_400);
+/// Most long streams that a node accepts from all others.
+const ACCEPTED_MAX: usize = 2 * LONG_STREAMS_MAX;
+
+/// Runs each request of an axum router at the owner of its key.
+///
+/// Register it with [`Builder::http_service`], and [`wrap`](Self::wrap) the router once the node has started.
+#[derive(Debug)]
+pub struct AtOwner {
+    name: String,
+    key_from: KeyFrom,
+    drain: Duration,
+    slot: Arc<Slot>,
+    /// Cancelled by [`end_streams`](Self::end_streams).
+    closing: CancellationToken,
+}
+
+/// Where the node's stream service finds the router, which is wrapped only after the node has started.
+#[derive(Debug, Default)]
+struct Slot {
+    /// Weak, because the node holds its services, and the router holds the node.
+    wrapped: OnceLock<Weak<Wrapped>>,
+    /// Cancelled once `wrapped` is set.
+    filled: CancellationToken,
+}
+
+/// A router at one node, with the state that all its requests share.
+struct Wrapped {
+    router: Router,
+    ownership: Arc<Ownership>,
+    key_from: KeyFrom,
+    drain: Duration,
+    /// Cancelled when the streams of this node's clients have to end.
+    closing: CancellationToken,
+    /// A permit for each WebSocket or event stream that this node forwards. The limit reserves some long streams for other requests.
+    lasting: Arc<Semaphore>,
+    /// A permit for each stream that this node serves. Without one, it takes no further WebSockets or event streams.
+    served: Arc<Semaphore>,
+    /// Logs only once that a member lacks the service.
+    missing_service: Once,
+}
+
+impl AtOwner {
+    /// A service that finds the key of each request with `key_from`. `name` is the same at all nodes, and follows the rules of
+    /// [`Builder::service`].
+    pub fn new(name: &str, key_from: KeyFrom) -> Self {
+        Self { name: name.into(), key_from, drain: DRAIN, slot: Arc::default(), closing: CancellationToken::new() }
+    }
+
+    /// How long a response without a length, such as that of a streaming gRPC call, may go on after its key has moved. Default: 30 s.
+    #[must_use]
+    pub fn drain(self, drain: Duration) -> Self {
+        Self { drain: drain.min(DRAIN_MAX), ..self }
+    }
+
+    /// Returns a router that passes each request to `router` at the owner of its key. A request without a key runs at the node that
+    /// accepts it. From now on, this node also serves the requests of other nodes, until it ends.
+    ///
+    /// Layers of `router` run at the owner, and layers of the result at the node that accepts the request. A request with a key loses its
+    /// extensions in between, also if that is the same node. It keeps `ConnectInfo<SocketAddr>`, and gains [`Owned`].
+    ///
+    /// # Panics
+    /// If it is called twice. Merge the routers first, or make an `AtOwner` for each.
+    pub fn wrap(&self, node: &Swimring, router: Router) -> Router {
+        let wrapped = Arc::new(Wrapped {
+            // Without this, axum turns the handlers into services for each request.
+            router: router.with_state(()),
+            ownership: Arc::new(Ownership { node: node.clone(), service: self.name.clone() }),
+            key_from: self.key_from.clone(),
+            drain: self.drain,
+            closing: self.closing.clone(),
+            lasting: client_places::open("WebSocket and event stream", lasting_share(LONG_STREAMS_MAX)),
+            served: Arc::new(Semaphore::new(lasting_share(ACCEPTED_MAX))),
+            missing_service: Once::new(),
+        });
+        let is_first = self.slot.wrapped.set(Arc::downgrade(&wrapped)).is_ok();
+        assert!(is_first, "the service {:?} has wrapped a router already", self.name);
+        self.slot.filled.cancel();
+
+        let held = Arc::clone(&wrapped);
+        node.host.calls().spawn(async move {
+            let _until_the_node_ends = held;
+            pending().await
+        });
+        Router::new().fallback_service(tower::service_fn(move |request| {
+            let wrapped = Arc::clone(&wrapped);
+            async move { Ok::<_, Infallible>(wrapped.answer(request).await) }
+        }))
+    }
+
+    /// Ends the WebSockets, event streams and other endless responses of this node's clients, as if their keys had moved. That includes
+    /// later ones. Call it when the server begins to shut down: it would otherwise wait for event streams forever.
+    pub fn end_streams(&self) {
+        self.closing.cancel();
+    }
+}
+
+/// # HTTP
+impl Builder {
+    /// Registers a service for the HTTP requests whose keys this node owns. They wait until the router is [wrapped](AtOwner::wrap).
+    pub fn http_service(self, service: &AtOwner) -> Self {
+        let slot = Arc::clone(&service.slot);
+        self.stream_service(&service.name, move |stream| serving::serve(Arc::clone(&slot), stream))
+    }
+}
+
+impl Slot {
+    /// Waits for the router. `None` if its node has ended.
+    async fn wrapped(&self) -> Option<Arc<Wrapped>> {
+        self.filled.cancelled().await;
+        self.wrapped.get()?.upgrade()
+    }
+}
