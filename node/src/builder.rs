@@ -1,6 +1,6 @@
 //! The settings of a node, and the order in which its layers start.
 
-use std::fmt::{self, Debug, Formatter};
+use std::fmt::{self, Debug, Display, Formatter};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,12 +19,14 @@ use swimring_ring::{Hashing, Placement};
 use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::host::HostSettings;
 use swimring_runtime::service::Entry;
+use swimring_runtime::transport::identity_source::IdentitySource;
 use swimring_runtime::transport::tls::IdleTimeouts;
 use swimring_runtime::work::InvalidWork;
 use swimring_values::node::ValuesSetup;
 use tokio_util::sync::CancellationToken;
 use tower::Service;
 
+use crate::certs::Token;
 use crate::system::System;
 use crate::work::RegisteredWork;
 use crate::{
@@ -37,14 +39,14 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 
 /// Configures a node. [`start`](Self::start) starts it.
 ///
-/// Only the identity directory is required. A new node without [seeds](Self::seed) begins a cluster of its own.
+/// Only a [token](Self::from_token) or an [identity directory](Self::new) is required. A new node without [seeds](Self::seed) begins a cluster of its own.
 ///
 /// ```no_run
 /// use swimring::{Builder, Preset};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let node = Builder::new("/etc/swimring/a")
-///     .listen("10.0.0.7:7946".parse()?)
+/// let node = Builder::from_token(std::env::var("SWIMRING_TOKEN")?.parse()?)
+///     .listen("0.0.0.0:7946".parse()?)
 ///     .seed("10.0.0.1:7946")
 ///     .preset(Preset::Lan)
 ///     .start()
@@ -66,15 +68,34 @@ impl Builder {
     /// A node with the identity in this directory, which `swimring certs issue` or
     /// [`certs::issue`](crate::certs::issue) creates.
     pub fn new(identity: impl Into<PathBuf>) -> Self {
+        Self::with_identity(IdentitySource::Directory(identity.into()))
+    }
+
+    /// A node that signs and renews its own certificate with the cluster's token, which `swimring certs token` prints. All nodes can
+    /// have the same token, and each takes its [name](Self::name) from its host.
+    pub fn from_token(token: Token) -> Self {
+        Self::with_identity(IdentitySource::Token(token))
+    }
+
+    /// Like [`from_token`](Self::from_token), with the token in a file that other users cannot read. The node reads it again every
+    /// minute, so the CA can be replaced without a restart.
+    pub fn from_token_file(path: impl Into<PathBuf>) -> Self {
+        Self::with_identity(IdentitySource::TokenFile(path.into()))
+    }
+
+    fn with_identity(identity: IdentitySource) -> Self {
         Self {
-            host: HostSettings::new(identity.into()),
+            host: HostSettings::new(identity),
             values: ValuesSetup::default(),
             work: Vec::new(),
             invalid_service: None,
         }
     }
 
-    /// The name that the certificate must be for. Default: any; the node takes its name from the certificate.
+    /// The name of a node with a token. Default: the host name in lower case, with dashes for other characters than letters and
+    /// digits. So several nodes on one machine each need a name.
+    ///
+    /// A node with an identity directory takes its name from the certificate, and does not start if this is another one.
     pub fn name(mut self, name: Name) -> Self {
         self.host.name = Some(name);
         self
@@ -82,6 +103,9 @@ impl Builder {
 
     /// The directory for what the node must remember across restarts: its boot counter, its fence, and the members
     /// that it knew. Default: `state` in the identity directory.
+    ///
+    /// With a token, the default is a directory for this node in `~/.local/state/swimring`, or below `$XDG_STATE_HOME`. If the node
+    /// cannot write there, it takes one in the temporary directory or in `/dev/shm`, which a restart of the machine may empty.
     pub fn state(mut self, directory: impl Into<PathBuf>) -> Self {
         self.host.state = Some(directory.into());
         self
@@ -100,8 +124,10 @@ impl Builder {
         self
     }
 
-    /// The IP address at which other nodes reach this node. Default: the one that it listens on. Required if that is
-    /// `0.0.0.0` or `::`.
+    /// The IP address at which other nodes reach this node. Default: the one that it listens on.
+    ///
+    /// If that is `0.0.0.0` or `::`, the default is this machine's address on the route to the seeds. [`start`](Self::start) then waits
+    /// for up to a minute until a seed has an address, and fails if the node has no seeds.
     pub fn advertise(mut self, address: IpAddr) -> Self {
         self.host.advertise = Some(address);
         self
@@ -121,6 +147,33 @@ impl Builder {
     /// remembers. It begins a cluster of its own if there are none, or if none of them answers within about 20 s.
     pub fn seed(mut self, seed: impl Into<String>) -> Self {
         self.host.seeds.push(seed.into());
+        self
+    }
+
+    /// A function that lists seeds, for example from a cloud API or from SRV records. Each is a [`SocketAddr`], or `HOST:PORT` as text.
+    /// They count in addition to those of [`seed`](Self::seed). Replaces an earlier function.
+    ///
+    /// The node calls it every 10 s, and takes the first 256 seeds. The last list stays in use if the function fails, panics, takes
+    /// longer than 10 s, or returns no seeds or an invalid one. The node logs that. It never begins a cluster alone: like a node with
+    /// seeds, it waits for a second one.
+    ///
+    /// ```no_run
+    /// # async fn instances_in_group(_: &str) -> std::io::Result<Vec<std::net::SocketAddr>> { Ok(Vec::new()) }
+    /// let builder = swimring::Builder::from_token_file("/run/secrets/swimring").discover(|| instances_in_group("web"));
+    /// ```
+    pub fn discover<F, S, E>(mut self, list: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Vec<S>, E>> + Send + 'static,
+        S: ToString,
+        E: Display,
+    {
+        self.host.discover = Some(Arc::new(move || {
+            let listing = list();
+            Box::pin(async move {
+                let seeds = listing.await.map_err(|problem| format!("{problem:#}"))?;
+                Ok(seeds.iter().map(ToString::to_string).collect())
+            })
+        }));
         self
     }
 
@@ -284,7 +337,7 @@ impl Builder {
     /// Metrics go to the recorder of the [`metrics`](https://docs.rs/metrics) facade, if one was installed before.
     ///
     /// # Errors
-    /// If the identity, an address, the state directory, a service, work or a setting is invalid or cannot be used.
+    /// If the identity or the token, an address, the state directory, a service, work or a setting is invalid or cannot be used.
     pub async fn start(mut self) -> Result<Swimring, StartError> {
         if let Some(name) = self.invalid_service {
             return Err(StartError::Service(name));

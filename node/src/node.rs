@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt::{self, Debug, Formatter};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -321,6 +321,11 @@ impl Swimring {
         self.host.id()
     }
 
+    /// This node's [state directory](Builder::state).
+    pub fn state_directory(&self) -> &Path {
+        self.host.state_directory()
+    }
+
     /// The address at which other nodes reach this node for gossip. Other nodes can use it as a seed.
     pub fn gossip_address(&self) -> SocketAddr {
         self.host.gossip_address()
@@ -368,7 +373,7 @@ impl Swimring {
         self.host.advertise(address).await
     }
 
-    /// Reads the identity directory now. The node also does this every minute. New connections use a renewed
+    /// Reads the identity directory or the token file now. The node also does this every minute. New connections use a renewed
     /// certificate and the CAs that are now in `ca.pem`. Connections to members whose certificate is no
     /// longer accepted are closed. Returns whether anything has changed.
     ///

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::panic::resume_unwind;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ pub use self::fan_out::{CALLS_AT_ONCE_MAX, Gathered, OWNERS_MAX};
 use self::renewal::Renewal;
 use self::report::Reporters;
 pub use self::report::timestamp;
+pub use self::seeds::Discover;
 pub use self::start::{HostSettings, Prepared, is_seed};
 pub use self::start_error::StartError;
 pub use self::stream_request::StreamRequest;
@@ -40,6 +42,7 @@ mod majority;
 mod offers;
 mod renewal;
 mod report;
+mod seeds;
 mod start;
 mod start_error;
 mod stream_request;
@@ -62,6 +65,7 @@ struct Parts {
     calls: Arc<Calls>,
     work: Work,
     renewal: Renewal,
+    state_directory: PathBuf,
     /// Recent warnings of this node, for the reports that other members ask for.
     journal: Journal,
     reporters: Reporters,
@@ -94,6 +98,10 @@ impl Host {
 
     pub fn id(&self) -> NodeId {
         self.0.calls.me.node
+    }
+
+    pub fn state_directory(&self) -> &Path {
+        &self.0.state_directory
     }
 
     pub fn gossip_address(&self) -> SocketAddr {

@@ -1,11 +1,15 @@
-//! `swimring certs`: creates, renews and shows the certificates of a cluster.
+//! `swimring certs`: creates, renews and shows the certificates of a cluster, and prints its token.
 
+use std::fs::{File, Permissions};
+use std::io;
 use std::net::IpAddr;
+use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use clap::Subcommand;
 use swimring::Name;
-use swimring::certs::{self, CertsError};
+use swimring::certs::{self, CertsError, Token};
 
 #[derive(Subcommand)]
 pub(super) enum Certs {
@@ -17,6 +21,12 @@ pub(super) enum Certs {
         /// Directory to create
         #[arg(long, env = "SWIMRING_OUT")]
         out: PathBuf,
+    },
+    /// Print the token with which nodes sign their own certificates; it is as secret as ca.key
+    Token {
+        /// Directory of the CA
+        #[arg(long, env = "SWIMRING_CA")]
+        ca: PathBuf,
     },
     /// Create the identity directory of a node
     Issue {
@@ -79,11 +89,27 @@ fn host(text: &str) -> Result<String, String> {
     }
 }
 
+/// If standard output is a file, lets only its owner read it. Shells create files that all users can read.
+fn make_output_private() -> io::Result<()> {
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    if output.metadata()?.is_file() {
+        output.set_permissions(Permissions::from_mode(0o600))?;
+    }
+    Ok(())
+}
+
 pub(super) fn run(command: &Certs) -> Result<(), CertsError> {
     match command {
         Certs::Ca { cluster, out } => {
             certs::make_authority(cluster, out)?;
             errln!("created the CA of cluster {cluster} in {}: keep ca.key and cluster.key secret", out.display());
+        }
+        Certs::Token { ca } => {
+            let token = Token::of_ca(ca)?;
+            if let Err(problem) = make_output_private() {
+                errln!("swimring: other users may be able to read the file with the token: {problem}");
+            }
+            outln!("{}", token.expose());
         }
         Certs::Issue { ca, name, out, hosts, days } => {
             let hosts: Vec<String> = hosts.iter().filter(|host| !host.is_empty()).cloned().collect();

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
+use swimring::certs::contains_token;
 use toml::de::{DeTable, DeValue};
 
 use super::environment::nearest;
@@ -20,7 +21,7 @@ pub(super) const VARIABLE: &str = "SWIMRING_CONFIG";
 const TAG: &str = "tag";
 const TAGS: &str = "environment_tags";
 /// Options whose values are not shown.
-const SECRETS: [&str; 1] = ["redis_password"];
+const SECRETS: [&str; 2] = ["redis_password", "token"];
 /// The longest file that is read, in bytes.
 const BYTES_MAX: u64 = 1 << 20;
 
@@ -71,12 +72,20 @@ pub(super) fn apply(command: Command, path: &Path) -> Result<Command, String> {
     }
     Ok(command.mut_subcommand(NODE, |mut node| {
         for field in fields {
+            let id = argument_of(&field.name);
+            // The help shows defaults.
+            let is_hidden = is_secret(&id, &field.values);
             // The program runs with one file, so the leak is bounded.
             let values: Vec<&'static str> = field.values.into_iter().map(|value| &*value.leak()).collect();
-            node = node.mut_arg(argument_of(&field.name), |argument| argument.required(false).default_values(values));
+            node = node.mut_arg(id, |argument| argument.default_values(values).hide_default_value(is_hidden));
         }
         node
     }))
+}
+
+/// Whether the values of an argument must not be shown. The user may have put a key or a token where its path belongs.
+fn is_secret(id: &str, values: &[String]) -> bool {
+    SECRETS.contains(&id) || values.iter().any(|value| value.contains("PRIVATE KEY") || contains_token(value))
 }
 
 /// The name that clap uses for an option.
@@ -102,10 +111,10 @@ fn check(node: &Command, name: &str, values: &[String]) -> Result<(), String> {
         return if is_valid { Ok(()) } else { Err(format!("{name:?} takes true or false")) };
     }
     let given = values.iter().map(|value| format!("--{name}={value}"));
-    let arguments = [NODE.to_owned(), "--identity=.".into()].into_iter().chain(given);
-    // The identity may be given twice here, which does not concern the user.
+    let arguments = [NODE.to_owned()].into_iter().chain(given);
     let node = node.clone().args_override_self(true).mut_args(|argument| argument.env(None));
     match node.try_get_matches_from(arguments) {
+        Err(_) if values.iter().any(|value| contains_token(value)) => Err(format!("{name:?} does not take a token")),
         Err(problem) if problem.use_stderr() => {
             let text = problem.render().to_string();
             let first = text.lines().next().unwrap_or_default();
@@ -115,10 +124,11 @@ fn check(node: &Command, name: &str, values: &[String]) -> Result<(), String> {
     }
 }
 
-fn read(path: &Path) -> Result<String, String> {
+/// Reads a small text file.
+pub(super) fn read(path: &Path) -> Result<String, String> {
     let size = std::fs::metadata(path).map_err(|problem| problem.to_string())?.len();
     if size > BYTES_MAX {
-        return Err(format!("a configuration has at most {BYTES_MAX} bytes"));
+        return Err(format!("the file may have at most {BYTES_MAX} bytes"));
     }
     let bytes = std::fs::read(path).map_err(|problem| problem.to_string())?;
     decode(&bytes).ok_or_else(|| "the file is neither UTF-8 nor UTF-16: save it again as UTF-8".into())
@@ -199,7 +209,6 @@ pub(super) fn show(command: Command, path: Option<&Path>) -> Result<ExitCode, Fa
         }
         None => (command, Vec::new()),
     };
-    let command = command.mut_subcommand(NODE, |node| node.mut_args(|option| option.required(false)));
     let matches = command.clone().try_get_matches_from(["swimring", NODE]);
     let matches = matches.map_err(|problem| Failure(WRONG_USAGE, problem.render().to_string()))?;
     let node = command.find_subcommand(NODE).expect("there is such a command");
@@ -213,9 +222,7 @@ pub(super) fn show(command: Command, path: Option<&Path>) -> Result<ExitCode, Fa
             continue;
         }
         let Some(values) = raw_values(matches, id) else { continue };
-        // The user may have put a key where its path belongs.
-        let is_secret = SECRETS.contains(&id) || values.iter().any(|value| value.contains("PRIVATE KEY"));
-        let value = if is_secret { "(not shown)".into() } else { values.join(", ") };
+        let value = if is_secret(id, &values) { "(not shown)".into() } else { values.join(", ") };
         let field = fields.iter().find(|field| argument_of(&field.name) == id);
         let source = match (matches.value_source(id), field, &path) {
             (Some(ValueSource::EnvVariable), ..) => {

@@ -15,7 +15,7 @@ const PREFIX: &str = "SWIMRING_";
 pub(super) const SEED: &str = "SWIMRING_SEED";
 
 /// Words that other programs use in their variables, and the Swimring variable that means the same.
-const SYNONYMS: [(&str, &str); 17] = [
+const SYNONYMS: [(&str, &str); 16] = [
     ("PEER", SEED),
     ("PEERS", SEED),
     ("JOIN", SEED),
@@ -27,7 +27,6 @@ const SYNONYMS: [(&str, &str); 17] = [
     ("MEMBERS", SEED),
     ("NODES", SEED),
     ("NODE", "SWIMRING_NAME"),
-    ("TOKEN", "SWIMRING_ADMIN_TOKEN"),
     ("BIND", "SWIMRING_LISTEN"),
     ("ADDR", "SWIMRING_LISTEN"),
     ("ADDRESS", "SWIMRING_LISTEN"),
@@ -202,7 +201,7 @@ mod tests {
 
     fn command() -> Command {
         let option = |name: &'static str, variable: &'static str| Arg::new(name).long(name).env(variable);
-        let node = ["SEED", "LISTEN", "LISTEN_CALLS", "NAME", "TAG", "LOG", "LOG_FORMAT", "PRESET", "HTTP"];
+        let node = ["SEED", "LISTEN", "LISTEN_CALLS", "NAME", "TAG", "LOG", "LOG_FORMAT", "PRESET", "HTTP", "TOKEN"];
         let node = node.map(|name| option(name, format!("{PREFIX}{name}").leak()));
         let admin = [option("ADMIN", "SWIMRING_ADMIN"), option("ADMIN_TOKEN", "SWIMRING_ADMIN_TOKEN")];
         let demo = Command::new("demo").arg(option("NODES", "SWIMRING_NODES"));
@@ -232,7 +231,7 @@ mod tests {
             ("SWIMRING_NODE_NAME", "SWIMRING_NAME"),
             ("SWIMRING_LISTEN_CALL", "SWIMRING_LISTEN_CALLS"),
             ("SWIMRING_BIND_ADDR", "SWIMRING_LISTEN"),
-            ("SWIMRING_TOKEN", "SWIMRING_ADMIN_TOKEN"),
+            ("SWIMRING_JOIN_TOKEN", "SWIMRING_TOKEN"),
         ] {
             let expected = (name.to_owned(), Some(suggestion.to_owned()), suggestion == SEED);
             assert_eq!(warnings("node", &[(name, "x")]), [expected]);

@@ -3,12 +3,14 @@
 mod advertise;
 mod alone;
 mod args;
+mod credentials;
 mod front;
 mod journal;
 mod listeners;
 mod logging;
 mod memory;
 mod passed_listeners;
+mod seed_file;
 mod supervisor;
 #[cfg(feature = "otlp")]
 mod traces;
@@ -97,6 +99,7 @@ fn start_failure(problem: StartError) -> Failure {
         | StartError::Config(_)
         | StartError::Seed(_)
         | StartError::Unspecified(_)
+        | StartError::NoName { .. }
         | StartError::OtherNode { .. } => WRONG_USAGE,
         StartError::Listen { source, .. } if source.kind() == ErrorKind::InvalidInput => WRONG_USAGE,
         _ => REFUSED,
@@ -118,7 +121,7 @@ async fn serve(
         signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())).map_err(Failure::with(INTERNAL_ERROR))?;
     let render = install_metrics(logging.dropped).map_err(Failure::with(INTERNAL_ERROR))?;
     let store = store(&args);
-    let state = args.state.clone().unwrap_or_else(|| args.identity.join("state"));
+    let builder = args.credentials.builder().map_err(Failure::with(REFUSED))?;
     let advertised = match &args.advertise {
         Some(host) => tokio::select! {
             found = advertise::resolve(host, args.listen) => Some(found.map_err(Failure::with(REFUSED))?),
@@ -129,7 +132,8 @@ async fn serve(
     let advertised = Advertised::new(advertised, &args).map_err(Failure::with(WRONG_USAGE))?;
     // The admin socket may be in the state directory. Without an identity directory, create nothing: `start` reports
     // the error.
-    if args.state.is_some() || args.identity.is_dir() {
+    let identity = args.credentials.identity_directory().filter(|directory| directory.is_dir());
+    if let Some(state) = args.state.clone().or(identity.map(|directory| directory.join("state"))) {
         make_state_directory(&state).map_err(Failure::with(REFUSED))?;
     }
     let passed = passed.assign(&listeners::services(&args)).map_err(|problem| Failure(WRONG_USAGE, problem))?;
@@ -139,10 +143,15 @@ async fn serve(
         tracing::warn!(%address, "other machines can reach the --http address, and read and change all keys without a password: let a \
             firewall or a proxy protect it, or listen on 127.0.0.1");
     }
-    let builder = builder(&args, store.clone(), &state, logging.journal, advertised);
+    let builder = configure(builder, &args, store.clone(), logging.journal, advertised);
     let (builder, front) = Front::attach(builder, args.front.settings());
     let builder = with_majority(builder, &args);
-    let node = builder.start().await.map_err(start_failure)?;
+    // The start may wait for a seed, to find the address to advertise.
+    let node = tokio::select! {
+        biased;
+        started = builder.start() => started.map_err(start_failure)?,
+        () = end_signals.received(1) => return Ok(()),
+    };
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
     alone::warn_if_unintended(&args, unused);
     if let Some(host) = args.advertise.clone() {
@@ -150,7 +159,7 @@ async fn serve(
     }
     let running = RunningNode { node, store, departure: Departure::default(), servers: ClientServers::new(door) };
     let RunningNode { node, departure, .. } = &running;
-    if let Err(problem) = listeners.serve(&args, &running, &state, &render, logging.change).await {
+    if let Err(problem) = listeners.serve(&args, &running, node.state_directory(), &render, logging.change).await {
         node.leave(GRACE).await;
         return Err(Failure::with(REFUSED)(problem));
     }
@@ -163,7 +172,7 @@ async fn serve(
             return Err(failure);
         }
         () = end_signals.received(1) => 1,
-        () = wait_for_hangup(node, hangups) => 1,
+        () = wait_for_hangup(node, hangups, args.credentials.noun()) => 1,
         () = departure.wanted.cancelled() => 2,
         () = stdin_closed(args.until_stdin_closes) => {
             node.close().await;
@@ -204,8 +213,8 @@ fn make_state_directory(path: &Path) -> anyhow::Result<()> {
     })
 }
 
-/// Reads the identity directory again at every SIGHUP. Returns at the SIGHUP that reports a closed terminal.
-async fn wait_for_hangup(node: &Swimring, mut hangups: Signal) {
+/// Reads the `source` of the identity again at every SIGHUP. Returns at the SIGHUP that reports a closed terminal.
+async fn wait_for_hangup(node: &Swimring, mut hangups: Signal, source: &str) {
     let has_terminal = || std::io::stdin().is_terminal();
     let mut had_terminal = has_terminal();
     loop {
@@ -221,10 +230,10 @@ async fn wait_for_hangup(node: &Swimring, mut hangups: Signal) {
             return;
         }
         match node.renew_identity().await {
-            Ok(true) => tracing::info!("the identity directory was read again: new connections use the new identity"),
-            Ok(false) => tracing::info!("the identity directory was read again and has not changed"),
+            Ok(true) => tracing::info!("the {source} was read again: new connections use the new identity"),
+            Ok(false) => tracing::info!("the {source} was read again and has not changed"),
             Err(problem) => {
-                tracing::warn!(%problem, "cannot use the identity directory; the node keeps its current identity")
+                tracing::warn!(%problem, "cannot use the {source}; the node keeps its current identity")
             }
         }
     }
@@ -348,14 +357,13 @@ fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
     }))
 }
 
-fn builder(args: &NodeArgs, store: Store, state: &Path, journal: Journal, advertised: Advertised) -> Builder {
+fn configure(builder: Builder, args: &NodeArgs, store: Store, journal: Journal, advertised: Advertised) -> Builder {
     let preset = match args.preset {
         PresetArg::Lan => Preset::Lan,
         PresetArg::Wan => Preset::Wan,
         PresetArg::Local => Preset::Local,
     };
-    let mut builder = Swimring::builder(&args.identity)
-        .state(state)
+    let mut builder = builder
         .journal(journal)
         .listen(args.listen)
         .weight(args.weight)
@@ -364,6 +372,9 @@ fn builder(args: &NodeArgs, store: Store, state: &Path, journal: Journal, advert
         .quick_service(kv::SERVICE, handler(move |request| store.clone().serve_as_service(request)));
     if let Some(name) = &args.name {
         builder = builder.name(name.clone());
+    }
+    if let Some(directory) = &args.state {
+        builder = builder.state(directory);
     }
     if let Some(address) = args.listen_calls {
         builder = builder.listen_calls(address);
@@ -384,6 +395,9 @@ fn builder(args: &NodeArgs, store: Store, state: &Path, journal: Journal, advert
     }
     for seed in args.seeds() {
         builder = builder.seed(seed);
+    }
+    if let Some(path) = args.seed_file.clone() {
+        builder = builder.discover(move || seed_file::read(path.clone()));
     }
     builder
 }

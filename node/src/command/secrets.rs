@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use swimring::certs::contains_token;
+
 /// The text that replaces a secret.
 const HIDDEN: &str = "(not shown: it looks like a secret)";
 /// The beginning of a secret is hidden as well, if it is at least this long, in bytes.
@@ -11,9 +13,10 @@ const HIDDEN_PREFIX_MIN: usize = 12;
 const SECRET_MIN: usize = 16;
 
 /// Removes all secrets from an error that were passed on the command line or in the environment.
-pub(super) fn redact(mut text: String) -> String {
+pub(super) fn redact(text: String) -> String {
     let variables = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"SWIMRING_"));
     let arguments = std::env::args_os().skip(1);
+    let mut secrets = Vec::new();
     for given in variables.map(|(_, value)| value).chain(arguments) {
         let Some(given) = given.to_str() else { continue };
         let value = match given.split_once('=') {
@@ -21,17 +24,20 @@ pub(super) fn redact(mut text: String) -> String {
             _ => given,
         };
         if is_secret(value) {
-            text = hide(text, value);
+            secrets.push(value.to_owned());
         }
     }
-    text
+    let text = hide(text, &secrets);
+    // A token may also come from the configuration file.
+    let words = text.split_inclusive(char::is_whitespace);
+    words.map(|word| if contains_token(word) { format!("{HIDDEN} ") } else { word.to_owned() }).collect()
 }
 
 /// Whether a value looks like a key or a token: long, with letters and digits mixed at random. The path of an
 /// existing file never does.
 fn is_secret(value: &str) -> bool {
     let value = value.trim();
-    if value.contains("-----BEGIN") {
+    if value.contains("-----BEGIN") || contains_token(value) {
         return true;
     }
     let has = |kind: fn(&char) -> bool| value.chars().any(|letter| kind(&letter));
@@ -47,13 +53,13 @@ fn is_secret(value: &str) -> bool {
         && !Path::new(value).exists()
 }
 
-/// Replaces `secret` in the text, even if the error quotes it or cuts it short.
-fn hide(mut text: String, secret: &str) -> String {
-    let plain = secret.trim();
-    let escaped = plain.escape_debug().to_string();
-    // Longest first: the plain and the escaped form of a PEM key start with the same line.
-    for end in (HIDDEN_PREFIX_MIN..=escaped.len().min(text.len())).rev() {
-        for prefix in [plain, &escaped].into_iter().filter_map(|form| form.get(..end)) {
+/// Replaces the secrets in the text, even if the error quotes one or cuts it short.
+fn hide(mut text: String, secrets: &[String]) -> String {
+    let plain = secrets.iter().map(|secret| secret.trim());
+    let forms: Vec<String> = plain.flat_map(|plain| [plain.to_owned(), plain.escape_debug().to_string()]).collect();
+    // Longest first: two forms may start with the same line, such as a token with line breaks and without.
+    for end in (HIDDEN_PREFIX_MIN..=text.len()).rev() {
+        for prefix in forms.iter().filter_map(|form| form.get(..end)) {
             if text.contains(prefix) {
                 text = text.replace(prefix, HIDDEN);
             }
@@ -97,9 +103,9 @@ mod tests {
             format!("{secret:?} is not a name"),
             format!("{:?} is not a name", &secret[..50]),
         ] {
-            let hidden = hide(error, secret);
+            let hidden = hide(error, &[secret.into()]);
             assert!(hidden.contains(HIDDEN) && !hidden.contains("MC4C"), "{hidden}");
         }
-        assert_eq!(hide("a.sock: refused".into(), secret), "a.sock: refused");
+        assert_eq!(hide("a.sock: refused".into(), &[secret.into()]), "a.sock: refused");
     }
 }

@@ -30,6 +30,7 @@ mod disk;
 pub mod driven;
 mod host;
 mod network;
+mod registry;
 mod router;
 mod runs;
 mod seeds;
@@ -39,6 +40,7 @@ mod trace;
 mod world;
 
 pub use self::disk::DiskFault;
+pub use self::registry::DiscoveryFault;
 pub use self::runs::Runs;
 pub use self::seeds::{Seeds, seeds};
 pub use self::sim::Sim;

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::disk::{Disk, DiskFault};
+use super::registry::DiscoveryFault;
 use super::world::{App, Request, Running, Shared, Slot};
 use crate::{Builder, StartError, Swimring};
 
@@ -84,6 +85,24 @@ impl Sim {
         self.add(count, app_of).await
     }
 
+    /// Gives the nodes that start from now on a [token](Builder::from_token) instead of a certificate. They work together with the
+    /// earlier ones. To make them renew their certificates, [set their clocks ahead](Self::set_clock_ahead) by a month.
+    pub fn use_token(&self) {
+        self.0.lock().uses_token = true;
+    }
+
+    /// Lets the nodes that start from now on [discover](Builder::discover) their seeds in a registry, which lists the nodes that run.
+    /// Otherwise, the seeds are the first three nodes.
+    pub fn use_discovery(&self) {
+        self.0.lock().uses_discovery = true;
+    }
+
+    /// Lets that registry fail, or work again.
+    pub fn fail_discovery(&self, fault: Option<DiscoveryFault>) {
+        self.note(format!("the discovery of seeds has the fault {fault:?}"));
+        self.0.lock().discovery_fault = fault;
+    }
+
     async fn add(&self, count: usize, app_of: impl Fn(usize) -> App) -> Vec<Swimring> {
         let first = self.0.lock().slots.len();
         let slot = |number| Slot {
@@ -124,8 +143,7 @@ impl Sim {
 
     /// The numbers of the nodes that run, paused ones included.
     pub fn numbers(&self) -> Vec<usize> {
-        let state = self.0.lock();
-        state.slots.iter().enumerate().filter(|(_, slot)| slot.running.is_some()).map(|(number, _)| number).collect()
+        self.0.lock().running_numbers()
     }
 
     /// Runs a task on the runtime of a node. It ends when the node is killed.

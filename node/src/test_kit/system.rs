@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -77,6 +77,14 @@ impl System for SimulatedSystem {
 
     fn identity(&self, _: &Path) -> Result<Identity, IdentityError> {
         Ok(identity_of(&self.cluster, &self.name))
+    }
+
+    fn host_name(&self) -> String {
+        self.name.to_string()
+    }
+
+    fn state_home(&self) -> io::Result<PathBuf> {
+        Ok("state".into())
     }
 
     fn state(&self, directory: &Path) -> io::Result<Box<dyn StateDirectory>> {

@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use swimring_membership::Rng;
-use swimring_runtime::transport::simulated_identity::{cluster, name_of};
+use swimring_runtime::transport::simulated_identity::{cluster, name_of, token_of};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::disk::Disk;
 use super::host::{Host, QUIET_STEP, STEP, Test, TestStatus};
 use super::network::{Network, address_of};
+use super::registry::{DiscoveryFault, list_seeds};
 use super::system::SimulatedSystem;
 use super::trace::Trace;
 use crate::{Builder, StartError, Swimring};
@@ -68,6 +69,22 @@ pub(super) struct State {
     pub(super) now: Duration,
     /// How many processes were started.
     started: u64,
+    /// Whether processes that start get the cluster's token instead of a certificate.
+    pub(super) uses_token: bool,
+    /// Whether they get their seeds from the registry.
+    pub(super) uses_discovery: bool,
+    pub(super) discovery_fault: Option<DiscoveryFault>,
+}
+
+impl State {
+    pub(super) fn running_numbers(&self) -> Vec<usize> {
+        self.slots.iter().enumerate().filter(|(_, slot)| slot.running.is_some()).map(|(number, _)| number).collect()
+    }
+}
+
+/// The gossip address of a node, by its name.
+pub(super) fn seed_of(number: usize) -> String {
+    format!("n{number}:{PORT}")
 }
 
 impl Shared {
@@ -137,13 +154,25 @@ impl World {
         }
     }
 
+    /// A builder with the credentials and the seeds of the next process.
+    fn builder(&self, state: &State) -> Builder {
+        let builder =
+            if state.uses_token { Builder::from_token(token_of(&cluster())) } else { Builder::new("identity") };
+        if state.uses_discovery {
+            let shared = Arc::downgrade(&self.shared);
+            return builder.discover(move || list_seeds(shared.clone()));
+        }
+        // A node with seeds waits for another one.
+        let seeds = if state.slots.len() == 1 { 0 } else { SEEDS };
+        (0..seeds).map(seed_of).fold(builder, Builder::seed)
+    }
+
     fn start(&mut self, number: usize, now: Duration, done: oneshot::Sender<Result<Swimring, String>>) {
         let host = Host::new(now);
         let mut state = self.shared.lock();
         state.started += 1;
         let random = Rng::new(self.shared.seed).fork(2 + state.started);
-        // A node with seeds waits for another one.
-        let seeds = if state.slots.len() == 1 { 0 } else { SEEDS };
+        let builder = self.builder(&state);
         let slot = &mut state.slots[number];
         slot.is_paused = false;
         let system = SimulatedSystem {
@@ -156,13 +185,7 @@ impl World {
             disk: slot.disk.clone(),
             ahead_ms: Arc::clone(&slot.ahead_ms),
         };
-        let mut builder = Builder::new("identity")
-            .listen((address_of(number), PORT).into())
-            .system(Arc::new(system))
-            .arcs_log2(ARCS_LOG2);
-        for seed in 0..seeds {
-            builder = builder.seed(format!("n{seed}:{PORT}"));
-        }
+        let builder = builder.listen((address_of(number), PORT).into()).system(Arc::new(system)).arcs_log2(ARCS_LOG2);
         let app = Arc::clone(&slot.app);
         let shared = Arc::clone(&self.shared);
         let runtime = host.handle().clone();

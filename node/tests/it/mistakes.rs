@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, swimring, text, wait_for_agreement};
 
 /// The environment variables of all optional options, without their prefix `SWIMRING_`.
-const OPTIONAL: [&str; 38] = [
+const OPTIONAL: [&str; 41] = [
     "APP",
     "APP_HEALTH",
     "APP_MAX_REQUESTS",
@@ -27,6 +27,9 @@ const OPTIONAL: [&str; 38] = [
     "ADVERTISE",
     "ADVERTISE_CALLS",
     "SEED",
+    "SEED_FILE",
+    "TOKEN",
+    "TOKEN_FILE",
     "EXPECT",
     "HTTP",
     "MAX_ENTRIES",

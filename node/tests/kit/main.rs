@@ -26,6 +26,7 @@ mod saving;
 mod sharing;
 mod silent_streams;
 mod speed;
+mod tokens;
 mod values;
 mod work;
 

@@ -23,10 +23,14 @@ impl Situation {
         let mut found = Vec::new();
         for death in &self.dead {
             let Death { name, ago_s, by } = death;
-            let severity = if self.is_news(death) { Severity::Error } else { Severity::Note };
+            let (severity, advice) = if self.is_news(death) {
+                (Severity::Error, "look at its machine and its log, and start it again")
+            } else {
+                (Severity::Note, "unless it was removed or replaced on purpose, look at its machine and its log")
+            };
             let by = if by.is_empty() { "the others".into() } else { names(by) };
             let text = format!("{name} is dead: {by} got no answer from it {} ago", duration(*ago_s));
-            found.push(problem(severity, "dead", [name], text, "look at its machine and its log, and start it again"));
+            found.push(problem(severity, "dead", [name], text, advice));
         }
         found
     }
@@ -98,7 +102,7 @@ fn waits_for_its_cluster(member: &SurveyedMember) -> Problem {
         text += &format!(" ({why}");
     }
     let advice = format!(
-        "start the other members. If they run, correct --seed, the firewalls or the certificate. If they are lost for good, \
+        "start the other members. If they run, correct --seed, the firewalls, the certificate or the token. If they are lost for good, \
          start a new node with the same --seed as {name}: the two begin anew"
     );
     problem(Severity::Error, "joining", [name], text, &advice)

@@ -1,17 +1,57 @@
-//! Changes the address that a running node advertises: on request, or because the machine got another one (from DHCP,
-//! say).
+//! The address that a node advertises: it finds one on the route to its seeds, and changes it on request, or because the machine got
+//! another one (from DHCP, say).
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use super::seeds::Seeds;
 use super::{Host, StartError};
 use crate::gossip::ControlRequest;
+use crate::transport::families::reaches;
 use crate::transport::system::System;
 
 /// How often the node checks that the machine still has the advertised address.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// How long a node that starts waits for a seed with a route. DNS servers may remember for 30 s that a name did not exist.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long it pauses between two attempts.
+const ROUTE_RETRY_AFTER: Duration = Duration::from_secs(2);
+
+/// The address of this machine on the route to the seeds, for a node that listens on all addresses.
+pub(super) async fn address_towards_seeds(system: &dyn System, seeds: &mut Seeds) -> Result<IpAddr, StartError> {
+    let Ok(address) = tokio::time::timeout(ROUTE_TIMEOUT, wait_for_route(system, seeds)).await else {
+        let why = seeds.failure().unwrap_or_else(|| "this machine has no route to any of them".into());
+        return Err(StartError::NoRoute { why });
+    };
+    tracing::info!(%address, "advertising the address of this machine on the route to its seeds");
+    Ok(address)
+}
+
+async fn wait_for_route(system: &dyn System, seeds: &mut Seeds) -> IpAddr {
+    loop {
+        seeds.begin_round();
+        let mut is_over = false;
+        while !is_over {
+            is_over = seeds.advance_round().await;
+            let is_complete = is_over && seeds.failure().is_none();
+            let reached = seeds.addresses().into_iter().filter(|seed| reaches(seeds.local(), *seed));
+            let routes: Vec<IpAddr> = reached.filter_map(|seed| system.address_towards(seed)).collect();
+            if let Some(address) = choose_route(&routes, is_complete) {
+                return address;
+            }
+        }
+        tokio::time::sleep(ROUTE_RETRY_AFTER).await;
+    }
+}
+
+/// Chooses among the local addresses on the routes to the seeds. A machine may resolve its own name to a loopback address, so such an
+/// address counts only if all seeds are known, and none is elsewhere.
+fn choose_route(routes: &[IpAddr], is_complete: bool) -> Option<IpAddr> {
+    let outside = routes.iter().find(|address| !address.is_loopback());
+    outside.or(routes.first().filter(|_| is_complete)).copied()
+}
 
 impl Host {
     pub async fn advertise(&self, address: IpAddr) -> Result<(), StartError> {
@@ -72,6 +112,15 @@ fn local_address_for(system: &dyn System, other: SocketAddr) -> Option<IpAddr> {
 mod tests {
     use super::*;
     use crate::transport::system::OperatingSystem;
+
+    #[test]
+    fn loopback_is_advertised_only_if_all_seeds_are_on_this_machine() {
+        let here = IpAddr::from([127, 0, 0, 1]);
+        let outside = IpAddr::from([10, 0, 0, 7]);
+        assert_eq!(choose_route(&[here, outside], false), Some(outside));
+        assert_eq!(choose_route(&[here], false), None);
+        assert_eq!(choose_route(&[here], true), Some(here));
+    }
 
     #[test]
     fn the_loopback_address_is_local_and_reaches_itself() {

@@ -1,24 +1,20 @@
 //! Finds the addresses that a node asks to join its cluster: its seeds, or the members that it remembers.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring_membership::Phase;
 use swimring_proto::view::View;
-use tokio::task::JoinSet;
 
 use super::Host;
+use super::seeds::Seeds;
 use crate::gossip::{ControlRequest, address_list};
-use crate::telemetry::metrics;
-use crate::transport::families::{reachable, seeds_to_ask};
+use crate::transport::families::seeds_to_ask;
 
 /// How long a node without seeds looks for members that it remembers. One that is alive answers within a second.
 const FOUND_WITHIN: Duration = Duration::from_secs(20);
-/// How often seeds that were given as host names are resolved again.
+/// How often seeds are discovered, and their host names resolved.
 const RESOLVE_EVERY: Duration = Duration::from_secs(10);
-/// How long to wait for the next lookup before the seeds found so far are used.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Lets a node without seeds look for the members of its last cluster first. If it began a cluster of its own at once, it would report
 /// values as missing that those members have.
@@ -38,54 +34,27 @@ async fn find_members(node: Host, remembered: Vec<SocketAddr>) {
     node.ask(ControlRequest::Seeds(Vec::new())).await;
 }
 
-/// Resolves the seeds every 10 s for as long as the node runs, because DNS answers change.
-pub(super) async fn discover(node: Host, local: SocketAddr, seeds: Vec<String>, remembered: Vec<SocketAddr>) {
-    if seeds.is_empty() {
+/// Looks up the seeds every 10 s for as long as the node runs, because the answers change.
+pub(super) async fn discover(node: Host, mut seeds: Seeds, remembered: Vec<SocketAddr>) {
+    if !seeds.is_configured() {
         return find_members(node, remembered).await;
     }
-    // The last successful lookup of each seed, and the last error that was logged for each, to log it only once.
-    let mut known: BTreeMap<String, Vec<SocketAddr>> = BTreeMap::new();
-    let mut logged: BTreeMap<String, String> = BTreeMap::new();
     let mut last = Vec::new();
     loop {
-        // Look up all seeds at once, so that a slow name does not delay the others.
-        let mut lookups = JoinSet::new();
-        for seed in seeds.clone() {
-            let found = node.0.calls.clock.system().resolve(&seed);
-            lookups.spawn(async move { (seed, found.await) });
-        }
-        loop {
-            let is_last = match tokio::time::timeout(LOOKUP_PATIENCE, lookups.join_next()).await {
-                Ok(Some(Ok((seed, Ok(addresses))))) => {
-                    if logged.remove(&seed).is_some() {
-                        tracing::info!(event = "seed_known", seed, "the seed can be resolved again");
-                    }
-                    known.insert(seed, reachable(local, addresses));
-                    continue;
-                }
-                Ok(Some(Ok((seed, Err(problem))))) => {
-                    metrics::finding("seed_unknown");
-                    let problem = problem.to_string();
-                    if logged.get(&seed) != Some(&problem) {
-                        tracing::warn!(event = "seed_unknown", seed, problem, "cannot resolve the seed; trying again");
-                        logged.insert(seed, problem);
-                    }
-                    continue;
-                }
-                Ok(Some(Err(_))) => continue,
-                Ok(None) => true,
-                Err(_) => false,
-            };
-            let found = known.values().flatten().copied().collect();
-            let mut found = seeds_to_ask(local, node.gossip_address(), found);
+        seeds.begin_round();
+        let mut is_over = false;
+        while !is_over {
+            is_over = seeds.advance_round().await;
+            let mut found = seeds_to_ask(seeds.local(), node.gossip_address(), seeds.addresses());
+            if found.is_empty() && is_over {
+                found.clone_from(&remembered);
+            }
             found.sort();
             found.dedup();
-            if found != last {
+            // An empty list would make a node that has not joined yet begin a cluster of its own.
+            if found != last && !found.is_empty() {
                 node.ask(ControlRequest::Seeds(found.clone())).await;
                 last = found;
-            }
-            if is_last {
-                break;
             }
         }
         tokio::select! {

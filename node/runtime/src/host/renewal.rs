@@ -1,9 +1,8 @@
-//! Follows the identity directory while a node runs. New connections use a renewed certificate and an updated
-//! `ca.pem`.
+//! Follows the identity directory or the token file while a node runs, and renews a certificate that the node has signed itself. New
+//! connections use the new certificate and the new CAs.
 //!
 //! The node's name, the cluster's name and secret, and the keys of the ports stay as they were at the start.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,18 +13,20 @@ use tokio::sync::{Mutex, oneshot};
 use super::Host;
 use crate::gossip::ControlRequest;
 use crate::telemetry::metrics;
-use crate::transport::identity::{Identity, IdentityError, Validity, content_error};
+use crate::transport::identity::{Identity, IdentityError, Validity};
+use crate::transport::identity_source::{Credentials, IdentitySource};
 use crate::transport::system::{Clock, spawn_blocking};
 use crate::transport::tls::{Tls, format_days};
+use crate::transport::token::{Token, is_due};
 
-/// How often the directory is read.
+/// How often the source is read.
 const READ_EVERY: Duration = Duration::from_secs(60);
 /// The log warns of the expiry during the last tenth of the certificate's validity.
 const WARNING_FRACTION: u64 = 10;
 
-/// The identity that is in use, and the directory to read a newer one from.
+/// The identity that is in use, and where a newer one comes from.
 pub(crate) struct Renewal {
-    directory: PathBuf,
+    source: IdentitySource,
     held: Mutex<Identity>,
     /// When the certificate expires, in seconds of Unix time.
     valid_until: AtomicU64,
@@ -45,9 +46,9 @@ pub(super) struct CertificateSummary {
 }
 
 impl Renewal {
-    pub(crate) fn new(directory: PathBuf, identity: Identity, tls: Tls, clock: Clock) -> Self {
+    pub(crate) fn new(source: IdentitySource, identity: Identity, tls: Tls, clock: Clock) -> Self {
         let valid_until = AtomicU64::new(identity.validity().until);
-        Self { directory, held: Mutex::new(identity), valid_until, days_logged: AtomicU64::new(u64::MAX), tls, clock }
+        Self { source, held: Mutex::new(identity), valid_until, days_logged: AtomicU64::new(u64::MAX), tls, clock }
     }
 
     /// Exports the expiry as a metric, and logs once a day that the certificate is about to expire.
@@ -77,6 +78,11 @@ impl Renewal {
         self.left() == 0
     }
 
+    /// Whether the node signs its own certificates.
+    pub(super) fn has_token(&self) -> bool {
+        !matches!(self.source, IdentitySource::Directory(_))
+    }
+
     pub(super) async fn summary(&self) -> CertificateSummary {
         let held = self.held.lock().await;
         CertificateSummary {
@@ -93,11 +99,11 @@ impl Renewal {
                 "is for node {} of cluster {}, but this node is {} of {}",
                 new.name, new.cluster, held.name, held.cluster
             );
-            return Err(content_error(&self.directory.join("node.pem"), problem));
+            return Err(self.source.error_in("node.pem", problem));
         }
         if new.secret != held.secret {
             let problem = "differs from the secret that this node started with";
-            return Err(content_error(&self.directory.join("cluster.key"), problem));
+            return Err(self.source.error_in("cluster.key", problem.into()));
         }
         Ok(())
     }
@@ -118,23 +124,45 @@ impl Host {
     }
 
     async fn replace_identity(&self, held: &mut Identity) -> Result<bool, IdentityError> {
-        let renewal = &self.0.renewal;
-        let directory = renewal.directory.clone();
-        let system = Arc::clone(self.0.calls.clock.system());
+        let has_changed = self.follow_source(held).await;
+        // Also after an error: the certificate must not expire because the token file is gone.
+        let is_renewed = match held.token.clone() {
+            Some(token) if is_due(&held.validity(), self.clock().time_of_day()) => self.sign(&token, held).await?,
+            _ => false,
+        };
+        Ok(has_changed? || is_renewed)
+    }
+
+    async fn follow_source(&self, held: &mut Identity) -> Result<bool, IdentityError> {
+        let source = self.0.renewal.source.clone();
+        let system = Arc::clone(self.clock().system());
         let has_threads = system.has_threads();
-        let reading = spawn_blocking(has_threads, self.0.calls.runtime(), move || system.identity(&directory));
+        let reading = spawn_blocking(has_threads, self.0.calls.runtime(), move || source.read(system.as_ref()));
         // The task is cancelled only when the runtime shuts down.
         let Ok(read) = reading.await else { return Ok(false) };
-        let new = read?;
+        match read? {
+            Credentials::Issued(new) => self.adopt(*new, held).await,
+            Credentials::Token(token) if held.token.as_ref() == Some(&token) => Ok(false),
+            Credentials::Token(token) => self.sign(&token, held).await,
+        }
+    }
+
+    async fn sign(&self, token: &Token, held: &mut Identity) -> Result<bool, IdentityError> {
+        let new = token.sign(&held.name, self.clock().system().as_ref())?;
+        let is_new = self.adopt(new, held).await?;
+        tracing::info!("this node has signed a new certificate with its token: new connections use it");
+        Ok(is_new)
+    }
+
+    /// Uses `new` for all new connections, unless it equals `held`.
+    async fn adopt(&self, new: Identity, held: &mut Identity) -> Result<bool, IdentityError> {
+        let renewal = &self.0.renewal;
         renewal.check(held, &new)?;
         let cas_changed = new.cas != held.cas;
         if !cas_changed && new.chain == held.chain && new.key == held.key {
             return Ok(false);
         }
-        renewal
-            .tls
-            .renew(&new)
-            .map_err(|problem| content_error(&renewal.directory.join("node.key"), problem.to_string()))?;
+        renewal.tls.renew(&new).map_err(|problem| renewal.source.error_in("node.key", problem.to_string()))?;
         if cas_changed {
             self.close_distrusted().await;
         }
@@ -156,10 +184,11 @@ impl Host {
     }
 }
 
-/// Reads the identity directory every minute for as long as the node runs.
+/// Renews the identity every minute for as long as the node runs.
 pub(crate) async fn keep_identity(node: Host) {
     let renewal = &node.0.renewal;
     renewal.watch_validity(&*renewal.held.lock().await);
+    let source = renewal.source.noun();
     let mut logged_problem = None;
     loop {
         // Wake up when the certificate expires, to log that at once.
@@ -174,8 +203,8 @@ pub(crate) async fn keep_identity(node: Host) {
         }
         let problem = match node.renew_identity().await {
             Ok(is_new) => {
-                if is_new {
-                    tracing::info!("the identity directory has changed: new connections use the new identity");
+                if is_new && !renewal.has_token() {
+                    tracing::info!("the {source} has changed: new connections use the new identity");
                 }
                 None
             }
@@ -187,11 +216,11 @@ pub(crate) async fn keep_identity(node: Host) {
             tracing::warn!(
                 event = "identity_unusable",
                 problem,
-                "cannot use the identity directory; the node keeps its current identity"
+                "cannot use the {source}; the node keeps its current identity"
             );
         }
         if problem.is_none() && logged_problem.is_some() {
-            tracing::info!(event = "identity_usable", "the identity directory can be used again");
+            tracing::info!(event = "identity_usable", "the {source} can be used again");
         }
         logged_problem = problem;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,11 @@ use swimring_proto::majority::LEASE;
 use swimring_proto::peers::{Peers, PeersConfig};
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement};
 
-use super::address::follow_address;
+use super::address::{address_towards_seeds, follow_address};
 use super::departures::follow_departures;
 use super::discovery::discover;
 use super::renewal::{Renewal, keep_identity};
+use super::seeds::{Discover, Seeds};
 use super::{Host, Parts, StartError, report};
 use crate::calls::long_streams::{LongStreams, StreamService};
 use crate::calls::{Calls, CallsStart, Connections, Routing};
@@ -29,7 +30,8 @@ use crate::state::{Found, State};
 use crate::telemetry::journal::Journal;
 use crate::telemetry::metrics;
 use crate::transport::endpoint::{Port, TransportKeys};
-use crate::transport::identity::Identity;
+use crate::transport::identity::{Identity, IdentityError};
+use crate::transport::identity_source::{Credentials, IdentitySource, name_of_host};
 use crate::transport::relay::Relay;
 use crate::transport::system::{Clock, OperatingSystem, Socket, System};
 use crate::transport::tls::{IdleTimeouts, Tls};
@@ -38,15 +40,16 @@ use crate::work::{self, Work};
 /// What `swimring::Builder` collects. Its methods document the fields.
 #[non_exhaustive]
 pub struct HostSettings {
-    pub identity: PathBuf,
+    pub identity: IdentitySource,
     pub name: Option<Name>,
     pub state: Option<PathBuf>,
     pub listen: SocketAddr,
     pub listen_calls: Option<SocketAddr>,
-    pub advertise: Option<std::net::IpAddr>,
+    pub advertise: Option<IpAddr>,
     /// The ports for gossip and for calls.
     pub advertise_ports: Option<[u16; 2]>,
     pub seeds: Vec<String>,
+    pub discover: Option<Discover>,
     pub zone: Option<String>,
     pub weight: u16,
     pub services_only: bool,
@@ -73,13 +76,15 @@ pub struct Prepared {
     config: Config,
     profile: Profile,
     state: State,
+    state_directory: PathBuf,
+    seeds: Seeds,
     gossip_socket: Socket,
     calls_socket: Socket,
     withholds_keys: bool,
 }
 
 impl HostSettings {
-    pub fn new(identity: PathBuf) -> Self {
+    pub fn new(identity: IdentitySource) -> Self {
         Self {
             identity,
             name: None,
@@ -89,6 +94,7 @@ impl HostSettings {
             advertise: None,
             advertise_ports: None,
             seeds: Vec::new(),
+            discover: None,
             zone: None,
             weight: 1,
             services_only: false,
@@ -131,10 +137,7 @@ impl HostSettings {
     /// Reads the identity, binds both ports, and opens the state directory.
     pub async fn prepare(mut self) -> Result<Prepared, StartError> {
         metrics::describe();
-        let identity = self.system.identity(&self.identity)?;
-        if let Some(wanted) = self.name.take().filter(|name| *name != identity.name) {
-            return Err(StartError::OtherNode { certified: identity.name, wanted });
-        }
+        let identity = self.load_identity()?;
         if self.majority.is_some() {
             self.membership.suspicion_floor = self.membership.suspicion_floor.max(LEASE);
         }
@@ -146,12 +149,14 @@ impl HostSettings {
         let (gossip_socket, calls_socket) = self.bind()?;
         let [gossip_port, calls_port] =
             self.advertise_ports.unwrap_or([gossip_socket.local_addr().port(), calls_socket.local_addr().port()]);
-        let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port)?;
-        let calls_address = self.advertised(calls_socket.local_addr(), calls_port)?;
-        let directory = self.state.clone().unwrap_or_else(|| self.identity.join("state"));
-        // Errors show this path, and their reader may not know the working directory.
-        let directory = std::path::absolute(&directory).unwrap_or(directory);
-        let state = open_state(self.system.as_ref(), &directory, identity.id()).await?;
+        let fixed = std::mem::take(&mut self.seeds);
+        let mut seeds = Seeds::new(Arc::clone(&self.system), gossip_socket.local_addr(), fixed, self.discover.take());
+        let routed = self.routed_address(&mut seeds).await?;
+        let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port, routed)?;
+        let calls_address = self.advertised(calls_socket.local_addr(), calls_port, routed)?;
+        let state_directory = self.state_directory(&identity)?;
+        let opened = open_state(self.system.as_ref(), &state_directory, identity.id()).await;
+        let state = opened.map_err(|problem| self.explain_state_error(problem, &identity))?;
         self.tags.sort();
         let mut profile = Profile {
             name: identity.name.clone(),
@@ -174,10 +179,66 @@ impl HostSettings {
             config,
             profile,
             state,
+            state_directory,
+            seeds,
             gossip_socket,
             calls_socket,
             withholds_keys: false,
         })
+    }
+
+    fn load_identity(&self) -> Result<Identity, StartError> {
+        let identity = match self.identity.read(self.system.as_ref())? {
+            Credentials::Issued(identity) => *identity,
+            Credentials::Token(token) => {
+                token.sign(&self.name_or_host()?, self.system.as_ref()).map_err(IdentityError::from)?
+            }
+        };
+        match self.name.clone().filter(|name| *name != identity.name) {
+            Some(wanted) => Err(StartError::OtherNode { certified: identity.name, wanted }),
+            None => Ok(identity),
+        }
+    }
+
+    fn name_or_host(&self) -> Result<Name, StartError> {
+        if let Some(name) = &self.name {
+            return Ok(name.clone());
+        }
+        let host = self.system.host_name();
+        name_of_host(&host).ok_or(StartError::NoName { host })
+    }
+
+    fn state_directory(&self, identity: &Identity) -> Result<PathBuf, StartError> {
+        let directory = match (&self.state, &self.identity) {
+            (Some(directory), _) => directory.clone(),
+            (None, IdentitySource::Directory(directory)) => directory.join("state"),
+            (None, _) => {
+                let home = self.system.state_home().map_err(|source| StartError::NoStateDirectory { source })?;
+                let directory = home.join(identity.directory_name());
+                tracing::info!(path = %directory.display(), "using the default state directory");
+                directory
+            }
+        };
+        // Errors show this path, and their reader may not know the working directory.
+        Ok(std::path::absolute(&directory).unwrap_or(directory))
+    }
+
+    /// The default state directory of a node with a token depends on its name. If that is locked, the name is the mistake.
+    fn explain_state_error(&self, problem: StartError, identity: &Identity) -> StartError {
+        let is_locked =
+            matches!(&problem, StartError::State { source, .. } if source.kind() == io::ErrorKind::WouldBlock);
+        if is_locked && self.state.is_none() && identity.token.is_some() {
+            return StartError::NameInUse { name: identity.name.clone() };
+        }
+        problem
+    }
+
+    /// The address that stands for `0.0.0.0` or `::`, if the node needs one and has seeds to find it.
+    async fn routed_address(&self, seeds: &mut Seeds) -> Result<Option<IpAddr>, StartError> {
+        if self.advertise.is_some() || !seeds.local().ip().is_unspecified() || !seeds.is_configured() {
+            return Ok(None);
+        }
+        address_towards_seeds(self.system.as_ref(), seeds).await.map(Some)
     }
 
     fn bind(&self) -> Result<(Socket, Socket), StartError> {
@@ -200,8 +261,9 @@ impl HostSettings {
         Ok((bind(self.listen)?, bind(self.listen)?))
     }
 
-    fn advertised(&self, local: SocketAddr, port: u16) -> Result<SocketAddr, StartError> {
-        let address = SocketAddr::new(self.advertise.unwrap_or(local.ip()), port);
+    fn advertised(&self, local: SocketAddr, port: u16, routed: Option<IpAddr>) -> Result<SocketAddr, StartError> {
+        let own = routed.filter(|_| local.ip().is_unspecified()).unwrap_or(local.ip());
+        let address = SocketAddr::new(self.advertise.unwrap_or(own), port);
         if address.ip().is_unspecified() || port == 0 { Err(StartError::Unspecified(address)) } else { Ok(address) }
     }
 }
@@ -242,9 +304,9 @@ impl Prepared {
         self.add_service(swimring_proto::work::SERVICE, work.service());
         self.add_service(report::LOAD_SERVICE, report::load_service(answering.clone()));
         let local = self.gossip_socket.local_addr();
-        let seeds = std::mem::take(&mut self.settings.seeds);
         let remembered = self.state.members();
-        let host = Host(Arc::new(self.assemble(work.clone())?));
+        let (parts, seeds) = self.assemble(work.clone())?;
+        let host = Host(Arc::new(parts));
         answering.set(Arc::downgrade(&host.0)).expect("it is set once");
 
         let started = before_joining(host.clone());
@@ -254,11 +316,12 @@ impl Prepared {
         if local.ip().is_unspecified() {
             tokio::spawn(follow_address(host.clone()));
         }
-        tokio::spawn(discover(host, local, seeds, remembered));
+        tokio::spawn(discover(host, seeds, remembered));
         Ok(started)
     }
 
-    fn assemble(self, work: Work) -> Result<Parts, StartError> {
+    /// Also returns the seeds, which the node needs to join.
+    fn assemble(self, work: Work) -> Result<(Parts, Seeds), StartError> {
         let Self {
             settings,
             identity,
@@ -267,6 +330,8 @@ impl Prepared {
             config,
             profile,
             state,
+            state_directory,
+            seeds,
             gossip_socket,
             calls_socket,
             withholds_keys,
@@ -319,11 +384,12 @@ impl Prepared {
             admission: Admission::new(me, settings.limits),
             rng: rng.fork(2),
         });
-        Ok(Parts {
+        let parts = Parts {
             cluster: identity.cluster.clone(),
             name: identity.name.clone(),
             secret: identity.secret,
             renewal: Renewal::new(settings.identity, identity, tls, calls.clock.clone()),
+            state_directory,
             journal: settings.journal,
             reporters: report::Reporters::default(),
             started: calls.clock.now(),
@@ -331,7 +397,8 @@ impl Prepared {
             gossip,
             calls,
             work,
-        })
+        };
+        Ok((parts, seeds))
     }
 }
 

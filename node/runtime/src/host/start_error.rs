@@ -15,7 +15,7 @@ use crate::work::InvalidWork;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The identity directory is incomplete or invalid.
+    /// The identity directory or the token is incomplete or invalid.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The certificate cannot be used.
@@ -28,6 +28,29 @@ pub enum StartError {
         certified: Name,
         /// The name that was configured.
         wanted: Name,
+    },
+    /// The node has a token and no name, and none can be derived from the host name.
+    #[error("the host name {host:?} has no letters or digits to name this node: set `--name` or `Builder::name`")]
+    #[non_exhaustive]
+    NoName {
+        /// The host name.
+        host: String,
+    },
+    /// Another node with the same token and the same name runs on this machine.
+    #[error(
+        "a node named {name} already runs on this machine: give each node its own name with `--name` or `Builder::name`"
+    )]
+    #[non_exhaustive]
+    NameInUse {
+        /// The name.
+        name: Name,
+    },
+    /// The node has a token and no state directory, and can write to none of the default ones.
+    #[error("cannot create a state directory ({source}): choose one with `--state` or `Builder::state`")]
+    #[non_exhaustive]
+    NoStateDirectory {
+        /// The directories, each with its cause.
+        source: io::Error,
     },
     /// The node cannot listen for gossip on this address.
     #[error("cannot listen on {address} (UDP): {source}{}", hint(.source))]
@@ -96,6 +119,15 @@ pub enum StartError {
     /// The advertised address is one that no other node can reach, such as `0.0.0.0`.
     #[error("other nodes cannot reach {0}: set the address at which they can reach this node with `advertise`")]
     Unspecified(SocketAddr),
+    /// The node listens on all addresses, and has found no seed within a minute whose route would show which one to advertise.
+    #[error(
+        "cannot tell from the seeds which address to advertise ({why}): correct them, or set `--advertise` or `Builder::advertise`"
+    )]
+    #[non_exhaustive]
+    NoRoute {
+        /// What is wrong with the seeds.
+        why: String,
+    },
     /// The operating system refused something else.
     #[error(transparent)]
     Io(#[from] io::Error),

@@ -86,7 +86,11 @@ impl Host {
         if let Some(Some(own)) = first.answers.get_mut(&me) {
             own.note_late(&view, &(&first.late | &second.late));
         }
-        let situation = survey::conclude(&view, first.answers, second.answers, self.deaths(), expected);
+        let mut situation = survey::conclude(&view, first.answers, second.answers, self.deaths(), expected);
+        if self.0.renewal.has_token() {
+            // Nodes with a token come and go, so none is missed unless the operator expects more.
+            situation.expected = expected.max(situation.members.len());
+        }
         if let Some(keeper) = self.keeper()
             && situation.has_all_copies()
         {

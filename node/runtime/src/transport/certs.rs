@@ -1,12 +1,12 @@
-//! Creates certificates: the CA of a cluster, and the identities of its nodes.
+//! Creates certificates: the CA of a cluster, its [`Token`], and the identities of its nodes.
 
 use std::fs;
 use std::io::Write;
 use std::path::Path;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType, SerialNumber,
+    BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, SanType, SerialNumber,
 };
 use rustls::pki_types::CertificateDer;
 use swimring_membership::Name;
@@ -17,6 +17,10 @@ use super::atomic_file::replace;
 pub use super::identity::{Identity, IdentityError};
 use super::identity::{is_key_of, names, read_chain};
 use super::identity_text::{PemKind, read_certificates, read_keys, read_pem, read_secret};
+pub use super::token::Token;
+pub use super::token_text::InvalidToken;
+#[doc(hidden)]
+pub use super::token_text::contains_token;
 
 /// How long the certificate of a CA is valid.
 const CA_DAYS: i64 = 3_650;
@@ -54,25 +58,18 @@ impl From<IdentityError> for CertsError {
     }
 }
 
+impl From<InvalidToken> for CertsError {
+    fn from(problem: InvalidToken) -> Self {
+        Self::Authority(problem.to_string())
+    }
+}
+
 /// Creates a CA for `cluster`, and the cluster's secret, in `directory`.
 ///
 /// # Errors
 /// If `directory` contains a CA already, or the files cannot be written.
 pub fn make_authority(cluster: &Name, directory: &Path) -> Result<(), CertsError> {
-    let key = KeyPair::generate()?;
-    let mut params = CertificateParams::new(Vec::new())?;
-    // Two CAs must have different subjects. Otherwise a certificate of the other one looks like a damaged one
-    // of ours.
-    let mut tag = [0; 4];
-    random(&mut tag);
-    params.distinguished_name = distinguished(&format!("swimring {cluster} authority {:08x}", u32::from_le_bytes(tag)));
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.subject_alt_names = vec![SanType::URI(format!("swimring://{cluster}/").try_into()?)];
-    validity(&mut params, CA_DAYS);
-    let certificate = params.self_signed(&key)?;
-    let mut secret = [0; 32];
-    random(&mut secret);
+    let NewCa { certificate, key, secret } = NewCa::generate(cluster)?;
     write_all_new(
         directory,
         &[
@@ -153,8 +150,36 @@ pub fn renew(ca: &Path, days: i64, directory: &Path) -> Result<(), CertsError> {
     write(&key_path, &key)
 }
 
+/// The CA and the secret of a new cluster.
+pub(super) struct NewCa {
+    pub(super) certificate: Certificate,
+    pub(super) key: KeyPair,
+    pub(super) secret: [u8; 32],
+}
+
+impl NewCa {
+    pub(super) fn generate(cluster: &Name) -> Result<Self, rcgen::Error> {
+        let key = KeyPair::generate()?;
+        let mut params = CertificateParams::new(Vec::new())?;
+        // Two CAs must have different subjects. Otherwise a certificate of the other one looks like a damaged one
+        // of ours.
+        let mut tag = [0; 4];
+        random(&mut tag);
+        params.distinguished_name =
+            distinguished(&format!("swimring {cluster} authority {:08x}", u32::from_le_bytes(tag)));
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params.subject_alt_names = vec![SanType::URI(format!("swimring://{cluster}/").try_into()?)];
+        validity(&mut params, CA_DAYS);
+        let certificate = params.self_signed(&key)?;
+        let mut secret = [0; 32];
+        random(&mut secret);
+        Ok(Self { certificate, key, secret })
+    }
+}
+
 /// A CA, ready to sign.
-struct Ca {
+pub(super) struct Ca {
     cluster: Name,
     /// The whole content of `ca.pem`.
     pem: String,
@@ -163,7 +188,7 @@ struct Ca {
 }
 
 impl Ca {
-    fn open(directory: &Path) -> Result<Self, CertsError> {
+    pub(super) fn open(directory: &Path) -> Result<Self, CertsError> {
         let path = directory.join("ca.pem");
         let key_path = directory.join("ca.key");
         let pem = read_pem(&path, PemKind::Certificates)?;
@@ -179,13 +204,14 @@ impl Ca {
         Ok(Self { cluster, pem, certificate, issuer })
     }
 
+    /// The CA's key, in PKCS #8.
+    pub(super) fn key(&self) -> Vec<u8> {
+        self.issuer.key().serialize_der()
+    }
+
     /// Signs a certificate for a node. Returns it in PEM.
     fn sign(&self, name: &Name, hosts: Vec<String>, days: i64, key: &KeyPair) -> Result<String, CertsError> {
-        let mut params = CertificateParams::new(hosts)?;
-        params.subject_alt_names.push(SanType::URI(format!("swimring://{}/{name}", self.cluster).try_into()?));
-        params.distinguished_name = distinguished(name.as_str());
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let mut params = node_params(&self.cluster, name, hosts)?;
         let mut serial = [0; 16];
         random(&mut serial);
         serial[0] &= 0x7f;
@@ -193,6 +219,16 @@ impl Ca {
         validity(&mut params, days);
         Ok(params.signed_by(key, &self.issuer)?.pem())
     }
+}
+
+/// What the certificate of a node says, except for its serial number and its validity.
+pub(super) fn node_params(cluster: &Name, name: &Name, hosts: Vec<String>) -> Result<CertificateParams, rcgen::Error> {
+    let mut params = CertificateParams::new(hosts)?;
+    params.subject_alt_names.push(SanType::URI(format!("swimring://{cluster}/{name}").try_into()?));
+    params.distinguished_name = distinguished(name.as_str());
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    Ok(params)
 }
 
 fn invalid(path: &Path, problem: impl std::fmt::Display) -> CertsError {
@@ -236,7 +272,7 @@ fn write_all_new(directory: &Path, files: &[NewFile<'_>]) -> Result<(), CertsErr
 }
 
 /// The cluster that a CA is for.
-fn cluster_of(certificate: &CertificateDer<'_>) -> Result<Name, String> {
+pub(super) fn cluster_of(certificate: &CertificateDer<'_>) -> Result<Name, String> {
     let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|problem| problem.to_string())?;
     let uri = parsed.valid_uri_names().find_map(|uri| uri.strip_prefix("swimring://").map(str::to_owned));
     let name = uri.and_then(|uri| Name::new(uri.trim_end_matches('/')).ok());
@@ -262,7 +298,7 @@ pub fn random(bytes: &mut [u8]) {
     getrandom::fill(bytes).expect("a system without randomness cannot run TLS either");
 }
 
-fn write_new(path: &Path, bytes: &[u8], secret: bool) -> Result<(), CertsError> {
+pub(super) fn write_new(path: &Path, bytes: &[u8], secret: bool) -> Result<(), CertsError> {
     let mut options = fs::OpenOptions::new();
     options.write(true).create_new(true);
     #[cfg(unix)]

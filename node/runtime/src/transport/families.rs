@@ -5,7 +5,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use quinn::ConnectError;
 
 /// Whether a socket can reach an address. A socket on `[::]` reaches both families, any other one only its own.
-fn reaches(local: SocketAddr, address: SocketAddr) -> bool {
+pub(crate) fn reaches(local: SocketAddr, address: SocketAddr) -> bool {
     local.is_ipv4() == address.is_ipv4() || local.ip() == Ipv6Addr::UNSPECIFIED
 }
 

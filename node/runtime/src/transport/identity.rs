@@ -15,8 +15,10 @@ use x509_parser::time::ASN1Time;
 
 use super::identity_text::{read_certificates, read_keys, read_secret};
 use super::tls::check_own;
+use super::token::Token;
+use super::token_text::InvalidToken;
 
-/// Why an identity directory cannot be used.
+/// Why an identity directory or a token cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityError {
@@ -46,6 +48,9 @@ pub enum IdentityError {
         /// The file's mode.
         mode: u32,
     },
+    /// The token cannot be used.
+    #[error(transparent)]
+    Token(#[from] InvalidToken),
 }
 
 /// How many digits of a CA's hash tell it from others.
@@ -61,11 +66,13 @@ pub struct Identity {
     pub(crate) key: PrivateKeyDer<'static>,
     pub(crate) cas: Vec<CertificateDer<'static>>,
     pub(crate) secret: [u8; 32],
+    /// The token with which the node has signed its certificate. `None`: the certificate is from a directory.
+    pub(crate) token: Option<Token>,
 }
 
 /// When a certificate is valid, in seconds of Unix time.
 pub(crate) struct Validity {
-    from: u64,
+    pub(crate) from: u64,
     pub(crate) until: u64,
 }
 
@@ -98,12 +105,21 @@ impl Identity {
         let secret_path = directory.join("cluster.key");
         check_mode(&secret_path)?;
         let secret = read_secret(&secret_path)?;
-        Ok(Self { cluster, name, chain, key, cas, secret })
+        Ok(Self { cluster, name, chain, key, cas, secret, token: None })
     }
 
     /// The node's id, which is derived from the names of the cluster and of the node.
     pub fn id(&self) -> NodeId {
         NodeId::of(&self.cluster, &self.name)
+    }
+
+    /// A short name for a directory of this node, among those of other nodes and clusters. Two clusters may have the same name, but
+    /// not the same secret.
+    pub(crate) fn directory_name(&self) -> String {
+        let key = blake3::derive_key("swimring names of directories", &self.secret);
+        let hash = blake3::keyed_hash(&key, &self.id().to_bytes()).to_hex();
+        // Short enough for the path of a Unix socket in it.
+        format!("{:.20}-{}", self.name.as_str(), &hash[..FINGERPRINT_DIGITS])
     }
 
     pub(crate) fn validity(&self) -> Validity {
@@ -188,7 +204,7 @@ pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Id
 }
 
 /// Refuses a secret that other users can read.
-fn check_mode(path: &Path) -> Result<(), IdentityError> {
+pub(super) fn check_mode(path: &Path) -> Result<(), IdentityError> {
     #[cfg(unix)]
     {
         use std::os::unix::fs::{MetadataExt, PermissionsExt};

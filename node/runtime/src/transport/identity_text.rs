@@ -3,6 +3,7 @@
 //! Editors, secret stores and environment variables change the formatting of a file, but not its content. This module
 //! knows PEM and hexadecimal digits, but not what a certificate contains.
 
+use std::io::Read;
 use std::path::Path;
 
 use rustls::pki_types::pem::PemObject;
@@ -65,6 +66,13 @@ pub(crate) fn read_secret(path: &Path) -> Result<[u8; 32], IdentityError> {
     parse_secret(&read(path)?).map_err(|problem| content_error(path, problem))
 }
 
+/// The first bytes of a file, which may be endless.
+pub(super) fn read_start(path: &Path, bytes_max: u64) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(bytes_max).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
 fn read(path: &Path) -> Result<Vec<u8>, IdentityError> {
     std::fs::read(path).map_err(|source| IdentityError::Read { path: path.into(), source })
 }
@@ -84,13 +92,13 @@ pub(crate) fn is_pem(text: &str) -> bool {
 /// Keeps only ASCII, because identity files contain nothing else. Any other byte is part of a byte-order mark, of
 /// UTF-16, or of a space that an editor has inserted. A literal `\n` (two characters) is a line break that went
 /// through an environment variable or JSON.
-fn to_ascii(bytes: &[u8]) -> String {
+pub(super) fn to_ascii(bytes: &[u8]) -> String {
     let ascii: String = bytes.iter().filter(|byte| (1..=0x7f).contains(*byte)).copied().map(char::from).collect();
     ascii.replace("\\r", "\n").replace("\\n", "\n")
 }
 
 /// Whether a character is white space, or a quote or backslash around the content.
-fn is_padding(character: char) -> bool {
+pub(super) fn is_padding(character: char) -> bool {
     character.is_ascii_whitespace() || matches!(character, '"' | '\'' | '\\')
 }
 

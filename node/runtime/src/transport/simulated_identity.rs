@@ -1,6 +1,5 @@
 //! The certificates of simulated nodes. They are the same in all runs, and so are the lengths of their signatures.
 
-use super::identity::Identity;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ED25519, SanType, SerialNumber, date_time_ymd,
@@ -8,8 +7,10 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use swimring_membership::Name;
 
-/// What comes before the 32 bytes of an Ed25519 key in PKCS #8.
-const KEY_HEADER: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+use super::identity::Identity;
+use super::token::{Token, ed25519_key};
+
+const SECRET: [u8; 32] = [7; 32];
 
 /// The name of the cluster of a test.
 pub fn cluster() -> Name {
@@ -26,17 +27,32 @@ pub fn identity_of(cluster: &Name, name: &Name) -> Identity {
     sign(cluster, name).expect("the names and dates are valid")
 }
 
-fn sign(cluster: &Name, name: &Name) -> Result<Identity, rcgen::Error> {
-    let number = name.as_str().bytes().fold(0, |number: u64, byte| number.rotate_left(8) ^ u64::from(byte));
-    let ca_key = key(u64::MAX);
-    let key = key(number);
+/// The token of the cluster. Its CA is that of [`identity_of`].
+pub fn token_of(cluster: &Name) -> Token {
+    let certificate = ca_params(cluster).and_then(|ca| ca.self_signed(&pair(&ca_key())?));
+    let certificate = certificate.expect("the name and the dates are valid").der().clone();
+    Token::new(vec![certificate], ca_key().secret_pkcs8_der().to_vec(), SECRET).expect("the key is that of the CA")
+}
+
+fn ca_key() -> PrivatePkcs8KeyDer<'static> {
+    key(u64::MAX)
+}
+
+fn ca_params(cluster: &Name) -> Result<CertificateParams, rcgen::Error> {
     let mut ca = params("authority", u64::MAX, format!("swimring://{cluster}/"))?;
     ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    Ok(ca)
+}
+
+fn sign(cluster: &Name, name: &Name) -> Result<Identity, rcgen::Error> {
+    let number = name.as_str().bytes().fold(0, |number: u64, byte| number.rotate_left(8) ^ u64::from(byte));
+    let key = key(number);
+    let ca = ca_params(cluster)?;
     let mut own = params(name.as_str(), number, format!("swimring://{cluster}/{name}"))?;
     own.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let ca_pair = pair(&ca_key)?;
+    let ca_pair = pair(&ca_key())?;
     let ca_certificate: CertificateDer<'static> = ca.self_signed(&ca_pair)?.der().clone();
     let own = own.signed_by(&pair(&key)?, &Issuer::new(ca, ca_pair))?.der().clone();
     Ok(Identity {
@@ -45,7 +61,8 @@ fn sign(cluster: &Name, name: &Name) -> Result<Identity, rcgen::Error> {
         chain: vec![own],
         key: PrivateKeyDer::Pkcs8(key),
         cas: vec![ca_certificate],
-        secret: [7; 32],
+        secret: SECRET,
+        token: None,
     })
 }
 
@@ -64,7 +81,7 @@ fn params(name: &str, serial: u64, uri: String) -> Result<CertificateParams, rcg
 fn key(number: u64) -> PrivatePkcs8KeyDer<'static> {
     let mut secret = [1; 32];
     secret[..8].copy_from_slice(&number.to_le_bytes());
-    [&KEY_HEADER[..], &secret].concat().into()
+    ed25519_key(&secret)
 }
 
 fn pair(key: &PrivatePkcs8KeyDer<'_>) -> Result<KeyPair, rcgen::Error> {

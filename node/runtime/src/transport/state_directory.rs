@@ -1,11 +1,12 @@
-//! The directory in which a node keeps its state across restarts, as files of the operating system.
+//! The directory in which a node keeps its state across restarts, as files of the operating system, and where it is by default.
 
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::{env, fs, io};
 
 #[cfg(unix)]
 use rustix::{
-    fs::{FlockOperation, OFlags},
+    fs::{Access, FlockOperation, OFlags},
     io::Errno,
 };
 
@@ -62,6 +63,38 @@ impl StateDirectory for Files {
     }
 }
 
+/// The first directory for state that this process can write to: that of its user, a temporary one, or one in shared memory.
+/// Containers with a read-only file system have only the last.
+pub(super) fn state_home() -> io::Result<PathBuf> {
+    let configured = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let of_user = configured.or_else(|| Some(env::home_dir()?.join(".local/state"))).filter(|path| path.is_absolute());
+    let of_user = of_user.map(|path| path.join("swimring"));
+    let user = rustix::process::geteuid().as_raw();
+    let temporary = [env::temp_dir(), "/dev/shm".into()].map(|shared| shared.join(format!("swimring-{user}")));
+    first_private(of_user.into_iter().chain(temporary), user)
+}
+
+fn first_private(candidates: impl Iterator<Item = PathBuf>, user: u32) -> io::Result<PathBuf> {
+    let mut problems = Vec::new();
+    for path in candidates {
+        match make_private(&path, user) {
+            Ok(()) => return Ok(path),
+            Err(problem) => problems.push(format!("{}: {problem}", path.display())),
+        }
+    }
+    Err(io::Error::other(problems.join(", ")))
+}
+
+/// Creates a directory if it is missing, and checks that only `user` can write to it. Another user may have created it first.
+fn make_private(path: &Path, user: u32) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    let metadata = fs::symlink_metadata(path)?;
+    if !metadata.is_dir() || metadata.uid() != user || metadata.mode() & 0o002 != 0 {
+        return Err(io::Error::other("it is a link, or other users can write to it"));
+    }
+    Ok(rustix::fs::access(path, Access::WRITE_OK)?)
+}
+
 /// Locks a directory, by a file in it, for this process. Some network file systems have no locks; there, only the check for duplicate
 /// names keeps two processes apart.
 pub(super) fn lock(path: &Path) -> io::Result<fs::File> {
@@ -80,4 +113,26 @@ pub(super) fn lock(path: &Path) -> io::Result<fs::File> {
         return Err(io::Error::new(io::ErrorKind::WouldBlock, "another running node uses it"));
     }
     Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn state_goes_to_the_first_directory_that_only_this_user_can_write_to() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |name: &str| root.path().join(name);
+        fs::write(at("file"), "").unwrap();
+        fs::create_dir(at("open")).unwrap();
+        fs::set_permissions(at("open"), fs::Permissions::from_mode(0o777)).unwrap();
+        symlink(root.path(), at("link")).unwrap();
+        let user = rustix::process::geteuid().as_raw();
+        let candidates = ["file/below", "open", "link", "new/below"].map(at);
+        assert_eq!(first_private(candidates.iter().cloned(), user).unwrap(), at("new/below"));
+        let problem = first_private(candidates.into_iter(), user + 1).unwrap_err().to_string();
+        assert!(problem.contains("file/below") && problem.contains("new/below"), "{problem}");
+    }
 }

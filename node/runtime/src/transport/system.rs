@@ -4,7 +4,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -20,8 +20,9 @@ use super::cgroup;
 use super::identity::{Identity, IdentityError};
 pub use super::save_directory::SaveDirectory;
 use super::save_directory::SavedFiles;
-use super::state_directory::Files;
 pub use super::state_directory::StateDirectory;
+use super::state_directory::{Files, state_home};
+use super::token::Token;
 use super::udp_socket::UdpSocket;
 
 /// Creates the transport's socket, within the runtime that will drive it.
@@ -100,6 +101,27 @@ pub trait System: Send + Sync + 'static {
     /// See [`Identity::load`].
     fn identity(&self, directory: &Path) -> Result<Identity, IdentityError> {
         Identity::load(directory)
+    }
+
+    /// Reads a token file. A node that has one does so when it starts, and every minute.
+    ///
+    /// # Errors
+    /// See [`Token::read`].
+    fn token(&self, path: &Path) -> Result<Token, IdentityError> {
+        Token::read(path)
+    }
+
+    /// The name of this machine, from which a node with a token derives its own.
+    fn host_name(&self) -> String {
+        rustix::system::uname().nodename().to_string_lossy().into_owned()
+    }
+
+    /// The directory below which nodes with a token have their state directories by default.
+    ///
+    /// # Errors
+    /// If there is none that this process can write to.
+    fn state_home(&self) -> io::Result<PathBuf> {
+        state_home()
     }
 
     /// Opens the state directory for this process alone, or creates it.

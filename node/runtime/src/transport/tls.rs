@@ -207,6 +207,15 @@ fn server_config(tls: &rustls::ServerConfig, class: Class, idle: IdleTimeouts) -
 /// Checks whether other members accept this node's certificate now, both as client and as server. The error says what
 /// is wrong.
 pub(crate) fn check_own(chain: &[CertificateDer<'static>], cas: &[CertificateDer<'static>]) -> Result<(), String> {
+    check_own_at(chain, cas, UnixTime::now())
+}
+
+/// Like [`check_own`], at another time than that of the operating system.
+pub(super) fn check_own_at(
+    chain: &[CertificateDer<'static>],
+    cas: &[CertificateDer<'static>],
+    now: UnixTime,
+) -> Result<(), String> {
     let (own, intermediates) = chain.split_first().ok_or("holds no certificate")?;
     check_chain_length(intermediates).map_err(|problem| explain_own_certificate(&problem))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -216,7 +225,6 @@ pub(crate) fn check_own(chain: &[CertificateDer<'static>], cas: &[CertificateDer
         roots.add(ca.clone()).map_err(|problem| problem.to_string())?;
     }
     let roots = Arc::new(roots);
-    let now = UnixTime::now();
     let as_client = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider)
         .build()
         .map_err(|problem| problem.to_string())?;
@@ -266,7 +274,7 @@ pub(crate) fn explain_peer_certificate(reason: &str) -> Option<String> {
     if let Some((_, problem)) = reason.split_once("Misnamed(\"") {
         Some(problem.trim_end_matches(['"', ')']).to_owned())
     } else if reason.ends_with("UnknownIssuer") {
-        Some("the peer's certificate is from an authority that is not in ca.pem (UnknownIssuer)".into())
+        Some("the peer's certificate is from an authority that is not in ca.pem (UnknownIssuer): it belongs to another cluster, or has another token".into())
     } else {
         None
     }

@@ -5,7 +5,7 @@ use crate::command::environment::{SEED, UnusedVariable};
 
 /// Logs why this node seems to belong to another cluster, if there are any hints.
 pub(super) fn warn_if_unintended(args: &NodeArgs, unused: &[UnusedVariable]) {
-    if args.seeds().next().is_some() {
+    if args.seeds().next().is_some() || args.seed_file.is_some() {
         return;
     }
     let hints = hints(args, unused);

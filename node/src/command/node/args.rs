@@ -9,7 +9,9 @@ use swimring::server::admin::AdminAddress;
 use swimring::{Eviction, Name, is_seed};
 use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
 
+use super::credentials::Credentials;
 use super::front::FrontArgs;
+use super::seed_file;
 use crate::command::environment::seeds_in;
 use crate::command::values::{seconds, size, whole};
 
@@ -18,12 +20,11 @@ pub(in crate::command) struct NodeArgs {
     /// TOML file with options as fields, such as `seed = ["a:7946", "b:7946"]`. Options and variables override it
     #[arg(long, env = "SWIMRING_CONFIG", value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
-    /// Node name that the certificate must be for; by default, any
+    /// Name of the node. With a token, by default the host name. With --identity, the name that the certificate must be for
     #[arg(long, env = "SWIMRING_NAME")]
     pub(super) name: Option<Name>,
-    /// Identity directory that `swimring certs issue` created
-    #[arg(long, env = "SWIMRING_IDENTITY")]
-    pub(super) identity: PathBuf,
+    #[command(flatten)]
+    pub(super) credentials: Credentials,
     /// UDP address to listen on for gossip
     #[arg(long, env = "SWIMRING_LISTEN", default_value = "127.0.0.1:7946", value_name = "IP:PORT", value_parser = address)]
     pub(super) listen: SocketAddr,
@@ -31,7 +32,8 @@ pub(in crate::command) struct NodeArgs {
     #[arg(long, env = "SWIMRING_LISTEN_CALLS", value_name = "IP:PORT", value_parser = address)]
     pub(super) listen_calls: Option<SocketAddr>,
     /// Address at which other nodes reach this node: HOST, or HOST:PORT if a container or router maps the port. A
-    /// host name is resolved again every 10 s. By default, the --listen address
+    /// host name is resolved again every 10 s. By default, the --listen address, or for 0.0.0.0 and [::] the address on
+    /// the route to the seeds
     #[arg(long, env = "SWIMRING_ADVERTISE", value_name = "HOST")]
     pub(super) advertise: Option<String>,
     /// Port at which other nodes reach this node for calls, with --advertise HOST:PORT; by default, the port after
@@ -43,6 +45,9 @@ pub(in crate::command) struct NodeArgs {
     /// that it remembers, and begins a cluster of its own if it finds none
     #[arg(long = "seed", env = "SWIMRING_SEED", value_name = "HOST:PORT", value_parser = seeds)]
     seeds: Vec<Seeds>,
+    /// File with further seeds, one in each line; read again every 10 s
+    #[arg(long, env = "SWIMRING_SEED_FILE", value_name = "FILE", value_parser = seed_file::path)]
+    pub(super) seed_file: Option<PathBuf>,
     /// Number of members that the cluster should have; `swimring health` reports when the node sees fewer. With --save and no
     /// saved values, the node waits for this many
     #[arg(long, env = "SWIMRING_EXPECT", default_value_t = 1, value_parser = whole::<usize>(0..=usize::MAX))]
@@ -99,7 +104,7 @@ pub(in crate::command) struct NodeArgs {
     /// $XDG_RUNTIME_DIR or the state directory
     #[arg(long, env = "SWIMRING_ADMIN")]
     pub(super) admin: Option<AdminAddress>,
-    /// State directory; by default, `state` in the identity directory
+    /// State directory; by default, `state` in the identity directory, or with a token a directory in ~/.local/state/swimring
     #[arg(long, env = "SWIMRING_STATE")]
     pub(super) state: Option<PathBuf>,
     /// Tag that other members see, as KEY=VALUE; can be repeated. SWIMRING_TAG takes several, separated by commas

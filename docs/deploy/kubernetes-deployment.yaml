@@ -1,0 +1,98 @@
+# Nodes that come and go, for Redis clients. All pods have the same token, and each is named after itself. Values are in memory only.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: swimring
+spec:
+  # No `replicas`: the autoscaler below sets them.
+  strategy:
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+  selector:
+    matchLabels: { app: swimring }
+  template:
+    metadata:
+      labels: { app: swimring }
+    spec:
+      # SWIMRING_LINGER, time to hand over the values at 20 MiB per second or more, and a margin. A node ends as soon as it is done.
+      terminationGracePeriodSeconds: 300
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        # The group that may read the token.
+        fsGroup: 10001
+        seccompProfile: { type: RuntimeDefault }
+      affinity:
+        podAntiAffinity:
+          # The copies of a value only help if they are on different machines. A rolling upgrade needs one machine more than pods.
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app: swimring }
+      containers:
+        - name: swimring
+          image: registry.example.com/swimring:0.1.3
+          env:
+            - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
+            # A file instead of a variable, so that the CA can be replaced without a restart.
+            - { name: SWIMRING_TOKEN_FILE, value: /secrets/token }
+            - { name: SWIMRING_LISTEN, value: "$(POD_IP):7946" }
+            # The headless service below has the addresses of all pods.
+            - { name: SWIMRING_SEED, value: "swimring:7946" }
+            # The same as minReplicas.
+            - { name: SWIMRING_EXPECT, value: "3" }
+            # All addresses, of IPv4 and IPv6.
+            - { name: SWIMRING_REDIS, value: "[::]:6379" }
+            - { name: SWIMRING_REDIS_PASSWORD, valueFrom: { secretKeyRef: { name: swimring-redis, key: password } } }
+            - { name: SWIMRING_METRICS, value: "[::]:7948" }
+            # As long as Kubernetes may still send new clients here.
+            - { name: SWIMRING_LINGER, value: "10" }
+          ports:
+            - { name: gossip, containerPort: 7946, protocol: UDP }
+            - { name: calls, containerPort: 7947, protocol: UDP }
+            - { name: redis, containerPort: 6379 }
+            - { name: metrics, containerPort: 7948 }
+          readinessProbe:
+            httpGet: { path: /readyz, port: metrics }
+            periodSeconds: 2
+            failureThreshold: 2
+          livenessProbe:
+            httpGet: { path: /livez, port: metrics }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 3
+          resources:
+            requests: { cpu: 500m, memory: 2Gi }
+            # The node fits SWIMRING_MAX_MEMORY and SWIMRING_MAX_ENTRIES into this. All values must fit into minReplicas pods.
+            limits: { memory: 2Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: state, mountPath: /state }
+            - { name: token, mountPath: /secrets, readOnly: true }
+      volumes:
+        - { name: state, emptyDir: {} }
+        # A node refuses a token that everybody may read, which is the default mode.
+        - { name: token, secret: { secretName: swimring-token, defaultMode: 0440 } }
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  name: swimring
+spec:
+  scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: swimring }
+  minReplicas: 3
+  maxReplicas: 12
+  metrics:
+    - type: Resource
+      resource:
+        name: cpu
+        target: { type: Utilization, averageUtilization: 70 }
+  behavior:
+    scaleDown:
+      # Each pod that leaves moves values, which takes CPU time at the others.
+      policies: [{ type: Pods, value: 1, periodSeconds: 60 }]
