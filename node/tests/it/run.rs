@@ -1,10 +1,12 @@
-//! `swimring run`: processes for shards and jobs, beside real nodes.
+//! Owned work in real processes: `swimring run` beside standalone nodes, and the example `workers`.
 
 use std::collections::BTreeMap;
-use std::process::{Child, Stdio};
+use std::fs::File;
+use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::example::program;
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, swimring, text, wait_for_agreement};
 
 /// Logs its start and its end, and holds a lock on its shard meanwhile, as do the processes that it starts. The system frees the lock
@@ -16,7 +18,7 @@ const WORKER: &str = r#"
     echo "start $SWIMRING_SHARD $1 $SWIMRING_FENCE" >>"$0"
     sleep 1000 & wait"#;
 
-/// A process of `swimring run`, which is killed at the end of the test.
+/// A process of `swimring run` or of the example, which is killed at the end of the test.
 struct Runner(Child);
 
 impl Drop for Runner {
@@ -140,6 +142,34 @@ fn a_job_runs_once_in_each_second_through_a_rolling_deploy() {
     }
     let due: Vec<u64> = lines(&testbed).iter().map(|line| line.parse().expect("it is a number")).collect();
     assert!(due.windows(2).all(|pair| pair[1] == pair[0] + 1_000), "{due:?}");
+}
+
+#[test]
+#[ignore = "it watches a job for half a minute"]
+fn the_job_of_a_rust_program_runs_once_in_each_second_through_a_rolling_deploy() {
+    let testbed = Testbed::new();
+    let token = text(&run(&["certs", "token", "--ca", &testbed.path_to("ca")]).stdout);
+    let after = |prefix: &str| -> Vec<String> {
+        lines(&testbed).iter().filter_map(|line| Some(line.strip_prefix(prefix)?.to_owned())).collect()
+    };
+    let start = |number: usize| {
+        let output = File::options().create(true).append(true).open(testbed.path_to("runs"));
+        let mut command = Command::new(program("workers"));
+        command.env("SWIMRING_TOKEN", &token).env("XDG_STATE_HOME", &testbed.path).arg(format!("w{number}"));
+        command.args(after("127.0.0.1:").last().map(|port| format!("127.0.0.1:{port}")));
+        let worker = Runner(command.stdout(output.expect("the file opens")).spawn().expect("the process starts"));
+        eventually("it listens", TIMEOUT, || (after("127.0.0.1:").len() > number).then_some(()));
+        let count = after("report ").len();
+        eventually("the job runs", TIMEOUT, || (after("report ").len() >= count + 2).then_some(()));
+        worker
+    };
+    let mut workers: Vec<Runner> = (0..3).map(start).collect();
+    for number in 3..12 {
+        workers.remove(0).stop();
+        workers.push(start(number));
+    }
+    let due: Vec<u64> = after("report ").iter().map(|second| second.parse().expect("it is a number")).collect();
+    assert!(due.windows(2).all(|pair| pair[1] == pair[0] + 1), "{due:?}");
 }
 
 #[test]
