@@ -221,7 +221,12 @@ pub(super) fn show(command: Command, path: Option<&Path>) -> Result<ExitCode, Fa
         if !is_shown {
             continue;
         }
-        let Some(values) = raw_values(matches, id) else { continue };
+        let Some(values) = raw_values(matches, id) else {
+            if let Some(value) = default_without_memory_limit(id) {
+                outln!("{name:<16} {value:<32} # default");
+            }
+            continue;
+        };
         let value = if is_secret(id, &values) { "(not shown)".into() } else { values.join(", ") };
         let field = fields.iter().find(|field| argument_of(&field.name) == id);
         let source = match (matches.value_source(id), field, &path) {
@@ -234,6 +239,16 @@ pub(super) fn show(command: Command, path: Option<&Path>) -> Result<ExitCode, Fa
         outln!("{name:<16} {value:<32} # {source}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The defaults that a node computes when it starts. Under a memory limit they may be lower, which the node logs.
+fn default_without_memory_limit(id: &str) -> Option<String> {
+    let usual = swimring::StoreLimits::default();
+    match id {
+        "max_entries" => Some(usual.entries_max.to_string()),
+        "max_memory" => Some(format!("{}GiB", usual.bytes_max >> 30)),
+        _ => None,
+    }
 }
 
 fn raw_values(matches: &ArgMatches, id: &str) -> Option<Vec<String>> {
