@@ -6,15 +6,15 @@
 //! - **Handle or forward:** any node accepts a request. It handles the request if it owns the key, and otherwise
 //!   forwards it to the owner.
 //!
-//! Each of your servers starts a node and registers the same services:
+//! Each of your servers starts a node and registers its services:
 //!
 //! ```no_run
-//! use swimring::{CallRequest, Request, Swimring, handler};
+//! use swimring::{Builder, CallRequest, Request, handler};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let node = Swimring::builder("a") // the identity directory from `swimring certs issue`
-//!     .listen("10.0.0.7:7946".parse()?)
-//!     .seed("10.0.0.1:7946")
+//! let node = Builder::from_token(std::env::var("SWIMRING_TOKEN")?.parse()?) // from `swimring certs token`
+//!     .listen("0.0.0.0:7946".parse()?)
+//!     .seed("web.internal:7946")
 //!     .service("greet", handler(|request: Request| async move { Ok(request.key) }))
 //!     .start()
 //!     .await?;

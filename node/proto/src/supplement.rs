@@ -51,6 +51,11 @@ pub struct Load {
     /// The calls a second in the quietest 10 s of that minute. `None`: it has not run for a minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub steady_per_s: Option<u64>,
+    /// Equal for members with the same services, whose loads can be compared.
+    pub services_digest: u32,
+    /// Its weight, if it serves and stays out of the ring.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub services_only_weight: Option<u16>,
     /// The keys with a large share of `recent_calls`, the hottest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hot_keys: Vec<HotKey>,

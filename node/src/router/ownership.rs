@@ -19,14 +19,18 @@ pub(super) struct Ownership {
 impl Ownership {
     /// Whether `member` owns `key` in `view`.
     fn owns(&self, view: &View, member: NodeId, key: &[u8]) -> bool {
-        view.ring().owner(self.node.hash(key)) == Ok(member)
+        view.owner_of(&self.service, self.node.hash(key)) == Some(member)
     }
 
-    /// `Some` if this node may serve the key now. A node that was paused may not, whatever its view says.
+    /// `Some` if this node may serve a request for the key now, which then counts as its load. A node that was paused may not, whatever its view says.
     pub(super) fn claim(self: &Arc<Self>, key: &Bytes) -> Option<Owned> {
         let view = self.node.view();
-        let may_serve = self.owns(&view, view.me().node, key) && self.node.is_ready();
-        may_serve.then(|| Owned { key: key.clone(), fence: view.fence(), ownership: Arc::clone(self) })
+        let me = view.me().node;
+        if !self.owns(&view, me, key) || !self.node.is_ready() {
+            return None;
+        }
+        self.node.count_request(me, &self.service, key);
+        Some(Owned { key: key.clone(), fence: view.fence(), ownership: Arc::clone(self) })
     }
 
     /// Waits until `owner` no longer owns `key`, or this node has ended.

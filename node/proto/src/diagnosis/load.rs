@@ -17,6 +17,8 @@ const CAUSE_FROM: f64 = 0.25;
 struct Group {
     /// Only members with an application get requests from the front door.
     has_app: bool,
+    services_digest: u32,
+    is_services_only: bool,
 }
 
 /// A member that has reported a whole minute of load.
@@ -28,18 +30,20 @@ struct Measured<'a> {
 
 impl Survey {
     /// The group within which a member is compared. `None`: it is expected to serve nothing.
-    fn group_of(member: &SurveyedMember) -> Option<Group> {
+    fn group_of(member: &SurveyedMember, load: &Load) -> Option<Group> {
         let front = member.report.as_ref()?.front.as_ref();
         let has_app = front.is_some_and(|front| front.app.is_some());
-        (member.share > 0.0).then_some(Group { has_app })
+        let is_services_only = load.services_only_weight.is_some();
+        let group = Group { has_app, services_digest: load.services_digest, is_services_only };
+        (group_share(member, load) > 0.0).then_some(group)
     }
 
     pub(super) fn uneven_load(&self) -> Vec<Problem> {
         let mut groups: BTreeMap<Group, Vec<Measured<'_>>> = BTreeMap::new();
         for member in &self.situation.members {
-            if let Some(group) = Self::group_of(member)
-                && let Some(supplement) = self.supplements.get(&member.name)
+            if let Some(supplement) = self.supplements.get(&member.name)
                 && let Some(load) = &supplement.load
+                && let Some(group) = Self::group_of(member, load)
                 && let Some(steady_per_s) = load.steady_per_s
             {
                 groups.entry(group).or_default().push(Measured { member, load, steady_per_s: steady_per_s as f64 });
@@ -49,14 +53,19 @@ impl Survey {
     }
 }
 
+/// A member's share of the keys, relative to others of its group.
+fn group_share(member: &SurveyedMember, load: &Load) -> f64 {
+    load.services_only_weight.map_or(member.share, f64::from)
+}
+
 fn busy_members(group: &[Measured<'_>]) -> Vec<Problem> {
     let all_per_s: f64 = group.iter().map(|measured| measured.load.per_s()).sum();
-    let all_shares: f64 = group.iter().map(|measured| measured.member.share).sum();
+    let all_shares: f64 = group.iter().map(|measured| group_share(measured.member, measured.load)).sum();
     let mean_per_s = all_per_s / group.len() as f64;
     let mut found = Vec::new();
     for measured in group {
         // A higher weight asks for more calls. A lower one must be able to end the note, so it does not lower the fair rate.
-        let fair_per_s = mean_per_s.max(all_per_s * measured.member.share / all_shares);
+        let fair_per_s = mean_per_s.max(all_per_s * group_share(measured.member, measured.load) / all_shares);
         if measured.steady_per_s >= BUSY_PER_S_MIN && measured.steady_per_s > BUSY_FROM * fair_per_s {
             found.push(note(measured, mean_per_s, fair_per_s));
         }
@@ -155,7 +164,8 @@ mod tests {
     #[test]
     fn members_that_are_not_comparable_do_not_lower_the_mean() {
         assert_eq!(serving([0, 1_000, 400]).uneven_load().len(), 1);
-        let changes: [fn(&mut Survey); 4] = [
+        let changes: [fn(&mut Survey); 5] = [
+            |other_program| load_of(other_program, "a").services_digest = 7,
             |cordoned| cordoned.situation.members[0].share = 0.0,
             |just_started| load_of(just_started, "a").steady_per_s = None,
             |earlier_release| earlier_release.supplements.get_mut("a").unwrap().load = None,

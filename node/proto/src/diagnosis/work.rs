@@ -21,8 +21,15 @@ impl Survey {
     /// Overdue shards come first, because other members wait for them.
     pub(super) fn stuck_work(&self) -> Vec<Problem> {
         let overdue = self.work().filter_map(|(member, work)| overdue(member, work));
-        let waiting = self.work().filter_map(|(member, work)| waiting(member, work));
+        let unexplained = self.work().filter(|(_, work)| !self.is_stopping_in_time(work));
+        let waiting = unexplained.filter_map(|(member, work)| waiting(member, work));
         overdue.chain(waiting).collect()
+    }
+
+    /// Whether shards wait for a task that still has time to stop, as a long job has.
+    fn is_stopping_in_time(&self, work: &WorkReport) -> bool {
+        let mut in_time = self.work().filter(|(_, other)| other.name == work.name && other.overdue.is_empty());
+        in_time.any(|(_, other)| other.stopping.iter().any(|shard| work.waiting.binary_search(shard).is_ok()))
     }
 
     /// One problem for each work, because its tasks usually fail at all members alike.
@@ -56,7 +63,7 @@ fn overdue(member: &str, work: &WorkReport) -> Option<Problem> {
     }
     let shards = shards_of(&work.name, &work.overdue);
     let text = format!("{member} has not stopped {shards} in time, so the next owner cannot start");
-    let advice = "the task blocks its thread. Move blocking code to a thread of its own. If the task does not end, restart the member";
+    let advice = "the task blocks its thread, or `swimring run` is paused. Move blocking code to a thread of its own. If the task does not end, restart the member";
     Some(problem(Severity::Warning, "work_overdue", [member], text, advice))
 }
 
@@ -123,6 +130,12 @@ mod tests {
     #[test]
     fn an_ordinary_handover_is_no_problem() {
         assert_eq!(problems(waiting_for_b(30), WorkReport { stopping: vec![7], ..orders() }), [""; 0]);
+    }
+
+    #[test]
+    fn a_long_wait_is_a_problem_only_if_no_task_is_still_stopping() {
+        assert_eq!(problems(waiting_for_b(600), WorkReport { stopping: vec![7], ..orders() }), [""; 0]);
+        assert_eq!(problems(waiting_for_b(600), orders()).len(), 1);
     }
 
     #[test]

@@ -7,8 +7,9 @@ use swimring_membership::{NodeId, codec};
 use swimring_proto::footprint::Footprint;
 pub(crate) use swimring_proto::report::SERVICE;
 use swimring_proto::report::{DataCounts, KeyReport, Question, Report};
-use swimring_proto::supplement::{FullReport, Memory, Supplement};
+use swimring_proto::supplement::{FullReport, Load, Memory, Supplement};
 use swimring_proto::survey;
+use swimring_proto::view::View;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::sync::oneshot;
@@ -144,7 +145,7 @@ impl Host {
             Supplement { release: Some(RELEASE.into()), majority: self.majority_report(), ..Supplement::default() };
         own.memory = report.data.as_ref().and_then(|data| self.memory(data));
         own.work = self.work().reports().await;
-        own.load = Some(self.0.calls.load_report(&blake3::derive_key("swimring hashes of hot keys", &self.0.secret)));
+        own.load = Some(self.load(&view));
         if let Some(keeper) = self.keeper() {
             keeper.supplement(&mut own);
         }
@@ -152,6 +153,17 @@ impl Host {
         // The node that asks compares this with the middle of the time that it has waited.
         report.clock_ms = began.midpoint(self.unix_ms()) + sabotage::clock_error_ms();
         FullReport { report, supplements }
+    }
+
+    fn load(&self, view: &View) -> Load {
+        let mut load = self.0.calls.load_report(&blake3::derive_key("swimring hashes of hot keys", &self.0.secret));
+        if let Some(own) = view.member(view.me().node) {
+            let offers = own.record.offers();
+            load.services_digest =
+                offers.services.iter().flatten().fold(0, |digest, service| digest ^ service.to_u32());
+            load.services_only_weight = offers.services_only_weight.filter(|_| own.serves());
+        }
+        load
     }
 
     fn memory(&self, data: &DataCounts) -> Option<Memory> {
@@ -224,6 +236,8 @@ mod tests {
             recent_s: 60,
             steady_per_s: Some(100_000),
             hot_keys: Vec::new(),
+            services_digest: u32::MAX,
+            services_only_weight: None,
         };
         let supplement = Supplement { release: Some("10.20.30".into()), load: Some(load), ..Supplement::default() };
         let report = FullReport { report, supplements: [("sessions-eu-west-999".into(), supplement)].into() };

@@ -68,6 +68,8 @@ impl Process {
     fn spawn(&self) -> io::Result<Child> {
         let mut command = Command::new(&self.command[0]);
         command.args(&self.command[1..]).stdin(Stdio::null()).process_group(0);
+        // The cluster's token is for nodes.
+        command.env_remove("SWIMRING_TOKEN");
         command.env(SHARD, self.run.shard.to_string());
         command.env(SHARDS, self.run.shards.to_string());
         command.env(FENCE, self.run.fence.to_string());
