@@ -31,12 +31,15 @@ const HOT_CALLS_MIN: u64 = 10;
 pub struct Stride(pub u32);
 
 impl Stride {
-    /// Whether the call with this number is in the sample. Multiples of the golden ratio fall evenly on every cycle of keys, unlike
-    /// every n-th call, and need no random numbers.
+    /// Whether the call with this number is in the sample. A hash of the number decides, because every n-th call may always
+    /// have the same key.
     #[inline]
     pub fn picks(self, number: u64) -> bool {
         const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
-        number.wrapping_mul(GOLDEN_RATIO) <= u64::MAX >> self.0
+        // One multiplication alone would still follow cycles, such as those of 199 or 377 calls.
+        let mixed = number.wrapping_mul(GOLDEN_RATIO);
+        let hash = (mixed ^ (mixed >> 32)).wrapping_mul(GOLDEN_RATIO);
+        hash <= u64::MAX >> self.0
     }
 
     /// How many calls one sample stands for.

@@ -70,7 +70,7 @@ fn lists_a_key_with_a_twentieth(service: &str, send: impl AsyncFn(&Swimring, &st
         assert_eq!(listed.key, Some(hot));
         assert_eq!(listed.service, service);
         assert!((0.03..0.07).contains(&load.share_of(listed)), "{load:?}");
-        assert_eq!(load_of(&sim, 0).await.served, 0, "n0 has only made calls and kept copies");
+        assert_eq!(load_of(&sim, 0).await.served, 0, "n0 has only made calls");
     });
 }
 
@@ -83,7 +83,7 @@ fn a_key_with_a_twentieth_of_the_calls_is_listed() {
 fn a_key_with_a_twentieth_of_the_operations_of_a_map_is_listed() {
     lists_a_key_with_a_twentieth("map carts", async |node, key| {
         let carts: Map<str, u64> = node.map("carts");
-        carts.put(key, &1).await.unwrap();
+        assert_eq!(carts.get(key).await, Ok(None));
     });
 }
 
@@ -134,6 +134,7 @@ fn large_and_refused_calls_count_once() {
         let load = load_of(&sim, 1).await;
         assert_eq!(load.served, 10);
         assert_eq!(load.hot_keys[0].service, "map pages");
+        assert_eq!(load_of(&sim, 0).await.served, 0, "copies are no load");
 
         let slow = CallRequest::new("slow", key, "").timeout(Duration::from_secs(1));
         nodes[0].call_each(vec![slow; 20]).await;

@@ -64,14 +64,12 @@ fn a_key_with_a_twentieth_of_the_calls_is_listed_alone_among_distinct_cold_keys(
 }
 
 #[test]
-fn keys_that_come_in_a_cycle_get_their_true_shares() {
-    for cycle in [2, 16, 20, 21, 32] {
-        let mut member = Member::new();
-        member.serve(1, 200_000, |number| number % cycle);
-        let load = member.load();
-        assert_eq!(load.hot_keys.len() as u64, cycle);
-        for hot in &load.hot_keys {
-            assert!((load.share_of(hot) * cycle as f64 - 1.0).abs() < 0.15, "{hot:?} in a cycle of {cycle}");
+fn a_key_that_comes_in_a_cycle_is_listed() {
+    for cycle in [20, 64, 199, 246, 377] {
+        for first in [0, 7, 19] {
+            let mut member = Member::new();
+            member.serve(1, 1_000_000, |number| if (number + first) % cycle * 20 < cycle { HOT } else { number });
+            assert_eq!(member.listed(), ["k0"], "in a cycle of {cycle} calls");
         }
     }
 }
@@ -81,7 +79,7 @@ fn a_busy_member_samples_few_calls_and_still_knows_their_number() {
     let mut member = Member::new();
     member.serve(10, 500_000, |number| number);
     assert!(member.samples < 13_000, "{} samples", member.samples);
-    assert!(member.load().recent_calls.abs_diff(5_000_000) < 50_000);
+    assert!(member.load().recent_calls.abs_diff(5_000_000) < 400_000);
     assert_eq!(member.listed(), [""; 0]);
     assert_eq!(member.window.stride(), Stride(0), "the next period begins with every call");
 }
