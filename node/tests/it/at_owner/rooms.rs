@@ -159,7 +159,7 @@ async fn no_request_fails_in_a_rolling_deploy_beside_600_websockets() {
     }
     assert!(listeners.try_join_next().is_none(), "a listener has failed");
     println!("{requests} requests, and {} WebSockets closed with 1012", connections.len());
-    assert!(requests > 100 && connections.len() >= SOCKETS);
+    assert!(requests > TALKERS && connections.len() >= SOCKETS);
 }
 
 #[tokio::test]
