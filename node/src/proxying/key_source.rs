@@ -10,7 +10,8 @@ use percent_encoding::percent_decode;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum KeySource {
     Header(HeaderName),
-    /// From 0.
+    /// From 0, without empty ones.
+    #[cfg_attr(not(feature = "front"), expect(dead_code, reason = "routers count empty segments too"))]
     Segment(usize),
     Query(String),
 }

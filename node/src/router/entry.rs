@@ -49,7 +49,7 @@ impl Wrapped {
 
     async fn handle_or_forward(&self, request: Request) -> Response {
         let (mut head, body) = request.into_parts();
-        let Some(key) = self.key_from.find(&head) else { return self.run(head, body).await };
+        let Some(key) = self.key_from.find(&head) else { return self.run_without_key(head, body).await };
         let has_body = !body.is_end_stream();
         let socket = ClientSocket::take(&mut head, has_body);
         let protocol = match Protocol::of(&head, has_body) {
@@ -67,6 +67,17 @@ impl Wrapped {
     pub(super) async fn run(&self, head: Parts, body: Body) -> Response {
         let Ok(response) = self.router.clone().oneshot(Request::from_parts(head, body)).await;
         response
+    }
+
+    /// Such a request runs unchanged. But a response without a length has to end when the server does, which would wait for it forever.
+    async fn run_without_key(&self, head: Parts, body: Body) -> Response {
+        let is_get = head.method == Method::GET;
+        let (head, body) = self.run(head, body).await.into_parts();
+        if has_length(&head, &body) {
+            return Response::from_parts(head, body);
+        }
+        let ending = Ending::new(self.closing.clone().cancelled_owned(), self.drain, Content::of(&head, is_get));
+        Response::from_parts(head, Body::new(Download::new(body, (), Some(ending))))
     }
 
     async fn run_at_owner(
@@ -112,8 +123,7 @@ impl Wrapped {
         clean_response(&mut head.headers)?;
         // A handler at this node sets no version.
         head.version = if exchange.protocol == Protocol::Grpc { Version::HTTP_2 } else { Version::HTTP_11 };
-        let has_length = body.size_hint().exact().is_some() || head.headers.contains_key(CONTENT_LENGTH);
-        let content = (!has_length).then(|| Content::of(&head, exchange.is_get));
+        let content = (!has_length(&head, &body)).then(|| Content::of(&head, exchange.is_get));
         let ending = content.map(|content| Ending::new(self.ending(&exchange.key, owner), self.drain, content));
         Ok(Response::from_parts(head, Body::new(Download::new(body, carrier, ending))))
     }
@@ -157,4 +167,8 @@ impl Wrapped {
             }
         }
     }
+}
+
+fn has_length(head: &response::Parts, body: &Body) -> bool {
+    body.size_hint().exact().is_some() || head.headers.contains_key(CONTENT_LENGTH)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::http::request::Parts;
+use percent_encoding::percent_decode_str;
 
 use crate::proxying::key_source::KeySource;
 
@@ -20,8 +21,11 @@ impl KeyFrom {
     /// # Panics
     /// If `number` is 0.
     pub fn path_segment(number: usize) -> Self {
-        let index = number.checked_sub(1).expect("the segments of a path are counted from 1");
-        Self::source(KeySource::Segment(index))
+        assert!(number > 0, "the segments of a path are counted from 1");
+        // Empty segments count, as they do for axum's routes.
+        Self::function(move |head| {
+            Some(percent_decode_str(head.uri.path().split('/').nth(number)?).collect::<Vec<u8>>())
+        })
     }
 
     /// The first value of a header, or of an entry in the metadata of a gRPC call.
@@ -45,7 +49,9 @@ impl KeyFrom {
     /// use swimring::router::KeyFrom;
     ///
     /// let tenant = KeyFrom::function(|head| {
-    ///     let host = head.headers.get("host")?.to_str().ok()?;
+    ///     // HTTP/2 has the host in the URI.
+    ///     let authority = head.uri.host().or_else(|| head.headers.get("host")?.to_str().ok())?;
+    ///     let host = authority.split(':').next()?;
     ///     Some(host.strip_suffix(".shop.example")?.to_lowercase())
     /// });
     /// ```
