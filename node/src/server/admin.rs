@@ -330,7 +330,7 @@ async fn cordon(State(admin): State<Admin>, Query(Force { force }): Query<Force>
 }
 
 /// The error for cordoning the last owner.
-const LAST_OWNER: &str = "not cordoned: no other live member takes the keys of this node, so calls for them would fail; start another node \
+const LAST_OWNER: &str = "not cordoned: no other live member takes keys of the ring, or of one of this node's services, so calls would fail; start another node \
     first, or use --force\n";
 
 async fn uncordon(State(admin): State<Admin>) -> StatusCode {
