@@ -4,7 +4,7 @@ use std::fs::{File, Permissions};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
 
 use clap::Subcommand;
@@ -92,7 +92,10 @@ fn host(text: &str) -> Result<String, String> {
 /// If standard output is a file, lets only its owner read it. Shells create files that all users can read.
 fn make_output_private() -> io::Result<()> {
     let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    if output.metadata()?.is_file() {
+    let file = output.metadata()?;
+    // Root may have let the node's group read it.
+    let is_shared_by_root = file.uid() == 0 && file.mode() & 0o037 == 0;
+    if file.is_file() && !is_shared_by_root {
         output.set_permissions(Permissions::from_mode(0o600))?;
     }
     Ok(())

@@ -193,6 +193,12 @@ fn single(name: &str, value: &DeValue<'_>) -> Result<String, String> {
 /// Checks a file without starting a node.
 pub(super) fn check_file(command: Command, path: &Path) -> Result<ExitCode, Failure> {
     apply(command, path).map_err(|problem| Failure(WRONG_USAGE, problem))?;
+    let text = read(path).map_err(|problem| Failure(WRONG_USAGE, problem))?;
+    for field in parse(&text).unwrap_or_default().iter().filter(|field| field.name == "token") {
+        if let Err(problem) = field.values.concat().parse::<swimring::certs::Token>() {
+            return Err(Failure(WRONG_USAGE, format!("{}, line {}: {problem}", path.display(), field.line)));
+        }
+    }
     outln!("{} can be used", path.display());
     Ok(ExitCode::SUCCESS)
 }

@@ -49,6 +49,12 @@ impl Situation {
         }
     }
 
+    /// Whether the last deaths have cost values.
+    #[doc(hidden)]
+    pub fn has_lost_values(&self) -> bool {
+        self.death_impact().is_some_and(|impact| impact.loses_values)
+    }
+
     /// Values that are lost although the cluster is complete again. Otherwise, the death is the problem, and says what it has cost.
     pub(super) fn lost_values(&self) -> Vec<Problem> {
         let is_over = !self.dead.iter().any(|death| self.is_news(death));

@@ -19,24 +19,38 @@ const ROUTE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long it pauses between two attempts.
 const ROUTE_RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// The address of this machine on the route to the seeds, for a node that listens on all addresses.
-pub(super) async fn address_towards_seeds(system: &dyn System, seeds: &mut Seeds) -> Result<IpAddr, StartError> {
-    let Ok(address) = tokio::time::timeout(ROUTE_TIMEOUT, wait_for_route(system, seeds)).await else {
+/// The address of this machine on the route to the seeds, for a node that listens on all addresses. While seeds cannot be
+/// resolved, the members that the node has `remembered` stand in for them.
+pub(super) async fn address_towards_seeds(
+    system: &dyn System,
+    seeds: &mut Seeds,
+    remembered: &[SocketAddr],
+) -> Result<IpAddr, StartError> {
+    let Ok(address) = tokio::time::timeout(ROUTE_TIMEOUT, wait_for_route(system, seeds, remembered)).await else {
         let why = seeds.failure().unwrap_or_else(|| "this machine has no route to any of them".into());
         return Err(StartError::NoRoute { why });
     };
+    if address.is_loopback()
+        && let Some(seed) = seeds.first_not_written_as_local()
+    {
+        return Err(StartError::NoRoute { why: format!("this machine resolves {seed} to a loopback address") });
+    }
     tracing::info!(%address, "advertising the address of this machine on the route to its seeds");
     Ok(address)
 }
 
-async fn wait_for_route(system: &dyn System, seeds: &mut Seeds) -> IpAddr {
+async fn wait_for_route(system: &dyn System, seeds: &mut Seeds, remembered: &[SocketAddr]) -> IpAddr {
     loop {
         seeds.begin_round();
         let mut is_over = false;
         while !is_over {
             is_over = seeds.advance_round().await;
             let is_complete = is_over && seeds.failure().is_none();
-            let reached = seeds.addresses().into_iter().filter(|seed| reaches(seeds.local(), *seed));
+            let mut addresses = seeds.addresses();
+            if is_over && !is_complete {
+                addresses.extend(remembered);
+            }
+            let reached = addresses.into_iter().filter(|seed| reaches(seeds.local(), *seed));
             let routes: Vec<IpAddr> = reached.filter_map(|seed| system.address_towards(seed)).collect();
             if let Some(address) = choose_route(&routes, is_complete) {
                 return address;

@@ -83,6 +83,15 @@ impl Seeds {
         seeds.filter_map(|seed| self.addresses.get(seed)).flatten().copied().collect()
     }
 
+    /// A seed that is neither `localhost` nor a loopback address, so that other machines may use it too.
+    pub(super) fn first_not_written_as_local(&self) -> Option<&String> {
+        let is_local = |seed: &str| {
+            let is_loopback = seed.parse().is_ok_and(|seed: SocketAddr| seed.ip().is_loopback());
+            is_loopback || seed.to_ascii_lowercase().starts_with("localhost:")
+        };
+        self.fixed.iter().chain(&self.discovered).find(|seed| !is_local(seed))
+    }
+
     /// One of the lookups that have failed, and why.
     pub(super) fn failure(&self) -> Option<String> {
         self.failures.first_key_value().map(|(seed, problem)| format!("{seed}: {problem}"))

@@ -151,12 +151,12 @@ impl HostSettings {
             self.advertise_ports.unwrap_or([gossip_socket.local_addr().port(), calls_socket.local_addr().port()]);
         let fixed = std::mem::take(&mut self.seeds);
         let mut seeds = Seeds::new(Arc::clone(&self.system), gossip_socket.local_addr(), fixed, self.discover.take());
-        let routed = self.routed_address(&mut seeds).await?;
-        let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port, routed)?;
-        let calls_address = self.advertised(calls_socket.local_addr(), calls_port, routed)?;
         let state_directory = self.state_directory(&identity)?;
         let opened = open_state(self.system.as_ref(), &state_directory, identity.id()).await;
         let state = opened.map_err(|problem| self.explain_state_error(problem, &identity))?;
+        let routed = self.routed_address(&mut seeds, &state.members()).await?;
+        let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port, routed)?;
+        let calls_address = self.advertised(calls_socket.local_addr(), calls_port, routed)?;
         self.tags.sort();
         let mut profile = Profile {
             name: identity.name.clone(),
@@ -234,11 +234,11 @@ impl HostSettings {
     }
 
     /// The address that stands for `0.0.0.0` or `::`, if the node needs one and has seeds to find it.
-    async fn routed_address(&self, seeds: &mut Seeds) -> Result<Option<IpAddr>, StartError> {
+    async fn routed_address(&self, seeds: &mut Seeds, remembered: &[SocketAddr]) -> Result<Option<IpAddr>, StartError> {
         if self.advertise.is_some() || !seeds.local().ip().is_unspecified() || !seeds.is_configured() {
             return Ok(None);
         }
-        address_towards_seeds(self.system.as_ref(), seeds).await.map(Some)
+        address_towards_seeds(self.system.as_ref(), seeds, remembered).await.map(Some)
     }
 
     fn bind(&self) -> Result<(Socket, Socket), StartError> {

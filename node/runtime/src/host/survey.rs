@@ -87,8 +87,8 @@ impl Host {
             own.note_late(&view, &(&first.late | &second.late));
         }
         let mut situation = survey::conclude(&view, first.answers, second.answers, self.deaths(), expected);
-        if self.0.renewal.has_token() {
-            // Nodes with a token come and go, so none is missed unless the operator expects more.
+        if self.0.renewal.has_token() && !situation.has_lost_values() {
+            // Nodes with a token come and go, so none is missed unless the operator expects more, or its values are gone with it.
             situation.expected = expected.max(situation.members.len());
         }
         if let Some(keeper) = self.keeper()
