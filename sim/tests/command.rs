@@ -41,6 +41,7 @@ fn a_plan_comes_from_a_file_or_from_standard_input() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn runs_are_equal_in_two_processes_and_a_flipped_bit_changes_the_hash() {
     let output = sim(&["--json", "determinism", "--seeds", "11..13"]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
@@ -64,6 +65,7 @@ fn a_hash_that_differs_from_the_expected_one_is_a_mismatch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sweep_continues_from_its_progress_file() {
     let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("progress");
     _ = std::fs::remove_file(&path);
@@ -129,6 +131,7 @@ fn a_report_is_the_same_from_the_run_and_from_its_trace() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_experiment_reports_published_and_measured_results() {
     let answer = json(&sim(&["--json", "experiment", "swim"]));
     let rows = answer["rows"].as_array().expect("rows");

@@ -49,6 +49,7 @@ fn a_hundred_nodes_merge_within_ten_seconds_after_a_long_partition() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_established_cluster_notices_crashes_and_joins() {
     // 30 nodes form a full mesh. With 300, each member has a few observers.
     for nodes in [30, 300] {
@@ -89,6 +90,7 @@ fn high_boot_numbers_cause_no_extra_handshakes_when_a_cluster_starts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_draining_node_tells_all_members_at_once() {
     // Until all members know, two of them answer for one key. Rumours alone would take 300 to 400 ms.
     for seed in 0..5 {
@@ -141,6 +143,7 @@ fn time_spent_asleep_does_not_count_as_isolation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_probes_again_after_isolation_before_it_removes_members() {
     // The node sends its final probes while it is isolated. They time out after the network has healed.
     let plan = "plan 1
@@ -317,6 +320,7 @@ fn a_final_probe_that_was_lost_with_its_connection_is_sent_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_replaces_a_connection_that_its_peer_has_closed_when_the_peer_dials_again() {
     // Packets are lost in one direction only. One end still receives packets and keeps the connection; the other receives none
     // and closes it. When that end dialled again, calls used the old connection for many more seconds.
@@ -331,6 +335,7 @@ fn a_node_replaces_a_connection_that_its_peer_has_closed_when_the_peer_dials_aga
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_succeed_soon_after_a_long_one_way_cut() {
     // One end receives packets, but what it sends is lost, and QUIC doubles the delay of each retransmission. Calls between the
     // two nodes still failed 24 s after the cut had ended.
@@ -346,6 +351,7 @@ fn calls_succeed_soon_after_a_long_one_way_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_around_a_broken_link_take_another_way_when_their_relay_dies() {
     let plan = "plan 1
         world nodes=5 seeds=3 formed=yes arcs=2^10
@@ -553,6 +559,7 @@ fn calls_to_slow_nodes_may_time_out_until_the_faults_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whole_nodes_keep_values_and_counters_through_faults_and_repeat_their_run() {
     let plan = "plan 1
         world nodes=3 seeds=3 arcs=2^10

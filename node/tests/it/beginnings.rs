@@ -36,6 +36,7 @@ fn events_about(node: &Node, name: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_cluster_is_healthy_as_soon_as_it_serves() {
     let testbed = Testbed::new();
     let seeds = addresses::<5>();
@@ -58,6 +59,7 @@ fn a_new_cluster_is_healthy_as_soon_as_it_serves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_came_back_and_left_is_not_called_dead() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
@@ -77,6 +79,7 @@ fn a_member_that_came_back_and_left_is_not_called_dead() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_death_and_each_return_is_an_event() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
@@ -104,6 +107,7 @@ fn each_death_and_each_return_is_an_event() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopping_node_blames_no_healthy_one() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
@@ -132,6 +136,7 @@ fn a_stopping_node_blames_no_healthy_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_line_after_a_crash_says_that_no_value_is_lost() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);

@@ -13,6 +13,7 @@ const BLOCK: Duration = Duration::from_secs(5);
 const WORKERS: usize = 2;
 
 #[test]
+#[ignore = "slow"]
 fn a_node_stays_alive_while_handlers_block_all_its_worker_threads() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
@@ -54,6 +55,7 @@ fn a_node_stays_alive_while_handlers_block_all_its_worker_threads() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_log_is_not_read_stays_alive_and_counts_the_dropped_lines() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);

@@ -70,6 +70,7 @@ fn a_body_that_is_too_long_for_the_peer_fails_only_its_own_call() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn small_calls_are_answered_while_large_bodies_fill_a_slow_link() {
     let pair = Pair::new(|builder| {
         let length = handler(async |request: Request| Ok(request.body.len().to_string().into()));

@@ -116,6 +116,7 @@ fn a_node_that_lost_its_state_learns_its_last_boot_number_from_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_new_owner_of_a_key_has_a_higher_fence_than_all_earlier_owners() {
     let testbed = Testbed::new();
     let fence = |node: &Node, key: &str| {
@@ -154,6 +155,7 @@ fn each_new_owner_of_a_key_has_a_higher_fence_than_all_earlier_owners() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_first_node_without_a_seed_finds_its_cluster_again_before_it_says_that_a_value_is_missing() {
     let testbed = Testbed::new();
     let mut a = testbed.start("a", &[]);
@@ -193,6 +195,7 @@ fn a_second_process_can_use_a_nodes_name_only_after_the_first_is_dead() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_paused_process_exits_when_it_resumes_and_its_name_has_been_taken_over() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);

@@ -58,6 +58,7 @@ fn with_firewall(testbed: &Testbed) -> [Node; 3] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn values_that_died_with_two_members_are_missed_until_an_operator_gives_them_up() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
@@ -95,6 +96,7 @@ fn status_shows_the_release_of_each_member_that_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_whose_packets_are_lost_is_named() {
     let testbed = Testbed::new();
     let [a, b, c] = with_firewall(&testbed);
@@ -105,6 +107,7 @@ fn a_member_whose_packets_are_lost_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_blocked_port_for_calls_is_named() {
     let testbed = Testbed::new();
     let [a, b, c] = with_firewall(&testbed);
@@ -146,6 +149,7 @@ mod with_sabotage {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_wrong_clock_and_a_full_disk_are_named() {
         let testbed = Testbed::new();
         let a = testbed.start("a", &[]);

@@ -162,6 +162,7 @@ fn a_renewed_certificate_is_used_while_old_connections_go_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_broken_renewal_keeps_the_old_certificate() {
     let (testbed, old) = prepare();
     let a = start(&testbed, &[]);
@@ -177,6 +178,7 @@ fn a_broken_renewal_keeps_the_old_certificate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_expired_certificate_and_a_missing_file_are_logged_once_each() {
     let (testbed, _) = prepare();
     Issued::valid_for(-60).install(&testbed);

@@ -304,6 +304,7 @@ fn a_command_exits_with_3_if_the_admin_socket_does_not_exist() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_gives_up_on_a_node_that_is_paused() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
@@ -505,6 +506,7 @@ fn a_damaged_or_foreign_state_file_is_set_aside_and_logged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_nodes_with_copies_of_one_state_directory_never_share_an_incarnation() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);

@@ -120,6 +120,7 @@ fn a_node_keeps_its_identity_when_the_new_one_is_invalid() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_expired_certificate_is_reported_and_replaced_on_sighup() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");

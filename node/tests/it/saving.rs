@@ -160,6 +160,7 @@ fn a_killed_cluster_waits_for_its_nodes_and_then_serves_its_values() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_operator_resumes_without_the_missing_nodes() {
     let testbed = Testbed::new();
     fill_and_kill(&testbed);

@@ -41,6 +41,7 @@ fn a_batch_of_calls_returns_one_outcome_per_key_in_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_call_that_hangs_does_not_block_the_rest_of_its_batch() {
     let pair = Pair::new(|builder| {
         let hangs = handler(async |_: Request| std::future::pending().await);

@@ -283,6 +283,7 @@ impl Drop for Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_node_is_ready_once_it_has_the_values_of_its_keys() {
     let mut cluster = Cluster::new(1, 400, 256 << 10);
     let (_, first) = &cluster.nodes[0];

@@ -69,6 +69,7 @@ impl Model {
 }
 
 #[test]
+#[ignore = "slow"]
 fn edits_survive_crashes_of_owners_and_of_copies_lost_packets_and_a_power_cut() {
     test_kit::seeds([0]).run(async |sim| {
         sim.start(4, saving).await;

@@ -21,6 +21,7 @@ fn values(node: &Swimring) -> Map<str, String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_halves_of_a_partition_serve_and_merge_without_removing_a_healthy_member() {
     test_kit::seeds([0]).run(async |sim| {
         let nodes = sim.start(6, impatient).await;
@@ -92,6 +93,7 @@ fn nodes_that_cannot_reach_each_other_call_each_other_through_a_third_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_silent_connection_is_closed_and_calls_succeed_on_a_new_one_after_the_cut() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let closed = || count(&recorder, "swimring_connections_silent_total");

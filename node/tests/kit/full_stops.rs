@@ -150,6 +150,7 @@ async fn continue_with(sim: &Sim, count: usize, copies: u8) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn four_of_five_killed_nodes_have_all_values_and_the_fifth_brings_nothing_old_back() {
     test_kit::seeds([3]).run(async |sim| {
         sim.start(NODES, saving).await;

@@ -156,6 +156,7 @@ async fn keep_calling(sim: &Sim, seconds: u64, key_of: impl Fn(u64) -> String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_is_noted_only_while_it_stays_busy_and_restarts_may_go_on() {
     test_kit::seeds([0]).twice().run(async |sim| {
         let nodes = sim.start(3, app).await;

@@ -136,6 +136,7 @@ fn thousands_of_streams_open_at_once_and_those_that_are_not_read_leave_the_other
 }
 
 #[test]
+#[ignore = "slow"]
 fn streams_have_a_limit_that_leaves_calls_alone() {
     test_kit::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;

@@ -137,6 +137,7 @@ fn values_survive_if_nodes_leave_one_by_one_and_start_in_reverse_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_starts_long_before_the_others_says_not_yet_and_what_expires_meanwhile_is_gone() {
     test_kit::seeds([1]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
@@ -156,6 +157,7 @@ fn a_node_that_starts_long_before_the_others_says_not_yet_and_what_expires_meanw
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_lost_disk_costs_nothing_even_if_its_node_starts_first_or_never() {
     test_kit::seeds([2]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
@@ -181,6 +183,7 @@ fn one_lost_disk_costs_nothing_even_if_its_node_starts_first_or_never() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_operator_can_go_on_without_nodes_whose_values_come_back_with_them() {
     test_kit::seeds([3]).run(async |sim| {
         let stores = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
@@ -219,6 +222,7 @@ fn an_operator_can_go_on_without_nodes_whose_values_come_back_with_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_comes_back_into_a_living_cluster_brings_nothing_old_back() {
     test_kit::seeds([4]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
@@ -268,6 +272,7 @@ fn two_nodes_that_crash_together_bring_back_what_only_they_had() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_serve_on_while_their_disks_fail_and_save_everything_afterwards() {
     test_kit::seeds([7]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;

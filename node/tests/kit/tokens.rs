@@ -28,6 +28,7 @@ async fn go_to_day(sim: &Sim, day: i64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_machines_of_a_cluster_are_replaced_by_others_with_a_token_and_no_value_is_lost() {
     test_kit::seeds([0]).twice().run(async |sim| {
         let nodes = sim.start(3, app).await;

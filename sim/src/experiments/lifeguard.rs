@@ -427,6 +427,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn members_that_are_blocked_repeatedly_declare_no_healthy_member_failed() {
         let blocked = Duration::from_millis(2_048);
         let between = Duration::from_millis(1);

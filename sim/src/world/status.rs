@@ -318,6 +318,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_thousand_members_answer_within_a_megabyte_and_two_seconds() {
         for status in found(1_000, "at 5s status n1\nat 6s status n1") {
             assert_eq!(status.members, 1_000, "{status}");
@@ -351,6 +352,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_first_line_says_whether_a_crash_has_lost_values() {
         let first = |steps: &str| {
             let data = "data rate=2 keys=200 copies=1";

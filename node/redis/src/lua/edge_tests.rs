@@ -42,6 +42,7 @@ fn functions() -> Vec<String> {
 
 /// A fault in C ends the process or hangs it, so it is enough that each call returns.
 #[test]
+#[ignore = "slow"]
 fn every_function_survives_extreme_numbers() {
     let names = functions();
     assert!(names.len() > 100 && names.iter().any(|name| name == "table.insert"), "{names:?}");

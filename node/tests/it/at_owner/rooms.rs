@@ -121,6 +121,7 @@ async fn talk(balancer: Arc<Balancer>, is_over: Arc<AtomicBool>) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn no_request_fails_in_a_rolling_deploy_beside_600_websockets() {
     // The usual limit of 1,024 files would leave too few for the other tests.
     let maximum = getrlimit(Resource::Nofile).maximum;

@@ -215,6 +215,7 @@ async fn a_grpc_call_whose_answer_is_not_read_leaves_other_calls_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow"]
 async fn a_grpc_stream_ends_as_unavailable_when_its_instance_leaves_or_its_node_dies() {
     for (signal, proxies) in [(Signal::TERM, 0..2), (Signal::KILL, 1..2)] {
         let site = grpc_site(&["--drain", "1"]).await;

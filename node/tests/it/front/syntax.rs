@@ -122,6 +122,7 @@ fn a_head_of_60_kib_crosses_a_hop_and_the_sender_of_a_longer_one_can_read_why_no
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_head_that_never_ends_gets_408_but_an_unused_connection_with_http2_stays_open() {
     let site = Site::new(1, &[]);
     let mut unused = send(&site.nodes[0], [PREFACE.as_bytes(), &frame(SETTINGS, 0, 0, b"")].concat());

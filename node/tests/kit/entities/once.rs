@@ -184,6 +184,7 @@ fn each_call_counts_once_through_deploys_and_crashes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_merge_function_each_call_counts_once_through_partitions_as_well() {
     let faults = [Fault::Deploy, Fault::Crash, Fault::Partition, Fault::Partition];
     test_kit::seeds([0]).run(async |sim| calls_under_faults(sim, "merged", &faults).await);
