@@ -51,14 +51,12 @@ impl Trouble {
         self.sim.launch(count, move |number, builder| with_rule(app(number, builder))).await;
     }
 
-    async fn move_cordon(&mut self, to: Option<usize>) {
-        let before = std::mem::replace(&mut self.cordoned, to);
+    async fn move_cordon(&mut self, to: usize) {
+        let before = self.cordoned.replace(to);
         if let Some(number) = before.filter(|number| !self.troubled.contains(number)) {
             self.sim.node(number).uncordon().await;
         }
-        if let Some(number) = to {
-            self.sim.node(number).cordon(true).await;
-        }
+        self.sim.node(to).cordon(true).await;
     }
 
     async fn step(&mut self) {
@@ -70,7 +68,7 @@ impl Trouble {
                 let count = 1 + self.pick(2);
                 self.join(count).await;
             }
-            1 => self.move_cordon(Some(number)).await,
+            1 => self.move_cordon(number).await,
             2 => self.recover_after(number, async move {
                 sim.leave(number).await;
                 sleep(time).await;
@@ -108,7 +106,11 @@ impl Trouble {
     async fn calm_down(&mut self) {
         std::mem::take(&mut self.recoveries).join_all().await;
         self.troubled.clear();
-        self.move_cordon(None).await;
+        self.cordoned = None;
+        // The cordon stays at a node that was paused when it moved on.
+        for number in self.sim.numbers() {
+            self.sim.node(number).uncordon().await;
+        }
         self.sim.settled().await;
         sleep(3 * SECOND).await;
         self.ledger.wait_for_all(SHARDS).await;
@@ -125,7 +127,7 @@ impl Trouble {
                 members += 1;
             }
             1 => {
-                self.move_cordon(Some(number)).await;
+                self.move_cordon(number).await;
                 members -= 1;
             }
             _ => {
