@@ -23,9 +23,16 @@ impl Formats {
     pub const COLLECTIONS: Self = Self(8);
     /// The majority rule: the node votes, even if it does not obey the rule itself.
     pub const MAJORITY: Self = Self(16);
+    /// Effects: the node runs the effects of the values that it owns, and accepts messages from other values.
+    pub const EFFECTS: Self = Self(32);
     /// All formats that this release understands.
     pub const OWN: Self = Self(
-        Self::RELAYED_PACKETS.0 | Self::LONG_STREAMS.0 | Self::ENTITIES.0 | Self::COLLECTIONS.0 | Self::MAJORITY.0,
+        Self::RELAYED_PACKETS.0
+            | Self::LONG_STREAMS.0
+            | Self::ENTITIES.0
+            | Self::COLLECTIONS.0
+            | Self::MAJORITY.0
+            | Self::EFFECTS.0,
     );
 
     /// Whether all formats in `others` are among these.

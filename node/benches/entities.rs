@@ -5,20 +5,19 @@
 //! This process is a sixth node without keys, and makes calls at a fixed rate. The first deploy changes the type of the entities, and the
 //! second one changes it back. It fails if a call fails, or an entity has not counted each of its calls once. Needs Linux.
 
-use std::io::{BufRead, BufReader, Read};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+#[expect(dead_code, reason = "the benchmark `effects` uses the rest")]
+mod nodes;
+
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use swimring::typed::typed;
-use swimring::{Builder, CallRequest, Map, Method, Name, Store, Swimring, certs};
+use swimring::{Builder, Map, Method, Store};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-const NODES: usize = 5;
+use self::nodes::{Cluster, NODES, Usage, run_node};
 
 #[derive(Parser)]
 struct Arguments {
@@ -64,146 +63,12 @@ struct Second {
 const COUNT: Method<First, (), ()> = Method::new("count");
 const ABOVE: Method<First, u64, Option<u64>> = Method::new("above");
 
-fn builder(identity: &Path) -> Builder {
-    Swimring::builder(identity).listen(([127, 0, 0, 1], 0).into())
-}
-
-/// Runs until its standard input ends.
-async fn run_node(identity: &str, seed: &str, build: &str) {
-    let store = Store::default();
-    let builder = builder(identity.as_ref()).seed(seed).store(store.clone());
+fn app(builder: Builder, build: &str) -> Builder {
     let builder = match build {
         "first" => builder.method(COUNT, |entity, (), _| entity.calls += 1),
         _ => builder.method(Method::new("count"), |entity: &mut Second, (), _| entity.calls += 1),
     };
-    let is_settled = typed(move |request: swimring::Request, (): ()| {
-        let data = store.data();
-        let owners = request.view.ring().members().iter().filter(|member| member.weight > 0);
-        std::future::ready(Ok::<_, String>(
-            owners.count() == NODES && data.claiming + data.offering + data.checking == 0 && data.copying < 10,
-        ))
-    });
-    let builder = builder.reading_method(ABOVE, |entity, seen| (entity.calls > seen).then_some(entity.calls));
-    let node = builder.service_everywhere("is_settled", is_settled).start().await.expect("the node starts");
-    node.ready().await.expect("it joins");
-    println!("ready");
-    _ = tokio::task::spawn_blocking(|| std::io::stdin().read(&mut [0])).await;
-    node.leave(Duration::from_secs(30)).await;
-}
-
-struct Cluster {
-    directory: PathBuf,
-    node: Swimring,
-    processes: [Option<Child>; NODES],
-}
-
-impl Cluster {
-    async fn start() -> Self {
-        let directory = std::env::temp_dir().join(format!("swimring-bench-{}", std::process::id()));
-        let name = |name: &str| Name::new(name).expect("the name is valid");
-        certs::make_authority(&name("bench"), &directory.join("ca")).expect("the CA can be created");
-        for node in (0..NODES).map(|number| format!("n{number}")).chain(["caller".into()]) {
-            certs::issue(&directory.join("ca"), &name(&node), &[], 2, &directory.join(node)).expect("it can be issued");
-        }
-        let node = builder(&directory.join("caller")).weight(0).start().await.expect("the node starts");
-        let mut cluster = Self { directory, node, processes: Default::default() };
-        for number in 0..NODES {
-            cluster.spawn(number, "first");
-        }
-        cluster.settled().await;
-        cluster
-    }
-
-    fn spawn(&mut self, number: usize, build: &str) {
-        let mut command = Command::new(std::env::current_exe().expect("the program has a path"));
-        command
-            .arg("--node")
-            .arg(self.directory.join(format!("n{number}")))
-            .args([&self.node.gossip_address().to_string(), build]);
-        let process = self.processes[number]
-            .insert(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts"));
-        let output = process.stdout.take().expect("it is piped");
-        assert!(BufReader::new(output).lines().next().is_some(), "n{number} has not joined");
-    }
-
-    async fn restart(&mut self, number: usize, build: &str, is_killed: bool) {
-        let mut process = self.processes[number].take().expect("it runs");
-        if is_killed {
-            process.kill().expect("it can be killed");
-            self.node.wait_for(|view| view.members().any(|member| !member.state.is_present())).await;
-        }
-        // Also closes its standard input.
-        process.wait().expect("it ends");
-        self.spawn(number, build);
-        self.settled().await;
-    }
-
-    async fn settled(&self) {
-        let question = CallRequest::with_value("is_settled", "-", &()).expect("it can be encoded");
-        loop {
-            sleep(Duration::from_millis(300)).await;
-            let answers = self.node.call_members(question.clone()).await.into_iter().map(|(_, answer)| answer.value());
-            if answers.filter(|answer| *answer == Ok(true)).count() == NODES {
-                return;
-            }
-        }
-    }
-
-    /// What this process and the five others use during the next 5 s.
-    async fn usage(&self) -> ClusterUsage {
-        const SPAN: Duration = Duration::from_secs(5);
-        let caller = [std::process::id()];
-        let owners: Vec<u32> = self.processes.iter().flatten().map(Child::id).collect();
-        let caller_before = cpu_seconds(&caller);
-        let owners_before = cpu_seconds(&owners);
-        sleep(SPAN).await;
-        let usage = |processes: &[u32], before: f64| Usage {
-            bytes: resident_bytes(processes),
-            cpu_share: (cpu_seconds(processes) - before) / SPAN.as_secs_f64(),
-        };
-        ClusterUsage { caller: usage(&caller, caller_before), owners: usage(&owners, owners_before) }
-    }
-}
-
-struct ClusterUsage {
-    caller: Usage,
-    owners: Usage,
-}
-
-/// What some processes use together.
-struct Usage {
-    bytes: f64,
-    /// 1 is one whole CPU.
-    cpu_share: f64,
-}
-
-fn cpu_seconds(processes: &[u32]) -> f64 {
-    const USER_TICKS: usize = 13;
-    const SYSTEM_TICKS: usize = 14;
-    (sum_of_stat(processes, USER_TICKS) + sum_of_stat(processes, SYSTEM_TICKS)) / 100.0
-}
-
-fn resident_bytes(processes: &[u32]) -> f64 {
-    const RESIDENT_PAGES: usize = 23;
-    sum_of_stat(processes, RESIDENT_PAGES) * 4_096.0
-}
-
-/// Adds up one field of `/proc/PID/stat`.
-fn sum_of_stat(processes: &[u32], field: usize) -> f64 {
-    let read = |id: &u32| {
-        let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).expect("this is Linux");
-        stat.split(' ').nth(field).and_then(|number| number.parse::<f64>().ok()).expect("the field is a number")
-    };
-    processes.iter().map(read).sum()
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for process in self.processes.iter_mut().flatten() {
-            _ = process.kill().and_then(|()| process.wait());
-        }
-        _ = std::fs::remove_dir_all(&self.directory);
-    }
+    builder.reading_method(ABOVE, |entity, seen| (entity.calls > seen).then_some(entity.calls))
 }
 
 /// Calls the entities in turn while `faults` run. `made` counts the calls.
@@ -262,11 +127,13 @@ async fn idle_watchers(cluster: &Cluster, map: &Map<str, First>, count: u64) -> 
 async fn main() {
     let arguments = Arguments::parse();
     match &*arguments.node {
-        [identity, seed, build] => return run_node(identity, seed, build).await,
+        [identity, seed, build] => {
+            return run_node(identity, seed, Store::default(), |builder| app(builder, build), drop).await;
+        }
         _ if !arguments.bench => return,
         _ => {}
     }
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start(|builder| builder.weight(0)).await;
     let mut figures = json!({});
     let mut made = 0;
     let mut note = |name: &str, figure: Value| {

@@ -30,8 +30,8 @@ use crate::certs::Token;
 use crate::system::System;
 use crate::work::RegisteredWork;
 use crate::{
-    Journal, LongStream, Method, Request, ServiceError, Shard, Shards, StartError, Store, Swimring, TaskResult, Tick,
-    Turn,
+    Attempt, Effect, EffectResult, Journal, LongStream, MapOf, Method, Request, ServiceError, Shard, Shards,
+    StartError, Store, Swimring, TaskResult, Tick, Turn,
 };
 
 /// The shortest idle timeout. QUIC takes zero for "never", and needs time for a few keep-alive packets.
@@ -434,11 +434,20 @@ impl Builder {
         self
     }
 
+    /// Applies the policy of a declared map to every operation on the keys that this node owns, whichever handle has sent it. Gives the
+    /// node a default [store](Self::store) if it has none.
+    pub fn map<K: ?Sized, V>(mut self, map: MapOf<K, V>) -> Self {
+        self.values.functions.add_map(map);
+        self.values.store.get_or_insert_default();
+        self
+    }
+
     /// Registers a method, which [`Map::call`](crate::Map::call) runs at the owner of a key, one at a time for that key. What it has
     /// changed is stored; if it only reads, nothing is written. Gives the node a default [store](Self::store) if it has none.
     ///
     /// The function must not block or have effects outside the value: it runs again if the key moves or changes meanwhile, and only
-    /// the last run counts. Its changes are kept whatever it returns, so check first and change afterwards.
+    /// the last run counts. A key without a value begins with the default. Changes are kept whatever the function returns, unlike those of
+    /// a [`try_method`](Self::try_method).
     pub fn method<V, A, R>(
         mut self,
         method: Method<V, A, R>,
@@ -451,6 +460,78 @@ impl Builder {
     {
         self.values.functions.add_method(method, function);
         self.values.store.get_or_insert_default();
+        self
+    }
+
+    /// Registers a method that needs a value, and whose `Err` changes nothing: neither the value, nor timers, effects or messages.
+    /// A call for a key without a value fails with [`MapError::NoValue`](crate::MapError::NoValue). Otherwise it is like a
+    /// [`method`](Self::method).
+    pub fn try_method<V, A, R, E>(
+        mut self,
+        method: Method<V, A, Result<R, E>>,
+        function: impl Fn(&mut V, A, &mut Turn<V>) -> Result<R, E> + Send + Sync + 'static,
+    ) -> Self
+    where
+        V: Serialize + DeserializeOwned,
+        A: DeserializeOwned,
+        R: Serialize,
+        E: Serialize + Debug,
+    {
+        self.values.functions.add_try_method(method, function);
+        self.values.store.get_or_insert_default();
+        self
+    }
+
+    /// Like [`try_method`](Self::try_method), for a method that may create the value. It gets `None` if there is none, and removes the
+    /// value if it leaves `None`.
+    pub fn creating_method<V, A, R, E>(
+        mut self,
+        method: Method<V, A, Result<R, E>>,
+        function: impl Fn(&mut Option<V>, A, &mut Turn<V>) -> Result<R, E> + Send + Sync + 'static,
+    ) -> Self
+    where
+        V: Serialize + DeserializeOwned,
+        A: DeserializeOwned,
+        R: Serialize,
+        E: Serialize + Debug,
+    {
+        self.values.functions.add_creating_method(method, function);
+        self.values.store.get_or_insert_default();
+        self
+    }
+
+    /// Registers the handler of an effect. The owner of a value runs it after the change that [asked for it](Turn::effect) has its copies,
+    /// and again after an error or a panic, with pauses that grow from a second to a minute.
+    ///
+    /// A deploy lets running effects finish. A crash can repeat one, so give [`Attempt::id`] to the system that the handler changes.
+    /// The handler is cloned for each attempt.
+    ///
+    /// ```
+    /// use swimring::{Builder, Effect, Method};
+    ///
+    /// # #[derive(Clone)] struct Payments;
+    /// # impl Payments { async fn charge(&self, _: &str, _: u32) -> std::io::Result<String> { Ok(String::new()) } }
+    /// # struct Trip;
+    /// const CHARGE: Effect<Trip, u32> = Effect::new("trip.charge");
+    /// const PAID: Method<Trip, String, ()> = Method::new("trip.paid");
+    ///
+    /// fn register(builder: Builder, payments: Payments) -> Builder {
+    ///     builder.effect(CHARGE, async move |effect, cents| {
+    ///         let receipt = payments.charge(effect.id(), cents).await?;
+    ///         effect.then(PAID, receipt)
+    ///     })
+    /// }
+    /// ```
+    pub fn effect<V, A, F>(
+        mut self,
+        effect: Effect<V, A>,
+        handler: impl FnOnce(Attempt<V>, A) -> F + Clone + Send + Sync + 'static,
+    ) -> Self
+    where
+        A: DeserializeOwned,
+        F: Future<Output = EffectResult> + Send + 'static,
+    {
+        self.values.functions.add_effect(effect, handler);
         self
     }
 

@@ -106,6 +106,9 @@ pub use {
     swimring_runtime::transport::{certs, system},
     swimring_runtime::work::InvalidWork,
     swimring_runtime::{arcs, bodies as streaming, typed},
+    swimring_values::map::{
+        Attempt, DeclaredMap, Done, Effect, EffectError, EffectResult, Failed, FailedEffect, Key, MapOf, Queued,
+    },
     swimring_values::map::{Copies, Encoding, KeyCursor, KeyPage, ListedKey, Map, MapError, Method, Turn, Watch},
     swimring_values::replica::entries::{Eviction, StoreLimits},
     swimring_values::store::Store,
@@ -130,7 +133,7 @@ pub use {
     swimring_runtime::host::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, CALLS_AT_ONCE_MAX, OWNERS_MAX, is_seed},
     swimring_runtime::telemetry::{metrics, trace},
     swimring_runtime::transport::stream_limits::{DUPLEX_MAX, LANES, LONG_STREAMS_MAX},
-    swimring_values::map::MAP_NAME_BYTES_MAX,
+    swimring_values::map::{Declared, KeyFor, MAP_NAME_BYTES_MAX, Undeclared},
 };
 
 /// Compiles the examples in the README and the docs.

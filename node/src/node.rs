@@ -24,8 +24,9 @@ use tokio::sync::{broadcast, watch};
 
 use crate::arcs::ArcEvents;
 use crate::{
-    Builder, CallRequest, CallResponse, Event, Gathered, LongStream, LostMember, Map, Member, Name, NameLost,
-    NeverReady, NodeId, RingChange, StartError, StreamRequest, Unfinished, View, Why,
+    Builder, CallRequest, CallResponse, DeclaredMap, Event, FailedEffect, Gathered, Key, LongStream, LostMember, Map,
+    MapError, MapOf, Member, Name, NameLost, NeverReady, NodeId, RingChange, StartError, StreamRequest, Unfinished,
+    View, Why,
 };
 
 /// A running node of the cluster. Clones are handles to the same node.
@@ -221,6 +222,48 @@ impl Swimring {
         name: impl Into<Cow<'static, str>>,
     ) -> Map<K, V> {
         self.values.map(name.into())
+    }
+
+    /// The handle of a declared map. It is cheap to clone.
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    /// use swimring::{MapError, MapOf, Swimring};
+    ///
+    /// const DRIVERS_IN_CELL: MapOf<(i32, i32), Vec<u64>> = MapOf::new("cells").expires_after(Duration::from_secs(60));
+    ///
+    /// async fn drivers_near(node: &Swimring, x: i32, y: i32) -> Result<Vec<u64>, MapError> {
+    ///     Ok(node.open(DRIVERS_IN_CELL).get(&(x, y)).await?.unwrap_or_default())
+    /// }
+    /// ```
+    pub fn open<K: Key + ?Sized, V: Serialize + DeserializeOwned>(&self, map: MapOf<K, V>) -> DeclaredMap<K, V> {
+        self.values.open(map)
+    }
+
+    /// The effects and messages that have failed for good and stay with their values: all, or those with one name. Each member lists at
+    /// most 500.
+    ///
+    /// # Errors
+    /// If not all owners have answered in time.
+    pub async fn failed_effects(&self, name: Option<&str>) -> Result<Vec<FailedEffect>, MapError> {
+        self.values.failed_effects(name).await
+    }
+
+    /// Lets a failed effect begin anew, under the same id. A message goes behind those that were sent after it. Returns false if it is
+    /// no longer among the failed ones.
+    ///
+    /// # Errors
+    /// If the owner of its value has not answered in time.
+    pub async fn retry_effect(&self, effect: &FailedEffect) -> Result<bool, MapError> {
+        self.values.retry_effect(effect).await
+    }
+
+    /// Removes a failed effect from its value. Returns false if it is no longer among the failed ones.
+    ///
+    /// # Errors
+    /// If the owner of its value has not answered in time.
+    pub async fn discard_effect(&self, effect: &FailedEffect) -> Result<bool, MapError> {
+        self.values.discard_effect(effect).await
     }
 }
 

@@ -15,6 +15,7 @@ use crate::report::DataCounts;
 
 mod applications;
 mod certificates;
+mod effects;
 mod limits;
 mod load;
 mod machines;

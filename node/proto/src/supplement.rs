@@ -34,6 +34,32 @@ pub struct Supplement {
     /// The owned work that it offers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub work: Vec<WorkReport>,
+    /// The effects of the values that it owns.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<EffectReport>,
+}
+
+/// The effects with one name at one member, or the messages for one method.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EffectReport {
+    pub name: String,
+    /// Those that have neither ended nor failed for good.
+    pub waiting: u64,
+    /// Those of `waiting` whose last attempt has ended with an error.
+    pub failing: u64,
+    /// Those that have failed for good, and stay with their values.
+    pub failed: u64,
+    /// For how long the next one has been due.
+    pub late_s: u64,
+    /// Those that have failed for good here, whatever became of them. It is 0 again ten minutes after the last one.
+    pub recent_failures: u64,
+}
+
+impl EffectReport {
+    pub fn is_idle(&self) -> bool {
+        self.waiting == 0 && self.failed == 0 && self.recent_failures == 0
+    }
 }
 
 /// What a member serves for its keys: calls, operations of maps, Redis commands, and requests with a key from the front door.

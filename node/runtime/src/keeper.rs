@@ -17,13 +17,16 @@ pub trait Keeper: Send + Sync + std::fmt::Debug {
     /// Whether a node that leaves has to wait until other members have taken over its values.
     fn has_leftovers(&self) -> bool;
 
+    /// Starts no more effects, and waits for those that run. Called before a node that leaves gives up its keys.
+    fn wind_down(&self) -> BoxFuture<'_, ()>;
+
     /// What the node reports of its values.
     fn counts(&self) -> Option<DataCounts>;
 
     /// How many values there are under a key hash, and their bytes.
     fn at(&self, hash: KeyHash) -> (usize, usize);
 
-    /// Adds its gaps and its lost writes to the node's report.
+    /// Adds its gaps, its lost writes and its effects to the node's report.
     fn supplement(&self, supplement: &mut Supplement);
 
     /// Notes that no member has reported missing copies.

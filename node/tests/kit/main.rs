@@ -7,6 +7,7 @@ mod clusters;
 mod collections;
 mod cuts;
 mod duplex;
+mod effects;
 mod entities;
 mod eviction;
 mod faults;

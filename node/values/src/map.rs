@@ -13,27 +13,38 @@ use swimring_membership::codec::{self, Slice};
 use swimring_runtime::host::CALL_TIMEOUT_MAX;
 use swimring_runtime::typed::CallError;
 
+pub use self::declared::{DeclaredMap, MapOf};
+pub use self::effect::{Attempt, Done, Effect, EffectError, EffectResult, Failed};
 pub use self::encoding::Encoding;
 pub use self::error::MapError;
 use self::error::refusal;
+pub use self::failed::FailedEffect;
 pub use self::keys::{KeyCursor, KeyPage, ListedKey};
-pub use self::method::{Method, Turn};
+pub use self::method::Method;
 use self::sending::RawMap;
+pub use self::turn::{Queued, Turn};
+pub use self::typed_keys::{Declared, Key, KeyFor, Undeclared};
 pub use self::waits::Watch;
 pub use self::wire::MAP_NAME_BYTES_MAX;
 use self::wire::{Action, Reply};
 use crate::node::Values;
 
 mod change;
+mod declared;
+mod effect;
 mod encoding;
 mod error;
+pub(super) mod failed;
 pub(super) mod functions;
 pub(super) mod keys;
 mod method;
+pub(super) mod running;
 pub(super) mod sending;
 pub(super) mod service;
 mod stored;
 pub(super) mod timers;
+mod turn;
+mod typed_keys;
 mod upgrade;
 pub(super) mod waits;
 pub(super) mod watching;
@@ -57,24 +68,25 @@ pub enum Copies {
 }
 
 /// Values by key, kept in the memory of the cluster. Each key has one owner, which runs its operations one after the other. When
-/// nodes join, leave or crash, the values follow their keys. Make it with `Swimring::map`, which has an example.
+/// nodes join, leave or crash, the values follow their keys. `Swimring::open` returns the handle of a [declared](MapOf) map, and
+/// `Swimring::map` one for a name.
 ///
 /// Keys are bytes or text, and lie at the same node as the calls with that key. Values are serde types, stored with their field
 /// names, so that a type can gain and lose fields ([`Encoding`]).
 ///
 /// All nodes that own keys need a store (`Builder::store`).
-pub struct Map<K: ?Sized, V> {
+pub struct Map<K: ?Sized, V, Handle = Undeclared> {
     raw: RawMap,
-    types: PhantomData<fn(&K) -> V>,
+    types: PhantomData<fn(&K, Handle) -> V>,
 }
 
-impl<K: ?Sized, V> Clone for Map<K, V> {
+impl<K: ?Sized, V, Handle> Clone for Map<K, V, Handle> {
     fn clone(&self) -> Self {
         Self { raw: self.raw.clone(), types: PhantomData }
     }
 }
 
-impl<K: ?Sized, V> Debug for Map<K, V> {
+impl<K: ?Sized, V, Handle> Debug for Map<K, V, Handle> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "Map({})", self.raw.name)
     }
@@ -83,34 +95,27 @@ impl<K: ?Sized, V> Debug for Map<K, V> {
 impl Values {
     /// See `Swimring::map`.
     pub fn map<K: ?Sized, V>(&self, name: Cow<'static, str>) -> Map<K, V> {
-        let is_valid = (1..=MAP_NAME_BYTES_MAX).contains(&name.len()) && name != "kv";
         assert!(
-            is_valid,
+            declared::is_map_name(&name),
             "{name:?} is not the name of a map: it needs 1 to {MAP_NAME_BYTES_MAX} bytes, and `kv` is taken"
         );
         Map { raw: RawMap::new(self.clone(), name), types: PhantomData }
     }
 }
 
+/// The policy of a map that is not declared. If the owner of a key has [declared](MapOf) the map, its policy applies instead.
 impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// How many copies the values get that are written through this handle. Default: [`Copies::Before(1)`](Copies::Before).
     #[must_use]
     pub fn copies(mut self, copies: Copies) -> Self {
-        self.raw.copies = copies;
+        self.raw.policy = self.raw.policy.with_copies(copies);
         self
     }
 
     /// When values expire that are written through this handle. Each write of a key starts anew. Default: never.
     #[must_use]
     pub fn expires_after(mut self, ttl: Duration) -> Self {
-        self.raw.ttl = Some(ttl);
-        self
-    }
-
-    /// How long to wait for a result, like [`CallRequest::timeout`](swimring_runtime::host::CallRequest::timeout). Default: 5 s.
-    #[must_use]
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.raw.timeout = timeout.min(CALL_TIMEOUT_MAX);
+        self.raw.policy = self.raw.policy.with_ttl(ttl);
         self
     }
 
@@ -128,7 +133,16 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// Default: such a key reads as absent, and what a method makes of it is dropped when the real value returns.
     #[must_use]
     pub fn refusing_in_gaps(mut self) -> Self {
-        self.raw.in_gap = wire::InGap::Refuse;
+        self.raw.policy.in_gap = wire::InGap::Refuse;
+        self
+    }
+}
+
+impl<K: KeyFor<Handle> + ?Sized, V: Serialize + DeserializeOwned, Handle> Map<K, V, Handle> {
+    /// How long to wait for a result, like [`CallRequest::timeout`](swimring_runtime::host::CallRequest::timeout). Default: 5 s.
+    #[must_use]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.raw.timeout = timeout.min(CALL_TIMEOUT_MAX);
         self
     }
 
@@ -145,7 +159,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// # Errors
     /// See [`get`](Self::get).
     pub async fn get_with_version(&self, key: &K) -> Result<Option<(V, u64)>, MapError> {
-        found(&self.raw.send(key.as_ref(), Action::Get).await?)
+        found(&self.raw.send(&key.key_bytes(), Action::Get).await?)
     }
 
     /// Stores a value. Returns its version, which is higher than all earlier ones of the key.
@@ -169,7 +183,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
         loop {
             let value = encoding.encode_value(value)?;
             let put = if encoding == Encoding::Named { Action::PutNamed } else { Action::Put };
-            match reply(&self.raw.send(key.as_ref(), put(Slice(&value), expected)).await?)? {
+            match reply(&self.raw.send(&key.key_bytes(), put(Slice(&value), expected)).await?)? {
                 Reply::Stored(version) => return Ok(version),
                 Reply::NeedsNames if encoding == Encoding::Positional => encoding = Encoding::Named,
                 other => return Err(refusal(other)),
@@ -182,7 +196,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// # Errors
     /// See [`put`](Self::put).
     pub async fn delete(&self, key: &K) -> Result<bool, MapError> {
-        match reply(&self.raw.send(key.as_ref(), Action::Delete).await?)? {
+        match reply(&self.raw.send(&key.key_bytes(), Action::Delete).await?)? {
             Reply::Deleted => Ok(true),
             Reply::Absent => Ok(false),
             other => Err(refusal(other)),
@@ -195,7 +209,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// See [`put`](Self::put).
     pub async fn remove(&self, key: &K) -> Result<Option<V>, MapError> {
         self.raw.require_entities().await?;
-        Ok(found(&self.raw.send(key.as_ref(), Action::Remove).await?)?.map(|(value, _)| value))
+        Ok(found(&self.raw.send(&key.key_bytes(), Action::Remove).await?)?.map(|(value, _)| value))
     }
 
     /// Lets a value expire as if this handle had just written it, see [`expires_after`](Self::expires_after). It gets a new version.
@@ -205,7 +219,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// See [`put`](Self::put).
     pub async fn touch(&self, key: &K) -> Result<bool, MapError> {
         self.raw.require_entities().await?;
-        match reply(&self.raw.send(key.as_ref(), Action::Touch).await?)? {
+        match reply(&self.raw.send(&key.key_bytes(), Action::Touch).await?)? {
             Reply::Stored(_) => Ok(true),
             Reply::Absent => Ok(false),
             other => Err(refusal(other)),
@@ -250,7 +264,11 @@ fn reply(body: &[u8]) -> Result<Reply<'_>, MapError> {
 }
 
 fn decode<T: DeserializeOwned>(encoding: Encoding, bytes: Slice<'_>) -> Result<T, MapError> {
-    encoding.decode(bytes.0).map_err(|_| MapError::Call(CallError::Undecodable))
+    match encoding.decode(bytes.0) {
+        Err(failure) if encoding == Encoding::Named => Err(failure.into()),
+        // Without names, there is no field to point to.
+        decoded => decoded.map_err(|_| MapError::Call(CallError::Undecodable)),
+    }
 }
 
 /// The value in a reply, and its version.

@@ -7,9 +7,10 @@ use swimring_runtime::calls::Calls;
 use swimring_runtime::host::{Host, Prepared, StartError};
 
 use crate::map::functions::Functions;
+use crate::map::running::Runner;
 use crate::map::sending::{Sending, follow_releases};
 use crate::map::waits::Waits;
-use crate::map::{keys, service, timers, watching, wire};
+use crate::map::{failed, keys, service, timers, watching, wire};
 use crate::replica::MESSAGE_BYTES_MAX_MIN;
 use crate::store::loading::{self, Loaded};
 use crate::store::{Store, driver, gaps};
@@ -43,6 +44,7 @@ impl ValuesSetup {
         let Some(store) = &self.store else { return Ok(()) };
         node.add_service(wire::SERVICE, service::service(store.clone(), self.functions.clone()));
         node.add_service(keys::SERVICE, keys::service(store.clone()));
+        node.add_service(failed::SERVICE, failed::service(store.clone()));
         node.add_stream_service(watching::SERVICE, watching::service(store.clone()));
 
         self.loaded = store.read_files(Arc::clone(node.system()), node.name().to_string(), node.hasher()).await?;
@@ -60,6 +62,8 @@ impl ValuesSetup {
         calls.spawn(follow_releases(values.clone()));
         if let Some(store) = self.store {
             tokio::spawn(store.clone().follow(values.clone()));
+            let runner = Runner { store: store.clone(), calls: Arc::clone(calls), functions: self.functions.clone() };
+            calls.spawn(Arc::new(runner).run());
             store.change(|replica| replica.set_merger(Arc::new(self.functions)));
             calls.spawn(timers::run_timers(store.clone(), Arc::clone(calls)));
             if let Some(loaded) = self.loaded {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 
+use self::agenda::Agenda;
 use self::barrier::Barrier;
 use self::cells::Layout;
 use self::checks::Checks;
@@ -51,6 +52,7 @@ use self::wakeups::Wakeups;
 pub use self::wakeups::WatcherId;
 use self::writes::Evictions;
 
+pub(crate) mod agenda;
 pub mod barrier;
 pub mod cells;
 mod changes;
@@ -76,6 +78,7 @@ mod merging;
 pub mod message;
 mod missing;
 mod offers;
+pub(crate) mod outbox;
 mod peer;
 mod peers;
 mod progress;
@@ -178,6 +181,7 @@ pub struct Replica<W> {
     // Callers that wait, and those that can go on.
     reservations: Reservations<W>,
     wakeups: Wakeups<W>,
+    agenda: Agenda<W>,
     released: Vec<W>,
 
     evictions: Evictions,
@@ -214,6 +218,7 @@ impl<W> Replica<W> {
             merger: None,
             reservations: Reservations::default(),
             wakeups: Wakeups::default(),
+            agenda: Agenda::default(),
             released: Vec::new(),
             evictions: Evictions::default(),
             saving: Saving::default(),

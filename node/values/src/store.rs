@@ -22,6 +22,7 @@ use swimring_runtime::transport::system::Clock;
 use tokio::sync::{Notify, oneshot};
 
 pub use self::contents::StoredData;
+use self::effects::RecentFailures;
 use self::locking::Locked;
 pub use self::operations::{Copied, Mode, Retry, Step};
 pub use self::reserving::Reservation;
@@ -33,6 +34,7 @@ use super::replica::entries::{Eviction, KeyValue, StoreLimits};
 
 mod contents;
 pub(super) mod driver;
+mod effects;
 mod files;
 mod following;
 pub(super) mod gaps;
@@ -88,6 +90,7 @@ struct Shared {
     /// Whether the initial hand-over has finished.
     was_complete: AtomicBool,
     day_offset: DayOffset,
+    recent_failures: RecentFailures,
     /// Another store of the same node.
     next: OnceLock<Store>,
     /// Notified when something may have to be done earlier than planned.
@@ -152,6 +155,7 @@ impl Store {
             majority: OnceLock::new(),
             was_complete: AtomicBool::new(false),
             day_offset: DayOffset::default(),
+            recent_failures: RecentFailures::default(),
             next: OnceLock::new(),
             timers: Notify::new(),
             requests: Notify::new(),
@@ -254,6 +258,11 @@ impl Store {
     #[doc(hidden)]
     pub fn now(&self) -> Option<Instant> {
         self.0.node.get().map(|(_, clock)| clock.now())
+    }
+
+    /// The time since 1970 by the machine's clock.
+    pub(crate) fn time_of_day(&self) -> Duration {
+        self.0.node.get().map(|(_, clock)| clock.time_of_day()).unwrap_or_default()
     }
 
     /// Wakes the callers that can go on, and the tasks that have something to do. Called after every change.

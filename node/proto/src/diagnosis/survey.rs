@@ -63,6 +63,7 @@ impl Survey {
         found.extend(self.short_memory());
         found.extend(self.stuck_work());
         found.extend(self.failing_work());
+        found.extend(self.troubled_effects());
         found.extend(self.uneven_load());
         found.extend(self.mixed_releases());
         found.sort_by_key(|problem| problem.severity);

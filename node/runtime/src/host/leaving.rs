@@ -3,6 +3,7 @@
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::{OptionFuture, join};
 use swimring_membership::Instant;
 use swimring_proto::shutdown::{POLL_EVERY, Shutdown, ShutdownStep, Unfinished};
 use tokio::sync::oneshot;
@@ -48,8 +49,9 @@ impl Host {
         let mut shutdown = Shutdown::new(clock.now(), grace);
         shutdown.note_cordoned(*self.cordoned_since());
         let work = self.work();
-        // Tasks stop first, so that they can save their positions even at the last node. Values need the rest of the time.
-        _ = calls.within(async { tokio::time::timeout(grace / 3, work.finish()).await }).await;
+        let effects = OptionFuture::from(self.keeper().map(Keeper::wind_down));
+        // Tasks and effects end first, so that they can store their results even at the last node. Values need the rest of the time.
+        _ = calls.within(async { tokio::time::timeout(grace / 3, join(work.finish(), effects)).await }).await;
         calls.long_streams.leaving.cancel();
         let mut cut_off = Unfinished::default();
         let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;

@@ -102,8 +102,8 @@ pub enum StartError {
     /// The limit for bodies is below 1 MiB, which stores need to talk to each other.
     #[error("the limit for bodies is {0} bytes, but a node that keeps values needs at least 1 MiB")]
     BodiesForStore(usize),
-    /// Two methods have this name.
-    #[error("the method {0:?} is registered twice: each method needs a name of its own, such as \"cart.add\"")]
+    /// Two methods, two effects or two different declared maps have this name.
+    #[error("{0:?} is registered twice: each method, effect and map needs a name of its own, such as \"cart.add\"")]
     Method(String),
     /// A service name is empty, longer than 64 bytes, used twice, or begins with `swimring.`.
     #[error(

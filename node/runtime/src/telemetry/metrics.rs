@@ -12,6 +12,7 @@ use swimring_forwarder::{AdmissionStats, Outcome, Remembered, Running, Unsent, W
 use swimring_membership::{Roster, State, Stats};
 use swimring_proto::hello::{Class, Refusal};
 use swimring_proto::report::DataCounts;
+use swimring_proto::supplement::EffectReport;
 
 use super::labels::{LABEL_VALUES_MAX, LabelValues};
 
@@ -106,6 +107,13 @@ pub const DROPPED: &str = "swimring_frames_dropped_total";
 /// HTTP requests refused before a call was made, by reason.
 pub const HTTP_REFUSED: &str = "swimring_http_refused_total";
 
+/// Seconds from the call of a method to its answer, by method.
+pub const METHOD_SECONDS: &str = "swimring_method_seconds";
+/// Effects and messages of the values that this node owns, by name and state.
+pub const EFFECTS: &str = "swimring_effects";
+/// Attempts of effects and messages, by name and outcome.
+pub const EFFECT_ATTEMPTS: &str = "swimring_effect_attempts_total";
+
 /// Commands that Redis clients have sent.
 pub const REDIS_COMMANDS: &str = "swimring_redis_commands_total";
 /// Commands of Redis clients that do not exist here, by name.
@@ -163,6 +171,9 @@ pub(crate) fn describe() {
     describe_counter!(FINDINGS, "problems that an operator should know about");
     describe_counter!(DROPPED, "frames of other processes that were dropped, by reason");
     describe_counter!(HTTP_REFUSED, "HTTP requests refused before a call was made");
+    describe_histogram!(METHOD_SECONDS, Unit::Seconds, "time from the call of a method to its answer");
+    describe_gauge!(EFFECTS, "effects and messages of the values that this node owns");
+    describe_counter!(EFFECT_ATTEMPTS, "attempts of effects and messages by outcome");
     create_series();
 }
 
@@ -284,21 +295,62 @@ pub fn http_refused(reason: &'static str) {
     counter!(HTTP_REFUSED, "reason" => reason).increment(1);
 }
 
+/// The series of a histogram with one label. To find a series by its labels takes longer than to record a value.
+struct LabelledHistogram {
+    name: &'static str,
+    label: &'static str,
+    values: LabelValues,
+    known: RwLock<BTreeMap<String, Histogram>>,
+}
+
+impl LabelledHistogram {
+    const fn new(name: &'static str, label: &'static str) -> Self {
+        Self { name, label, values: LabelValues::new(), known: RwLock::new(BTreeMap::new()) }
+    }
+
+    fn record(&self, value: &str, took: Duration) {
+        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some(histogram) = known.get(value) {
+            return histogram.record(took);
+        }
+        let has_room = known.len() < LABEL_VALUES_MAX;
+        drop(known);
+        let histogram = histogram!(self.name, self.label => self.values.admit(value));
+        histogram.record(took);
+        if has_room {
+            self.known.write().unwrap_or_else(PoisonError::into_inner).insert(value.into(), histogram);
+        }
+    }
+}
+
 /// Records how long a call took.
 pub(crate) fn call_took(service: &str, took: Duration) {
-    static SERVICES: LabelValues = LabelValues::new();
-    /// To find a series by its labels takes longer than to record a value.
-    static KNOWN: RwLock<BTreeMap<String, Histogram>> = RwLock::new(BTreeMap::new());
-    let known = KNOWN.read().unwrap_or_else(PoisonError::into_inner);
-    if let Some(histogram) = known.get(service) {
-        return histogram.record(took);
-    }
-    let has_room = known.len() < LABEL_VALUES_MAX;
-    drop(known);
-    let histogram = histogram!(CALL_SECONDS, "service" => SERVICES.admit(service));
-    histogram.record(took);
-    if has_room {
-        KNOWN.write().unwrap_or_else(PoisonError::into_inner).insert(service.into(), histogram);
+    static BY_SERVICE: LabelledHistogram = LabelledHistogram::new(CALL_SECONDS, "service");
+    BY_SERVICE.record(service, took);
+}
+
+/// Records how long the call of a method took.
+#[doc(hidden)]
+pub fn method_took(method: &str, took: Duration) {
+    static BY_METHOD: LabelledHistogram = LabelledHistogram::new(METHOD_SECONDS, "method");
+    BY_METHOD.record(method, took);
+}
+
+static EFFECT_NAMES: LabelValues = LabelValues::new();
+
+/// Counts an attempt of an effect. Outcomes: `done`, `error`, and `failed` for good.
+#[doc(hidden)]
+pub fn effect_attempt(effect: &str, outcome: &'static str) {
+    counter!(EFFECT_ATTEMPTS, "effect" => EFFECT_NAMES.admit(effect), "outcome" => outcome).increment(1);
+}
+
+/// Updates the gauges of effects.
+#[doc(hidden)]
+pub fn observe_effects(reports: &[EffectReport]) {
+    for report in reports {
+        for (state, count) in [("waiting", report.waiting), ("failing", report.failing), ("failed", report.failed)] {
+            gauge!(EFFECTS, "effect" => EFFECT_NAMES.admit(&report.name), "state" => state).set(count as f64);
+        }
     }
 }
 

@@ -1,14 +1,47 @@
 //! Spans of calls, in builds with the feature `otlp`. A call belongs to a trace if its context is a W3C `traceparent`, which travels
 //! to the owner of the key.
 
+use bytes::Bytes;
+
+#[cfg(feature = "otlp")]
+use self::spans::current_context;
 #[cfg(feature = "otlp")]
 pub(crate) use self::spans::of_owner;
 #[cfg(feature = "otlp")]
 pub use self::spans::{CallSpan, of_caller};
 #[cfg(not(feature = "otlp"))]
+use self::without::current_context;
+#[cfg(not(feature = "otlp"))]
 pub(crate) use self::without::of_owner;
 #[cfg(not(feature = "otlp"))]
 pub use self::without::{CallSpan, of_caller};
+
+/// The span of one call of a method, named after it. It is a child of its caller's span, and exists only if that does.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct MethodSpan {
+    _of_tracing: tracing::Span,
+    _of_opentelemetry: Option<CallSpan>,
+    context: Bytes,
+}
+
+impl MethodSpan {
+    pub fn begin(map: &str, method: &'static str) -> Self {
+        if tracing::Span::current().is_none() {
+            let mut context = current_context();
+            let span = of_caller(method, &mut context);
+            return Self { _of_tracing: tracing::Span::none(), _of_opentelemetry: Some(span), context };
+        }
+        // A bridge from `tracing` to OpenTelemetry exports this span, and makes it the current one there.
+        let span = tracing::info_span!("method", otel.name = method, method, map);
+        Self { context: span.in_scope(current_context), _of_tracing: span, _of_opentelemetry: None }
+    }
+
+    /// The context for the attempts of the call.
+    pub fn context(&self) -> Bytes {
+        self.context.clone()
+    }
+}
 
 #[cfg(not(feature = "otlp"))]
 mod without {
@@ -27,6 +60,10 @@ mod without {
     /// Would begin the span of a call that this node makes.
     pub fn of_caller(_service: &str, _context: &mut Bytes) -> CallSpan {
         CallSpan
+    }
+
+    pub(super) fn current_context() -> Bytes {
+        Bytes::new()
     }
 
     pub(crate) fn of_owner(_service: &str, _context: &[u8]) -> CallSpan {
@@ -58,10 +95,21 @@ mod spans {
     pub fn of_caller(service: &str, context: &mut Bytes) -> CallSpan {
         let span = begin(service, context, SpanKind::Client);
         if let Some(own) = span.0.as_ref().map(BoxedSpan::span_context).filter(|own| own.is_valid()) {
-            let flags = own.trace_flags().to_u8();
-            *context = format!("00-{}-{}-{flags:02x}", own.trace_id(), own.span_id()).into();
+            *context = traceparent(own);
         }
         span
+    }
+
+    /// The context of the span that the application is in. It is empty outside of one.
+    pub(super) fn current_context() -> Bytes {
+        Context::map_current(|current| {
+            let span = current.span();
+            if span.span_context().is_valid() { traceparent(span.span_context()) } else { Bytes::new() }
+        })
+    }
+
+    fn traceparent(span: &SpanContext) -> Bytes {
+        format!("00-{}-{}-{:02x}", span.trace_id(), span.span_id(), span.trace_flags().to_u8()).into()
     }
 
     /// The span of a call that this node runs for another one.

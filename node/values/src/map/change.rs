@@ -10,13 +10,18 @@ use super::Encoding::{self, Named, Positional};
 use super::encoding::NONE;
 use super::functions::{Function, Functions, Input, Output, catching};
 use super::stored::{Stored, StoredKeys, found, not_yet, version_of};
+use super::turn::NewTimer;
 use super::wire::{Action, Failure, Operation, Reply};
 use crate::encode;
 use crate::replica::WriteOptions;
 use crate::replica::counter::Writer;
 use crate::replica::entity::{CallId, Entity, Notes, Remembered, TIMERS_MAX, Timer};
 use crate::replica::entries::KeyValue;
+use crate::replica::history;
+use crate::replica::outbox::Outbox;
 use crate::store::content_with_head;
+
+mod effects;
 
 /// How long after its deadline a call is still remembered. The hybrid logical clock may step forward when they meet.
 const REMEMBERED_LONGER: Duration = Duration::from_secs(10);
@@ -36,6 +41,23 @@ pub(super) enum Decision {
     Write(Write, Option<Bytes>),
 }
 
+impl Decision {
+    fn with_reply(self, reply: &Reply<'_>) -> Self {
+        match self {
+            Self::Reply(_) => only(reply),
+            Self::Write(write, _) => Self::Write(write, Some(encode(reply))),
+        }
+    }
+}
+
+/// What an entity has besides its value.
+#[derive(Clone)]
+struct Ledger<'a> {
+    /// Its timers are only those of the application.
+    notes: Notes<'a>,
+    outbox: Outbox<'a>,
+}
+
 /// An operation, and everything that it depends on.
 pub(super) struct Change<'a> {
     pub(super) operation: &'a Operation<'a>,
@@ -47,7 +69,10 @@ pub(super) struct Change<'a> {
     pub(super) last_version: u64,
     pub(super) writer: Writer,
     pub(super) now: Instant,
+    pub(super) time_of_day: Duration,
     pub(super) deadline: Instant,
+    /// Finds a member whose release would not run effects.
+    pub(super) member_without_effects: &'a dyn Fn() -> Option<String>,
 }
 
 impl Operation<'_> {
@@ -65,7 +90,7 @@ fn only(reply: &Reply<'_>) -> Decision {
 impl<'a> Change<'a> {
     pub(super) fn decide(&self) -> Result<Decision, Failure> {
         let options = self.operation.options(self.now);
-        let deletes = |reply| Decision::Write(self.write(None, self.notes(), options), Some(reply));
+        let deletes = |reply| Decision::Write(self.write(None, self.ledger(), options), Some(reply));
         Ok(match self.operation.action {
             Action::GetUnless(version) if version == version_of(self.stored) => {
                 Decision::Reply(not_yet(self.stored, self.now))
@@ -74,13 +99,14 @@ impl<'a> Change<'a> {
             Action::Put(..) if self.needs_names() => only(&Reply::NeedsNames),
             Action::Put(value, expected) => self.put(Positional, value.0, expected, options),
             Action::PutNamed(value, expected) => self.put(Named, value.0, expected, options),
+            Action::Rewrite(Positional, ..) if !self.ledger().outbox.is_empty() => return Err(Failure::Busy),
             Action::Rewrite(encoding, value, version) => {
                 self.put(encoding, value.0, Some(version), self.same_options())
             }
             Action::Touch | Action::Remove if self.value().is_none() => only(&Reply::Absent),
             Action::Touch => {
                 let options = WriteOptions { copies: self.same_options().copies, ..options };
-                Decision::Write(self.write(self.value(), self.notes(), options), None)
+                Decision::Write(self.write(self.value(), self.ledger(), options), None)
             }
             Action::Delete => deletes(encode(if self.value().is_some() { &Reply::Deleted } else { &Reply::Absent })),
             Action::Remove => deletes(found(self.stored)),
@@ -91,6 +117,7 @@ impl<'a> Change<'a> {
             Action::Call(name, argument, id) => self.call(name, argument.0, id)?,
             Action::Peek(name, argument) => self.peek(name, argument.0)?,
             Action::RunTimer => self.run_timer(self.writer.time)?,
+            Action::Effect(ref step) => self.step(step)?,
         })
     }
 
@@ -98,31 +125,44 @@ impl<'a> Change<'a> {
         self.stored?.value()
     }
 
-    /// The notes of the entry, without the calls that cannot be repeated any more.
-    fn notes(&self) -> Notes<'a> {
+    /// The notes of the entry, without the calls and the messages that cannot be repeated any more.
+    fn ledger(&self) -> Ledger<'a> {
         let mut notes = self.stored.map(Stored::notes).unwrap_or_default();
         notes.calls.retain(|call| call.until > self.writer.time);
-        notes
+        let mut outbox = Outbox::take_from(&mut notes.timers);
+        outbox.expire(self.writer.time);
+        Ledger { notes, outbox }
     }
 
     /// Nodes learn at different times that all members are upgraded. One that is late must not erase what methods have left.
     fn needs_names(&self) -> bool {
-        let notes = self.notes();
-        !notes.timers.is_empty() || !notes.calls.is_empty()
+        let Ledger { notes, outbox } = self.ledger();
+        !notes.timers.is_empty() || !notes.calls.is_empty() || !outbox.is_empty()
     }
 
     /// The write of a timer that was due when this call was `received`. After a crash, a late bid must not overtake the end of its auction.
     pub(super) fn overdue_timer(&self, received: Instant) -> Option<Write> {
-        let stored = self
-            .stored
-            .filter(|stored| stored.encoding == Named && matches!(self.operation.action, Action::Call(..)))?;
+        let stored = self.stored.filter(|stored| stored.encoding == Named && self.operation.action.is_call())?;
         let due_by = self.writer.time.saturating_sub(self.now.since(received).as_nanos() as u64);
         Entity::of(stored.bytes).due.filter(|due| *due <= due_by)?;
         if let Ok(Decision::Write(write, _)) = self.run_timer(due_by) { Some(write) } else { None }
     }
 
+    /// A write with these keeps the expiry and the copies of the value.
     fn same_options(&self) -> WriteOptions {
-        self.stored.map(|stored| stored.options).unwrap_or_default()
+        let Some(stored) = self.stored else { return WriteOptions::default() };
+        let may_be_held = stored.options.expires.is_none() && stored.has_timers();
+        let held_expiry = if may_be_held { self.ledger().outbox.expiry } else { None };
+        WriteOptions { expires: held_expiry.map(|at| self.instant_at(at)).or(stored.options.expires), ..stored.options }
+    }
+
+    /// When the hybrid logical clock has this reading, or now if that has passed.
+    fn instant_at(&self, time: u64) -> Instant {
+        self.now + Duration::from_nanos(time.saturating_sub(self.writer.time))
+    }
+
+    fn this_write(&self) -> history::Write {
+        (self.writer.id, self.writer.time)
     }
 
     /// The reading of the hybrid logical clock after `delay`.
@@ -134,36 +174,53 @@ impl<'a> Change<'a> {
         if expected.is_some_and(|expected| expected != version_of(self.stored)) {
             only(&Reply::OtherVersion)
         } else {
-            Decision::Write(self.write(Some((encoding, value)), self.notes(), options), None)
+            Decision::Write(self.write(Some((encoding, value)), self.ledger(), options), None)
         }
     }
 
-    /// Makes the new entry. One without a value stays for as long as its calls may be repeated.
-    fn write(&self, value: Option<(Encoding, &[u8])>, mut notes: Notes<'_>, mut options: WriteOptions) -> Write {
+    /// Makes the new entry. One without a value stays for as long as it has an outbox, or its calls may be repeated.
+    fn write(&self, value: Option<(Encoding, &[u8])>, ledger: Ledger<'_>, mut options: WriteOptions) -> Write {
+        let Ledger { mut notes, mut outbox } = ledger;
         let value = match value {
             Some((Positional, value)) => {
+                debug_assert!(outbox.is_empty(), "only a value with field names can have an outbox");
                 return Write { content: Some(content_with_head(self.keys.of(Positional), &[], value)), options };
             }
             Some((Named, value)) => value,
+            None if notes.calls.is_empty() && outbox.is_empty() => return Write { content: None, options },
             None => {
-                let Some(until) = notes.calls.iter().map(|call| call.until).max() else {
-                    return Write { content: None, options };
-                };
                 notes.timers.clear();
-                options.expires = Some(self.now + Duration::from_nanos(until - self.writer.time));
+                options.expires = Some(self.instant_at(notes.calls.iter().map(|call| call.until).max().unwrap_or(0)));
                 options.copies = options.copies.max(self.same_options().copies);
                 &[]
             }
         };
+        outbox.expiry = None;
+        if outbox.holds_entity() {
+            outbox.expiry = options.expires.take().map(|at| self.after(at.since(self.now)));
+            options.awaits_copies = true;
+        } else if let Some(until) = outbox.needed_until() {
+            options.expires = options.expires.map(|at| at.max(self.instant_at(until)));
+        }
         if !notes.history.is_empty() || self.functions.merges.contains_key(self.operation.map) {
             notes.history.add(self.writer, self.last_version);
         }
-        Write { content: Some(content_with_head(self.keys.of(Named), &notes.encode(), value)), options }
+        let head = outbox.encode_with(notes, self.this_write());
+        Write { content: Some(content_with_head(self.keys.of(Named), &head, value)), options }
     }
 
     fn run(&self, function: &Function, argument: &[u8], encoding: Encoding) -> Result<Output, Failure> {
         let time = Duration::from_nanos(self.writer.time);
-        catching(|| function(Input { key: self.key, time, value: self.value(), argument, encoding }))
+        catching(|| {
+            function(Input {
+                key: self.key,
+                time,
+                time_of_day: self.time_of_day,
+                value: self.value(),
+                argument,
+                encoding,
+            })
+        })
     }
 
     fn run_method(&self, name: &str, argument: &[u8]) -> Result<Output, Failure> {
@@ -172,13 +229,14 @@ impl<'a> Change<'a> {
     }
 
     /// Whether a function has left everything as it was.
-    fn only_reads(&self, Output { has_changed, effects, .. }: &Output) -> bool {
-        let cancels = |method: &&str| self.notes().timers.iter().any(|timer| timer.method == *method);
-        if effects.removes {
+    fn only_reads(&self, Output { has_changed, requests, .. }: &Output) -> bool {
+        let cancels = |method: &&str| self.ledger().notes.timers.iter().any(|timer| timer.method == *method);
+        let keeps_value = if requests.removes {
             self.value().is_none()
         } else {
-            !has_changed && effects.timers.is_empty() && !effects.cancelled.iter().any(cancels)
-        }
+            !has_changed && requests.timers.is_empty() && !requests.cancelled.iter().any(cancels)
+        };
+        keeps_value && requests.effects.is_empty()
     }
 
     /// Makes one write of everything that a function has done.
@@ -186,23 +244,24 @@ impl<'a> Change<'a> {
         &self,
         output: &'b Output,
         encoding: Encoding,
-        mut notes: Notes<'b>,
+        mut ledger: Ledger<'b>,
         options: WriteOptions,
     ) -> Result<Decision, Failure> {
-        let effects = &output.effects;
-        let set_by = (self.writer.id, self.writer.time);
-        let before = notes.timers.len();
-        notes.timers.retain(|timer| !effects.cancelled.contains(&timer.method));
-        for (delay, method, argument) in &effects.timers {
-            notes.timers.push(Timer { at: self.after(*delay), set_by, method, argument: Slice(argument) });
+        let requests = &output.requests;
+        let timers = &mut ledger.notes.timers;
+        let before = timers.len();
+        timers.retain(|timer| !requests.cancelled.contains(&timer.method));
+        for NewTimer { delay, method, argument } in &requests.timers {
+            timers.push(Timer { at: self.after(*delay), set_by: self.this_write(), method, argument: Slice(argument) });
         }
-        if notes.timers.len() > TIMERS_MAX.max(before) {
+        if timers.len() > TIMERS_MAX.max(before) {
             return Err(Failure::TooManyTimers);
         }
+        self.add_effects(&mut ledger.outbox, &requests.effects)?;
         // The stored bytes may have fields that this build does not know.
         let same = self.value().filter(|(stored, _)| !output.has_changed && *stored == encoding);
-        let value = (!effects.removes).then(|| same.unwrap_or((encoding, &output.value)));
-        Ok(Decision::Write(self.write(value, notes, options), Some(encode(&Reply::Updated(Slice(&output.answer))))))
+        let value = (!requests.removes).then(|| same.unwrap_or((encoding, &output.value)));
+        Ok(Decision::Write(self.write(value, ledger, options), Some(encode(&Reply::Updated(Slice(&output.answer))))))
     }
 
     fn update(&self, name: &str, argument: &[u8], encoding: Encoding) -> Result<Decision, Failure> {
@@ -213,12 +272,12 @@ impl<'a> Change<'a> {
         if self.only_reads(&output) && options == self.same_options() {
             return Ok(only(&Reply::Updated(Slice(&output.answer))));
         }
-        self.apply(&output, encoding, self.notes(), options)
+        self.apply(&output, encoding, self.ledger(), options)
     }
 
     fn call(&self, name: &str, argument: &[u8], id: CallId) -> Result<Decision, Failure> {
-        let mut notes = self.notes();
-        if let Some(call) = notes.recall(id) {
+        let mut ledger = self.ledger();
+        if let Some(call) = ledger.notes.recall(id) {
             return match call.answer {
                 Some(answer) if call.id == id => Ok(only(&Reply::Updated(answer))),
                 _ => Err(Failure::AnswerLost),
@@ -229,10 +288,10 @@ impl<'a> Change<'a> {
             return Ok(only(&Reply::Updated(Slice(&output.answer))));
         }
         let until = self.after(self.deadline.since(self.now) + REMEMBERED_LONGER);
-        if !notes.remember(Remembered { id, until, answer: Some(Slice(&output.answer)) }) {
+        if !ledger.notes.remember(Remembered { id, until, answer: Some(Slice(&output.answer)) }) {
             return Err(Failure::Busy);
         }
-        self.apply(&output, Named, notes, self.operation.options(self.now))
+        self.apply(&output, Named, ledger, self.operation.options(self.now))
     }
 
     fn peek(&self, name: &str, argument: &[u8]) -> Result<Decision, Failure> {
@@ -245,28 +304,28 @@ impl<'a> Change<'a> {
 
     /// The change of the method and the end of its timer are one write, so it takes effect once.
     fn run_timer(&self, due_by: u64) -> Result<Decision, Failure> {
-        let mut notes = self.notes();
-        let mut due: Vec<usize> = (0..notes.timers.len()).filter(|at| notes.timers[*at].at <= due_by).collect();
-        due.sort_by_key(|at| notes.timers[*at].at);
+        let ledger = self.ledger();
+        let timers = &ledger.notes.timers;
+        let mut due: Vec<usize> = (0..timers.len()).filter(|at| timers[*at].at <= due_by).collect();
+        due.sort_by_key(|at| timers[*at].at);
         let mut decision = Ok(only(&Reply::Absent));
         for at in due {
-            let ran = self.run_method(notes.timers[at].method, notes.timers[at].argument.0);
-            // Another build may be able to run it, so it stays, and the next timer has its turn.
-            if let Err(failure @ (Failure::UnknownMethod(_) | Failure::OtherType(_))) = ran {
-                decision = Err(failure);
-                continue;
+            let mut rest = ledger.clone();
+            let timer = rest.notes.timers.remove(at);
+            let ran = self.run_method(timer.method, timer.argument.0);
+            match ran.and_then(|output| self.apply(&output, Named, rest.clone(), self.same_options())) {
+                // It stays, and the next timer has its turn.
+                Err(failure) if failure.is_transient() => decision = Err(failure),
+                // It would fail again.
+                Err(failure) => return Ok(self.keep_value(rest, &Reply::Failed(failure))),
+                applied => return applied,
             }
-            notes.timers.remove(at);
-            let applied = ran.and_then(|output| self.apply(&output, Named, notes.clone(), self.same_options()));
-            // It would fail again.
-            let drops = |failure| {
-                Decision::Write(
-                    self.write(self.value(), notes, self.same_options()),
-                    Some(encode(&Reply::Failed(failure))),
-                )
-            };
-            return Ok(applied.unwrap_or_else(drops));
         }
         decision
+    }
+
+    /// Stores a changed ledger, and leaves the value as it is.
+    fn keep_value(&self, ledger: Ledger<'_>, reply: &Reply<'_>) -> Decision {
+        Decision::Write(self.write(self.value(), ledger, self.same_options()), Some(encode(reply)))
     }
 }

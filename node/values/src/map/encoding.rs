@@ -61,6 +61,14 @@ impl Encoding {
     }
 }
 
+/// The bytes of a [`Failed`](super::Failed) with an argument that is already encoded.
+pub(super) fn encode_failed(argument: &[u8], reason: &str) -> Vec<u8> {
+    const MAP_OF_TWO: &[u8] = &[0x82];
+    let text = |text: &str| encode_named(text, BytesMode::Normal).expect("text can be encoded");
+    let argument = if argument.starts_with(&[NIL]) { &[NIL] } else { argument };
+    [MAP_OF_TWO, &text("argument"), argument, &text("reason"), &text(reason)].concat()
+}
+
 fn encode_named(value: &(impl Serialize + ?Sized), mode: BytesMode) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::with_capacity(256);
     // As for people, because serde reads flattened fields and tagged enums that way.

@@ -29,8 +29,8 @@ pub enum MapError {
     /// The owner of the key has no method with this name. Nothing has changed.
     #[error("the key's owner has no method {0:?}: register a method in one deploy, and call it in the next")]
     UnknownMethod(String),
-    /// The method cannot read the stored value or the argument, for this reason. Nothing has changed.
-    #[error("the value or the argument has another type than the method: {0}")]
+    /// The stored value, or the argument or the answer of a method, has another type, for this reason. Nothing has changed.
+    #[error("the value or the argument has another type: {0}")]
     OtherType(String),
     /// The method has panicked. Nothing has changed.
     #[error("the method has panicked")]
@@ -48,12 +48,21 @@ pub enum MapError {
     #[error("the method has run, but its answer was too long to be remembered")]
     AnswerLost,
     /// The operation needs all members to be upgraded, and the member with this name is not. Nothing has changed.
-    #[error("the member {0} runs 0.1.1 or earlier, which lacks this operation: upgrade all members first")]
+    #[error("the member {0} runs an earlier release, which lacks this operation: upgrade all members first")]
     EarlierRelease(String),
     /// The value may be at members that are dead or cut off, and the map [refuses](super::Map::refusing_in_gaps) to take it for absent.
     /// Nothing has changed.
     #[error("the value may be at members that are dead or cut off")]
     MayBeMissing,
+    /// The key has no value, and the method needs one. Nothing has changed.
+    #[error("the key has no value")]
+    NoValue,
+    /// The value would have more than 1,024 effects and messages that have not ended. Nothing has changed.
+    #[error("a value can have at most 1,024 effects and messages that have not ended")]
+    TooManyEffects,
+    /// The method has asked for an effect for which its node has no handler. Nothing has changed.
+    #[error("the key's owner has no effect {0:?}: register it with `Builder::effect`")]
+    UnknownEffect(String),
 }
 
 impl MapError {
@@ -78,6 +87,10 @@ impl From<Failure> for MapError {
             Failure::Busy => Self::Busy,
             Failure::AnswerLost => Self::AnswerLost,
             Failure::MayBeMissing => Self::MayBeMissing,
+            Failure::NoValue => Self::NoValue,
+            Failure::TooManyEffects => Self::TooManyEffects,
+            Failure::UnknownEffect(name) => Self::UnknownEffect(name),
+            Failure::EarlierRelease(member) => Self::EarlierRelease(member),
         }
     }
 }

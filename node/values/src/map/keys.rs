@@ -19,7 +19,7 @@ use swimring_runtime::typed::CallError;
 use super::sending::{RawMap, not_executed};
 use super::stored::{StoredKeys, version_of};
 use super::wire::{Action, Reply};
-use super::{Encoding, Map, MapError, decode, each, refusal, reply};
+use super::{Encoding, KeyFor, Map, MapError, decode, each, refusal, reply};
 use crate::encode;
 use crate::replica::entity::MARK;
 use crate::replica::{Access, GROUPS_LOG2};
@@ -192,7 +192,7 @@ impl RawMap {
     }
 }
 
-impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
+impl<K: KeyFor<Handle> + ?Sized, V: Serialize + DeserializeOwned, Handle> Map<K, V, Handle> {
     /// How many keys have a value. Every owner looks through all its entries for this.
     ///
     /// # Errors

@@ -13,14 +13,15 @@ use swimring_proto::view::View;
 use swimring_runtime::calls::retries::{Backoff, is_transient};
 use swimring_runtime::calls::{CallOptions, CallResponse};
 use swimring_runtime::host::CALL_TIMEOUT;
+use swimring_runtime::telemetry::metrics;
+use swimring_runtime::telemetry::trace::MethodSpan;
 use swimring_runtime::typed::CallError;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::upgrade::EarlierMembers;
 use super::waits::lock;
-use super::wire::{Action, CopyPolicy, InGap, Operation, SERVICE};
-use super::{Copies, Encoding, MapError};
-use crate::encode;
+use super::wire::{Action, Policy, SERVICE};
+use super::{Encoding, MapError};
 use crate::node::Values;
 use crate::replica::entity::CallId;
 
@@ -87,26 +88,15 @@ pub(super) struct RawMap {
     pub(super) values: Values,
     shared: Arc<Sending>,
     pub(super) name: Cow<'static, str>,
-    pub(super) copies: Copies,
-    pub(super) ttl: Option<Duration>,
+    pub(super) policy: Policy,
     pub(super) timeout: Duration,
     pub(super) encoding: Encoding,
-    pub(super) in_gap: InGap,
 }
 
 impl RawMap {
     pub(super) fn new(values: Values, name: Cow<'static, str>) -> Self {
         let shared = Arc::clone(values.sending());
-        Self {
-            values,
-            shared,
-            name,
-            copies: Copies::Before(1),
-            ttl: None,
-            timeout: CALL_TIMEOUT,
-            encoding: Encoding::Named,
-            in_gap: InGap::Guess,
-        }
+        Self { values, shared, name, policy: Policy::DEFAULT, timeout: CALL_TIMEOUT, encoding: Encoding::Named }
     }
 
     /// Checks that all members understand entities.
@@ -152,15 +142,8 @@ impl RawMap {
     }
 
     pub(super) fn options(&self, key: &[u8], action: Action<'_>) -> CallOptions {
-        let copies = match self.copies {
-            Copies::None => CopyPolicy::behind(0),
-            Copies::Behind(count) => CopyPolicy::behind(count),
-            Copies::Before(count) => CopyPolicy::before(count),
-            Copies::Exactly(count) => CopyPolicy::exactly(count),
-        };
-        let ttl_ms = self.ttl.map(|ttl| ttl.as_millis().min(u64::MAX.into()) as u64);
         let idempotent = action.is_repeatable();
-        let operation = encode(&(Operation { map: &self.name, copies, ttl_ms, action }, self.in_gap));
+        let operation = self.policy.encode_operation(&self.name, action);
         CallOptions::new(SERVICE, key.to_vec(), operation, self.timeout).idempotent(idempotent)
     }
 
@@ -169,9 +152,10 @@ impl RawMap {
     }
 
     /// Calls a method, and again under the same id until it has an answer or its deadline has passed.
-    pub(super) async fn call_once(&self, key: &[u8], method: &str, argument: &[u8]) -> Result<Bytes, MapError> {
+    pub(super) async fn call_once(&self, key: &[u8], method: &'static str, argument: &[u8]) -> Result<Bytes, MapError> {
         let calls = self.values.calls();
-        let deadline = self.deadline();
+        let begun = calls.clock.now();
+        let deadline = begun + self.timeout;
         self.require_entities().await?;
         let hash = calls.hash(key);
         let slots = self.shared.slots.get_or_init(|| std::iter::repeat_with(Slots::new).take(SLOT_SETS).collect());
@@ -184,8 +168,10 @@ impl RawMap {
         });
         let number = self.shared.calls_so_far.fetch_add(1, Ordering::Relaxed);
         let id = CallId { process: calls.me.life, slot: slot.number, number };
+        let span = MethodSpan::begin(&self.name, method);
         let attempt = || {
             let mut options = self.options(key, Action::Call(method, Slice(argument), id));
+            options.payload.context = span.context();
             options.hash = Some(hash);
             options.timeout = deadline.since(calls.clock.now());
             options
@@ -198,6 +184,7 @@ impl RawMap {
             is_transient(response)
         };
         let response = calls.call_with_retries(Self::backoff(deadline), attempt, is_retried).await;
+        metrics::method_took(method, calls.clock.now().since(begun));
         // A refusal of the last attempt says nothing about earlier ones.
         let refusal = |error: CallError| unknown.map_or(error, Into::into);
         Ok(response.into_result().map_err(refusal)?)

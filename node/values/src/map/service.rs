@@ -3,14 +3,14 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use swimring_membership::{Instant, codec};
+use swimring_membership::{Formats, Instant, codec};
 use swimring_runtime::service::{Entry, Request, ServiceError, Unfulfilled, handler};
 
-use super::Encoding;
 use super::change::{Change, Decision, Write};
 use super::functions::Functions;
 use super::stored::{StoredKeys, found};
 use super::wire::{Action, CopyPolicy, Failure, InGap, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
+use super::{Encoding, MapError};
 use crate::encode;
 use crate::replica::entity::NO_NOTES;
 use crate::replica::{Basis, entries};
@@ -51,11 +51,18 @@ fn label(operation: &[u8]) -> String {
 
 impl Owner {
     async fn serve(self: Arc<Self>, request: Request) -> Result<Bytes, ServiceError> {
-        let (operation, mut appended): (Operation<'_>, _) =
+        let (mut operation, mut appended): (Operation<'_>, _) =
             codec::decode_long_prefix(&request.body).map_err(|_| "this is not an operation of a map")?;
-        let in_gap = codec::decode_appended(&mut appended);
+        let mut in_gap = codec::decode_appended(&mut appended);
         if !(1..=MAP_NAME_BYTES_MAX).contains(&operation.map.len()) {
             return Err("the name of the map is too long".into());
+        }
+        if let Some(declared) = self.functions.policies.get(operation.map)
+            && !operation.action.is_follow_up()
+        {
+            operation.copies = declared.copies;
+            operation.ttl_ms = declared.ttl_ms;
+            in_gap = declared.in_gap;
         }
         let attempt = || std::future::ready(self.attempt(&request, &operation, in_gap));
         let Step::Done((Served { reply, has_written }, copied)) = Store::retry(attempt).await else {
@@ -75,7 +82,7 @@ impl Owner {
         }
         reply.or_else(|failure| match operation.action {
             Action::Update(..) | Action::UpdateNamed(..) => Err(of_update_function(failure)),
-            _ => Ok(encode(&Reply::Failed(failure))),
+            _ => Ok(encode(&Reply::Failed(as_caller_knows_it(failure, &request)))),
         })
     }
 
@@ -129,6 +136,12 @@ impl Owner {
     ) -> Result<(Served, Copied), Retry> {
         let _turn = self.key_locks[keys.key_hash.0 as usize % KEY_LOCKS].lock().unwrap_or_else(PoisonError::into_inner);
         let mut bytes = Vec::new();
+        let time_of_day = self.store.time_of_day();
+        let member_without_effects = || {
+            let mut present = request.view.members().filter(|member| member.state.is_present());
+            let earlier = present.find(|member| !member.record.formats().contains(Formats::EFFECTS))?;
+            Some(earlier.record.profile().name.to_string())
+        };
         let ((mut change, versions), copied) = self.store.read(request, &keys.both, |replica, now| {
             let stored = keys
                 .get(replica, now)
@@ -137,10 +150,19 @@ impl Owner {
             let deleted =
                 || replica.entries().find(keys.key_hash, keys.of(Encoding::Named)).map_or(0, entries::Entry::version);
             let last_version = stored.map_or_else(deleted, |stored| stored.version);
-            let key = &request.key;
-            let functions = &self.functions;
-            let deadline = request.deadline;
-            Change { operation, key, keys, functions, stored, last_version, writer: replica.writer(now), now, deadline }
+            Change {
+                operation,
+                key: &request.key,
+                keys,
+                functions: &self.functions,
+                stored,
+                last_version,
+                writer: replica.writer(now),
+                now,
+                time_of_day,
+                deadline: request.deadline,
+                member_without_effects: &member_without_effects,
+            }
         })?;
         change.stored = change.stored.map(|stored| stored.with_bytes(&bytes));
         if let Some(Write { content, options }) = change.overdue_timer(request.received) {
@@ -172,12 +194,27 @@ fn write(
     if is_strict && !replica.has_holders(keys.key_hash, copies) {
         return Served::unchanged(encode(&Reply::TooFewCopies));
     }
-    match keys.set(replica, now, new.content, new.options, operation.action.basis()) {
+    let may_use_reserve = matches!(operation.action, Action::Effect(_)) && operation.action.is_follow_up();
+    let written = match new.content {
+        Some(content) if may_use_reserve => replica.write_in_reserve(now, keys.key_hash, content, new.options),
+        content => keys.set(replica, now, content, new.options, operation.action.basis()),
+    };
+    match written {
         Ok(version) => {
             Served { reply: Ok(reply.unwrap_or_else(|| encode(&Reply::Stored(version)))), has_written: true }
         }
         Err(entries::Full) => Served::unchanged(encode(&Reply::Full)),
     }
+}
+
+/// Callers of 0.1.2 get later failures as text.
+fn as_caller_knows_it(failure: Failure, request: &Request) -> Failure {
+    let caller = request.view.member(request.caller.node);
+    let is_earlier = caller.is_some_and(|caller| !caller.record.formats().contains(Formats::EFFECTS));
+    if is_earlier && !failure.is_known_to_earlier_releases() {
+        return Failure::Unencodable(MapError::from(failure).to_string());
+    }
+    failure
 }
 
 /// Callers of 0.1.1 know these failures as errors of the call.

@@ -47,7 +47,9 @@ impl StoredKeys {
 
     /// Whether the key has no real entry here, and may have one at members that are lost.
     pub(super) fn may_be_missing<W>(&self, replica: &Replica<W>, copies: u8) -> bool {
-        self.both.iter().all(|key| replica.may_lack(self.key_hash, key, copies))
+        // Timers and effects do not know the policy of their map.
+        let copies_of = |key: &[u8]| replica.entries().find(self.key_hash, key).map_or(0, Entry::copies).max(copies);
+        self.both.iter().all(|key| replica.may_lack(self.key_hash, key, copies_of(key)))
     }
 
     /// Stores a new entry, if there is one, and deletes what else the key has. Returns the new version.
@@ -92,6 +94,11 @@ impl<'a> Stored<'a> {
     pub(super) fn value(self) -> Option<(Encoding, &'a [u8])> {
         let value = if self.encoding == Encoding::Named { Entity::of(self.bytes).value? } else { self.bytes };
         Some((self.encoding, value))
+    }
+
+    /// Whether it has timers, or an outbox.
+    pub(super) fn has_timers(self) -> bool {
+        self.encoding == Encoding::Named && Entity::of(self.bytes).due.is_some()
     }
 
     pub(super) fn notes(self) -> Notes<'a> {

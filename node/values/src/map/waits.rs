@@ -23,7 +23,7 @@ use tokio::sync::{Semaphore, broadcast};
 use super::sending::{RawMap, not_executed};
 use super::watching::Streams;
 use super::wire::{Action, Reply};
-use super::{Encoding, Map, MapError, Method, answer, found, reply};
+use super::{Encoding, KeyFor, Map, MapError, Method, answer, found, reply};
 
 /// Most different waits of one node.
 pub(super) const WAITS_MAX: usize = 1 << 18;
@@ -150,7 +150,7 @@ impl RawMap {
     }
 }
 
-impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
+impl<K: KeyFor<Handle> + ?Sized, V: Serialize + DeserializeOwned, Handle> Map<K, V, Handle> {
     /// Runs a method now and after changes of the value, until it returns `Some`. The method must only read. Several changes may
     /// lead to one run, so ask for what stays true, such as "lines after number 7".
     ///
@@ -166,7 +166,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     {
         let argument = Encoding::Named.encode(argument)?;
         let answer: Option<R> =
-            answer(&self.raw.wait(key.as_ref(), Action::Peek(method.name(), Slice(&argument))).await?)?;
+            answer(&self.raw.wait(&key.key_bytes(), Action::Peek(method.name(), Slice(&argument))).await?)?;
         answer.ok_or(MapError::Call(swimring_runtime::typed::CallError::Undecodable))
     }
 
@@ -183,7 +183,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
                 Err(error) => (Err(error), None),
             })
         };
-        Watch(unfold(Some((self.raw.clone(), key.as_ref().to_vec(), u64::MAX)), next).fuse().boxed())
+        Watch(unfold(Some((self.raw.clone(), key.key_bytes().into_owned(), u64::MAX)), next).fuse().boxed())
     }
 }
 

@@ -1,4 +1,4 @@
-//! An entry of a map with field names: the value, its timers, the answers that may be asked for again, and its history.
+//! An entry of a map with field names: the value, its timers and its outbox, the answers that may be asked for again, and its history.
 //!
 //! They are one entry, so they move, are copied and are restored together. Its key is the length of the map's name plus [`MARK`], that
 //! name, and the application's key. Its bytes are the time of the first timer (0: none), the [`Notes`] as a byte string (empty: none),
@@ -9,6 +9,7 @@ use swimring_membership::codec::{self, Slice};
 
 use super::entries::KeyValue;
 use super::history::{History, Write};
+use super::outbox::hold_same_item;
 
 /// Added to the first byte of a stored key. Earlier values may begin with any byte, so only the key can tell them apart.
 pub const MARK: u8 = 0x80;
@@ -130,7 +131,10 @@ impl<'a> Notes<'a> {
     /// Adds the notes of an earlier version that was written apart.
     fn join(&mut self, earlier: &Self) {
         // A timer that the other side has seen, and does not have, has run or was cancelled there.
-        self.timers.retain(|timer| !earlier.history.has(timer.set_by) || earlier.timers.contains(timer));
+        self.timers.retain(|timer| {
+            !earlier.history.has(timer.set_by)
+                || earlier.timers.iter().any(|theirs| theirs == timer || hold_same_item(theirs, timer))
+        });
         // A timer that sets itself again has done so on both sides, and must not double.
         let is_on_both_sides = |theirs: &Timer<'_>| {
             let mut new = self.timers.iter().filter(|timer| !earlier.history.has(timer.set_by));

@@ -17,6 +17,7 @@ impl<W> Replica<W> {
             let peer = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer);
             assert!(peer.is_none_or(|peer| peer.in_flight(sent.kind) > 0), "a peer counts each request in flight");
         }
+        self.assert_agenda();
         let step = self.requests.last_id().wrapping_add(self.versions.last());
         self.assert_group((step % self.config.layout.groups() as u64) as usize);
     }

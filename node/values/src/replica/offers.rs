@@ -49,6 +49,7 @@ impl<W> Replica<W> {
                 }
             }
         }
+        self.plan_group(now, group, timers.iter().map(|(key, _)| *key));
         for (key, due) in timers {
             self.schedule(now, group, key, Some(due));
         }

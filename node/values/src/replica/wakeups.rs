@@ -6,6 +6,7 @@ use std::time::Duration;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
+use super::outbox::NEVER;
 use super::{Access, Replica};
 
 /// When [`Replica::poll_due`] returns an entity again if its timer has not run, for example because the store is full. In nanoseconds.
@@ -43,7 +44,7 @@ impl<W> Default for Wakeups<W> {
 impl<W> Replica<W> {
     /// Notes when the first timer of an entity is due.
     pub(super) fn schedule(&mut self, now: Instant, group: u16, key: u64, due: Option<u64>) {
-        let due = due.map(|due| due.min(self.time(now) + LOOKED_AT_WITHIN));
+        let due = due.filter(|due| *due != NEVER).map(|due| due.min(self.time(now) + LOOKED_AT_WITHIN));
         let wakeups = &mut self.wakeups;
         let first = wakeups.due.first().map(|(at, ..)| *at);
         if let Some(before) = wakeups.due_of.remove(&key) {

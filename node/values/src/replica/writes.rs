@@ -5,6 +5,7 @@ use std::time::Duration;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
+use super::agenda::outbox_of;
 use super::collection::{self, Collection, ELEMENT_BYTES};
 use super::entries::{self, Change, Edited, Entry, Eviction, Full, KeyValue, PeerId, Room, Victim};
 use super::guesses::written_at;
@@ -85,6 +86,32 @@ impl<W> Replica<W> {
         {
             self.make_room(now, key_hash, growth)?;
         }
+        Ok(self.replace(now, key_hash, content, options, basis))
+    }
+
+    /// Like [`write`](Self::write), up to twice the limits. A store that is full of waiting effects must be able to run them.
+    pub(crate) fn write_in_reserve(
+        &mut self,
+        now: Instant,
+        key_hash: KeyHash,
+        content: KeyValue,
+        options: WriteOptions,
+    ) -> Result<u64, Full> {
+        let fits = self.entries.growth(now, key_hash, &content).is_none_or(|growth| self.entries.fits(growth, 2));
+        if !fits || self.is_too_long(content.bytes()) {
+            return Err(Full);
+        }
+        Ok(self.replace(now, key_hash, content, options, Basis::EarlierValue))
+    }
+
+    fn replace(
+        &mut self,
+        now: Instant,
+        key_hash: KeyHash,
+        content: KeyValue,
+        options: WriteOptions,
+        basis: Basis,
+    ) -> u64 {
         let version = self.version_for(now, key_hash, content.key(), options.copies, basis);
         let writes = self.get(now, key_hash, content.key()).map_or(0, Entry::writes).saturating_add(1);
         let key = self.entries.key_number(content.key());
@@ -93,8 +120,9 @@ impl<W> Replica<W> {
         self.entries.replace(Change { place: key_hash, content, version, expires, writes, copies, is_deleted: false });
         self.copy(now, key_hash, VersionRef { group: self.group(key_hash), key, version }, copies, awaits_copies);
         self.schedule(now, self.group(key_hash), key, due);
+        self.plan_after_write(now, self.group(key_hash), key, due.is_some());
         self.release_watchers(key_hash);
-        Ok(version)
+        version
     }
 
     /// The collection under a key. Drop it before an [`edit`](Self::edit), which otherwise has to copy parts of it.
@@ -191,6 +219,7 @@ impl<W> Replica<W> {
         });
         self.copy(now, key_hash, change, copies, awaits_copies);
         self.schedule(now, change.group, change.key, None);
+        self.plan_after_write(now, change.group, change.key, false);
         self.release_watchers(key_hash);
     }
 
@@ -211,7 +240,11 @@ impl<W> Replica<W> {
             if self.sweep(now) {
                 continue;
             }
-            let is_own = |entry: &Entry| entry.place() != key_hash && self.access(entry.place()) == Access::Served;
+            let is_own = |entry: &Entry| {
+                entry.place() != key_hash
+                    && self.access(entry.place()) == Access::Served
+                    && !outbox_of(entry).holds_entity()
+            };
             let mut cursor = self.evictions.cursor;
             let victim = self.entries.victim(self.evictions.policy, &mut cursor, is_own);
             self.evictions.cursor = cursor;

@@ -116,6 +116,7 @@ impl Store {
             && !is_alone
         {
             metrics::observe_store(&counts, self.awaited_members(None).len());
+            metrics::observe_effects(&self.effect_reports());
         }
     }
 

@@ -128,7 +128,11 @@ impl Keeper for Store {
     }
 
     fn has_leftovers(&self) -> bool {
-        self.leftovers() > 0
+        self.leftovers() > 0 || self.runs_effects()
+    }
+
+    fn wind_down(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.finish_effects())
     }
 
     fn counts(&self) -> Option<DataCounts> {
@@ -161,6 +165,8 @@ impl Keeper for Store {
 
     fn supplement(&self, supplement: &mut Supplement) {
         supplement.gap_members = self.gap_members();
+        supplement.effects = self.effect_reports();
+        supplement.effects.retain(|report| !report.is_idle());
         let lost = self.with(Replica::lost_writes).filter(|lost| lost.count > 0);
         let now = self.now().unwrap_or_default();
         supplement.lost_writes =

@@ -1,0 +1,107 @@
+//! Lists the effects that have failed for good, through all owners, and retries or discards them.
+
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use swimring_forwarder::wire::Scope;
+use swimring_membership::Formats;
+use swimring_membership::codec::{self, Slice};
+use swimring_runtime::calls::CallOptions;
+use swimring_runtime::host::CALL_TIMEOUT;
+use swimring_runtime::service::{Entry, Request, ServiceError, handler};
+use swimring_runtime::typed::CallError;
+
+use super::effect::effect_id;
+use super::error::refusal;
+use super::running::Target;
+use super::wire::{EffectStep, Reply};
+use super::{MapError, reply};
+use crate::encode;
+use crate::node::Values;
+use crate::replica::entity::split_key;
+use crate::replica::outbox::{Address, EffectNumber};
+use crate::store::{Replica, Store};
+
+pub(crate) const SERVICE: &str = "swimring.effects";
+/// Most effects that one owner lists.
+const LISTED_MAX: usize = 500;
+
+/// An effect or a message that has failed for good, and stays with its value.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FailedEffect {
+    /// The name of the effect, or of the message's method.
+    pub name: String,
+    /// See [`Attempt::id`](super::Attempt::id).
+    pub id: String,
+    /// The map of its value.
+    pub map: String,
+    /// The key of its value.
+    pub key: Vec<u8>,
+    /// How many attempts have started.
+    pub attempts: u32,
+    /// The last error.
+    pub reason: String,
+    number: EffectNumber,
+    copies: u8,
+}
+
+pub(crate) fn service(store: Store) -> Entry {
+    let answer = move |request: Request| {
+        let listed = codec::decode_long(&request.body).map(|name| store.with(|replica| list(replica, &request, name)));
+        let listed = listed.map_err(|_| ServiceError::from("this is not a question about effects"));
+        std::future::ready(listed.map(|listed| encode(&listed.unwrap_or_default())))
+    };
+    Entry::new(handler(answer)).everywhere()
+}
+
+fn list(replica: &Replica, request: &Request, name: Option<&str>) -> Vec<FailedEffect> {
+    let failed = replica.failed_effects(request.received, name).take(LISTED_MAX);
+    let described = failed.filter_map(|(entry, effect)| {
+        let (map, key) = split_key(entry.content().key())?;
+        Some(FailedEffect {
+            name: effect.name.into(),
+            id: effect_id(entry.place(), effect.number),
+            map: map.into(),
+            key: key.into(),
+            attempts: effect.attempts,
+            reason: effect.last_error.unwrap_or_default().into(),
+            number: effect.number,
+            copies: entry.copies(),
+        })
+    });
+    described.collect()
+}
+
+#[expect(missing_docs, reason = "`Swimring` documents these methods")]
+impl Values {
+    pub async fn failed_effects(&self, name: Option<&str>) -> Result<Vec<FailedEffect>, MapError> {
+        let calls = self.calls();
+        let view = calls.view();
+        let has_effects =
+            |owner: &_| view.member(*owner).is_some_and(|member| member.record.formats().contains(Formats::EFFECTS));
+        let owners = view.ring().members().iter().filter(|member| member.weight > 0).map(|member| member.id);
+        let options = CallOptions::new(SERVICE, "effects", encode(&name), CALL_TIMEOUT).idempotent(true);
+        let ask = async |owner| {
+            let body = calls.call(options.clone().at(owner, Scope::Members)).await.into_result()?;
+            codec::decode_long::<Vec<FailedEffect>>(&body).map_err(|_| CallError::Undecodable)
+        };
+        Ok(try_join_all(owners.filter(has_effects).map(ask)).await?.concat())
+    }
+
+    pub async fn retry_effect(&self, effect: &FailedEffect) -> Result<bool, MapError> {
+        self.change_failed(effect, EffectStep::Retry(effect.number)).await
+    }
+
+    pub async fn discard_effect(&self, effect: &FailedEffect) -> Result<bool, MapError> {
+        self.change_failed(effect, EffectStep::Discard(effect.number)).await
+    }
+
+    async fn change_failed(&self, effect: &FailedEffect, step: EffectStep<'_>) -> Result<bool, MapError> {
+        let entity = Target::at(Address { map: &effect.map, key: Slice(&effect.key) }, effect.copies);
+        match reply(&entity.send(self.calls(), step, CALL_TIMEOUT).await?)? {
+            Reply::Done => Ok(true),
+            Reply::Absent => Ok(false),
+            other => Err(refusal(other)),
+        }
+    }
+}

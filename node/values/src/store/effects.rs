@@ -1,0 +1,70 @@
+//! What a store reports of its effects, and how a node that leaves waits for those that it runs.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_proto::shutdown::POLL_EVERY;
+use swimring_proto::supplement::EffectReport;
+
+use super::{Replica, Store};
+
+/// For how long after the last of them failures are reported, even if a method has handled them.
+const REPORTED_FOR: Duration = Duration::from_secs(600);
+
+/// By the name of the effect.
+#[derive(Debug, Default)]
+pub(super) struct RecentFailures(Mutex<BTreeMap<String, Failures>>);
+
+#[derive(Debug, Default)]
+struct Failures {
+    count: u64,
+    last: Instant,
+}
+
+impl RecentFailures {
+    fn at(&self, now: Instant) -> MutexGuard<'_, BTreeMap<String, Failures>> {
+        let mut by_name = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        by_name.retain(|_, failures| now.since(failures.last) < REPORTED_FOR);
+        by_name
+    }
+}
+
+impl Store {
+    pub(crate) fn note_failed_effect(&self, name: &str) {
+        let now = self.now().unwrap_or_default();
+        let mut by_name = self.0.recent_failures.at(now);
+        let failures = by_name.entry(name.into()).or_default();
+        failures.count += 1;
+        failures.last = now;
+    }
+
+    /// One for each name that this node has had effects of.
+    pub(super) fn effect_reports(&self) -> Vec<EffectReport> {
+        let now = self.now().unwrap_or_default();
+        let counts = self.with(|replica| replica.effect_counts(now)).unwrap_or_default();
+        let recent = self.0.recent_failures.at(now);
+        let reports = counts.into_iter().map(|(name, counts)| EffectReport {
+            waiting: counts.waiting as u64,
+            failing: counts.failing as u64,
+            failed: counts.failed as u64,
+            late_s: counts.late_s,
+            recent_failures: recent.get(&name).map_or(0, |failures| failures.count),
+            name,
+        });
+        reports.collect()
+    }
+
+    pub(super) fn runs_effects(&self) -> bool {
+        self.with(Replica::runs_jobs) == Some(true)
+    }
+
+    /// Starts no more effects, and waits for those that run.
+    pub(super) async fn finish_effects(&self) {
+        self.change(Replica::close_agenda);
+        while self.runs_effects() {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+}
