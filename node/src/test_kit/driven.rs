@@ -81,6 +81,7 @@ impl Process {
             address: machine.address.ip(),
             network: network.clone(),
             clock: Clock::new(&runtime, now),
+            quic_runtime: Arc::new(quinn::TokioRuntime),
             random: Mutex::new(machine.random),
             disk: machine.disk,
             ahead_ms: Arc::default(),

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Handle, Runtime};
 use tokio::time::{Instant, advance, sleep_until};
 
 /// How far all processes go before packets arrive and the next step begins. tokio's timers are as exact.
@@ -48,10 +48,8 @@ pub(super) struct Host {
 }
 
 impl Host {
-    /// A process that begins at `now`.
-    pub(super) fn new(now: Duration) -> Self {
-        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-        let runtime = runtime.expect("a runtime without sockets needs nothing of the system");
+    /// A process that begins at `now`, on a paused runtime.
+    pub(super) fn new(runtime: Runtime, now: Duration) -> Self {
         let clock = Clock::new(&runtime, now);
         Self { runtime, clock }
     }

@@ -28,8 +28,10 @@
 mod disk;
 #[doc(hidden)]
 pub mod driven;
+mod epoch;
 mod host;
 mod network;
+mod quic_runtime;
 mod registry;
 mod router;
 mod runs;
@@ -43,4 +45,4 @@ pub use self::disk::DiskFault;
 pub use self::registry::DiscoveryFault;
 pub use self::runs::Runs;
 pub use self::seeds::{Seeds, seeds};
-pub use self::sim::Sim;
+pub use self::sim::{Faults, Sim};

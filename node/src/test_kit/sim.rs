@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -11,10 +12,13 @@ use swimring_values::replica::Progress;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+pub use self::random_faults::Faults;
 use super::disk::{Disk, DiskFault};
 use super::registry::DiscoveryFault;
 use super::world::{App, Request, Running, Shared, Slot};
 use crate::{Builder, StartError, Swimring};
+
+mod random_faults;
 
 /// How long [`Sim::settled`] and [`Sim::eventually`] wait, in virtual time.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -27,7 +31,8 @@ const GRACE: Duration = Duration::from_secs(30);
 
 /// A simulated cluster. Its nodes are called `n0`, `n1` and so on, and are named by these numbers.
 ///
-/// Each node has a tokio runtime of its own, whose clock advances only while the test waits. Clones are the same cluster.
+/// Each node has a tokio runtime of its own, whose clock advances only while the test waits. A `tokio::time::Instant` means the
+/// same in the test and at all nodes, to within a millisecond. Clones are the same cluster.
 #[derive(Clone)]
 pub struct Sim(Arc<Shared>);
 
@@ -110,6 +115,7 @@ impl Sim {
             disk: Disk::default(),
             ahead_ms: Arc::new(AtomicI64::new(0)),
             is_paused: false,
+            is_leaving: false,
             running: None,
         };
         self.0.lock().slots.extend((first..first + count).map(slot));
@@ -144,6 +150,43 @@ impl Sim {
     /// The numbers of the nodes that run, paused ones included.
     pub fn numbers(&self) -> Vec<usize> {
         self.0.lock().running_numbers()
+    }
+
+    /// The number of a node that a load balancer might choose, from the seed: it runs, is not paused and does not leave.
+    ///
+    /// # Panics
+    /// If there is none.
+    pub fn any_node(&self) -> usize {
+        let available = self.available();
+        assert!(!available.is_empty(), "no node runs that is neither paused nor leaving");
+        available[self.random().index(available.len())]
+    }
+
+    /// The numbers of the nodes that run, are not paused and do not leave.
+    fn available(&self) -> Vec<usize> {
+        let state = self.0.lock();
+        let mut numbers = state.running_numbers();
+        numbers.retain(|number| !state.slots[*number].is_paused && !state.slots[*number].is_leaving);
+        numbers
+    }
+
+    /// Runs `request` as a task of [any node](Self::any_node), like a request that a client has sent there, and returns its result.
+    ///
+    /// Returns `None` if the process of that node ends first. The request may then have had its effect or not. If the node is paused
+    /// meanwhile, the request continues when it resumes.
+    ///
+    /// # Panics
+    /// If there is no such node, or if the request panics.
+    pub async fn on_any_node<F>(&self, request: impl FnOnce(Swimring) -> F) -> Option<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let Running { node, runtime } = self.running(self.any_node());
+        match runtime.spawn(request(node)).await {
+            Ok(result) => Some(result),
+            Err(ended) if ended.is_panic() => resume_unwind(ended.into_panic()),
+            Err(_) => None,
+        }
     }
 
     /// Runs a task on the runtime of a node. It ends when the node is killed.
@@ -183,6 +226,7 @@ impl Sim {
     pub async fn leave(&self, number: usize) {
         self.note(format!("n{number} leaves"));
         let Running { node, runtime } = self.running(number);
+        self.0.lock().slots[number].is_leaving = true;
         _ = runtime.spawn(async move { node.leave(GRACE).await }).await;
         self.end(number).await;
     }

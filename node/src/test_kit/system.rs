@@ -27,6 +27,7 @@ pub(super) struct SimulatedSystem {
     pub(super) address: IpAddr,
     pub(super) network: Network,
     pub(super) clock: Clock,
+    pub(super) quic_runtime: Arc<dyn quinn::Runtime>,
     pub(super) random: Mutex<Rng>,
     pub(super) disk: Disk,
     /// How many milliseconds the time of day is ahead of the right one.
@@ -46,7 +47,7 @@ impl System for SimulatedSystem {
     }
 
     fn runtime(&self) -> Arc<dyn quinn::Runtime> {
-        Arc::new(quinn::TokioRuntime)
+        Arc::clone(&self.quic_runtime)
     }
 
     fn now(&self) -> Instant {

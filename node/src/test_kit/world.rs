@@ -11,8 +11,10 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::disk::Disk;
+use super::epoch::Epoch;
 use super::host::{Host, QUIET_STEP, STEP, Test, TestStatus};
 use super::network::{Network, address_of};
+use super::quic_runtime::QuicRuntime;
 use super::registry::{DiscoveryFault, list_seeds};
 use super::system::SimulatedSystem;
 use super::trace::Trace;
@@ -41,6 +43,7 @@ pub(super) struct Slot {
     pub(super) disk: Disk,
     pub(super) ahead_ms: Arc<AtomicI64>,
     pub(super) is_paused: bool,
+    pub(super) is_leaving: bool,
     pub(super) running: Option<Running>,
 }
 
@@ -102,6 +105,7 @@ impl Shared {
 /// The loop. Dropping it ends all processes.
 pub(super) struct World {
     shared: Arc<Shared>,
+    epoch: Epoch,
     /// Where the test runs.
     test: Host,
     nodes: Vec<Option<Host>>,
@@ -109,7 +113,8 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, test: Host::new(Duration::ZERO), nodes: Vec::new() }
+        let (epoch, runtime) = Epoch::begin();
+        Self { shared, epoch, test: Host::new(runtime, Duration::ZERO), nodes: Vec::new() }
     }
 
     /// Runs the test to its end. Returns false if that is not reached at the time `limit`.
@@ -168,19 +173,21 @@ impl World {
     }
 
     fn start(&mut self, number: usize, now: Duration, done: oneshot::Sender<Result<Swimring, String>>) {
-        let host = Host::new(now);
+        let host = Host::new(self.epoch.runtime_at(now), now);
         let mut state = self.shared.lock();
         state.started += 1;
         let random = Rng::new(self.shared.seed).fork(2 + state.started);
         let builder = self.builder(&state);
         let slot = &mut state.slots[number];
         slot.is_paused = false;
+        slot.is_leaving = false;
         let system = SimulatedSystem {
             cluster: cluster(),
             name: name_of(number),
             address: address_of(number),
             network: self.shared.network.clone(),
             clock: host.clock().clone(),
+            quic_runtime: Arc::new(QuicRuntime),
             random: Mutex::new(random),
             disk: slot.disk.clone(),
             ahead_ms: Arc::clone(&slot.ahead_ms),

@@ -3,6 +3,7 @@
 //! Each runs few seeds, so that each takes seconds. `SWIMRING_TEST_SEED=0..100` runs more.
 
 mod at_owner;
+mod clocks;
 mod clusters;
 mod collections;
 mod cuts;
@@ -19,6 +20,7 @@ mod majority;
 mod maps;
 mod old_copies;
 mod pair;
+mod random_faults;
 mod repetition;
 mod roles;
 mod router;
