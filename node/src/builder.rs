@@ -56,8 +56,12 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 /// ```
 #[must_use = "a builder does nothing until it is started"]
 pub struct Builder {
-    host: HostSettings,
-    values: ValuesSetup,
+    pub(crate) host: HostSettings,
+    pub(crate) values: ValuesSetup,
+    /// `None` unless it was made by `from_env`.
+    pub(crate) environment: Option<crate::environment::Deferred>,
+    #[cfg(feature = "admin")]
+    pub(crate) admin: crate::server::admin::embedded::AdminSettings,
     /// `start` reports the first error.
     work: Vec<Result<RegisteredWork, InvalidWork>>,
     /// The last service name that was invalid or taken. `start` reports it.
@@ -87,6 +91,9 @@ impl Builder {
         Self {
             host: HostSettings::new(identity),
             values: ValuesSetup::default(),
+            environment: None,
+            #[cfg(feature = "admin")]
+            admin: Default::default(),
             work: Vec::new(),
             invalid_service: None,
         }
@@ -325,9 +332,11 @@ impl Builder {
         self
     }
 
-    /// Where the application writes what the node has logged. Other members show it to operators. Default: nowhere.
+    /// A journal that the application fills from its log, for `swimring events`. The node then writes nothing to it. Default: the node
+    /// keeps a journal of its own events and warnings.
     pub fn journal(mut self, journal: Journal) -> Self {
         self.host.journal = journal;
+        self.host.log = Default::default();
         self
     }
 
@@ -343,6 +352,10 @@ impl Builder {
             return Err(StartError::Service(name));
         }
         let work: Vec<RegisteredWork> = self.work.into_iter().collect::<Result<_, _>>()?;
+        let follower = match self.environment {
+            Some(environment) => environment.prepare(&mut self.host).await?,
+            None => None,
+        };
         self.host.check()?;
         self.values.check(&self.host.limits)?;
         let mut prepared = self.host.prepare().await?;
@@ -358,6 +371,11 @@ impl Builder {
                 values,
             }
         })?;
+        if let Some(follower) = follower {
+            follower.start(&node);
+        }
+        #[cfg(feature = "admin")]
+        self.admin.open(&node).await?;
         for RegisteredWork { settings, runner_at } in work {
             node.host.work().offer(settings, runner_at(node.clone()), CancellationToken::new()).await?;
         }
@@ -430,6 +448,9 @@ impl Builder {
     /// Lets this node keep values of [maps](crate::Map) in its memory. [`limits`](Self::limits) must allow bodies of at least
     /// 1 MiB. Default: no store. A node without one should not own keys that have values.
     pub fn store(mut self, store: Store) -> Self {
+        if let Some(environment) = &self.environment {
+            environment.warn_of_replaced_store(&self.host.log);
+        }
         self.values.store = Some(store);
         self
     }

@@ -34,6 +34,7 @@
 //! | to | use |
 //! |---|---|
 //! | configure, start and stop a node | [`Builder`], [`Swimring`] |
+//! | operate it like a standalone node | [`Builder::from_env`], and `Builder::admin` |
 //! | handle calls | [`handler`] and [`Request`], or [`typed`] for serde values |
 //! | call the owner of a key | [`CallRequest`], [`CallResponse`] |
 //! | run a task or a job at one member | [`Builder::work`], [`Builder::every`] |
@@ -49,7 +50,8 @@
 //! |---|---|---|
 //! | `library` | | a node inside your application: membership, calls and maps |
 //! | `router` | `library` | the module `router`: each request to an axum router runs at the owner of its key |
-//! | `runtime` | `library` | the module `server`: the Redis port, the key-value store, the admin endpoint and the dashboard |
+//! | `admin` | `library` | `Builder::admin` and the module `server`: the admin endpoint, the dashboard and readiness checks, without Lua |
+//! | `runtime` | `admin` | the Redis port, and export and import of values |
 //! | `front` | `runtime`, `router` | the module `front`: the front door, a proxy for HTTP applications |
 //! | `command` (default) | `front` | the `swimring` command |
 //! | `otlp` | `command` | export of traces to an OpenTelemetry collector |
@@ -71,6 +73,8 @@
 mod builder;
 #[doc(hidden)]
 pub mod compat;
+#[cfg(feature = "library")]
+mod environment;
 #[cfg(feature = "front")]
 pub mod front;
 #[cfg(feature = "library")]
@@ -82,7 +86,7 @@ pub mod proto;
 mod proxying;
 #[cfg(feature = "router")]
 pub mod router;
-#[cfg(feature = "runtime")]
+#[cfg(feature = "admin")]
 pub mod server;
 #[cfg(feature = "library-test-kit")]
 pub mod test_kit;
@@ -93,6 +97,7 @@ mod work;
 #[doc(inline)]
 pub use {
     self::builder::Builder,
+    self::environment::InvalidEnvironment,
     self::node::Swimring,
     self::work::{Shard, Shards, TaskResult, Tick},
     swimring_proto::shutdown::Unfinished,

@@ -38,6 +38,8 @@ fn the_library_builds_no_http_server_and_the_router_no_lua() {
     assert!(!library.contains("axum") && !library.contains("hyper") && !library.contains("mlua"));
     let router = dependencies("swimring", &["--no-default-features", "--features", "router"]);
     assert!(router.contains("axum") && !router.contains("mlua"));
+    let admin = dependencies("swimring", &["--no-default-features", "--features", "admin"]);
+    assert!(!admin.contains("mlua") && !admin.contains("clap"));
 }
 
 /// What protocol code must not contain. It gets time and randomness as arguments, does no I/O, and iterates in a fixed order.
@@ -93,7 +95,10 @@ const OUTSIDE: [&str; 12] = [
 ];
 
 /// Files of the node that may use the operating system, and why.
-const MAY_USE_IT: [(&str, &str); 14] = [
+const MAY_USE_IT: [(&str, &str); 17] = [
+    ("options/advertise.rs", "an option of a real process"),
+    ("options/seed_file.rs", "an option of a real process"),
+    ("options/text_file.rs", "an option of a real process"),
     ("transport/system.rs", "`OperatingSystem`"),
     ("transport/state_directory.rs", "`OperatingSystem`"),
     ("transport/save_directory.rs", "`OperatingSystem`"),
@@ -142,6 +147,19 @@ fn a_node_gets_everything_from_outside_through_its_system() {
     }
     assert!(checked > 40, "only {checked} files were found");
     assert!(wrong.is_empty(), "use `System` (transport/system.rs), and `biased;` in `select!`:\n{}", wrong.join("\n"));
+}
+
+/// The journal of an embedded node gets nothing from `tracing`.
+#[test]
+fn a_node_logs_its_events_with_log_event() {
+    let folders = ["runtime/src", "values/src", "src/work"].map(|folder| root().join("node").join(folder));
+    for path in sources().iter().filter(|path| folders.iter().any(|folder| path.starts_with(folder))) {
+        let text = std::fs::read_to_string(path).expect("sources can be read");
+        let code: String = text.split_whitespace().collect();
+        for level in ["info", "warn", "error"] {
+            assert!(!code.contains(&format!("tracing::{level}!(event=")), "use `log_event!` in {}", path.display());
+        }
+    }
 }
 
 #[test]

@@ -52,6 +52,7 @@ use crate::bodies::EndOnDrop;
 use crate::gossip::{Input, ToDial};
 use crate::majority::MajorityState;
 use crate::service::{self, Services, Unfulfilled};
+use crate::telemetry::event_log::EventLog;
 use crate::telemetry::{metrics, trace};
 use crate::transport::system::Clock;
 
@@ -157,6 +158,7 @@ fn within_limit(result: Result<Bytes, Bytes>, bytes_max: usize) -> Result<Bytes,
 pub struct Calls {
     pub me: Instance,
     pub clock: Clock,
+    pub log: EventLog,
     /// The size limit of request and response bodies.
     pub body_bytes_max: usize,
     /// `None` without the majority rule.
@@ -188,6 +190,7 @@ pub struct Calls {
 pub(crate) struct CallsStart {
     pub(crate) me: Instance,
     pub(crate) clock: Clock,
+    pub(crate) log: EventLog,
     pub(crate) routing: Routing,
     pub(crate) majority: Option<Arc<MajorityState>>,
     pub(crate) control: mpsc::Sender<Input>,
@@ -205,6 +208,7 @@ impl Calls {
         let calls = Arc::new(Self {
             me: start.me,
             clock: start.clock.clone(),
+            log: start.log,
             body_bytes_max: start.admission.limits().body_bytes_max,
             majority: start.majority,
             long_streams: start.long_streams,

@@ -33,6 +33,8 @@ use super::majority::MajorityState;
 use super::publisher::{self, Behind, Publication, Published};
 use super::state::State as StateDirectory;
 use crate::liveness_lease::{LivenessLease, RENEW_EVERY};
+use crate::log_event;
+use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
 use crate::transport::endpoint::{Established, Port, TransportKeys, close, close_code};
 use crate::transport::handshake_limiter::HandshakePermit;
@@ -107,6 +109,7 @@ pub(crate) type ToDial = mpsc::Receiver<(Peer, SocketAddr)>;
 pub(crate) struct GossipStart {
     pub(crate) control: Control,
     pub(crate) state: StateDirectory,
+    pub(crate) log: EventLog,
     pub(crate) tls: Tls,
     pub(crate) system: Arc<dyn System>,
     pub(crate) socket: Socket,
@@ -145,6 +148,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
     let driver = Driver {
         control: start.control,
         state: start.state,
+        log: start.log,
         clock: Clock::new(start.system),
         port,
         inbox: inbox.downgrade(),
@@ -184,6 +188,7 @@ struct Conn {
 struct Driver {
     control: Control,
     state: StateDirectory,
+    log: EventLog,
     clock: Clock,
     port: Port,
     /// Weak, because the driver must not keep its own inbox open.
@@ -219,7 +224,7 @@ struct Driver {
 
 impl Driver {
     async fn run(mut self, mut inputs: mpsc::Receiver<Input>, has_ring: Arc<Notify>) {
-        let accepting = tokio::spawn(accept(self.port.clone(), self.inbox.clone()));
+        let accepting = tokio::spawn(accept(self.port.clone(), self.inbox.clone(), self.log.clone()));
         let mut store = tokio::time::interval(STORE_EVERY);
         let mut forget = tokio::time::interval(WARN_AGAIN_EVERY);
         let mut observe = tokio::time::interval(metrics::OBSERVE_EVERY);
@@ -310,7 +315,7 @@ impl Driver {
                     metrics::malformed(Class::Gossip);
                     let address = self.conns.get(&conn).map(|conn| conn.connection.remote_address());
                     if let Some(address) = address.filter(|address| self.port.should_log(*address, &problem)) {
-                        tracing::warn!(%address, %problem, "closed a connection: the node at the other end sent invalid data");
+                        log_event!(self.log, WARN, %address, %problem, "closed a connection: the node at the other end sent invalid data");
                     }
                 }
             }
@@ -347,7 +352,7 @@ impl Driver {
             metrics::hello_refused(Class::Gossip, refusal);
             let address = established.connection.remote_address();
             if refusal != Refusal::Oneself && self.port.should_log(address, &refusal) {
-                tracing::warn!(event = "handshake_refused", %address, %refusal, "refused a connection");
+                log_event!(self.log, WARN, event = "handshake_refused", %address, %refusal, "refused a connection");
             }
             tokio::spawn(async move {
                 let _permit = permit;
@@ -447,7 +452,9 @@ impl Driver {
         }
         let has_changes = edition.is_some() || !waiting.is_empty() || !events.is_empty();
         if has_changes && self.publisher.send(Publication { edition, events, waiting }).is_err() {
-            tracing::error!(
+            log_event!(
+                self.log,
+                ERROR,
                 "the thread that publishes views has ended: this node ends, because its view would become outdated"
             );
             self.publisher_ended = true;
@@ -533,7 +540,7 @@ impl Driver {
             ControlEvent::Peers(PeersEvent::Oneself { address }) => {
                 metrics::finding("seed_is_oneself");
                 if self.port.should_log(address, &"oneself") {
-                    tracing::warn!(%address, "the only seed is the node itself: use the address of another node as the seed, or remove the seed to begin a new cluster");
+                    log_event!(self.log, WARN, %address, "the only seed is the node itself: use the address of another node as the seed, or remove the seed to begin a new cluster");
                 }
             }
             ControlEvent::Peers(PeersEvent::Up { dialled, .. }) => {

@@ -28,6 +28,7 @@ use crate::gossip::{ControlRequest, Gossip, Input};
 use crate::keeper::Keeper;
 use crate::losses::LostMember;
 use crate::publisher::{RingChange, listen};
+use crate::telemetry::event_log::EventLog;
 use crate::telemetry::journal::Journal;
 use crate::transport::system::Clock;
 use crate::work::Work;
@@ -222,6 +223,10 @@ impl Host {
     /// The node's clock, and through it the node's `System`.
     pub fn clock(&self) -> &Clock {
         &self.0.calls.clock
+    }
+
+    pub fn log(&self) -> &EventLog {
+        &self.0.calls.log
     }
 
     pub fn uptime(&self) -> Duration {

@@ -16,6 +16,8 @@ mod liveness_lease;
 pub mod losses;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
 pub mod majority;
+#[doc(hidden)]
+pub mod options;
 mod ordered_mutex;
 pub mod publisher;
 pub mod sabotage;

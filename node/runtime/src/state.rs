@@ -17,6 +17,8 @@ use swimring_membership::{Instant, NodeId, Peer};
 use swimring_proto::control::Control;
 use swimring_proto::majority::Remembered;
 
+use crate::log_event;
+use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
 use crate::transport::system::{StateDirectory, System};
 
@@ -87,7 +89,7 @@ pub(crate) enum Found {
 impl State {
     /// Opens the directory, or creates it, and raises the boot number for this process. If another process has it open,
     /// the error is [`WouldBlock`](io::ErrorKind::WouldBlock).
-    pub(crate) fn open(system: &dyn System, path: &Path, id: NodeId) -> io::Result<(Self, Found)> {
+    pub(crate) fn open(system: &dyn System, path: &Path, id: NodeId, log: EventLog) -> io::Result<(Self, Found)> {
         let directory = system.state(path)?;
         let (mut stored, found) = match directory.read(FILE) {
             Ok(bytes) => match serde_json::from_slice::<Stored>(&bytes) {
@@ -115,6 +117,7 @@ impl State {
             failed: Arc::default(),
             written: Arc::default(),
             is_failing: false,
+            log,
         };
         let writer = Writer::start(storing, system.has_threads())?;
         Ok((Self { stored, fence, unconfirmed_votes: None, writer }, found))
@@ -267,6 +270,7 @@ struct Storing {
     failed: Arc<AtomicBool>,
     written: Arc<AtomicU64>,
     is_failing: bool,
+    log: EventLog,
 }
 
 impl Storing {
@@ -277,7 +281,7 @@ impl Storing {
             Ok(()) => {
                 self.written.store(stored.version, Ordering::Release);
                 if was_failing {
-                    tracing::info!(event = "state_stored", %path, "the node's state can be stored again");
+                    log_event!(self.log, INFO, event = "state_stored", %path, "the node's state can be stored again");
                 }
                 false
             }
@@ -285,7 +289,7 @@ impl Storing {
                 self.failed.store(true, Ordering::Relaxed);
                 metrics::finding("state_not_stored");
                 if !was_failing {
-                    tracing::error!(event = "state_not_stored", %path, %problem, "the node's state cannot be stored; trying again");
+                    log_event!(self.log, ERROR, event = "state_not_stored", %path, %problem, "the node's state cannot be stored; trying again");
                 }
                 true
             }
@@ -313,7 +317,7 @@ mod tests {
     }
 
     fn open(directory: &Path, id: NodeId) -> io::Result<(State, Found)> {
-        State::open(&OperatingSystem, directory, id)
+        State::open(&OperatingSystem, directory, id, EventLog::default())
     }
 
     const ID: NodeId = NodeId::from_u128(7);

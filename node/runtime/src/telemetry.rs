@@ -1,6 +1,8 @@
 //! Metrics, and the deduplication of log lines.
 
 pub mod client_places;
+#[doc(hidden)]
+pub mod event_log;
 pub mod journal;
 pub mod labels;
 pub mod log_dedup;

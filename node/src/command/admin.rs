@@ -8,13 +8,15 @@ use anyhow::Context;
 use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use swimring::forwarder::wire::Refusal;
 use swimring::server::admin::{AdminAddress, DataAnswer, Lookup, Members, RingLines};
 use swimring::server::http::VALUE_BYTES_MAX;
 use swimring::server::kv::Keys;
 use swimring::server::readiness::{Health, HealthReport};
+use swimring_runtime::options::numbers::readable;
 
 use super::client::{self, FullResponse};
-use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, record_output_error};
+use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, maps, record_output_error};
 
 /// How long a node may take to leave: `--linger` alone may take an hour.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3_660);
@@ -56,7 +58,27 @@ pub(super) fn run(options: &AdminArgs, request: &Request) -> Result<ExitCode, Fa
     };
     let response =
         response.map_err(|problem| Failure(code(&problem), format!("no answer from {address}: {problem:#}")))?;
+    if matches!(request, Request::Put { .. } | Request::Get(_) | Request::Del(_)) && lacks_service(&response) {
+        let hint = runtime.block_on(maps::hint(&address, token.as_deref(), "get --map NAME KEY"));
+        return Err(Failure(
+            REFUSED,
+            format!("the key's owner is an embedded node, which has no key-value store. {hint}"),
+        ));
+    }
+    if matches!(request, Request::Keys) && !options.json && lists_no_keys(&response) {
+        let hint = runtime.block_on(maps::hint(&address, token.as_deref(), "keys --map NAME"));
+        errln!("swimring: this node owns no keys of the key-value store. {hint}");
+    }
     Ok(show(options, request, &response))
+}
+
+fn lacks_service(response: &FullResponse) -> bool {
+    let text = String::from_utf8_lossy(&response.body);
+    response.status == StatusCode::SERVICE_UNAVAILABLE && text.contains(&Refusal::NoService.to_string())
+}
+
+fn lists_no_keys(response: &FullResponse) -> bool {
+    serde_json::from_slice(&response.body).is_ok_and(|Keys { keys, .. }| keys.is_empty())
 }
 
 impl AdminArgs {
@@ -334,20 +356,6 @@ fn show_data(report: &DataAnswer) {
     if rows.iter().all(|(count, _)| *count == 0) {
         outln!("nothing moves, and all values have their copies");
     }
-}
-
-/// A number of bytes for a person.
-pub(super) fn readable(bytes: usize) -> String {
-    let mut number = bytes as f64;
-    let mut unit = "B";
-    for next in ["KiB", "MiB", "GiB", "TiB"] {
-        if number < 1_024.0 {
-            break;
-        }
-        number /= 1_024.0;
-        unit = next;
-    }
-    if unit == "B" { format!("{bytes} B") } else { format!("{number:.1} {unit}") }
 }
 
 fn show_health(report: &HealthReport) {

@@ -7,9 +7,10 @@ use std::process::ExitCode;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use swimring::certs::contains_token;
+use swimring_runtime::options::text_file::read;
+use swimring_runtime::options::variables::nearest;
 use toml::de::{DeTable, DeValue};
 
-use super::environment::nearest;
 use super::{Failure, WRONG_USAGE};
 
 /// The subcommand that reads the file.
@@ -22,8 +23,6 @@ const TAG: &str = "tag";
 const TAGS: &str = "environment_tags";
 /// Options whose values are not shown.
 const SECRETS: [&str; 2] = ["redis_password", "token"];
-/// The longest file that is read, in bytes.
-const BYTES_MAX: u64 = 1 << 20;
 
 /// A field of the file.
 #[derive(Debug, PartialEq, Eq)]
@@ -121,30 +120,6 @@ fn check(node: &Command, name: &str, values: &[String]) -> Result<(), String> {
             Err(first.strip_prefix("error: ").unwrap_or(first).to_owned())
         }
         _ => Ok(()),
-    }
-}
-
-/// Reads a small text file.
-pub(super) fn read(path: &Path) -> Result<String, String> {
-    let size = std::fs::metadata(path).map_err(|problem| problem.to_string())?.len();
-    if size > BYTES_MAX {
-        return Err(format!("the file may have at most {BYTES_MAX} bytes"));
-    }
-    let bytes = std::fs::read(path).map_err(|problem| problem.to_string())?;
-    decode(&bytes).ok_or_else(|| "the file is neither UTF-8 nor UTF-16: save it again as UTF-8".into())
-}
-
-/// The text of a file as editors save it: UTF-8, or UTF-16 with a byte-order mark.
-fn decode(bytes: &[u8]) -> Option<String> {
-    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-        if rest.is_empty() { String::from_utf16(&units).ok() } else { None }
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
     }
 }
 
@@ -283,23 +258,6 @@ mod tests {
             field("tag", 6, &["role=web"]),
         ];
         assert_eq!(fields, expected);
-    }
-
-    #[test]
-    fn files_are_read_in_the_encodings_of_editors() {
-        let text = "zone = \"münchen\"\n";
-        let wide = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
-        let little = wide(u16::to_le_bytes);
-        let big = wide(u16::to_be_bytes);
-        for bytes in [
-            text.as_bytes().to_vec(),
-            [b"\xef\xbb\xbf", text.as_bytes()].concat(),
-            [b"\xff\xfe", &*little].concat(),
-            [b"\xfe\xff", &*big].concat(),
-        ] {
-            assert_eq!(decode(&bytes).as_deref(), Some(text));
-        }
-        assert_eq!(decode(b"zone = \"m\xfcnchen\""), None, "Latin-1");
     }
 
     #[test]

@@ -2,65 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fmt::{self, Display, Formatter};
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, Parser};
-use swimring::is_seed;
+use swimring_runtime::options::variables::{UnusedVariable, is_blank, set_variables, unused_variables};
 
 use super::{config, run};
-
-const PREFIX: &str = "SWIMRING_";
-/// The variable of `--seed`.
-pub(super) const SEED: &str = "SWIMRING_SEED";
-
-/// Words that other programs use in their variables, and the Swimring variable that means the same.
-const SYNONYMS: [(&str, &str); 16] = [
-    ("PEER", SEED),
-    ("PEERS", SEED),
-    ("JOIN", SEED),
-    ("BOOTSTRAP", SEED),
-    ("INITIAL", SEED),
-    ("CONTACT", SEED),
-    ("CONTACTS", SEED),
-    ("DISCOVERY", SEED),
-    ("MEMBERS", SEED),
-    ("NODES", SEED),
-    ("NODE", "SWIMRING_NAME"),
-    ("BIND", "SWIMRING_LISTEN"),
-    ("ADDR", "SWIMRING_LISTEN"),
-    ("ADDRESS", "SWIMRING_LISTEN"),
-    ("PORT", "SWIMRING_LISTEN"),
-    ("SIZE", "SWIMRING_EXPECT"),
-];
-
-/// A variable with Swimring's prefix that no option reads.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct UnusedVariable {
-    pub(super) name: String,
-    /// The variable that the user probably meant.
-    suggestion: Option<String>,
-    /// Whether the value is a list of addresses.
-    holds_seeds: bool,
-}
-
-impl UnusedVariable {
-    /// Whether the user probably meant to set seeds.
-    pub(super) fn looks_like_seeds(&self) -> bool {
-        self.holds_seeds || self.suggestion.as_deref() == Some(SEED)
-    }
-}
-
-impl Display for UnusedVariable {
-    /// Does not show the value, which may be a secret.
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "the variable {} has no effect: no option reads it", self.name)?;
-        if let Some(suggestion) = &self.suggestion {
-            write!(f, "; did you mean {suggestion}?")?;
-        }
-        Ok(())
-    }
-}
 
 /// Parses the command line and the environment. Also returns the variables that have no effect.
 pub(super) fn parse<C: Parser>() -> Result<(C, Vec<UnusedVariable>), clap::Error> {
@@ -77,18 +24,6 @@ pub(super) fn parse<C: Parser>() -> Result<(C, Vec<UnusedVariable>), clap::Error
     let unused = unused(&command, &matches, &set_variables());
     let asked = C::from_arg_matches(&matches).map_err(|problem| problem.format(&mut command))?;
     Ok((asked, unused))
-}
-
-/// The environment, without blank values.
-fn set_variables() -> BTreeMap<String, String> {
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
-        .filter(|(_, value)| !is_blank(value))
-        .collect()
-}
-
-fn is_blank(value: &str) -> bool {
-    value.trim().is_empty()
 }
 
 /// Hides the values of variables in the help: the user may have put a secret where a path belongs.
@@ -129,75 +64,27 @@ fn unused(command: &Command, matches: &ArgMatches, set: &BTreeMap<String, String
     let own = variables(running);
     let mut all = all_variables(command);
     all.extend(run::VARIABLES.map(String::from));
-    let takes_seeds = own.iter().any(|name| name == SEED);
-    let ours = set.iter().filter(|(name, _)| name.to_uppercase().starts_with(PREFIX) && !own.contains(name));
-    let ours = ours.filter(|(name, _)| !is_service_link(name, set)).map(|(name, value)| UnusedVariable {
-        name: name.clone(),
-        suggestion: suggestion(name, &own).or_else(|| suggestion(name, &all)),
-        holds_seeds: seeds_in(value).next().is_some() && seeds_in(value).all(is_seed),
-    });
-    ours.filter(|unused| !all.contains(&unused.name) || takes_seeds && unused.holds_seeds).collect()
-}
-
-/// Whether Kubernetes has set this variable for a service. A service called `swimring` sets SWIMRING_SERVICE_HOST,
-/// SWIMRING_PORT and more in every container.
-fn is_service_link(name: &str, set: &BTreeMap<String, String>) -> bool {
-    let services = set.keys().filter_map(|name| name.strip_suffix("_SERVICE_HOST"));
-    let mut rests = services.filter_map(|service| name.strip_prefix(service));
-    rests.any(|rest| rest.starts_with("_SERVICE_") || rest == "_PORT" || rest.starts_with("_PORT_"))
-}
-
-/// The variable in `known` that was probably meant by `name`.
-fn suggestion(name: &str, known: &[String]) -> Option<String> {
-    let name = name.to_uppercase();
-    let words = name.strip_prefix(PREFIX)?;
-    let key = |known: &String| known.strip_prefix(PREFIX).unwrap_or(known).to_owned();
-    // At most one wrong letter in three, and two in all: NODES must not match PRESET.
-    let is_near = |known: &&String| distance(words, &key(known)) <= (words.len() / 3).min(2);
-    let misspelt = known.iter().filter(is_near).min_by_key(|known| distance(words, &key(known)));
-    let plural = format!("_{words}_");
-    let singular = format!("_{words}_").replace("S_", "_");
-    let within =
-        |known: &&String| [&plural, &singular].iter().any(|words| words.contains(&format!("_{}_", key(known))));
-    let extended = || known.iter().filter(within).max_by_key(|known| known.len());
-    let renamed = || {
-        let of_word =
-            |word: &str| SYNONYMS.iter().find(|(synonym, _)| *synonym == word).map(|(_, suggestion)| *suggestion);
-        let suggestion = words.split('_').find_map(of_word)?;
-        known.iter().find(|known| *known == suggestion)
-    };
-    misspelt.or_else(extended).or_else(renamed).cloned()
-}
-
-/// The name in `known` that was probably meant by `name`.
-pub(super) fn nearest<'a>(name: &str, known: &'a [String]) -> Option<&'a str> {
-    let near = known.iter().min_by_key(|known| distance(name, known))?;
-    (distance(name, near) <= (name.len() / 3).clamp(1, 3)).then_some(near)
-}
-
-/// The edit distance (Levenshtein) between two words.
-fn distance(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (0..=other.chars().count()).collect();
-    for (at, letter) in one.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], at + 1);
-        for (column, replaced) in other.chars().enumerate() {
-            let dropped = row[column + 1] + 1;
-            let added = row[column] + 1;
-            let kept = diagonal + usize::from(letter != replaced);
-            diagonal = std::mem::replace(&mut row[column + 1], kept.min(dropped).min(added));
-        }
-    }
-    row.last().copied().unwrap_or_default()
-}
-
-/// Splits a list of seeds at commas, spaces and line breaks.
-pub(super) fn seeds_in(list: &str) -> impl Iterator<Item = &str> {
-    list.split(|letter: char| letter == ',' || letter.is_whitespace()).filter(|seed| !seed.is_empty())
+    unused_variables(set, &own, &all)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use clap::CommandFactory;
+    use swimring_runtime::options::variables::{OF_ALL_NODES, OF_OTHER_COMMANDS, OF_STANDALONE_NODES, PREFIX, SEED};
+
     use super::*;
+
+    #[test]
+    fn the_library_knows_all_variables_of_the_command() {
+        let listed = |lists: &[&[&str]]| lists.concat().into_iter().map(String::from).collect::<BTreeSet<_>>();
+        let command = crate::command::Cli::command();
+        let of_node = variables(command.find_subcommand("node").unwrap());
+        assert_eq!(listed(&[OF_ALL_NODES, OF_STANDALONE_NODES]), of_node.into_iter().collect());
+        let all = all_variables(&command).into_iter().chain(run::VARIABLES.map(String::from));
+        assert_eq!(listed(&[OF_ALL_NODES, OF_STANDALONE_NODES, OF_OTHER_COMMANDS]), all.collect());
+    }
 
     fn command() -> Command {
         let option = |name: &'static str, variable: &'static str| Arg::new(name).long(name).env(variable);

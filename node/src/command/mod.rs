@@ -24,11 +24,10 @@ mod config;
 mod demo;
 mod environment;
 mod local_node;
+mod maps;
 mod node;
 mod run;
-mod secrets;
 mod transfer;
-mod values;
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -41,13 +40,14 @@ use std::time::{Duration, Instant};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use swimring::server::admin::AdminAddress;
+use swimring_runtime::options::numbers::{seconds, whole};
+use swimring_runtime::options::secrets;
+use swimring_runtime::options::variables::UnusedVariable;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::admin::Request;
 use self::certs::Certs;
 use self::cluster::Inquiry;
-use self::environment::UnusedVariable;
-use self::values::{seconds, whole};
 
 /// The command worked, but found a problem: a check failed, or a key has no owner.
 const PROBLEM_FOUND: u8 = 1;
@@ -269,6 +269,12 @@ enum Command {
     Get {
         /// Key of the value
         key: String,
+        /// Print the value of this map as JSON, with its version, expiry and timers; by default, that of the key-value store
+        #[arg(long, value_name = "NAME")]
+        map: Option<String>,
+        /// The key is percent-encoded, as `keys` prints it
+        #[arg(long, requires = "map")]
+        encoded: bool,
         #[command(flatten)]
         options: AdminArgs,
     },
@@ -311,8 +317,14 @@ enum Command {
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// List the keys whose values a node owns, percent-encoded
-    Keys(AdminArgs),
+    /// List the keys whose values a node owns, or all keys of a map, percent-encoded
+    Keys {
+        /// List the keys of this map, in the whole cluster; by default, those of the key-value store that this node owns
+        #[arg(long, value_name = "NAME")]
+        map: Option<String>,
+        #[command(flatten)]
+        options: AdminArgs,
+    },
     /// Change what a running node logs, until it restarts
     Log {
         /// Level or filter, as for `swimring node --log`
@@ -415,9 +427,11 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
         Command::Members(options) => admin::run(&options, &Request::Members),
         Command::Lookup { key, options } => admin::run(&options, &Request::Lookup(key)),
         Command::Put { key, value, ttl, options } => admin::run(&options, &Request::Put { key, value, ttl_s: ttl }),
-        Command::Get { key, options } => admin::run(&options, &Request::Get(key)),
+        Command::Get { key, map: Some(map), encoded, options } => maps::get(&options, &map, &key, encoded),
+        Command::Get { key, options, .. } => admin::run(&options, &Request::Get(key)),
         Command::Del { key, options } => admin::run(&options, &Request::Del(key)),
-        Command::Keys(options) => admin::run(&options, &Request::Keys),
+        Command::Keys { map: Some(map), options } => maps::keys(&options, &map),
+        Command::Keys { options, .. } => admin::run(&options, &Request::Keys),
         Command::Health(options) => admin::run(&options, &Request::Health),
         Command::Cordon { force, options } => admin::run(&options, &Request::Cordon { force }),
         Command::Uncordon(options) => admin::run(&options, &Request::Uncordon),

@@ -1,16 +1,12 @@
 //! `swimring node`: runs one node of a cluster, with the key-value service.
 
-mod advertise;
-mod alone;
 mod args;
 mod credentials;
 mod front;
 mod journal;
 mod listeners;
 mod logging;
-mod memory;
 mod passed_listeners;
-mod seed_file;
 mod supervisor;
 #[cfg(feature = "otlp")]
 mod traces;
@@ -32,16 +28,20 @@ use swimring::server::kv::{self, Store};
 use swimring::server::readiness::Departure;
 use swimring::system::{OperatingSystem, System};
 use swimring::{Builder, Journal, Member, Preset, StartError, Swimring, handler, metrics};
+use swimring_runtime::options::advertise::{self, Advertised};
+use swimring_runtime::options::variables::UnusedVariable;
+use swimring_runtime::options::{alone, seed_file};
+use swimring_runtime::telemetry::event_log::EventLog;
+use swimring_values::node::Values;
+use swimring_values::store::options::StoreOptions;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_appender::non_blocking::ErrorCounter;
 
-use self::advertise::Advertised;
 pub(super) use self::args::NodeArgs;
 use self::args::PresetArg;
 use self::listeners::{ClientServers, Listeners, RunningNode};
 use self::logging::Logging;
 use self::passed_listeners::PassedListeners;
-use super::environment::UnusedVariable;
 use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, write_with_timeout};
 
 /// How often the metrics recorder aggregates its samples.
@@ -129,7 +129,8 @@ async fn serve(
         },
         None => None,
     };
-    let advertised = Advertised::new(advertised, &args).map_err(Failure::with(WRONG_USAGE))?;
+    let advertised =
+        Advertised::new(advertised, args.advertise_calls, args.listen_calls).map_err(Failure::with(WRONG_USAGE))?;
     // The admin socket may be in the state directory. Without an identity directory, create nothing: `start` reports
     // the error.
     let identity = args.credentials.identity_directory().filter(|directory| directory.is_dir());
@@ -153,9 +154,11 @@ async fn serve(
         () = end_signals.received(1) => return Ok(()),
     };
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
-    alone::warn_if_unintended(&args, unused);
+    if args.seeds().next().is_none() && args.seed_file.is_none() {
+        alone::warn_if_unintended(&EventLog::default(), args.expect, unused);
+    }
     if let Some(host) = args.advertise.clone() {
-        tokio::spawn(advertise::follow(node.clone(), host, args.listen));
+        tokio::spawn(advertise::follow(Values::from(node.clone()).host().clone(), host, args.listen));
     }
     let running = RunningNode { node, store, departure: Departure::default(), servers: ClientServers::new(door) };
     let RunningNode { node, departure, .. } = &running;
@@ -186,23 +189,22 @@ async fn serve(
 }
 
 fn store(args: &NodeArgs) -> Store {
-    let limits = memory::store_limits(args, OperatingSystem.memory_limit());
-    let store = Store::new(limits, args.copies).evicting(args.eviction).expecting(args.expect);
-    match &args.save {
-        Some(directory) => store.saved_in(directory),
-        None => store,
-    }
+    let options = StoreOptions {
+        max_entries: args.max_entries,
+        max_memory: args.max_memory,
+        eviction: args.eviction,
+        save: args.save.clone(),
+        copies: args.copies,
+        expect: args.expect,
+    };
+    options.store(OperatingSystem.memory_limit())
 }
 
 fn with_majority(builder: Builder, args: &NodeArgs) -> Builder {
     if !args.majority {
         return builder;
     }
-    if args.expect < 2 {
-        tracing::warn!(
-            "with --majority, set --expect to the number of nodes: otherwise a single new node is a majority of its own"
-        );
-    }
+    alone::warn_if_own_majority(&EventLog::default(), args.expect);
     builder.majority(args.expect)
 }
 

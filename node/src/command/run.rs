@@ -11,13 +11,13 @@ use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use swimring::membership::SHARDS_MAX;
 use swimring::server::admin::AdminAddress;
+use swimring_runtime::options::numbers::{seconds, whole};
 use tokio_util::sync::CancellationToken;
 
 use self::guard::Guard;
 pub(super) use self::guard::watch as guard;
 pub(super) use self::process::VARIABLES;
 use self::session::{Ending, Session};
-use super::values::{seconds, whole};
 use super::{AdminArgs, EndSignals, Failure, INTERNAL_ERROR, WRONG_USAGE};
 
 mod guard;

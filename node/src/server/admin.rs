@@ -4,6 +4,7 @@
 //! header.
 
 mod address;
+pub(crate) mod embedded;
 mod token;
 
 use std::collections::BTreeMap;
@@ -25,8 +26,10 @@ use super::cordon::{cordon_unless_last, has_successor};
 use super::kv::Store;
 use super::overview::Overviews;
 use super::readiness::{Departure, HealthReport};
+#[cfg(feature = "runtime")]
+use super::transfer;
 use super::web::{self, WebLimits};
-use super::{dashboard, http, transfer, work};
+use super::{dashboard, http, maps, work};
 use crate::Swimring;
 
 /// The admin endpoint of a node.
@@ -40,6 +43,8 @@ pub struct Admin {
     metrics: Option<Arc<Render>>,
     store: Option<Store>,
     log: Option<Arc<ChangeLog>>,
+    /// Whether anything waits for [`Departure::wanted`].
+    obeys_leave: bool,
 }
 
 /// Renders the metrics of a recorder in the Prometheus text format.
@@ -132,7 +137,7 @@ pub struct RingLines {
 impl Admin {
     /// Makes the endpoint of `node`, which should see `expect` members.
     pub fn new(node: Swimring, expect: usize, departure: Departure) -> Self {
-        Self { node, expect, departure, metrics: None, store: None, log: None }
+        Self { node, expect, departure, metrics: None, store: None, log: None, obeys_leave: true }
     }
 
     /// Also serves the metrics of a recorder.
@@ -158,7 +163,11 @@ impl Admin {
 
     fn router(self) -> Router {
         let kv = http::router(self.node.clone());
+        #[cfg(feature = "runtime")]
         let transfers = transfer::router(self.node.clone());
+        #[cfg(not(feature = "runtime"))]
+        let transfers = embedded::without_transfers();
+        let maps = maps::router(self.node.clone());
         let work = work::router(self.node.clone());
         let overviews = Overviews::new(self.node.clone(), self.expect).of_admin();
         Router::new()
@@ -179,6 +188,7 @@ impl Admin {
             .with_state(self)
             .merge(kv)
             .merge(transfers)
+            .merge(maps)
             .merge(work)
             .merge(overviews.clone().router())
             .merge(overviews.keys_router())
@@ -439,10 +449,15 @@ struct Wait {
     wait: bool,
 }
 
-async fn leave(State(admin): State<Admin>, Query(Wait { wait }): Query<Wait>) -> StatusCode {
+async fn leave(State(admin): State<Admin>, Query(Wait { wait }): Query<Wait>) -> Response {
+    if !admin.obeys_leave {
+        let text =
+            "this node is part of an application, and leaves when that stops: stop the application, or use `cordon`\n";
+        return (StatusCode::CONFLICT, text).into_response();
+    }
     admin.departure.wanted.cancel();
     if wait {
         admin.departure.over.cancelled().await;
     }
-    StatusCode::NO_CONTENT
+    StatusCode::NO_CONTENT.into_response()
 }

@@ -7,9 +7,12 @@ pub mod dashboard;
 pub mod http;
 mod http_idle;
 pub mod local_host;
+mod maps;
 pub mod overview;
 pub mod readiness;
+#[cfg(feature = "runtime")]
 pub mod redis;
+#[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub mod transfer;
 pub mod web;
@@ -18,8 +21,10 @@ pub mod work;
 
 #[doc(inline)]
 pub use swimring_runtime::telemetry::client_places;
+#[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub use swimring_runtime::transport::client_tcp;
+#[cfg(feature = "runtime")]
 #[doc(inline)]
 pub use swimring_runtime::transport::client_tls::{Acceptor, CertificateError, HandshakeError, ServerCertificate};
 #[doc(inline)]

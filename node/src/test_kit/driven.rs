@@ -85,7 +85,7 @@ impl Process {
             disk: machine.disk,
             ahead_ms: Arc::default(),
         };
-        let builder = app(Builder::new("identity").listen(machine.address).system(Arc::new(system)));
+        let builder = app(Builder::new("identity").listen(machine.address).simulated(Arc::new(system)));
         let node = runtime.block_on(builder.start())?;
         Ok(Self { runtime, node, network, idle, uptime: Duration::ZERO })
     }

@@ -119,3 +119,10 @@ impl System for SimulatedSystem {
         Some(self.address)
     }
 }
+
+impl crate::Builder {
+    /// Runs the node on a simulated system. It keeps no journal, because that reads the machine's clock, and would change reports between runs.
+    pub(super) fn simulated(self, system: Arc<dyn System>) -> Self {
+        self.system(system).journal(crate::Journal::default())
+    }
+}

@@ -185,7 +185,8 @@ impl World {
             disk: slot.disk.clone(),
             ahead_ms: Arc::clone(&slot.ahead_ms),
         };
-        let builder = builder.listen((address_of(number), PORT).into()).system(Arc::new(system)).arcs_log2(ARCS_LOG2);
+        let builder =
+            builder.listen((address_of(number), PORT).into()).simulated(Arc::new(system)).arcs_log2(ARCS_LOG2);
         let app = Arc::clone(&slot.app);
         let shared = Arc::clone(&self.shared);
         let runtime = host.handle().clone();

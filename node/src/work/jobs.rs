@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use swimring_proto::work::Schedule;
+use swimring_runtime::log_event;
 use swimring_runtime::work::{Assignment, InvalidWork, Runner, WorkSettings};
 
 use super::{RegisteredWork, TaskResult};
@@ -147,7 +148,14 @@ impl Job {
             match run(self.assignment.clone(), due).await {
                 Some(Ok(())) => {}
                 Some(Err(problem)) => {
-                    tracing::warn!(event = "job_failed", job = self.key, problem, "a run of a job has failed")
+                    log_event!(
+                        self.node.host.log(),
+                        WARN,
+                        event = "job_failed",
+                        job = self.key,
+                        problem,
+                        "a run of a job has failed"
+                    )
                 }
                 None => break,
             }
@@ -180,7 +188,9 @@ impl Job {
         loop {
             let now = clock.time_of_day();
             if self.schedule.is_in_the_future(now, last) {
-                tracing::warn!(
+                log_event!(
+                    self.node.host.log(),
+                    WARN,
                     event = "job_clock",
                     job = self.key,
                     "the last run of a job is in the future: check the clocks; the job goes on by this node's"
@@ -193,7 +203,9 @@ impl Job {
                 continue;
             }
             if next.skipped > 0 {
-                tracing::warn!(
+                log_event!(
+                    self.node.host.log(),
+                    WARN,
                     event = "job_skipped",
                     job = self.key,
                     runs = next.skipped,
@@ -209,7 +221,7 @@ impl Job {
         let mut has_warned = false;
         while let Err(problem) = self.store(due).await {
             if !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!(event = "job_unsaved", job = self.key, %problem, "a job waits until it can store its last run");
+                log_event!(self.node.host.log(), WARN, event = "job_unsaved", job = self.key, %problem, "a job waits until it can store its last run");
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }

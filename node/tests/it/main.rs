@@ -8,6 +8,7 @@ mod client_ports;
 mod clients;
 mod clusters;
 mod cuts;
+mod embedded;
 mod example;
 mod export;
 mod firewall;

@@ -21,7 +21,8 @@ pub const SERVICE: &str = "kv";
 const TTL_S_MAX: u64 = 3_155_760_000;
 
 /// What is encoded in a listed key: everything that could end it in a URL, a line or a shell.
-const ENCODED: &AsciiSet =
+#[doc(hidden)]
+pub const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':').remove(b'/').remove(b'@');
 
 /// A command for the service. Encoded as JSON, followed by the value.

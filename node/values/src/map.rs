@@ -28,6 +28,8 @@ mod change;
 mod encoding;
 mod error;
 pub(super) mod functions;
+#[doc(hidden)]
+pub mod inspect;
 pub(super) mod keys;
 mod method;
 pub(super) mod sending;

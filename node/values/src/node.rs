@@ -9,7 +9,7 @@ use swimring_runtime::host::{Host, Prepared, StartError};
 use crate::map::functions::Functions;
 use crate::map::sending::{Sending, follow_releases};
 use crate::map::waits::Waits;
-use crate::map::{keys, service, timers, watching, wire};
+use crate::map::{inspect, keys, service, timers, watching, wire};
 use crate::replica::MESSAGE_BYTES_MAX_MIN;
 use crate::store::loading::{self, Loaded};
 use crate::store::{Store, driver, gaps};
@@ -43,6 +43,7 @@ impl ValuesSetup {
         let Some(store) = &self.store else { return Ok(()) };
         node.add_service(wire::SERVICE, service::service(store.clone(), self.functions.clone()));
         node.add_service(keys::SERVICE, keys::service(store.clone()));
+        node.add_service(inspect::SERVICE, inspect::service(store.clone()));
         node.add_stream_service(watching::SERVICE, watching::service(store.clone()));
 
         self.loaded = store.read_files(Arc::clone(node.system()), node.name().to_string(), node.hasher()).await?;

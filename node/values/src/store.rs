@@ -18,6 +18,7 @@ use swimring_runtime::calls::retries::{Backoff, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, Calls, Cork};
 use swimring_runtime::majority::MajorityState;
 use swimring_runtime::service::{Request, ServiceError, Unfulfilled};
+use swimring_runtime::telemetry::event_log::EventLog;
 use swimring_runtime::transport::system::Clock;
 use tokio::sync::{Notify, oneshot};
 
@@ -39,6 +40,8 @@ pub(super) mod gaps;
 pub(super) mod loading;
 mod locking;
 mod operations;
+#[doc(hidden)]
+pub mod options;
 mod reserving;
 mod saving;
 mod time_of_day;
@@ -229,6 +232,11 @@ impl Store {
     #[doc(hidden)]
     pub fn calls(&self) -> Option<Arc<Calls>> {
         self.0.node.get()?.0.upgrade()
+    }
+
+    /// The event log of the node that the store belongs to.
+    fn log(&self) -> EventLog {
+        self.calls().map(|calls| calls.log.clone()).unwrap_or_default()
     }
 
     pub(crate) fn obeys_majority(&self) -> bool {

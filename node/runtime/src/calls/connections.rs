@@ -21,6 +21,7 @@ use super::lanes::{keep_lane, open_lanes};
 use super::large_bodies::{receive_large, send_large};
 use super::peer_link::{PeerLink, Writers};
 use super::{Calls, Report, rank};
+use crate::log_event;
 use crate::ordered_mutex::{Held, OrderedMutex};
 use crate::telemetry::metrics;
 use crate::transport::endpoint::{Established, Port, close_code};
@@ -243,8 +244,9 @@ impl Calls {
                 // reached.
                 if self.connections.port.should_log(address, &why) {
                     let view = self.view();
-                    let member = view.member(peer.id).map(|member| member.record.profile().name.as_str());
-                    tracing::warn!(member, %address, why, ?wait, "cannot connect to a member for calls; trying again");
+                    let member = view.member(peer.id).map(|member| member.record.profile().name.to_string());
+                    let member = member.unwrap_or_else(|| peer.id.to_string());
+                    log_event!(self.log, WARN, member, %address, why, ?wait, "cannot connect to a member for calls; trying again");
                 }
                 self.control.report_dial(peer, false);
             }

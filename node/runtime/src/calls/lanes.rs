@@ -20,6 +20,7 @@ use super::duplex::{receive_duplex, send_duplex};
 use super::reader::Reader;
 use super::serving::{Body, on_call, on_cancel, turn_away};
 use super::{Report, Token};
+use crate::log_event;
 use crate::telemetry::metrics;
 use crate::transport::endpoint::close_code;
 use crate::transport::stream_limits::LANES;
@@ -225,7 +226,7 @@ fn handle_group<'a>(
 pub(super) fn close_malformed(session: &Session, problem: Malformed) {
     metrics::malformed(Class::Calls);
     if session.calls.connections.port().should_log(session.connection.remote_address(), &problem) {
-        tracing::warn!(%problem, node = %session.from.node, "closed a connection for calls: the node at the other end sent invalid data");
+        log_event!(session.calls.log, WARN, %problem, node = %session.from.node, "closed a connection for calls: the node at the other end sent invalid data");
     }
     session.connection.close(close_code(Goodbye::Malformed), b"no frame");
 }

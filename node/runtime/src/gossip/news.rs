@@ -11,6 +11,7 @@ use swimring_proto::reach::ReachEvent;
 
 use super::Driver;
 use super::name_lost::NameLost;
+use crate::log_event;
 use crate::telemetry::metrics;
 
 /// Most targets whose dial failures are logged, and most different reasons for each. Metrics count all failures.
@@ -34,7 +35,9 @@ impl Driver {
             Event::Rebooted { boot } => {
                 metrics::finding("boot_raised");
                 if self.port.should_log_about(&"this node", &"boot") {
-                    tracing::warn!(
+                    log_event!(
+                        self.log,
+                        WARN,
                         boot,
                         "the cluster knows a higher boot number of this node than the state directory: the boot was raised"
                     );
@@ -42,9 +45,11 @@ impl Driver {
                 self.state.store_boot(*boot);
             }
             Event::JoinRetrying { attempts, wait } => {
-                let why = self.last_seed_failure();
+                let why = self.last_seed_failure().map_or("no answer yet", String::as_str);
                 let seeds = address_list(&self.seeds);
-                tracing::warn!(
+                log_event!(
+                    self.log,
+                    WARN,
                     event = "join_failed",
                     attempts,
                     wait_ms = wait.as_millis() as u64,
@@ -55,7 +60,9 @@ impl Driver {
             }
             Event::Stalled { stall } => {
                 self.is_view_outdated = true;
-                tracing::warn!(
+                log_event!(
+                    self.log,
+                    WARN,
                     event = "paused",
                     stall_ms = stall.as_millis() as u64,
                     "this process was paused; it runs no calls of other nodes until a peer confirms it"
@@ -63,11 +70,11 @@ impl Driver {
             }
             Event::Confirmed => tracing::info!("a peer has confirmed this process"),
             Event::NameTaken { holder } => {
-                tracing::error!(holder = %holder.address, "another live process has this name");
+                log_event!(self.log, ERROR, holder = %holder.address, "another live process has this name");
                 self.lose_name.send_replace(Some(NameLost::Taken(holder.address)));
             }
             Event::Superseded { by } => {
-                tracing::error!(%by, "a newer process has taken over this name; giving up the keys");
+                log_event!(self.log, ERROR, %by, "a newer process has taken over this name; giving up the keys");
                 self.lose_name.send_replace(Some(NameLost::TakenOver(*by)));
             }
             Event::Joined => {
@@ -75,7 +82,7 @@ impl Driver {
                     0 | 1 => {
                         tracing::info!("began a new cluster, because this node has no seed and found no other member")
                     }
-                    members => tracing::info!(event = "join_succeeded", members, "joined"),
+                    members => log_event!(self.log, INFO, event = "join_succeeded", members, "joined"),
                 }
                 self.update_phase();
             }
@@ -97,21 +104,25 @@ impl Driver {
                 if let Some(member) = name(by)
                     && self.port.should_log_about(&by, &port)
                 {
-                    tracing::warn!(
+                    log_event!(
+                        self.log, WARN,
                         %member, %address, port,
                         "a member cannot dial this node where it is advertised: check --advertise, the port mapping and the firewall (UDP)"
                     );
                 }
             }
             ReachEvent::Reached => {
-                tracing::info!(
+                log_event!(
+                    self.log,
+                    INFO,
                     event = "ready",
                     "this node may take keys: other members can dial it, or there are no others"
                 )
             }
             ReachEvent::Lost => {
                 metrics::finding("unreachable");
-                tracing::error!(
+                log_event!(
+                    self.log, ERROR,
                     event = "unreachable", gossip = %own.gossip, calls = %own.calls,
                     "most members could not dial this node for half a minute: it gives up its keys until they can"
                 );
@@ -138,12 +149,14 @@ impl Driver {
         match state {
             // No member has noticed that its earlier process was gone.
             State::Alive if was_present && has_ended => {
-                tracing::info!(event = "down", %name, %address, "the process of a member has ended without leaving");
-                tracing::info!(event = "joined", %name, %address, "a member is alive again, with a new process");
+                log_event!(self.log, INFO, event = "down", %name, %address, "the process of a member has ended without leaving");
+                log_event!(self.log, INFO, event = "joined", %name, %address, "a member is alive again, with a new process");
             }
-            State::Alive if !was_present => tracing::info!(event = "joined", %name, %address, "a member is alive"),
-            State::Down => tracing::warn!(event = "down", %name, %address, "a member is down"),
-            State::Left => tracing::info!(event = "left", %name, %address, "a member has left"),
+            State::Alive if !was_present => {
+                log_event!(self.log, INFO, event = "joined", %name, %address, "a member is alive")
+            }
+            State::Down => log_event!(self.log, WARN, event = "down", %name, %address, "a member is down"),
+            State::Left => log_event!(self.log, INFO, event = "left", %name, %address, "a member has left"),
             State::Alive | State::Suspect => tracing::debug!(%name, ?state, "the state of a member has changed"),
         }
     }
@@ -165,7 +178,7 @@ impl Driver {
         // Limited, because the peer chooses some of the words.
         let reasons = self.warned.entry(target).or_default();
         if reasons.len() < REASONS_MAX && !reasons.contains(&why) {
-            tracing::warn!(%address, why, "cannot connect; trying again");
+            log_event!(self.log, WARN, %address, why, "cannot connect; trying again");
             reasons.push(why);
         }
     }

@@ -8,6 +8,7 @@ use swimring_membership::{Instant, InvalidProfile, NodeId, Peer, Profile, WorkOf
 use tokio::sync::oneshot;
 
 use super::Driver;
+use crate::log_event;
 use crate::telemetry::metrics;
 
 /// A request of the application, or of the data plane.
@@ -62,7 +63,7 @@ impl Driver {
                 {
                     metrics::dropped("record");
                     if self.port.should_log_about(&from, &problem) {
-                        tracing::warn!(%problem, node = %from, "a node refused a call with an invalid member record as its reason");
+                        log_event!(self.log, WARN, %problem, node = %from, "a node refused a call with an invalid member record as its reason");
                     }
                 }
                 self.publish_waiters.push(done);
@@ -129,7 +130,12 @@ impl Driver {
     fn reset_majority(&mut self, now: Instant) -> bool {
         let is_reset = self.control.reset_majority(now);
         if is_reset {
-            tracing::warn!(event = "majority_reset", "an operator has let this node go on without a majority");
+            log_event!(
+                self.log,
+                WARN,
+                event = "majority_reset",
+                "an operator has let this node go on without a majority"
+            );
             if !self.control.membership().is_joined() {
                 self.begin_alone(now);
             }

@@ -13,6 +13,8 @@ use swimring_proto::peers::{ConnId, DialId};
 use tokio::sync::mpsc;
 
 use super::{ControlRequest, Input, STREAM_TIMEOUT};
+use crate::log_event;
+use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
 use crate::transport::endpoint::{DialError, Established, Port};
 use crate::transport::handshake_limiter::HandshakeLimiter;
@@ -25,11 +27,12 @@ async fn tell(inbox: &mpsc::WeakSender<Input>, input: Input) {
 }
 
 /// Accepts connections and answers their handshakes.
-pub(super) async fn accept(port: Port, inbox: mpsc::WeakSender<Input>) {
+pub(super) async fn accept(port: Port, inbox: mpsc::WeakSender<Input>, log: EventLog) {
     let limiter = Arc::new(HandshakeLimiter::default());
     while let Some((incoming, permit)) = port.accept(&limiter).await {
         let port = port.clone();
         let inbox = inbox.clone();
+        let log = log.clone();
         tokio::spawn(async move {
             let address = incoming.remote_address();
             match port.greet(incoming).await {
@@ -39,7 +42,7 @@ pub(super) async fn accept(port: Port, inbox: mpsc::WeakSender<Input>) {
                 Err(problem) => {
                     metrics::handshake_refused(Class::Gossip, problem.reason());
                     if !problem.is_given_up() && port.should_log(address, &problem.reason()) {
-                        tracing::warn!(event = "handshake_refused", %address, problem = problem.explain(), "refused a handshake");
+                        log_event!(log, WARN, event = "handshake_refused", %address, problem = problem.explain(), "refused a handshake");
                     }
                 }
             }

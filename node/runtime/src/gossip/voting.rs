@@ -6,6 +6,7 @@ use swimring_membership::Instant;
 use swimring_proto::majority::Majority;
 
 use super::Driver;
+use crate::log_event;
 use crate::majority::Change;
 
 impl Driver {
@@ -28,11 +29,13 @@ impl Driver {
         let voters = majority.count_voters();
         match state.update(now, lease_until, voters, self.control.may_leave(now)) {
             Some(Change::Gained) => {
-                tracing::info!(event = "majority", voters, "this node has a majority");
+                log_event!(self.log, INFO, event = "majority", voters, "this node has a majority");
                 state.note_absent(majority.absent_voters(self.control.membership()));
             }
             Some(Change::Lost) => {
-                tracing::error!(
+                log_event!(
+                    self.log,
+                    ERROR,
                     event = "majority_lost",
                     voters,
                     "this node reaches no majority: it gives up its keys, and refuses calls until it does again"

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use super::seeds::Seeds;
 use super::{Host, StartError};
 use crate::gossip::ControlRequest;
+use crate::log_event;
 use crate::transport::families::reaches;
 use crate::transport::system::System;
 
@@ -96,9 +97,9 @@ pub(crate) async fn follow_address(node: Host) {
         if node.0.calls.clock.system().has_address(advertised) {
             was_local = true;
         } else if was_local && let Some(address) = outgoing_address(&node) {
-            tracing::warn!(%advertised, %address, "this machine has lost the advertised address; advertising its new one");
+            log_event!(node.log(), WARN, %advertised, %address, "this machine has lost the advertised address; advertising its new one");
             if let Err(problem) = node.advertise(address).await {
-                tracing::warn!(%problem, "cannot advertise the new address of this machine");
+                log_event!(node.log(), WARN, %problem, "cannot advertise the new address of this machine");
             }
         }
         tokio::select! {

@@ -9,6 +9,7 @@ use swimring_proto::view::View;
 use super::Host;
 use super::seeds::Seeds;
 use crate::gossip::{ControlRequest, address_list};
+use crate::log_event;
 use crate::transport::families::seeds_to_ask;
 
 /// How long a node without seeds looks for members that it remembers. One that is alive answers within a second.
@@ -20,7 +21,9 @@ const RESOLVE_EVERY: Duration = Duration::from_secs(10);
 /// values as missing that those members have.
 async fn find_members(node: Host, remembered: Vec<SocketAddr>) {
     if !remembered.is_empty() {
-        tracing::warn!(
+        log_event!(
+            node.log(),
+            WARN,
             members = address_list(&remembered),
             "this node has no seed: it looks for the members that its state directory remembers, and begins a cluster of its own if none \
              of them answers within {} s; give all nodes the same seeds",

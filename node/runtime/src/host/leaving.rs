@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use super::Host;
 use crate::gossip::ControlRequest;
 use crate::keeper::Keeper;
+use crate::log_event;
 
 /// How long a node that leaves waits until the other voters can do without its vote.
 const VOTE_HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
@@ -21,9 +22,9 @@ const CLOSE_MAX: Duration = Duration::from_secs(2);
 impl Host {
     pub async fn cordon(&self, cordoned: bool) {
         if cordoned {
-            tracing::info!(event = "draining", "this node is cordoned: it gives up its keys");
+            log_event!(self.log(), INFO, event = "draining", "this node is cordoned: it gives up its keys");
         } else {
-            tracing::info!(event = "ready", "this node takes keys again");
+            log_event!(self.log(), INFO, event = "ready", "this node takes keys again");
         }
         let (done, applied) = oneshot::channel();
         self.ask(ControlRequest::Cordon(cordoned, done)).await;
@@ -78,7 +79,14 @@ impl Host {
             // Some calls may have ended during the goodbye.
             cut_off = calls.unfinished();
             let Unfinished { own, of_others, unsaid } = cut_off;
-            tracing::warn!(own, of_others, unsaid, "the grace period is over: cutting off what is still in flight");
+            log_event!(
+                self.log(),
+                WARN,
+                own,
+                of_others,
+                unsaid,
+                "the grace period is over: cutting off what is still in flight"
+            );
         }
         self.close().await;
         cut_off

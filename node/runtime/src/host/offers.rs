@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use super::{Host, HostSettings};
 use crate::gossip::ControlRequest;
+use crate::log_event;
 use crate::work::Work;
 
 impl Host {
@@ -44,7 +45,9 @@ impl HostSettings {
         let of_streams = self.stream_services.keys().map(String::as_str);
         let services: BTreeSet<OfferId> = of_calls.chain(of_streams).filter_map(listed_id).collect();
         if services.len() > SERVICES_MAX {
-            tracing::warn!(
+            log_event!(
+                self.log,
+                WARN,
                 services = services.len(),
                 "a node can list at most {SERVICES_MAX} services: this one gets the calls of all services for its keys of the ring, and no others"
             );

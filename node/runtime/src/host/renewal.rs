@@ -12,6 +12,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::Host;
 use crate::gossip::ControlRequest;
+use crate::log_event;
 use crate::telemetry::metrics;
 use crate::transport::identity::{Identity, IdentityError, Validity};
 use crate::transport::identity_source::{Credentials, IdentitySource};
@@ -213,14 +214,16 @@ pub(crate) async fn keep_identity(node: Host) {
         if problem != logged_problem
             && let Some(problem) = &problem
         {
-            tracing::warn!(
+            log_event!(
+                node.log(),
+                WARN,
                 event = "identity_unusable",
                 problem,
                 "cannot use the {source}; the node keeps its current identity"
             );
         }
         if problem.is_none() && logged_problem.is_some() {
-            tracing::info!(event = "identity_usable", "the {source} can be used again");
+            log_event!(node.log(), INFO, event = "identity_usable", "the {source} can be used again");
         }
         logged_problem = problem;
     }

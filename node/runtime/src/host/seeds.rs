@@ -12,6 +12,8 @@ use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 
 use super::is_seed;
+use crate::log_event;
+use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
 use crate::transport::families::reachable;
 use crate::transport::system::System;
@@ -41,6 +43,7 @@ pub(super) struct Seeds {
     failures: BTreeMap<String, String>,
     has_logged_limit: bool,
     lookups: JoinSet<Lookup>,
+    log: EventLog,
 }
 
 enum Lookup {
@@ -54,6 +57,7 @@ impl Seeds {
         local: SocketAddr,
         fixed: Vec<String>,
         discover: Option<Discover>,
+        log: EventLog,
     ) -> Self {
         Self {
             system,
@@ -65,6 +69,7 @@ impl Seeds {
             failures: BTreeMap::new(),
             has_logged_limit: false,
             lookups: JoinSet::new(),
+            log,
         }
     }
 
@@ -168,14 +173,14 @@ impl Seeds {
     fn note_failure(&mut self, seed: &str, problem: String, message: &str) {
         metrics::finding("seed_unknown");
         if self.failures.get(seed) != Some(&problem) {
-            tracing::warn!(event = "seed_unknown", seed, problem, "{message}");
+            log_event!(self.log, WARN, event = "seed_unknown", seed, problem, "{message}");
             self.failures.insert(seed.into(), problem);
         }
     }
 
     fn note_success(&mut self, seed: &str, message: &str) {
         if self.failures.remove(seed).is_some() {
-            tracing::info!(event = "seed_known", seed, "{message}");
+            log_event!(self.log, INFO, event = "seed_known", seed, "{message}");
         }
     }
 }

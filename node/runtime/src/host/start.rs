@@ -25,8 +25,10 @@ use super::{Host, Parts, StartError, report};
 use crate::calls::long_streams::{LongStreams, StreamService};
 use crate::calls::{Calls, CallsStart, Connections, Routing};
 use crate::gossip::{self, GossipStart};
+use crate::log_event;
 use crate::service::{Entry, Services};
 use crate::state::{Found, State};
+use crate::telemetry::event_log::EventLog;
 use crate::telemetry::journal::Journal;
 use crate::telemetry::metrics;
 use crate::transport::endpoint::{Port, TransportKeys};
@@ -63,6 +65,8 @@ pub struct HostSettings {
     pub stream_services: BTreeMap<String, StreamService>,
     pub system: Arc<dyn System>,
     pub journal: Journal,
+    /// Writes to `journal`, unless the application fills that.
+    pub log: EventLog,
     /// With the majority rule: the expected number of members.
     pub majority: Option<usize>,
 }
@@ -85,6 +89,7 @@ pub struct Prepared {
 
 impl HostSettings {
     pub fn new(identity: IdentitySource) -> Self {
+        let journal = Journal::default();
         Self {
             identity,
             name: None,
@@ -107,7 +112,8 @@ impl HostSettings {
             services: BTreeMap::new(),
             stream_services: BTreeMap::new(),
             system: Arc::new(OperatingSystem),
-            journal: Journal::default(),
+            log: EventLog::writing_to(journal.clone()),
+            journal,
             majority: None,
         }
     }
@@ -123,13 +129,14 @@ impl HostSettings {
         let is_elsewhere = |seed: &&String| seed.parse().is_ok_and(|seed: SocketAddr| !seed.ip().is_loopback());
         let listens_here = self.listen.ip().is_loopback();
         if let Some(address) = self.advertise.filter(|address| address.is_loopback() != listens_here) {
-            tracing::warn!(
+            log_event!(
+                self.log, WARN,
                 listen = %self.listen,
                 advertise = %address,
                 "only one of the two addresses is on loopback: other machines cannot reach this node"
             );
         } else if listens_here && let Some(seed) = self.seeds.iter().find(is_elsewhere) {
-            tracing::warn!(listen = %self.listen, seed, "this node listens on loopback only: its seed on another machine cannot reach it");
+            log_event!(self.log, WARN, listen = %self.listen, seed, "this node listens on loopback only: its seed on another machine cannot reach it");
         }
         Ok(())
     }
@@ -150,9 +157,15 @@ impl HostSettings {
         let [gossip_port, calls_port] =
             self.advertise_ports.unwrap_or([gossip_socket.local_addr().port(), calls_socket.local_addr().port()]);
         let fixed = std::mem::take(&mut self.seeds);
-        let mut seeds = Seeds::new(Arc::clone(&self.system), gossip_socket.local_addr(), fixed, self.discover.take());
+        let mut seeds = Seeds::new(
+            Arc::clone(&self.system),
+            gossip_socket.local_addr(),
+            fixed,
+            self.discover.take(),
+            self.log.clone(),
+        );
         let state_directory = self.state_directory(&identity)?;
-        let opened = open_state(self.system.as_ref(), &state_directory, identity.id()).await;
+        let opened = open_state(self.system.as_ref(), &state_directory, identity.id(), &self.log).await;
         let state = opened.map_err(|problem| self.explain_state_error(problem, &identity))?;
         let routed = self.routed_address(&mut seeds, &state.members()).await?;
         let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port, routed)?;
@@ -360,6 +373,7 @@ impl Prepared {
         let (gossip, to_dial) = gossip::start(GossipStart {
             control,
             state,
+            log: settings.log.clone(),
             tls: tls.clone(),
             system: Arc::clone(&system),
             socket: gossip_socket,
@@ -374,6 +388,7 @@ impl Prepared {
         let calls = Calls::start(CallsStart {
             me,
             clock,
+            log: settings.log,
             routing: Routing::new(hasher, &gossip),
             majority,
             control: gossip.inbox.clone(),
@@ -420,10 +435,10 @@ fn is_host(text: &str) -> bool {
 /// How long to wait for a process that is just ending to release the state directory.
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
-async fn open_state(system: &dyn System, directory: &Path, id: NodeId) -> Result<State, StartError> {
+async fn open_state(system: &dyn System, directory: &Path, id: NodeId, log: &EventLog) -> Result<State, StartError> {
     let end = tokio::time::Instant::now() + STATE_TIMEOUT;
     let opened = loop {
-        match State::open(system, directory, id) {
+        match State::open(system, directory, id, log.clone()) {
             Err(held) if held.kind() == io::ErrorKind::WouldBlock && tokio::time::Instant::now() < end => {
                 tokio::time::sleep(STATE_TIMEOUT / 40).await;
             }
@@ -433,7 +448,7 @@ async fn open_state(system: &dyn System, directory: &Path, id: NodeId) -> Result
     let (state, found) = opened.map_err(|source| StartError::State { path: directory.into(), source })?;
     if let Found::Unusable(why) = found {
         metrics::finding("state_unusable");
-        tracing::warn!(path = %directory.display(), why, "the state could not be used and was set aside; the node learns its last incarnation from the cluster");
+        log_event!(log, WARN, path = %directory.display(), why, "the state could not be used and was set aside; the node learns its last incarnation from the cluster");
     }
     Ok(state)
 }

@@ -17,6 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{Assignment, InvalidWork, Offer, Runner, Work, WorkSettings};
 use crate::calls::CallOptions;
 use crate::host::Host;
+use crate::log_event;
+use crate::telemetry::event_log::EventLog;
 
 /// How long a member may take to answer, before it is asked again.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -147,7 +149,7 @@ impl Driver {
             }
             Input::Ended { work, shard, result } => {
                 if let Some(offered) = self.offered.get_mut(&work) {
-                    offered.on_ended(now, shard, result);
+                    offered.on_ended(now, shard, result, self.context.host.log());
                 }
             }
             Input::Report(reply) => {
@@ -229,16 +231,26 @@ impl Offered {
         } else {
             "this node was paused, or has lost its majority"
         };
-        tracing::warn!(event = "shard_aborted", work = self.settings.name, shard, why, "aborted the task of a shard");
+        log_event!(
+            assignment.calls.log,
+            WARN,
+            event = "shard_aborted",
+            work = self.settings.name,
+            shard,
+            why,
+            "aborted the task of a shard"
+        );
         assignment.aborted.cancel();
     }
 
-    fn on_ended(&mut self, now: Instant, shard: u32, result: Result<(), String>) {
+    fn on_ended(&mut self, now: Instant, shard: u32, result: Result<(), String>, log: &EventLog) {
         self.assignments.remove(&shard);
         let starts_again = self.worker.handle_ended(now, shard);
         let work = &self.settings.name;
         match result {
-            Err(problem) => tracing::warn!(
+            Err(problem) => log_event!(
+                log,
+                WARN,
                 event = "shard_failed",
                 work,
                 shard,
@@ -247,7 +259,9 @@ impl Offered {
                 "the task of a shard has failed"
             ),
             Ok(()) if starts_again => {
-                tracing::warn!(
+                log_event!(
+                    log,
+                    WARN,
                     event = "shard_failed",
                     work,
                     shard,

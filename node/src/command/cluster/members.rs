@@ -7,8 +7,8 @@ use std::time::Duration;
 use swimring::proto::diagnosis::duration;
 use swimring::server::overview::MemberOverview;
 use swimring_proto::supplement::Supplements;
+use swimring_runtime::options::numbers::readable;
 
-use super::super::admin::readable;
 use super::table::Column::{self, Left, Right};
 use super::{MEMBERS_MAX, table};
 

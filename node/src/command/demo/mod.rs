@@ -16,11 +16,11 @@ use anyhow::Context;
 use clap::Args;
 use swimring::membership::Rng;
 use swimring::system::{OperatingSystem, System};
+use swimring_runtime::options::numbers::{seconds, whole};
 
 use self::children::{Child, Cluster};
 use self::load::Load;
 use self::report::{Joined, Kept, Killed, Left, Report, Screen};
-use super::values::{seconds, whole};
 use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED};
 
 #[derive(Args)]

@@ -1,19 +1,20 @@
 //! The options of `swimring node`, and how their values are checked.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use swimring::server::admin::AdminAddress;
-use swimring::{Eviction, Name, is_seed};
+use swimring::{Eviction, Name};
+use swimring_runtime::options::numbers::{seconds, size, whole};
+use swimring_runtime::options::parsers::{self, address, switch, tag};
+use swimring_runtime::options::seed_file;
+use swimring_values::store::options;
 use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
 
 use super::credentials::Credentials;
 use super::front::FrontArgs;
-use super::seed_file;
-use crate::command::environment::seeds_in;
-use crate::command::values::{seconds, size, whole};
 
 #[derive(Args)]
 pub(in crate::command) struct NodeArgs {
@@ -54,7 +55,7 @@ pub(in crate::command) struct NodeArgs {
     pub(super) expect: usize,
     /// Serve only while this node reaches a majority of the members, so that at most one side of a partition serves. Set it at all
     /// nodes. A new cluster begins once more than half of --expect are there
-    #[arg(long, env = "SWIMRING_MAJORITY", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "SWIMRING_MAJORITY", value_parser = switch)]
     pub(super) majority: bool,
     /// Address to serve the key-value service on, over plain HTTP and without authentication; by default, none
     #[arg(long, env = "SWIMRING_HTTP", value_name = "IP:PORT", value_parser = address)]
@@ -150,14 +151,7 @@ pub(super) enum LogFormat {
 }
 
 fn eviction() -> impl TypedValueParser<Value = Eviction> {
-    let policy = |name: String| Eviction::ALL.iter().copied().find(|policy| policy.name().eq_ignore_ascii_case(&name));
-    PossibleValuesParser::new(Eviction::ALL.iter().map(|policy| policy.name()))
-        .map(move |name| policy(name).unwrap_or_default())
-}
-
-fn tag(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.trim().split_once('=').ok_or("a tag is KEY=VALUE")?;
-    Ok((key.into(), value.into()))
+    PossibleValuesParser::new(Eviction::ALL.iter().map(|policy| policy.name())).try_map(|name| options::eviction(&name))
 }
 
 /// Refuses an empty password. Line breaks at the end do not count: secrets are often stored with them, and the server ignores them.
@@ -166,26 +160,12 @@ fn password(text: &str) -> Result<String, String> {
     if is_empty { Err("the password is empty".into()) } else { Ok(text.into()) }
 }
 
-/// Parses an address. Kubernetes writes IPv6 addresses without brackets, so `$(POD_IP):7946` has none.
-pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
-    let text = text.trim();
-    let without_brackets = || {
-        let (ip, port) = text.rsplit_once(':')?;
-        Some(SocketAddr::new(IpAddr::V6(ip.parse().ok()?), port.parse().ok()?))
-    };
-    let address = text.parse().ok().or_else(without_brackets);
-    address.ok_or_else(|| "an address is IP:PORT, such as 127.0.0.1:8080 or 0.0.0.0:8080".into())
-}
-
-/// The seeds of one option or variable. The list may be empty, because scripts pass empty values.
+/// The seeds of one option or variable.
 #[derive(Clone)]
 pub(super) struct Seeds(Vec<String>);
 
 fn seeds(list: &str) -> Result<Seeds, String> {
-    match seeds_in(list).find(|seed| !is_seed(seed)) {
-        Some(wrong) => Err(format!("{wrong:?} is not HOST:PORT; commas or spaces separate several seeds")),
-        None => Ok(Seeds(seeds_in(list).map(str::to_owned).collect())),
-    }
+    parsers::seeds(list).map(Seeds)
 }
 
 impl NodeArgs {
@@ -220,18 +200,5 @@ mod tests {
         }
         assert!(log("verbose").is_err());
         assert!(log("swimring=loud").is_err());
-    }
-
-    #[test]
-    fn an_ipv6_address_needs_no_brackets() {
-        for (text, expected) in [
-            ("10.0.0.7:7946", "10.0.0.7:7946"),
-            (" [fd00::7]:7946 ", "[fd00::7]:7946"),
-            ("fd00:10:244::7:7946", "[fd00:10:244::7]:7946"),
-            (":::7946", "[::]:7946"),
-        ] {
-            assert_eq!(address(text).map(|address| address.to_string()), Ok(expected.into()), "{text}");
-        }
-        assert!(["10.0.0.7", "fd00::", "localhost:7946", ":7946"].iter().all(|text| address(text).is_err()));
     }
 }

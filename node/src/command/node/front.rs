@@ -8,11 +8,10 @@ use clap::builder::FalseyValueParser;
 use swimring::front::{
     ACCESS_LOG_TARGET, AppAddress, CookieName, Door, FrontSettings, HealthPath, KeyRule, Network, SessionHeader,
 };
+use swimring_runtime::options::numbers::{seconds, whole};
+use swimring_runtime::options::parsers::address;
 use tracing::Level;
 use tracing_subscriber::filter::Targets;
-
-use super::args::address;
-use crate::command::values::{seconds, whole};
 
 #[derive(Args)]
 #[command(next_help_heading = "Front door")]

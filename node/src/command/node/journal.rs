@@ -1,11 +1,11 @@
 //! Passes log lines on to the node's journal, which other members can ask for. Does not depend on `--log`.
 
-use std::fmt::{Debug, Write};
+use std::fmt::Debug;
 
 use swimring::Journal;
-use swimring::proto::report::Entry;
+use swimring_runtime::telemetry::event_log::Line;
 use tracing::field::{Field, Visit};
-use tracing::{Event, Level, Subscriber};
+use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
@@ -15,51 +15,20 @@ pub(super) struct JournalLayer(pub(super) Journal);
 impl<S: Subscriber> Layer<S> for JournalLayer {
     fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
         let mut line = Line::default();
-        event.record(&mut line);
-        let Line { mut entry, fields } = line;
-        let is_warning = *event.metadata().level() <= Level::WARN;
-        if entry.event.is_empty() && !is_warning {
-            return;
-        }
-        // `status` reports a dead member by itself, so the event is no further problem.
-        entry.is_problem = is_warning && !entry.event.is_empty() && entry.event != "down";
-        if !fields.is_empty() {
-            _ = write!(entry.text, " ({})", fields.join(", "));
-        }
-        self.0.note(entry);
+        event.record(&mut Fields(&mut line));
+        line.write_to(&self.0, *event.metadata().level());
     }
 }
 
-/// The parts of a log line.
-#[derive(Default)]
-struct Line {
-    entry: Entry,
-    fields: Vec<String>,
-}
+/// Adds the fields of an event to a line.
+struct Fields<'a>(&'a mut Line);
 
-impl Line {
-    fn add(&mut self, name: &str, value: String) {
-        match name {
-            "message" => self.entry.text = value,
-            "event" => self.entry.event = value,
-            // Details that only the log needs.
-            "attempts" | "wait" | "wait_ms" => {}
-            _ => {
-                if ["name", "member", "seed", "address"].contains(&name) && self.entry.about.is_none() {
-                    self.entry.about = Some(value.clone());
-                }
-                self.fields.push(format!("{name} {value}"));
-            }
-        }
-    }
-}
-
-impl Visit for Line {
+impl Visit for Fields<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.add(field.name(), value.to_owned());
+        self.0.add(field.name(), value);
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        self.add(field.name(), format!("{value:?}"));
+        self.0.add(field.name(), format_args!("{value:?}"));
     }
 }

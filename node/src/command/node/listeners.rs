@@ -2,7 +2,7 @@
 //! sockets for gossip and calls.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,11 +27,6 @@ use tokio_util::task::TaskTracker;
 
 use super::args::{LogFormat, NodeArgs};
 use super::passed_listeners::{Assigned, Service};
-
-/// The longest path of a Unix socket, in bytes, that all systems accept.
-const SOCKET_PATH_BYTES_MAX: usize = 100;
-/// How many digits of the node's id a shortened socket name contains.
-const ID_DIGITS: usize = 8;
 
 /// Opened before the node starts. Otherwise a node that cannot listen would join, own keys, and have to leave at
 /// once. The service manager may pass several for one service, such as one for IPv4 and one for IPv6.
@@ -205,7 +200,7 @@ impl Listeners {
         }
         let listener = match self.admin {
             Some(listener) => listener,
-            None => listen_admin(&default_admin(node, state)).await?,
+            None => listen_admin(&AdminAddress::default_of(node)).await?,
         };
         let token = state.join("admin.token");
         let admin = Admin::new(node.clone(), args.expect, departure.clone())
@@ -340,19 +335,4 @@ fn print_addresses(format: LogFormat, node: &Swimring, addresses: &Addresses, ad
             }
         }
     }
-}
-
-fn default_admin(node: &Swimring, state: &Path) -> AdminAddress {
-    let file = format!("swimring-{}-{}.sock", node.cluster(), node.name());
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|directory| directory.is_dir());
-    let directory = runtime.unwrap_or_else(|| state.to_path_buf());
-    // Commands can find an absolute path without being told.
-    let absolute = std::path::absolute(&directory).map(|directory| directory.join(&file));
-    let fits = |path: &PathBuf| path.as_os_str().len() <= SOCKET_PATH_BYTES_MAX;
-    let path = absolute.ok().filter(fits).unwrap_or_else(|| directory.join(file));
-    if fits(&path) {
-        return AdminAddress::Socket(path);
-    }
-    let id = node.view().me().node.to_string();
-    AdminAddress::Socket(path.with_file_name(format!("swimring-{}.sock", &id[..ID_DIGITS])))
 }

@@ -7,7 +7,13 @@ use std::path::{Path, PathBuf};
 
 use tokio::net::{TcpListener, UnixListener};
 
+use crate::Swimring;
 use crate::server::local_host;
+
+/// The longest path of a Unix socket, in bytes, that all systems accept.
+const SOCKET_PATH_BYTES_MAX: usize = 100;
+/// How many digits of the node's id a shortened socket name contains.
+const ID_DIGITS: usize = 8;
 
 /// The address of an admin endpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,6 +51,22 @@ impl std::fmt::Display for AdminAddress {
 }
 
 impl AdminAddress {
+    /// The socket in `$XDG_RUNTIME_DIR` or the node's state directory that commands find without being told.
+    pub fn default_of(node: &Swimring) -> Self {
+        let file = format!("swimring-{}-{}.sock", node.cluster(), node.name());
+        let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|directory| directory.is_dir());
+        let directory = runtime.unwrap_or_else(|| node.state_directory().to_path_buf());
+        // Commands can find an absolute path without being told.
+        let absolute = std::path::absolute(&directory).map(|directory| directory.join(&file));
+        let fits = |path: &PathBuf| path.as_os_str().len() <= SOCKET_PATH_BYTES_MAX;
+        let path = absolute.ok().filter(fits).unwrap_or_else(|| directory.join(file));
+        if fits(&path) {
+            return Self::Socket(path);
+        }
+        let id = node.view().me().node.to_string();
+        Self::Socket(path.with_file_name(format!("swimring-{}.sock", &id[..ID_DIGITS])))
+    }
+
     /// Opens a listener for [`Admin::serve`](super::Admin::serve). Replaces a socket that a dead process left behind.
     ///
     /// # Errors

@@ -184,7 +184,7 @@ impl RawMap {
         }
     }
 
-    async fn page(&self, from: KeyCursor) -> Result<KeyPage<Vec<u8>>, MapError> {
+    pub(super) async fn page(&self, from: KeyCursor) -> Result<KeyPage<Vec<u8>>, MapError> {
         let listings = self.list(from.0, Some(PAGE_KEYS)).await?;
         let until = listings.iter().map(|listing| listing.until).min().unwrap_or(GROUPS);
         let keys = listings.into_iter().flat_map(|listing| listing.keys).filter(|(group, _)| *group < until);

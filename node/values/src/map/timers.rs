@@ -10,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use swimring_membership::Instant;
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::host::CALL_TIMEOUT;
+use swimring_runtime::log_event;
 
 use super::reply;
 use super::wire::{Action, CopyPolicy, Operation, Reply, SERVICE};
@@ -40,7 +41,7 @@ pub(crate) async fn run_timers(store: Store, calls: Arc<Calls>) {
             biased;
             Some(failed) = running.next() => if let Some((map, why)) = failed && logs_from <= now {
                 logs_from = now + LOG_EVERY;
-                tracing::warn!(event = "timer_failed", map, why, "a timer of a value has failed");
+                log_event!(calls.log, WARN, event = "timer_failed", map, why, "a timer of a value has failed");
             },
             _ = sooner => {}
             () = calls.clock.wait_for(next) => {}

@@ -10,6 +10,7 @@ use swimring_membership::Record;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::CALL_TIMEOUT;
+use swimring_runtime::log_event;
 use swimring_runtime::service::{Entry, Request, handler};
 use swimring_runtime::telemetry::metrics;
 
@@ -56,7 +57,9 @@ impl Store {
         let count = total - std::mem::replace(reported, total);
         metrics::lost_writes(count);
         if count > 0 {
-            tracing::warn!(
+            log_event!(
+                self.log(),
+                WARN,
                 event = "writes_lost",
                 count,
                 "acknowledged writes have lost against those of the other side"

@@ -15,6 +15,7 @@ use swimring_membership::NodeId;
 use swimring_ring::KeyHasher;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::{CALL_TIMEOUT, Host, StartError};
+use swimring_runtime::log_event;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_runtime::transport::system::{Clock, System, spawn_blocking};
 use tokio::runtime::Handle;
@@ -175,7 +176,7 @@ impl Store {
                 state.report.awaited_members = 0;
             }
             store.0.awaits_nodes.store(false, Relaxed);
-            tracing::info!(event = "loaded", values = store.len(), "this node has its saved values");
+            log_event!(node.log(), INFO, event = "loaded", values = store.len(), "this node has its saved values");
             node.release_keys().await;
             Writer::new(store, Arc::clone(&saving), node.calls().clock(), files, hash_sample).run().await;
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use swimring_membership::Instant;
 use swimring_proto::report::SavingReport;
+use swimring_runtime::log_event;
 use swimring_runtime::transport::system::{Clock, spawn_blocking};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -180,7 +181,7 @@ impl Writer {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => {
                 let files = removed.join(",");
-                tracing::warn!(%directory, files, "files with saved values were removed; the node writes all values anew");
+                log_event!(self.store.log(), WARN, %directory, files, "files with saved values were removed; the node writes all values anew");
                 self.store.change(Replica::abandon_log);
             }
             // The next write reports a broken disk.
@@ -273,7 +274,7 @@ impl Writer {
         if is_last {
             tracing::error!(%directory, %problem, "the node ends, and cannot save its last changes");
         } else if !was_failing {
-            tracing::warn!(%directory, %problem, "cannot save values; the node serves from memory, and tries again");
+            log_event!(self.store.log(), WARN, %directory, %problem, "cannot save values; the node serves from memory, and tries again");
         }
         {
             let mut state = self.saving.state();

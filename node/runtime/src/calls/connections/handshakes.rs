@@ -10,6 +10,7 @@ use swimring_proto::peers::{DialId, Peers, Route, Target};
 
 use crate::calls::Calls;
 use crate::gossip::ToDial;
+use crate::log_event;
 use crate::telemetry::metrics;
 use crate::transport::handshake_limiter::HandshakeLimiter;
 use crate::transport::tls;
@@ -73,7 +74,7 @@ impl Calls {
             Err(problem) => {
                 metrics::handshake_refused(Class::Calls, problem.reason());
                 if !problem.is_given_up() && port.should_log(address, &problem.reason()) {
-                    tracing::warn!(event = "handshake_refused", %address, problem = problem.explain(), "refused a handshake for calls");
+                    log_event!(self.log, WARN, event = "handshake_refused", %address, problem = problem.explain(), "refused a handshake for calls");
                 }
                 return;
             }
@@ -81,7 +82,7 @@ impl Calls {
         if let Err(refusal) = self.judge(self.clock.now(), &established.hello, node, None) {
             metrics::hello_refused(Class::Calls, refusal);
             if port.should_log(address, &refusal) {
-                tracing::warn!(event = "handshake_refused", %address, %refusal, "refused a connection for calls");
+                log_event!(self.log, WARN, event = "handshake_refused", %address, %refusal, "refused a connection for calls");
             }
             return established.answer(&HelloReply::Refused(refusal)).await;
         }

@@ -2,20 +2,19 @@
 
 use std::path::PathBuf;
 
-use swimring::certs::contains_token;
-use swimring::is_seed;
-
-use crate::command::config;
-use crate::command::environment::seeds_in;
+use super::parsers::seeds_in;
+use super::text_file;
+use crate::host::is_seed;
+use crate::transport::certs::contains_token;
 
 /// Parses the option. The log shows this path, so it must not be a token.
-pub(super) fn path(text: &str) -> Result<PathBuf, &'static str> {
+pub fn path(text: &str) -> Result<PathBuf, &'static str> {
     if contains_token(text) { Err("this is a token, not a file with seeds") } else { Ok(text.into()) }
 }
 
-pub(super) async fn read(path: PathBuf) -> Result<Vec<String>, String> {
+pub async fn read(path: PathBuf) -> Result<Vec<String>, String> {
     let reading = tokio::task::spawn_blocking(move || {
-        let seeds = config::read(&path).and_then(|text| parse(&text));
+        let seeds = text_file::read(&path).and_then(|text| parse(&text));
         seeds.map_err(|problem| format!("{}: {problem}", path.display()))
     });
     reading.await.map_err(|problem| problem.to_string())?

@@ -3,41 +3,45 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use anyhow::Context;
-use swimring::Swimring;
-
-use super::args::NodeArgs;
+use crate::host::Host;
+use crate::log_event;
 
 /// How often the host name is resolved again.
 const RESOLVE_EVERY: Duration = Duration::from_secs(10);
 
 /// What the host of `--advertise` resolves to.
-pub(super) struct Resolved {
+pub struct Resolved {
     /// At least one. The node advertises the first.
     addresses: Vec<IpAddr>,
     port: Option<u16>,
 }
 
 /// Where other nodes reach this node. `None` stands for what the node listens on.
-pub(super) struct Advertised {
-    pub(super) address: Option<IpAddr>,
-    pub(super) ports: Option<Ports>,
+#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
+pub struct Advertised {
+    pub address: Option<IpAddr>,
+    pub ports: Option<Ports>,
 }
 
-pub(super) struct Ports {
-    pub(super) gossip: u16,
-    pub(super) calls: u16,
+#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
+pub struct Ports {
+    pub gossip: u16,
+    pub calls: u16,
 }
 
 impl Advertised {
     /// Fails if the options contradict each other.
-    pub(super) fn new(resolved: Option<Resolved>, args: &NodeArgs) -> Result<Self, &'static str> {
+    pub fn new(
+        resolved: Option<Resolved>,
+        advertise_calls: Option<u16>,
+        listen_calls: Option<SocketAddr>,
+    ) -> Result<Self, &'static str> {
         let address = resolved.as_ref().map(|resolved| resolved.addresses[0]);
-        let ports = match (resolved.and_then(|resolved| resolved.port), args.advertise_calls) {
+        let ports = match (resolved.and_then(|resolved| resolved.port), advertise_calls) {
             (None, None) => None,
             (None, Some(_)) => return Err("--advertise-calls needs --advertise HOST:PORT"),
             (Some(gossip), Some(calls)) => Some(Ports { gossip, calls }),
-            (Some(_), None) if args.listen_calls.is_some() => {
+            (Some(_), None) if listen_calls.is_some() => {
                 return Err("with --listen-calls, --advertise HOST:PORT needs --advertise-calls as well");
             }
             (Some(gossip), None) => {
@@ -50,23 +54,27 @@ impl Advertised {
 }
 
 /// Resolves the host name periodically, and advertises the node's new address when it changes.
-pub(super) async fn follow(node: Swimring, option: String, listen: SocketAddr) {
+pub async fn follow(node: Host, option: String, listen: SocketAddr) {
     let mut known = node.gossip_address().ip();
     loop {
-        tokio::time::sleep(RESOLVE_EVERY).await;
+        tokio::select! {
+            biased;
+            () = node.ended() => return,
+            () = tokio::time::sleep(RESOLVE_EVERY) => {}
+        }
         // If the name cannot be resolved now, keep the address.
         let Ok(Resolved { addresses, .. }) = resolve(&option, listen).await else { continue };
         if !addresses.contains(&known) {
             known = addresses[0];
             if let Err(problem) = node.advertise(known).await {
-                tracing::warn!(place = option, %problem, "the host of --advertise has a new address that cannot be advertised");
+                log_event!(node.log(), WARN, place = option, %problem, "the host of --advertise has a new address that cannot be advertised");
             }
         }
     }
 }
 
 /// Resolves HOST or HOST:PORT. Keeps only the address family that this node listens on, if the host has such addresses.
-pub(super) async fn resolve(option: &str, listen: SocketAddr) -> anyhow::Result<Resolved> {
+pub async fn resolve(option: &str, listen: SocketAddr) -> Result<Resolved, String> {
     let with_port = option.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let (host, port) = match with_port {
         // An IPv6 address contains colons itself. Its port follows a closing bracket.
@@ -74,9 +82,12 @@ pub(super) async fn resolve(option: &str, listen: SocketAddr) -> anyhow::Result<
         _ => (option, None),
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let addresses = tokio::net::lookup_host((host, 0)).await.with_context(|| format!("--advertise {option}"))?;
+    let addresses =
+        tokio::net::lookup_host((host, 0)).await.map_err(|problem| format!("--advertise {option}: {problem}"))?;
     let mut addresses: Vec<IpAddr> = addresses.map(|address| address.ip()).collect();
-    anyhow::ensure!(!addresses.is_empty(), "--advertise {option}: the host has no address");
+    if addresses.is_empty() {
+        return Err(format!("--advertise {option}: the host has no address"));
+    }
     if addresses.iter().any(|address| address.is_ipv4() == listen.is_ipv4()) {
         addresses.retain(|address| address.is_ipv4() == listen.is_ipv4());
     }

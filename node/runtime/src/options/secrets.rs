@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use swimring::certs::contains_token;
+use crate::transport::certs::contains_token;
 
 /// The text that replaces a secret.
 const HIDDEN: &str = "(not shown: it looks like a secret)";
@@ -13,7 +13,7 @@ const HIDDEN_PREFIX_MIN: usize = 12;
 const SECRET_MIN: usize = 16;
 
 /// Removes all secrets from an error that were passed on the command line or in the environment.
-pub(super) fn redact(text: String) -> String {
+pub fn redact(text: String) -> String {
     let variables = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"SWIMRING_"));
     let arguments = std::env::args_os().skip(1);
     let mut secrets = Vec::new();
@@ -89,7 +89,7 @@ mod tests {
             "10.0.0.1:7946,10.0.0.2:7946",
             "kubernetes-node-identity-01",
             "2026-12-21-10-30-00",
-            "src/command/secrets.rs",
+            "src/options/secrets.rs",
         ] {
             assert!(!is_secret(known), "{known}");
         }

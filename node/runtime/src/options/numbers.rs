@@ -11,7 +11,7 @@ const LIMIT_DIGITS_MAX: usize = 9;
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// Returns a parser for whole numbers in a range. Helm writes a million as `1e+06`.
-pub(super) fn whole<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, String> + Clone
+pub fn whole<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, String> + Clone
 where
     T: TryFrom<u64> + PartialOrd + Display + Clone,
 {
@@ -39,7 +39,7 @@ fn decimal(text: &str) -> Option<f64> {
 }
 
 /// Reads a number of bytes. Units are powers of 1,024, however they are written.
-pub(super) fn size(text: &str) -> Result<usize, String> {
+pub fn size(text: &str) -> Result<usize, String> {
     let text = text.trim().to_ascii_lowercase();
     let number = text.trim_end_matches(|end: char| end.is_ascii_alphabetic());
     let wrong = || "a size is a number with a unit, such as 512MiB or 1.5GiB".to_owned();
@@ -60,7 +60,7 @@ pub(super) fn size(text: &str) -> Result<usize, String> {
 }
 
 /// Returns a parser for times in whole seconds in a range: `90`, `90s`, `1m30s` or `2h`.
-pub(super) fn seconds(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone {
+pub fn seconds(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone {
     move |text| {
         let seconds = exact(text).or_else(|| sum_of_times(text)).filter(|seconds| range.contains(seconds));
         seconds.ok_or_else(|| format!("this takes seconds {}, such as 60, 60s or 1m30s", described(&range)))
@@ -88,6 +88,20 @@ fn sum_of_times(text: &str) -> Option<u64> {
         rest = &after[unit..];
     }
     Some(sum)
+}
+
+/// A number of bytes for a person.
+pub fn readable(bytes: usize) -> String {
+    let mut number = bytes as f64;
+    let mut unit = "B";
+    for next in ["KiB", "MiB", "GiB", "TiB"] {
+        if number < 1_024.0 {
+            break;
+        }
+        number /= 1_024.0;
+        unit = next;
+    }
+    if unit == "B" { format!("{bytes} B") } else { format!("{number:.1} {unit}") }
 }
 
 #[cfg(test)]

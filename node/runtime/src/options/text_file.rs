@@ -1,0 +1,52 @@
+//! Reads a small text file as editors save it.
+
+use std::path::Path;
+
+/// The longest file that is read, in bytes.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Fails with the reason, which does not name the file.
+pub fn read(path: &Path) -> Result<String, String> {
+    let size = std::fs::metadata(path).map_err(|problem| problem.to_string())?.len();
+    if size > BYTES_MAX {
+        return Err(format!("the file may have at most {BYTES_MAX} bytes"));
+    }
+    let bytes = std::fs::read(path).map_err(|problem| problem.to_string())?;
+    decode(&bytes).ok_or_else(|| "the file is neither UTF-8 nor UTF-16: save it again as UTF-8".into())
+}
+
+/// The text of a file as editors save it: UTF-8, or UTF-16 with a byte-order mark.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks::<2>();
+        let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
+        if rest.is_empty() { String::from_utf16(&units).ok() } else { None }
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_read_in_the_encodings_of_editors() {
+        let text = "zone = \"münchen\"\n";
+        let wide = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
+        let little = wide(u16::to_le_bytes);
+        let big = wide(u16::to_be_bytes);
+        for bytes in [
+            text.as_bytes().to_vec(),
+            [b"\xef\xbb\xbf", text.as_bytes()].concat(),
+            [b"\xff\xfe", &*little].concat(),
+            [b"\xfe\xff", &*big].concat(),
+        ] {
+            assert_eq!(decode(&bytes).as_deref(), Some(text));
+        }
+        assert_eq!(decode(b"zone = \"m\xfcnchen\""), None, "Latin-1");
+    }
+}

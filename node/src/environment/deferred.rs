@@ -1,0 +1,79 @@
+//! What `Builder::from_env` leaves for later: it cannot wait for DNS, and the application may still change the builder.
+
+use std::io;
+
+use swimring_runtime::host::HostSettings;
+use swimring_runtime::log_event;
+use swimring_runtime::options::advertise::{self, Advertised};
+use swimring_runtime::options::variables::UnusedVariable;
+use swimring_runtime::options::{alone, secrets};
+use swimring_runtime::telemetry::event_log::EventLog;
+
+use crate::{Builder, StartError, Swimring};
+
+pub(crate) struct Deferred {
+    /// `HOST` or `HOST:PORT`.
+    pub(super) advertise: Option<String>,
+    pub(super) advertise_calls: Option<u16>,
+    /// The variables of the store that are set.
+    pub(super) store_variables: Vec<&'static str>,
+    pub(super) expect: usize,
+    pub(super) unused: Vec<UnusedVariable>,
+}
+
+impl Builder {
+    pub(super) fn deferring(mut self, deferred: Deferred) -> Self {
+        self.environment = Some(deferred);
+        self
+    }
+}
+
+impl Deferred {
+    pub(crate) fn warn_of_replaced_store(&self, log: &EventLog) {
+        for name in &self.store_variables {
+            log_event!(
+                log,
+                WARN,
+                "the variable {name} has no effect: the program has set its own store with `Builder::store`"
+            );
+        }
+    }
+
+    /// Resolves the address to advertise. Returns what follows it once the node runs.
+    pub(crate) async fn prepare(self, host: &mut HostSettings) -> Result<Option<Follower>, StartError> {
+        if host.seeds.is_empty() && host.discover.is_none() {
+            alone::warn_if_unintended(&host.log, self.expect, &self.unused);
+        }
+        // `Builder::advertise` overrides the variables.
+        if host.advertise.is_some() {
+            return Ok(None);
+        }
+        let resolved = match &self.advertise {
+            Some(option) => Some(advertise::resolve(option, host.listen).await.map_err(invalid)?),
+            None => None,
+        };
+        let advertised = Advertised::new(resolved, self.advertise_calls, host.listen_calls).map_err(invalid)?;
+        host.advertise = advertised.address;
+        if let Some(ports) = advertised.ports {
+            host.advertise_ports.get_or_insert([ports.gossip, ports.calls]);
+        }
+        Ok(self.advertise.map(|option| Follower { option, listen: host.listen }))
+    }
+}
+
+/// Keeps the advertised address that of a host name.
+pub(crate) struct Follower {
+    option: String,
+    listen: std::net::SocketAddr,
+}
+
+impl Follower {
+    pub(crate) fn start(self, node: &Swimring) {
+        tokio::spawn(advertise::follow(node.host.clone(), self.option, self.listen));
+    }
+}
+
+fn invalid(problem: impl Into<String>) -> StartError {
+    let text = format!("invalid value for SWIMRING_ADVERTISE: {}", secrets::redact(problem.into()));
+    io::Error::new(io::ErrorKind::InvalidInput, text).into()
+}

@@ -1,0 +1,213 @@
+//! Operates nodes inside an application with the `swimring` command: the example `embedded`, and nodes in this process.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use swimring::server::admin::AdminAddress;
+use swimring::{Builder, Encoding, Map, Preset, Store};
+
+use crate::example::program;
+use crate::harness::{TIMEOUT, Testbed, eventually, http_request, run, text};
+
+/// A process of the example. It installs no `tracing` subscriber.
+struct Instance {
+    process: Child,
+    http: String,
+    gossip: String,
+    /// The options that lead a command to its admin endpoint.
+    admin: Vec<String>,
+}
+
+impl Drop for Instance {
+    fn drop(&mut self) {
+        _ = self.process.kill();
+        _ = self.process.wait();
+    }
+}
+
+impl Instance {
+    fn start(testbed: &Testbed, name: &str, variables: &[(&str, &str)]) -> Self {
+        if !testbed.path.join(name).exists() {
+            testbed.issue("ca", name, name, "2");
+        }
+        let mut command = Command::new(program("embedded"));
+        command.arg("127.0.0.1:0").env_clear().envs(variables.iter().copied());
+        command.env("SWIMRING_IDENTITY", testbed.path_to(name));
+        command.env("SWIMRING_LISTEN", "127.0.0.1:0").env("SWIMRING_PRESET", "local");
+        let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("the process starts");
+        let mut line = String::new();
+        let output = process.stdout.take().expect("stdout is piped");
+        BufReader::new(output).read_line(&mut line).expect("the process prints its addresses");
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let socket = testbed.path_to(&format!("{name}/state/swimring-test-{name}.sock"));
+        Self {
+            process,
+            http: words[0].trim_start_matches("http://").into(),
+            gossip: words[2].into(),
+            admin: vec!["--admin".into(), socket],
+        }
+    }
+
+    fn run(&self, command: &[&str]) -> Output {
+        let admin: Vec<&str> = self.admin.iter().map(String::as_str).collect();
+        run(&[command, &admin].concat())
+    }
+
+    /// The output of a command that has to succeed.
+    fn output(&self, command: &[&str]) -> String {
+        let output = self.run(command);
+        assert!(output.status.success(), "{command:?}: {}{}", text(&output.stdout), text(&output.stderr));
+        text(&output.stdout)
+    }
+
+    fn json(&self, command: &[&str]) -> Value {
+        serde_json::from_str(&self.output(command)).expect("the output is JSON")
+    }
+
+    fn enter(&self, trip: &str, phase: &str) {
+        let stream = TcpStream::connect(&self.http).expect("the instance listens");
+        let response = http_request(stream, "POST", &format!("/trips/{trip}/{phase}"), &[], b"");
+        assert_eq!(response.expect("the instance answers").status, 200);
+    }
+
+    fn stop(&mut self) {
+        kill_process(Pid::from_child(&self.process), Signal::TERM).expect("the process runs");
+        let ended = eventually("the instance ends", TIMEOUT, || self.process.try_wait().ok().flatten());
+        assert!(ended.success());
+    }
+}
+
+fn pair(testbed: &Testbed) -> (Instance, Instance) {
+    let a = Instance::start(testbed, "a", &[("SWIMRING_EXPECT", "2"), ("SWIMRING_ZOEN", "west")]);
+    let b = Instance::start(testbed, "b", &[("SWIMRING_SEED", &a.gossip), ("SWIMRING_ADVERTISE", "localhost")]);
+    a.output(&["check", "--wait", "20"]);
+    (a, b)
+}
+
+#[test]
+fn the_commands_work_with_embedded_nodes() {
+    let testbed = Testbed::new();
+    let (a, b) = pair(&testbed);
+    assert!(a.output(&["status"]).starts_with("all well"));
+    assert_eq!(a.json(&["bundle"])["data"]["entries"], 0);
+    b.output(&["cordon"]);
+    b.output(&["uncordon"]);
+    assert_eq!(b.run(&["leave"]).status.code(), Some(3), "only the application ends its node");
+
+    let events = a.json(&["events", "--json"]);
+    let events = events["events"].as_array().expect("it is a list");
+    for kind in ["joined", "draining"] {
+        assert!(events.iter().any(|event| event["kind"] == kind && event["about"] == "b"), "{kind}: {events:?}");
+    }
+    assert!(b.output(&["events"]).contains("SWIMRING_ZOEN"));
+}
+
+#[test]
+fn an_operator_looks_into_a_map_through_any_node() {
+    let testbed = Testbed::new();
+    let (a, b) = pair(&testbed);
+    a.enter("t7", "requested");
+    a.enter("t%208", "riding");
+    for instance in [&a, &b] {
+        let shown = instance.json(&["get", "--map", "trips", "t7"]);
+        assert_eq!(shown["value"], json!({ "phase": "requested" }));
+        assert!((86_000_000..=86_400_000).contains(&shown["expires_in_ms"].as_u64().unwrap()), "{shown}");
+        let timer = &shown["timers"][0];
+        assert_eq!(timer["method"], "trip.enter");
+        assert_eq!(timer["argument"], "abandoned");
+        assert!((500_000..=600_000).contains(&timer["due_in_ms"].as_i64().unwrap()), "{shown}");
+        assert_eq!(instance.output(&["keys", "--map", "trips"]), "t%208\nt7\n");
+    }
+    assert_eq!(a.json(&["get", "--map", "trips", "t 8"])["timers"], json!([]));
+    assert_eq!(a.json(&["get", "--map", "trips", "--encoded", "t%208"])["value"]["phase"], "riding");
+
+    for (command, code) in
+        [(&["keys"][..], 0), (&["get", "t7"], 3), (&["keys", "--map", "trps"], 0), (&["get", "--map", "trps", "t7"], 1)]
+    {
+        let output = a.run(command);
+        assert_eq!(output.status.code(), Some(code), "{command:?}");
+        assert!(text(&output.stderr).contains("\"trips\""), "{command:?}: {}", text(&output.stderr));
+    }
+    assert_eq!(a.run(&["get", "--map", "kv", "t7"]).status.code(), Some(2));
+}
+
+#[test]
+fn at_a_tcp_port_the_dashboard_is_open_and_maps_need_the_token() {
+    let testbed = Testbed::new();
+    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let mut a = Instance::start(&testbed, "a", &[("SWIMRING_ADMIN", &free)]);
+    a.admin = vec!["--admin".into(), free.clone()];
+    a.enter("t7", "riding");
+    let status = |path| http_request(TcpStream::connect(&free).unwrap(), "GET", path, &[], b"").unwrap().status;
+    assert_eq!(status("/"), 200);
+    for path in ["/maps", "/maps/keys?map=trips", "/maps/value?map=trips&key=t7"] {
+        assert_eq!(status(path), 401, "{path}");
+    }
+    a.admin.extend(["--admin-token".into(), testbed.path_to("a/state/admin.token")]);
+    assert_eq!(a.json(&["get", "--map", "trips", "t7"])["value"]["phase"], "riding");
+}
+
+#[test]
+fn a_shutdown_ends_open_event_streams_and_keeps_the_values() {
+    let testbed = Testbed::new();
+    let save = testbed.path_to("saved");
+    let mut a = Instance::start(&testbed, "a", &[("SWIMRING_SAVE", &save)]);
+    a.output(&["check", "--wait", "20"]);
+    a.enter("t7", "riding");
+    let mut stream = TcpStream::connect(&a.http).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.write_all(b"GET /trips/t7 HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+    let mut stream = BufReader::new(stream);
+    assert!(stream.by_ref().lines().any(|line| line.unwrap().contains("riding")));
+
+    a.stop();
+    let mut rest = String::new();
+    stream.read_to_string(&mut rest).unwrap();
+    assert!(rest.ends_with("0\r\n\r\n"), "the response is complete: {rest:?}");
+
+    let a = Instance::start(&testbed, "a", &[("SWIMRING_SAVE", &save)]);
+    a.output(&["check", "--wait", "20"]);
+    assert_eq!(a.json(&["get", "--map", "trips", "t7"])["value"]["phase"], "riding");
+}
+
+#[test]
+fn the_manual_shows_the_example() {
+    let read = |path: &str| std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let example = read("examples/embedded.rs");
+    let shown = &example[example.find("async fn events").unwrap()..];
+    assert!(read("../docs/embedded.md").contains(shown));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_keys_and_values_without_names_are_shown_and_a_taken_address_is_refused() {
+    let testbed = Testbed::new();
+    let socket = testbed.path_to("admin.sock");
+    let builder = |name: &str| {
+        testbed.issue("ca", name, name, "2");
+        let builder = Builder::new(testbed.path_to(name)).listen(([127, 0, 0, 1], 0).into()).preset(Preset::Local);
+        builder.store(Store::default()).admin_at(AdminAddress::Socket(socket.clone().into()))
+    };
+    let node = builder("a").admin_metrics(|| "rides 7\n".into()).start().await.unwrap();
+    node.ready().await.unwrap();
+    let old: Map<[u8], u8> = node.map("old").encoding(Encoding::Positional);
+    for number in 0..2_500_u16 {
+        old.put(&number.to_be_bytes(), &7).await.unwrap();
+    }
+    let json = |command: &[&str]| -> Value {
+        let output = run(&[command, &["--json", "--admin", &socket]].concat());
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", text(&output.stderr)))
+    };
+    assert_eq!(json(&["keys", "--map", "old"])["keys"].as_array().unwrap().len(), 2_500);
+    let shown = json(&["get", "--map", "old", "--encoded", "%00%FF"]);
+    assert_eq!(shown["value"], json!({ "hex": "07" }));
+    assert!(shown["notes"][0].as_str().unwrap().contains("Map::rewrite"));
+    assert_eq!(json(&["bundle"])["metrics"], "rides 7\n");
+
+    let refused = builder("b").start().await.unwrap_err().to_string();
+    assert!(refused.contains(&socket), "{refused}");
+    node.leave(Duration::from_secs(1)).await;
+}
