@@ -34,11 +34,13 @@
 //! | to | use |
 //! |---|---|
 //! | configure, start and stop a node | [`Builder`], [`Swimring`] |
+//! | operate it like a standalone node | [`Builder::from_env`], and `Builder::admin` |
 //! | handle calls | [`handler`] and [`Request`], or [`typed`] for serde values |
 //! | call the owner of a key | [`CallRequest`], [`CallResponse`] |
 //! | run a task or a job at one member | [`Builder::work`], [`Builder::every`] |
 //! | run HTTP requests at the owner of their key | the module `router` |
-//! | keep values in the cluster | [`Map`], [`Method`], [`Store`] |
+//! | keep values in the cluster | [`MapOf`], [`Map`], [`Method`], [`Store`] |
+//! | let a value call a service or another value | [`Effect`], [`Turn::send`] |
 //! | follow members and ownership | [`View`], [`Event`] |
 //!
 //! Most other items on this page are arguments, results and errors of these.
@@ -49,10 +51,12 @@
 //! |---|---|---|
 //! | `library` | | a node inside your application: membership, calls and maps |
 //! | `router` | `library` | the module `router`: each request to an axum router runs at the owner of its key |
-//! | `runtime` | `library` | the module `server`: the Redis port, the key-value store, the admin endpoint and the dashboard |
+//! | `admin` | `library` | `Builder::admin` and the module `server`: the admin endpoint, the dashboard and readiness checks, without Lua |
+//! | `runtime` | `admin` | the Redis port, and export and import of values |
 //! | `front` | `runtime`, `router` | the module `front`: the front door, a proxy for HTTP applications |
 //! | `command` (default) | `front` | the `swimring` command |
-//! | `otlp` | `command` | export of traces to an OpenTelemetry collector |
+//! | `traces` | `library` | spans of calls and methods for OpenTelemetry |
+//! | `otlp` | `command`, `traces` | export of traces to an OpenTelemetry collector |
 //! | `library-test-kit` | `library` | the module `test_kit`: whole clusters in virtual time, without Lua and axum |
 //! | `test-kit` | `library-test-kit`, `runtime` | the test kit for applications that use `server` |
 //!
@@ -71,6 +75,8 @@
 mod builder;
 #[doc(hidden)]
 pub mod compat;
+#[cfg(feature = "library")]
+mod environment;
 #[cfg(feature = "front")]
 pub mod front;
 #[cfg(feature = "library")]
@@ -82,7 +88,7 @@ pub mod proto;
 mod proxying;
 #[cfg(feature = "router")]
 pub mod router;
-#[cfg(feature = "runtime")]
+#[cfg(feature = "admin")]
 pub mod server;
 #[cfg(feature = "library-test-kit")]
 pub mod test_kit;
@@ -93,6 +99,7 @@ mod work;
 #[doc(inline)]
 pub use {
     self::builder::Builder,
+    self::environment::InvalidEnvironment,
     self::node::Swimring,
     self::work::{Shard, Shards, TaskResult, Tick},
     swimring_proto::shutdown::Unfinished,
@@ -140,6 +147,7 @@ pub use {
 #[cfg(all(doctest, feature = "runtime", feature = "router"))]
 #[doc = include_str!("../../README.md")]
 #[doc = include_str!("../../docs/library.md")]
+#[doc = include_str!("../../docs/effects.md")]
 #[doc = include_str!("../../docs/work.md")]
 #[doc = include_str!("../../docs/router.md")]
 struct Pages;

@@ -4,7 +4,7 @@
 
 mod dispatch;
 mod payments;
-#[cfg(test)]
+#[cfg(all(test, feature = "library-test-kit"))]
 mod tests;
 
 use std::error::Error;
@@ -18,7 +18,7 @@ const CENTRE: CellId = (0, 0);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let node = dispatch::register(Builder::from_env()?, payments::Payments::default()).start().await?;
+    let node = dispatch::register(Builder::from_env()?.admin(), payments::Payments::default()).start().await?;
     node.ready().await?;
     let driver = std::process::id();
     println!("driver {driver} signs on: {:?}", node.open(DRIVERS).call(SIGN_ON, &driver, &(driver, CENTRE)).await?);

@@ -36,6 +36,8 @@ mod encoding;
 mod error;
 pub(super) mod failed;
 pub(super) mod functions;
+#[doc(hidden)]
+pub mod inspect;
 pub(super) mod keys;
 mod method;
 pub(super) mod running;

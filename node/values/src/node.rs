@@ -10,7 +10,7 @@ use crate::map::functions::Functions;
 use crate::map::running::Runner;
 use crate::map::sending::{Sending, follow_releases};
 use crate::map::waits::Waits;
-use crate::map::{failed, keys, service, timers, watching, wire};
+use crate::map::{failed, inspect, keys, service, timers, watching, wire};
 use crate::replica::MESSAGE_BYTES_MAX_MIN;
 use crate::store::loading::{self, Loaded};
 use crate::store::{Store, driver, gaps};
@@ -45,6 +45,7 @@ impl ValuesSetup {
         node.add_service(wire::SERVICE, service::service(store.clone(), self.functions.clone()));
         node.add_service(keys::SERVICE, keys::service(store.clone()));
         node.add_service(failed::SERVICE, failed::service(store.clone()));
+        node.add_service(inspect::SERVICE, inspect::service(store.clone()));
         node.add_stream_service(watching::SERVICE, watching::service(store.clone()));
 
         self.loaded = store.read_files(Arc::clone(node.system()), node.name().to_string(), node.hasher()).await?;

@@ -62,7 +62,8 @@ impl<K: ?Sized, V> MapOf<K, V> {
     }
 }
 
-pub(super) const fn is_map_name(name: &str) -> bool {
+/// Whether a map may have this name.
+pub const fn is_map_name(name: &str) -> bool {
     !matches!(name.as_bytes(), [] | b"kv") && name.len() <= MAP_NAME_BYTES_MAX
 }
 

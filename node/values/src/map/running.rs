@@ -13,6 +13,7 @@ use swimring_membership::codec::{self, Slice};
 use swimring_runtime::calls::retries::is_transient;
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::host::CALL_TIMEOUT;
+use swimring_runtime::log_event;
 use swimring_runtime::telemetry::metrics;
 use tracing::Instrument;
 
@@ -212,7 +213,15 @@ impl Runner {
             // The reason may quote a value, so only the admin endpoint shows it.
             let id = effect_id(self.calls.hash(entity.address.key.0), effect.number);
             let map = entity.address.map;
-            tracing::warn!(event = "effect_failed", effect = effect.name, map, id, "an effect has failed for good");
+            log_event!(
+                self.calls.log,
+                WARN,
+                event = "effect_failed",
+                effect = effect.name,
+                map,
+                id,
+                "an effect has failed for good"
+            );
             self.store.note_failed_effect(effect.name);
         }
         match stored {

@@ -1,0 +1,79 @@
+//! `swimring effects`: the effects and messages that have failed for good.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+
+use super::maps::{encoded, request};
+use super::{AdminArgs, Failure, PROBLEM_FOUND};
+
+#[derive(Args)]
+#[command(group = clap::ArgGroup::new("selection").multiple(true))]
+pub(super) struct EffectsArgs {
+    /// Only the effects with this name, or the messages for this method
+    #[arg(group = "selection")]
+    name: Option<String>,
+    /// Only the effect with this id
+    #[arg(long, group = "selection")]
+    id: Option<String>,
+    /// Let them begin anew
+    #[arg(long, requires = "selection")]
+    retry: bool,
+    /// Remove them from their values; they will never run
+    #[arg(long, requires = "selection", conflicts_with = "retry")]
+    discard: bool,
+    #[command(flatten)]
+    options: AdminArgs,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Listing {
+    effects: Vec<Effect>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Effect {
+    name: String,
+    id: String,
+    map: String,
+    key: String,
+    attempts: u32,
+    reason: String,
+}
+
+pub(super) fn run(args: &EffectsArgs) -> Result<ExitCode, Failure> {
+    let token = args.options.token()?;
+    let address = args.options.address()?;
+    let (method, route, verb) = if args.retry {
+        (Method::POST, "/effects/retry", "retried")
+    } else if args.discard {
+        (Method::POST, "/effects/discard", "discarded")
+    } else {
+        (Method::GET, "/effects", "failed")
+    };
+    let parameter =
+        |name: &str, value: &Option<String>| Some(format!("{name}={}", encoded(value.as_ref()?.trim().as_bytes())));
+    let query: Vec<String> = [parameter("name", &args.name), parameter("id", &args.id)].into_iter().flatten().collect();
+    let path = format!("{route}?{}", query.join("&"));
+    let listing: Listing = super::client_runtime()?.block_on(request(&address, token.as_deref(), method, &path))?;
+
+    if args.options.json {
+        outln!("{}", serde_json::json!(listing));
+    } else {
+        for Effect { name, id, map, key, attempts, reason } in &listing.effects {
+            outln!("{verb} {id}  {name} of {map} {key}, attempt {attempts}: {}", reason.escape_debug());
+        }
+    }
+    if listing.effects.is_empty() && (args.retry || args.discard) {
+        return Err(Failure(
+            PROBLEM_FOUND,
+            "no such effect has failed for good; `swimring effects` lists those that have".into(),
+        ));
+    }
+    if listing.effects.is_empty() && !args.options.json {
+        errln!("swimring: no {}effect has failed for good", if query.is_empty() { "" } else { "such " });
+    }
+    Ok(ExitCode::SUCCESS)
+}
