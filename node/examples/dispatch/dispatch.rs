@@ -8,25 +8,25 @@ use swimring::{Builder, Effect, Failed, MapOf, Method, Turn};
 
 use crate::payments::Payments;
 
-pub type TripId = u64;
-pub type DriverId = u32;
-pub type CellId = (i32, i32);
+pub(crate) type TripId = u64;
+pub(crate) type DriverId = u32;
+pub(crate) type CellId = (i32, i32);
 
-pub const TRIPS: MapOf<TripId, Trip> = MapOf::new("trips").expires_after(Duration::from_secs(86_400));
-pub const DRIVERS: MapOf<DriverId, Driver> = MapOf::new("drivers");
+pub(crate) const TRIPS: MapOf<TripId, Trip> = MapOf::new("trips").expires_after(Duration::from_secs(86_400));
+pub(crate) const DRIVERS: MapOf<DriverId, Driver> = MapOf::new("drivers");
 const CELLS: MapOf<CellId, Cell> = MapOf::new("cells");
 
 /// How long a rider waits for a driver.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Trip {
+pub(crate) struct Trip {
     cell: CellId,
-    pub phase: Phase,
+    pub(crate) phase: Phase,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub enum Phase {
+pub(crate) enum Phase {
     Searching,
     NoDriver,
     Riding { driver: DriverId },
@@ -36,8 +36,8 @@ pub enum Phase {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Driver {
-    pub rides: u32,
+pub(crate) struct Driver {
+    pub(crate) rides: u32,
 }
 
 /// Those who wait in one square of the city. One of the two queues is always empty.
@@ -49,13 +49,13 @@ struct Cell {
 
 /// The end of a ride.
 #[derive(Copy, Clone, Serialize, Deserialize)]
-pub struct Arrival {
-    pub cell: CellId,
-    pub cents: u32,
+pub(crate) struct Arrival {
+    pub(crate) cell: CellId,
+    pub(crate) cents: u32,
 }
 
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
-pub enum Refused {
+pub(crate) enum Refused {
     Exists,
     NotRiding,
 }
@@ -63,9 +63,9 @@ pub enum Refused {
 type Outcome = Result<(), Refused>;
 
 // For riders and drivers.
-pub const SIGN_ON: Method<Driver, (DriverId, CellId), Outcome> = Method::new("driver.sign_on");
-pub const REQUEST: Method<Trip, (TripId, CellId), Outcome> = Method::new("trip.request");
-pub const FINISH: Method<Trip, Arrival, Outcome> = Method::new("trip.finish");
+pub(crate) const SIGN_ON: Method<Driver, (DriverId, CellId), Outcome> = Method::new("driver.sign_on");
+pub(crate) const REQUEST: Method<Trip, (TripId, CellId), Outcome> = Method::new("trip.request");
+pub(crate) const FINISH: Method<Trip, Arrival, Outcome> = Method::new("trip.finish");
 // For timers, messages and effects.
 const ADD_DRIVER: Method<Cell, DriverId, ()> = Method::new("cell.add_driver");
 const ADD_TRIP: Method<Cell, TripId, ()> = Method::new("cell.add_trip");
@@ -76,7 +76,7 @@ const PAID: Method<Trip, String, Outcome> = Method::new("trip.paid");
 const UNPAID: Method<Trip, Failed<u32>, Outcome> = Method::new("trip.unpaid");
 const CHARGE: Effect<Trip, u32> = Effect::new("trip.charge");
 
-pub fn register(builder: Builder, payments: Payments) -> Builder {
+pub(crate) fn register(builder: Builder, payments: Payments) -> Builder {
     builder
         .map(TRIPS)
         .map(DRIVERS)

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 #[derive(Clone, Default)]
-pub struct Payments {
+pub(crate) struct Payments {
     /// The idempotency key of each request, by trip.
-    pub requests: Arc<Mutex<BTreeMap<String, Vec<String>>>>,
+    pub(crate) requests: Arc<Mutex<BTreeMap<String, Vec<String>>>>,
 }
 
 impl Payments {
     /// Returns a receipt.
-    pub async fn charge(&self, idempotency_key: &str, trip: &[u8], cents: u32) -> Result<String, &'static str> {
+    pub(crate) async fn charge(&self, idempotency_key: &str, trip: &[u8], cents: u32) -> Result<String, &'static str> {
         let trip = String::from_utf8_lossy(trip).into_owned();
         self.requests.lock().map_err(|_| "the service is down")?.entry(trip).or_default().push(idempotency_key.into());
         tokio::time::sleep(Duration::from_millis(300)).await;

@@ -72,13 +72,18 @@ async fn dispatch_under(sim: Sim, faults: Faults, settings: fn(Builder) -> Build
     let drivers = sim.node(sim.any_node()).open(DRIVERS);
     let ids: Vec<u32> = (0..DRIVER_COUNT).collect();
     let rides = async || {
-        drivers.get_many(&ids).await.into_iter().map(|driver| driver.unwrap().unwrap().rides as usize).sum::<usize>()
+        drivers
+            .get_many(&ids)
+            .await
+            .into_iter()
+            .map(|driver| driver.ok().flatten().expect("no driver is lost").rides as usize)
+            .sum::<usize>()
     };
     sim.eventually("all drivers are free", async || rides().await >= finished.len()).await;
     sleep(Duration::from_secs(3)).await;
     assert_eq!(rides().await, finished.len(), "each trip frees its driver once");
 
-    let requests = payments.requests.lock().unwrap();
+    let requests = payments.requests.lock().expect("nothing panics under the lock");
     let keys: BTreeSet<&String> = requests.values().flatten().collect();
     assert_eq!(requests.len(), finished.len(), "only finished trips are charged");
     assert_eq!(keys.len(), finished.len(), "each trip is charged under one id of its own: {requests:?}");

@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -12,17 +13,20 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use swimring::membership::SHARDS_MAX;
 use swimring::server::admin::AdminAddress;
 use swimring_runtime::options::numbers::{seconds, whole};
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use self::guard::Guard;
 pub(super) use self::guard::watch as guard;
 pub(super) use self::process::VARIABLES;
 use self::session::{Ending, Session};
+use self::strays::Strays;
 use super::{AdminArgs, EndSignals, Failure, INTERNAL_ERROR, WRONG_USAGE};
 
 mod guard;
 mod process;
 mod session;
+mod strays;
 
 /// The pause before the node is asked again.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
@@ -68,6 +72,9 @@ struct Supervisor {
     admin: AdminArgs,
     address: AdminAddress,
     guard: Guard,
+    strays: Strays,
+    /// Held while a process starts, so that signals and orders get their turn between two starts.
+    starting: Arc<Mutex<()>>,
     /// Cancelled by the first signal: the processes stop gracefully.
     stopping: CancellationToken,
     /// Cancelled by the second signal: they are killed.
@@ -80,6 +87,7 @@ pub(super) fn run(args: RunArgs) -> Result<ExitCode, Failure> {
     let name = args.work.clone().unwrap_or_else(|| name_of(&args.command));
     let query = args.query();
     let admin = AdminArgs { admin: args.admin, admin_token: args.admin_token, json: false };
+    let strays = Strays::new();
     let supervisor = Supervisor {
         path: format!("/work/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC)),
         name,
@@ -87,7 +95,9 @@ pub(super) fn run(args: RunArgs) -> Result<ExitCode, Failure> {
         command: args.command,
         address: admin.address()?,
         admin,
-        guard: Guard::start().map_err(Failure::with(INTERNAL_ERROR))?,
+        guard: Guard::start(&strays.runner).map_err(Failure::with(INTERNAL_ERROR))?,
+        strays,
+        starting: Arc::default(),
         stopping: CancellationToken::new(),
         aborting: CancellationToken::new(),
     };

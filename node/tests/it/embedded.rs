@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use swimring::server::admin::AdminAddress;
-use swimring::{Builder, Encoding, Map, Preset, Store};
+use swimring::{Builder, Effect, Encoding, Map, Method, Preset, Store};
 
 use crate::example::program;
 use crate::harness::{TIMEOUT, Testbed, eventually, http_request, run, text};
@@ -210,4 +210,36 @@ async fn many_keys_and_values_without_names_are_shown_and_a_taken_address_is_ref
     let refused = builder("b").start().await.unwrap_err().to_string();
     assert!(refused.contains(&socket), "{refused}");
     node.leave(Duration::from_secs(1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_sees_a_failed_effect_retries_it_and_discards_it() {
+    const FINISH: Method<u32, u32, ()> = Method::new("trip.finish");
+    const CHARGE: Effect<u32, u32> = Effect::new("trip.charge");
+    let testbed = Testbed::new();
+    let socket = testbed.path_to("admin.sock");
+    testbed.issue("ca", "a", "a", "2");
+    let node = Builder::new(testbed.path_to("a"))
+        .listen(([127, 0, 0, 1], 0).into())
+        .admin_at(AdminAddress::Socket(socket.clone().into()))
+        .method(FINISH, |_, cents, turn| _ = turn.effect(CHARGE, cents))
+        .effect(CHARGE, async |effect, _| effect.give_up("the card is declined"))
+        .start()
+        .await
+        .unwrap();
+    node.map("trips").call(FINISH, "t7", &900).await.unwrap();
+    let output = |command: &[&str]| run(&[command, &["--admin", &socket]].concat());
+    let shows = |command: &[&str], expected: &str| {
+        eventually(expected, TIMEOUT, || text(&output(command).stdout).contains(expected).then_some(()));
+    };
+    shows(&["status"], "1 effect trip.charge has failed for good");
+    shows(&["effects"], "trip.charge of trips t7, attempt 1: the card is declined");
+    shows(&["get", "--map", "trips", "t7"], "\"argument\": 900");
+    assert_eq!(output(&["effects", "--discard"]).status.code(), Some(2), "it needs a name or an id");
+    assert_eq!(output(&["effects", "trip.chrage", "--retry"]).status.code(), Some(1));
+    assert!(output(&["effects", "trip.charge", "--retry"]).status.success());
+    shows(&["effects"], "attempt 2");
+    assert!(output(&["effects", "trip.charge", "--discard"]).status.success());
+    shows(&["effects", "--json"], r#"{"effects":[]}"#);
+    node.close().await;
 }

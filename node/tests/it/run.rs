@@ -79,6 +79,22 @@ fn start_three(testbed: &Testbed) -> [Node; 3] {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_process_in_another_group_ends_with_its_run() {
+    let testbed = Testbed::new();
+    let _a = testbed.start("a", &[]);
+    let lock = testbed.path.join("lock");
+    let script = format!("timeout 600 flock '{}' sleep 600; exit", lock.display());
+    let is_locked = || !Command::new("flock").arg("-n").arg(&lock).arg("true").status().unwrap().success();
+    for end in [Runner::stop, drop] {
+        let runner = Runner::start(&testbed, "a", &["--work", "one"], &script);
+        eventually("the shard runs", TIMEOUT, || is_locked().then_some(()));
+        end(runner);
+        eventually("its processes have ended", TIMEOUT, || (!is_locked()).then_some(()));
+    }
+}
+
+#[test]
 fn each_shard_has_one_process_through_a_stop_and_a_kill_of_run() {
     let testbed = Testbed::new();
     let [a, _b, _c] = start_three(&testbed);

@@ -16,10 +16,16 @@ use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 
 use super::process::signal;
+use super::strays;
 use crate::command::{EndSignals, Failure, client_runtime};
 
 /// The subcommand, and the name of the process. `pkill swimring` must not hit the guard.
 const NAME: &str = "run-guard";
+
+/// The variable from which the guard learns the mark of its `swimring run`.
+const RUNNER: &str = "GUARDED_RUNNER";
+/// A process that is just starting shows its environment within this time.
+const STARTS_WITHIN: Duration = Duration::from_millis(50);
 
 /// What `swimring run` tells its guard.
 #[derive(Serialize, Deserialize)]
@@ -39,9 +45,9 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    pub(super) fn start() -> io::Result<Self> {
+    pub(super) fn start(runner: &str) -> io::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg0(NAME).arg(NAME).env_clear().stdin(Stdio::piped()).stdout(Stdio::null());
+        command.arg0(NAME).arg(NAME).env_clear().env(RUNNER, runner).stdin(Stdio::piped()).stdout(Stdio::null());
         // In a group of its own, it does not get the signals that end or pause this process's group.
         let pipe = command.process_group(0).spawn()?.stdin.expect("standard input is piped");
         Ok(Self { pipe: Arc::new(pipe), is_gone: Arc::default() })
@@ -64,6 +70,7 @@ pub(in crate::command) fn watch() -> Result<ExitCode, Failure> {
     // Only Linux has this file.
     _ = std::fs::write("/proc/self/comm", NAME);
 
+    let runner = std::env::var(RUNNER).unwrap_or_default();
     let notices = read_notices();
     let mut groups = BTreeSet::new();
     let mut lease_until = Instant::now();
@@ -74,11 +81,17 @@ pub(in crate::command) fn watch() -> Result<ExitCode, Failure> {
             Ok(Notice::Began(group)) => _ = groups.insert(group),
             Ok(Notice::Ended(group)) => _ = groups.remove(&group),
             Ok(Notice::Lease(time)) => lease_until = Instant::now() + time,
-            Err(RecvTimeoutError::Timeout) => kill_all(std::mem::take(&mut groups)),
+            Err(RecvTimeoutError::Timeout) => {
+                kill_all(std::mem::take(&mut groups));
+                kill_strays(&runner);
+            }
             Err(RecvTimeoutError::Disconnected) => break,
         }
     }
     kill_all(groups);
+    // `run` may have been killed between the start of a process and its notice.
+    std::thread::sleep(STARTS_WITHIN);
+    kill_strays(&runner);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -89,6 +102,12 @@ fn read_notices() -> mpsc::Receiver<Notice> {
         lines.try_for_each(|line| sender.send(serde_json::from_str(&line).ok()?).ok())
     });
     notices
+}
+
+fn kill_strays(runner: &str) {
+    for groups in strays::search(runner).into_values() {
+        kill_all(groups);
+    }
 }
 
 fn kill_all(groups: BTreeSet<i32>) {

@@ -1,23 +1,26 @@
-//! The process of one run, together with all processes that it starts. They share a process group.
+//! The process of one run, together with all processes that it starts. Most share its process group.
 
 use std::ffi::OsString;
 use std::io;
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 use swimring::server::work::Run;
 use tokio::process::{Child, Command};
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::guard::{Guard, Notice};
+use super::strays::{MARK, Strays};
 
 const SHARD: &str = "SWIMRING_SHARD";
 const SHARDS: &str = "SWIMRING_SHARDS";
 const FENCE: &str = "SWIMRING_FENCE";
 const DUE_MS: &str = "SWIMRING_DUE_MS";
 /// The variables that a process gets.
-pub(in crate::command) const VARIABLES: [&str; 4] = [SHARD, SHARDS, FENCE, DUE_MS];
+pub(in crate::command) const VARIABLES: [&str; 5] = [SHARD, SHARDS, FENCE, DUE_MS, MARK];
 
 /// How often a group that stops is checked for processes that are left.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -34,6 +37,10 @@ pub(super) struct Process {
     pub(super) command: Vec<OsString>,
     pub(super) orders: Orders,
     pub(super) guard: Guard,
+    pub(super) strays: Strays,
+    pub(super) starting: Arc<Mutex<()>>,
+    /// Cancelled when `swimring run` itself has to end.
+    pub(super) withdrawing: CancellationToken,
 }
 
 pub(super) struct Ended {
@@ -54,15 +61,33 @@ impl Process {
     }
 
     async fn start_and_wait(&self) -> io::Result<ExitStatus> {
-        let mut child = self.spawn()?;
+        let Some(mut child) = self.spawn_in_turn().await? else {
+            // Otherwise the node would take the end for a failure.
+            self.orders.abort.run_until_cancelled(self.orders.stop.cancelled()).await;
+            return Ok(ExitStatus::default());
+        };
         let group =
             child.id().and_then(|id| Pid::from_raw(id as i32)).expect("a process has its id until it is awaited");
         self.guard.tell(&Notice::Began(group.as_raw_nonzero().get()));
         self.orders.abort.run_until_cancelled(self.wait_gracefully(&mut child, group)).await;
         signal(group, Signal::KILL);
         let status = child.wait().await;
+        for group in self.strays.groups_of(self.run.run).await {
+            signal(group, Signal::KILL);
+        }
         self.guard.tell(&Notice::Ended(group.as_raw_nonzero().get()));
         status
+    }
+
+    /// `None` if the run is no longer wanted when its turn comes. A job that is due still runs before `swimring run` ends.
+    async fn spawn_in_turn(&self) -> io::Result<Option<Child>> {
+        let _turn = self.starting.lock().await;
+        tokio::task::yield_now().await;
+        let is_withdrawn = self.withdrawing.is_cancelled() && self.run.due_ms.is_none();
+        if is_withdrawn || self.orders.stop.is_cancelled() || self.orders.abort.is_cancelled() {
+            return Ok(None);
+        }
+        self.spawn().map(Some)
     }
 
     fn spawn(&self) -> io::Result<Child> {
@@ -70,6 +95,7 @@ impl Process {
         command.args(&self.command[1..]).stdin(Stdio::null()).process_group(0);
         // The cluster's token is for nodes.
         command.env_remove("SWIMRING_TOKEN");
+        command.env(MARK, self.strays.mark(self.run.run));
         command.env(SHARD, self.run.shard.to_string());
         command.env(SHARDS, self.run.shards.to_string());
         command.env(FENCE, self.run.fence.to_string());
@@ -79,15 +105,20 @@ impl Process {
         command.spawn()
     }
 
-    /// Waits until the process ends by itself, or until its group has ended after SIGTERM. The caller gets its status.
+    /// Waits until the process ends by itself, or until its groups have ended after SIGTERM. The caller gets its status.
     async fn wait_gracefully(&self, child: &mut Child, group: Pid) {
         if self.orders.stop.run_until_cancelled(child.wait()).await.is_some() {
             return;
         }
-        signal(group, Signal::TERM);
+        let mut groups = self.strays.groups_of(self.run.run).await;
+        groups.retain(|other| *other != group);
+        groups.push(group);
+        for group in &groups {
+            signal(*group, Signal::TERM);
+        }
         _ = child.wait().await;
         // A shell ends at once, while the program that it has started may still save its position.
-        while has_processes(group) {
+        while groups.iter().copied().any(has_processes) {
             tokio::time::sleep(CHECK_EVERY).await;
         }
     }

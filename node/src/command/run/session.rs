@@ -154,13 +154,21 @@ impl<'a> Session<'a> {
     }
 
     fn start(&mut self, run: &Run) {
-        let Supervisor { name, command, guard, .. } = self.supervisor;
+        let Supervisor { name, command, guard, strays, starting, stopping, .. } = self.supervisor;
         if run.due_ms.is_none() {
             errln!("swimring: starting shard {} of {name} (fence {})", run.shard, run.fence);
         }
         let orders = Orders::default();
         self.orders.insert(run.run, orders.clone());
-        let process = Process { run: run.clone(), command: command.clone(), orders, guard: guard.clone() };
+        let process = Process {
+            run: run.clone(),
+            command: command.clone(),
+            orders,
+            guard: guard.clone(),
+            strays: strays.clone(),
+            starting: starting.clone(),
+            withdrawing: stopping.clone(),
+        };
         self.processes.spawn(process.supervise());
     }
 
@@ -189,7 +197,8 @@ async fn refusal(status: StatusCode, body: Incoming) -> Ending {
     match status {
         StatusCode::CONFLICT => Ending::Interrupted("another process offers this work through the same node".into()),
         StatusCode::BAD_REQUEST => Ending::Fatal(Failure(WRONG_USAGE, text)),
-        StatusCode::NOT_FOUND => Ending::Fatal(Failure(REFUSED, UNKNOWN_COMMAND.into())),
+        // The node may be rolled back, and be upgraded again later.
+        StatusCode::NOT_FOUND => Ending::Interrupted(UNKNOWN_COMMAND.into()),
         _ if status.is_client_error() => Ending::Fatal(Failure(REFUSED, text)),
         _ => Ending::Interrupted(format!("the node refuses: {text}")),
     }

@@ -91,3 +91,23 @@ fn waiting_effects_survive_a_stop_of_all_nodes() {
         assert_eq!(service.numbers(), keys);
     });
 }
+
+#[test]
+fn the_retries_of_a_node_that_is_cut_off_erase_nothing() {
+    test_kit::seeds([0]).run(async |sim| {
+        let service = Service::start(&sim, 3).await;
+        service.state().is_down = true;
+        let key = key_of(&sim, 2);
+        let logs = logs(&sim, 0);
+        act(&logs, key, &[Act::Report(1)]).await;
+        sim.partition(&[2], &[0, 1]);
+        logs.call(HEAR, &key, &7).await.unwrap();
+        let version_at = async |node| super::logs(&sim, node).get_with_version(&key).await.unwrap().unwrap().1;
+        let before = version_at(2).await;
+        sleep(SECOND).await;
+        sim.eventually("it tries again", async || version_at(2).await > before).await;
+        sim.heal();
+        sim.settled().await;
+        assert!(heard(&logs, key).await.contains(&7));
+    });
+}

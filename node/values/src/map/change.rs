@@ -31,6 +31,14 @@ pub(super) struct Write {
     /// `None`: a deletion.
     pub(super) content: Option<KeyValue>,
     pub(super) options: WriteOptions,
+    /// Whether it only records an attempt. See [`Basis::Attempt`](crate::replica::Basis::Attempt).
+    pub(super) is_attempt: bool,
+}
+
+impl Write {
+    pub(super) fn new(content: Option<KeyValue>, options: WriteOptions) -> Self {
+        Self { content, options, is_attempt: false }
+    }
 }
 
 /// What an operation comes to.
@@ -42,6 +50,13 @@ pub(super) enum Decision {
 }
 
 impl Decision {
+    fn into_attempt(self) -> Self {
+        match self {
+            Self::Write(write, reply) => Self::Write(Write { is_attempt: true, ..write }, reply),
+            Self::Reply(_) => self,
+        }
+    }
+
     fn with_reply(self, reply: &Reply<'_>) -> Self {
         match self {
             Self::Reply(_) => only(reply),
@@ -184,10 +199,10 @@ impl<'a> Change<'a> {
         let value = match value {
             Some((Positional, value)) => {
                 debug_assert!(outbox.is_empty(), "only a value with field names can have an outbox");
-                return Write { content: Some(content_with_head(self.keys.of(Positional), &[], value)), options };
+                return Write::new(Some(content_with_head(self.keys.of(Positional), &[], value)), options);
             }
             Some((Named, value)) => value,
-            None if notes.calls.is_empty() && outbox.is_empty() => return Write { content: None, options },
+            None if notes.calls.is_empty() && outbox.is_empty() => return Write::new(None, options),
             None => {
                 notes.timers.clear();
                 options.expires = Some(self.instant_at(notes.calls.iter().map(|call| call.until).max().unwrap_or(0)));
@@ -206,7 +221,7 @@ impl<'a> Change<'a> {
             notes.history.add(self.writer, self.last_version);
         }
         let head = outbox.encode_with(notes, self.this_write());
-        Write { content: Some(content_with_head(self.keys.of(Named), &head, value)), options }
+        Write::new(Some(content_with_head(self.keys.of(Named), &head, value)), options)
     }
 
     fn run(&self, function: &Function, argument: &[u8], encoding: Encoding) -> Result<Output, Failure> {

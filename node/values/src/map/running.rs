@@ -199,8 +199,16 @@ impl Runner {
         effect: &StoredEffect<'_>,
         outcome: Outcome<'_>,
     ) -> Result<(), Unsuccessful> {
-        let finish = EffectStep::Finish { number: effect.number, attempts: effect.attempts, outcome };
-        let body = entity.send(&self.calls, finish, FINISH_TIMEOUT).await;
+        let store = async |outcome| {
+            let finish = EffectStep::Finish { number: effect.number, attempts: effect.attempts, outcome };
+            entity.send(&self.calls, finish, FINISH_TIMEOUT).await
+        };
+        let mut body = store(outcome).await;
+        if matches!(outcome, Outcome::Then(..)) && body.as_ref().is_ok_and(|body| reply(body) == Ok(Reply::Full)) {
+            // Otherwise the handler would run again and again.
+            body = store(Outcome::Failure("the effect has run, but its value does not fit into the store afterwards"))
+                .await;
+        }
         let stored = body.as_deref().map_err(Clone::clone).and_then(reply);
         let has_failed = matches!(outcome, Outcome::Failure(_)) || stored == Ok(Reply::FailedForGood);
         let name = match outcome {

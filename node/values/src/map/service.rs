@@ -9,7 +9,7 @@ use swimring_runtime::service::{Entry, Request, ServiceError, Unfulfilled, handl
 use super::change::{Change, Decision, Write};
 use super::functions::Functions;
 use super::stored::{StoredKeys, found};
-use super::wire::{Action, CopyPolicy, Failure, InGap, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
+use super::wire::{Action, CopyPolicy, EffectStep, Failure, InGap, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
 use super::{Encoding, MapError};
 use crate::encode;
 use crate::replica::entity::NO_NOTES;
@@ -58,7 +58,8 @@ impl Owner {
             return Err("the name of the map is too long".into());
         }
         if let Some(declared) = self.functions.policies.get(operation.map)
-            && !operation.action.is_follow_up()
+            // No effect begins without the copies that its map demands.
+            && (!operation.action.is_follow_up() || matches!(operation.action, Action::Effect(EffectStep::Begin { .. })))
         {
             operation.copies = declared.copies;
             operation.ttl_ms = declared.ttl_ms;
@@ -86,7 +87,12 @@ impl Owner {
         })
     }
 
-    fn refuses_in_gaps(&self, action: &Action<'_>, in_gap: InGap) -> bool {
+    fn refuses_in_gaps(&self, operation: &Operation<'_>, in_gap: InGap) -> bool {
+        if in_gap == InGap::Refuse && self.functions.policies.contains_key(operation.map) {
+            // Even a blind write would erase the effects of the missing value.
+            return true;
+        }
+        let action = &operation.action;
         let is_blind = action.basis() == Basis::Nothing;
         if self.store.obeys_majority() {
             // The answer to a deletion says whether the key had a value.
@@ -98,7 +104,7 @@ impl Owner {
     /// The most frequent operations take the lock of the store once, and copy no entry.
     fn attempt(&self, request: &Request, operation: &Operation<'_>, in_gap: InGap) -> Result<(Served, Copied), Retry> {
         let keys = StoredKeys::new(request.hash, operation.map, &request.key);
-        if self.refuses_in_gaps(&operation.action, in_gap) {
+        if self.refuses_in_gaps(operation, in_gap) {
             let may_be_missing = |replica: &mut Replica, _| keys.may_be_missing(replica, operation.copies.count);
             if let (true, copied) = self.store.attempt(request, &keys.both, Mode::Normal, may_be_missing)? {
                 return Ok((Served::unchanged(encode(&Reply::Failed(Failure::MayBeMissing))), copied));
@@ -115,7 +121,7 @@ impl Owner {
                 let put = |replica: &mut Replica, now| {
                     let held = replica.get(now, keys.key_hash, new.key());
                     let is_plain = held.is_none_or(|held| held.content().value().starts_with(NO_NOTES));
-                    let new = Write { content: Some(new), options: operation.options(now) };
+                    let new = Write::new(Some(new), operation.options(now));
                     is_plain.then(|| write(replica, now, operation, &keys, new, None))
                 };
                 if let (Some(answered), copied) = self.store.attempt(request, &keys.both, Mode::Normal, put)? {
@@ -165,7 +171,7 @@ impl Owner {
             }
         })?;
         change.stored = change.stored.map(|stored| stored.with_bytes(&bytes));
-        if let Some(Write { content, options }) = change.overdue_timer(request.received) {
+        if let Some(Write { content, options, .. }) = change.overdue_timer(request.received) {
             let run_timer = |replica: &mut Replica, now| keys.set(replica, now, content, options, Basis::EarlierValue);
             let (written, _) = self.store.write(request, &keys.both, &versions, run_timer)?;
             if written.is_ok() {
@@ -195,9 +201,10 @@ fn write(
         return Served::unchanged(encode(&Reply::TooFewCopies));
     }
     let may_use_reserve = matches!(operation.action, Action::Effect(_)) && operation.action.is_follow_up();
+    let basis = if new.is_attempt { Basis::Attempt } else { operation.action.basis() };
     let written = match new.content {
-        Some(content) if may_use_reserve => replica.write_in_reserve(now, keys.key_hash, content, new.options),
-        content => keys.set(replica, now, content, new.options, operation.action.basis()),
+        Some(content) if may_use_reserve => replica.write_in_reserve(now, keys.key_hash, content, new.options, basis),
+        content => keys.set(replica, now, content, new.options, basis),
     };
     match written {
         Ok(version) => {

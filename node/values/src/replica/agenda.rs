@@ -218,6 +218,7 @@ impl<W> Replica<W> {
 
     fn plans_for(&self, outbox: &Outbox<'_>) -> BTreeMap<EffectNumber, Plan> {
         let mut plans = BTreeMap::new();
+        let mut names = BTreeMap::new();
         let mut receivers = BTreeSet::new();
         for effect in &outbox.effects {
             let follows_message = effect.receiver().is_some_and(|to| !receivers.insert((to.map, to.key.0)));
@@ -228,10 +229,10 @@ impl<W> Replica<W> {
                 (_, Some(_)) => Health::Failing,
                 (_, None) => Health::Healthy,
             };
-            plans.insert(
-                effect.number,
-                Plan { queue: Arc::new(QueueName { kind, effect: effect.name.into() }), due, health },
-            );
+            let queue = names
+                .entry((kind, effect.name))
+                .or_insert_with(|| Arc::new(QueueName { kind, effect: effect.name.into() }));
+            plans.insert(effect.number, Plan { queue: Arc::clone(queue), due, health });
         }
         if let Some(due) = outbox.receipts_due() {
             let queue = Arc::new(QueueName { kind: JobKind::Receipts, effect: String::new() });

@@ -29,6 +29,8 @@ pub enum Basis {
     Nothing,
     /// It builds on the earlier value or on its absence, like `INCR`, `LPUSH`, `SET NX` and a method.
     EarlierValue,
+    /// It only records an attempt of an effect, and has to lose against any other write that builds on the same version.
+    Attempt,
 }
 
 #[derive(Debug, Default)]
@@ -76,11 +78,32 @@ impl<W> Replica<W> {
 
     /// The version for a write of this node.
     pub(super) fn version_for(&mut self, now: Instant, key_hash: KeyHash, key: &[u8], copies: u8, basis: Basis) -> u64 {
-        if basis == Basis::EarlierValue && self.may_lack(key_hash, key, copies) && is_guess(self.time(now) / DIVISOR) {
+        if basis == Basis::Attempt
+            && let Some(held) = self.entries.find(key_hash, key).map(Entry::version)
+        {
+            self.version_after(now, key_hash, held)
+        } else if basis == Basis::EarlierValue
+            && self.may_lack(key_hash, key, copies)
+            && is_guess(self.time(now) / DIVISOR)
+        {
             self.next_guess(now, key_hash)
         } else {
             self.next_version(now)
         }
+    }
+
+    /// The lowest version above `held` that no other key of this key hash has. Offers and claims tell those apart by their versions.
+    fn version_after(&mut self, now: Instant, key_hash: KeyHash, held: u64) -> u64 {
+        // The next turn still needs a later time than this one.
+        self.next_version(now);
+        let group = self.entries.group(self.group(key_hash).into());
+        let is_taken = |version| group.iter().any(|entry| entry.version() == version && entry.place() == key_hash);
+        let mut version = held + 1;
+        while is_taken(version) {
+            version += 1;
+        }
+        self.versions.raise_to(version);
+        version
     }
 
     pub(super) fn next_guess(&mut self, now: Instant, key_hash: KeyHash) -> u64 {

@@ -12,6 +12,7 @@ use super::entity::{self, Entity};
 use super::entries::{Base, Change, Edited, Full, Merged, PeerId, Room};
 use super::guesses::is_guess;
 use super::message::Item;
+use super::outbox::Outbox;
 use super::peer::VersionRef;
 use super::{Access, FRAME_BYTES, Replica, collection, counter};
 
@@ -147,6 +148,7 @@ impl<W> Replica<W> {
         } else {
             counter::join(key, held.content().value(), item.value.0).filter(|joined| joined != later)?
         };
+        let expires = if entity::is_entity(key) { self.expiry_of_joined(now, &joined, expires) } else { expires };
         let writes = held.writes().max(item.writes);
         let copies = held.copies().max(item.copies);
         let content = self.allocate(key, &joined);
@@ -154,6 +156,13 @@ impl<W> Replica<W> {
         let are_guesses = is_guess(held.version()) && is_guess(item.version);
         let version = if are_guesses { self.next_guess(now, key_hash) } else { self.next_version(now) };
         Some(Change { place: key_hash, content, version, expires, writes, copies, is_deleted: false })
+    }
+
+    /// One side may have had effects that keep the entity from expiring, and the other none.
+    fn expiry_of_joined(&self, now: Instant, joined: &[u8], of_later: Option<Instant>) -> Option<Instant> {
+        let outbox = Outbox::take_from(&mut Entity::of(joined).notes().timers);
+        let remembered = outbox.expiry.map(|at| now + Duration::from_nanos(at.saturating_sub(self.time(now))));
+        of_later.or(remembered).filter(|_| !outbox.holds_entity())
     }
 
     fn join_entities(&self, key: &[u8], earlier: Entity<'_>, later: Entity<'_>) -> Option<Vec<u8>> {

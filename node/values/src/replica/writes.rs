@@ -1,5 +1,6 @@
 //! The writes of an owner: values, edits of collections and deletions, and how it makes room for them.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use swimring_membership::Instant;
@@ -96,12 +97,13 @@ impl<W> Replica<W> {
         key_hash: KeyHash,
         content: KeyValue,
         options: WriteOptions,
+        basis: Basis,
     ) -> Result<u64, Full> {
         let fits = self.entries.growth(now, key_hash, &content).is_none_or(|growth| self.entries.fits(growth, 2));
         if !fits || self.is_too_long(content.bytes()) {
             return Err(Full);
         }
-        Ok(self.replace(now, key_hash, content, options, Basis::EarlierValue))
+        Ok(self.replace(now, key_hash, content, options, basis))
     }
 
     fn replace(
@@ -240,16 +242,20 @@ impl<W> Replica<W> {
             if self.sweep(now) {
                 continue;
             }
+            let has_held_values = Cell::new(false);
             let is_own = |entry: &Entry| {
-                entry.place() != key_hash
-                    && self.access(entry.place()) == Access::Served
-                    && !outbox_of(entry).holds_entity()
+                let is_served = entry.place() != key_hash && self.access(entry.place()) == Access::Served;
+                let is_held = is_served && outbox_of(entry).holds_entity();
+                has_held_values.set(has_held_values.get() || is_held);
+                is_served && !is_held
             };
             let mut cursor = self.evictions.cursor;
             let victim = self.entries.victim(self.evictions.policy, &mut cursor, is_own);
             self.evictions.cursor = cursor;
             let victim = match victim {
                 Victim::Found(victim) => victim,
+                // The effects of those values need the reserve.
+                Victim::OfOthers if has_held_values.get() => return Err(Full),
                 // Copies fill the store. Their owners evict them.
                 Victim::OfOthers if !self.peers.is_empty() && self.entries.fits(growth, 2) => break,
                 Victim::OfOthers | Victim::None => return Err(Full),

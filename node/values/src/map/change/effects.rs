@@ -85,7 +85,7 @@ impl<'a> Change<'a> {
         effect.attempts = attempts.saturating_add(1).max(effect.attempts);
         effect.stage = Stage::Running { process, until: time.saturating_add(lease_ns) };
         ledger.outbox.insert(effect);
-        self.keep_value(ledger, &Reply::Begun(time, effect))
+        self.keep_value(ledger, &Reply::Begun(time, effect)).into_attempt()
     }
 
     fn finish(&self, number: EffectNumber, attempts: u32, outcome: Outcome<'_>) -> Decision {
@@ -110,7 +110,11 @@ impl<'a> Change<'a> {
 
     fn keep_effect<'b>(&self, mut ledger: Ledger<'b>, effect: StoredEffect<'b>) -> Decision {
         ledger.outbox.insert(effect);
-        self.keep_value(ledger, if effect.stage == Stage::Failed { &Reply::FailedForGood } else { &Reply::Done })
+        if effect.stage == Stage::Failed {
+            self.keep_value(ledger, &Reply::FailedForGood)
+        } else {
+            self.keep_value(ledger, &Reply::Done).into_attempt()
+        }
     }
 
     /// Ends an effect with a method. If that fails, the call takes the effect's place, so that the effect does not run again.
@@ -158,7 +162,10 @@ impl<'a> Change<'a> {
         }
         let ledger = self.ledger();
         if let Some(receipt) = ledger.outbox.receipt_for(from, number) {
-            return Ok(only(&receipt.rejection.map_or(Reply::Done, Reply::Rejected)));
+            // A sender still has an earlier message only after a merge with the other side of a partition.
+            let overtaken =
+                (receipt.number > number).then_some("a later message has overtaken it; it may have taken effect");
+            return Ok(only(&overtaken.or(receipt.rejection).map_or(Reply::Done, Reply::Rejected)));
         }
         // Its receipt may have been dropped.
         if self.writer.time > valid_until {
@@ -205,7 +212,7 @@ impl<'a> Change<'a> {
         for inquiry in inquiries {
             ledger.outbox.note_inquiry(self.writer.time, inquiry);
         }
-        self.keep_value(ledger, &Reply::Done)
+        self.keep_value(ledger, &Reply::Done).into_attempt()
     }
 
     fn take_failed(&self, number: EffectNumber) -> Option<(Ledger<'a>, StoredEffect<'a>)> {
