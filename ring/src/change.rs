@@ -6,9 +6,11 @@ use alloc::vec::Vec;
 use crate::race::{self, Racer, VACANT};
 use crate::ring::{Owners, Ring, RingMember};
 
-/// If more than one in this many owners has joined or left, a new race is cheaper. The same holds once that many have
-/// joined since the last race: a new member throws its darts until the time when that race gave away its last arc.
-const SHARE_MAX: usize = 4;
+/// If more than one in this many owners has joined or left, a new race is cheaper.
+const CHANGED_SHARE_MAX: usize = 12;
+/// The same holds once one in this many has joined since the last race: a new member throws its darts until the time when that race gave
+/// away its last arc.
+const GROWN_SHARE_MAX: usize = 4;
 
 impl Ring {
     /// Returns the ring of another member set. It equals the result of [`build`](Self::build), but is cheap to compute if
@@ -23,8 +25,8 @@ impl Ring {
         let kept: Vec<u16> = (0..self.owners.len()).map(|old| self.owners.index_in(old, &new)).collect();
         let gone = kept.iter().filter(|index| **index == VACANT).count();
         let come = new.len() - (kept.len() - gone);
-        if (gone + come) * SHARE_MAX > kept.len()
-            || new.len().saturating_sub(self.race_size) * SHARE_MAX > self.race_size
+        if (gone + come) * CHANGED_SHARE_MAX > kept.len()
+            || new.len().saturating_sub(self.race_size) * GROWN_SHARE_MAX > self.race_size
         {
             return Self::race(placement, new);
         }

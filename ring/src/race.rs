@@ -34,9 +34,9 @@ struct Darts {
 #[derive(Copy, Clone, Debug)]
 struct Round {
     /// Odd, so that it has an inverse.
-    multiplier: u32,
-    inverse: u32,
-    addend: u32,
+    multiplier: u16,
+    inverse: u16,
+    addend: u16,
 }
 
 /// A member in the race.
@@ -45,13 +45,33 @@ pub(crate) struct Racer {
     weight: u64,
     chunks: Vec<Darts>,
     logs: Arc<[u64]>,
-    mask: u32,
+    mask: u16,
     half: u32,
     chunk_log2: u32,
 }
 
 /// The time at which a dart arrives. If two are equal, the lower id wins.
 pub(crate) type Time = u64;
+
+/// The time of a dart, and below it the index of its racer. So the lowest one wins.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Bid(u64);
+
+impl Bid {
+    const NONE: Self = Self(u64::MAX);
+
+    fn new(time: Time, racer: u16) -> Self {
+        Self(time << u16::BITS | u64::from(racer))
+    }
+
+    fn time(self) -> Time {
+        self.0 >> u16::BITS
+    }
+
+    fn racer(self) -> u16 {
+        self.0 as u16
+    }
+}
 
 /// Marks an arc that has no owner yet.
 pub(crate) const VACANT: u16 = u16::MAX;
@@ -61,19 +81,19 @@ impl Racer {
     pub(crate) fn new(id: NodeId, weight: u16, arcs_log2: u32, logs: &Arc<[u64]>) -> Self {
         assert!(weight > 0, "a member without weight does not race");
         let chunk_log2 = arcs_log2.min(CHUNK_LOG2);
-        let mask = (1u32 << chunk_log2) - 1;
+        let mask = (1u16 << chunk_log2) - 1;
         let mut constants =
             blake3::Hasher::new_derive_key("swimring 1 slot race").update(&id.to_bytes()).finalize_xof();
         let chunks = (0..1u32 << (arcs_log2 - chunk_log2))
             .map(|_| {
                 let mut bytes = [0; 4 + 8 * ROUNDS];
                 constants.fill(&mut bytes);
-                let word = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
+                let word = |at: usize| u16::from_le_bytes([bytes[at], bytes[at + 1]]);
                 let rounds = core::array::from_fn(|round| {
                     let multiplier = word(4 + 8 * round) | 1;
                     Round { multiplier, inverse: inverse(multiplier), addend: word(8 + 8 * round) }
                 });
-                Darts { rounds, phase: word(0) as u16 }
+                Darts { rounds, phase: word(0) }
             })
             .collect();
         Self {
@@ -94,17 +114,39 @@ impl Racer {
     /// When this member's dart arrives at `arc`.
     pub(crate) fn arrival(&self, arc: u32) -> Time {
         let darts = &self.chunks[(arc >> self.chunk_log2) as usize];
-        self.time(darts, self.dart_at(darts, arc & self.mask))
+        self.time(darts, self.dart_at(darts, arc as u16 & self.mask))
     }
 
-    fn time(&self, darts: &Darts, dart: u32) -> Time {
-        let early = self.logs[dart as usize];
-        let late = self.logs[dart as usize + 1];
-        (early + (((late - early) * u64::from(darts.phase)) >> 16)) / self.weight
+    fn time(&self, darts: &Darts, dart: u16) -> Time {
+        let dart = usize::from(dart);
+        self.time_between(darts, self.logs[dart], self.logs[dart + 1])
+    }
+
+    fn time_between(&self, darts: &Darts, early: u64, late: u64) -> Time {
+        let log = early + (((late - early) * u64::from(darts.phase)) >> 16);
+        // A division would take longer than all else that a dart needs.
+        if self.weight.is_power_of_two() { log >> self.weight.trailing_zeros() } else { log / self.weight }
+    }
+
+    /// The slot and the time of each dart that arrives by `end`. The slots are computed first, which compilers vectorise.
+    fn darts_until<'a>(
+        &'a self,
+        chunk: usize,
+        end: Time,
+        slots: &'a mut Vec<u16>,
+    ) -> impl Iterator<Item = (u16, Time)> {
+        let darts = self.chunks[chunk];
+        let below_end = self.logs[..self.logs.len() - 1].partition_point(|log| log / self.weight <= end);
+        let last_is_late = self.time(&darts, below_end as u16 - 1) > end;
+        let count = below_end as u16 - u16::from(last_is_late);
+        slots.clear();
+        slots.extend((0..count).map(|dart| self.arc_of(&darts, dart)));
+        let times = self.logs.windows(2).map(move |logs| self.time_between(&darts, logs[0], logs[1]));
+        slots.iter().copied().zip(times)
     }
 
     /// The arc that the `dart`-th dart hits.
-    fn arc_of(&self, darts: &Darts, dart: u32) -> u32 {
+    fn arc_of(&self, darts: &Darts, dart: u16) -> u16 {
         darts.rounds.iter().fold(dart, |slot, round| {
             let slot = slot.wrapping_mul(round.multiplier).wrapping_add(round.addend) & self.mask;
             slot ^ (slot >> self.half)
@@ -113,7 +155,7 @@ impl Racer {
 
     /// The dart that hits this arc: the inverse of [`arc_of`](Self::arc_of). The shift is at least half the width, so the
     /// xor with the own upper half is its own inverse.
-    fn dart_at(&self, darts: &Darts, slot: u32) -> u32 {
+    fn dart_at(&self, darts: &Darts, slot: u16) -> u16 {
         darts.rounds.iter().rev().fold(slot, |slot, round| {
             let slot = slot ^ (slot >> self.half);
             slot.wrapping_sub(round.addend).wrapping_mul(round.inverse) & self.mask
@@ -147,9 +189,9 @@ fn log2(value: u32) -> u64 {
     (u64::from(integer) << LOG_BITS) + fraction
 }
 
-/// The inverse of an odd number modulo 2^32, by Newton's method.
-fn inverse(odd: u32) -> u32 {
-    (0..5).fold(odd, |x, _| x.wrapping_mul(2u32.wrapping_sub(odd.wrapping_mul(x))))
+/// The inverse of an odd number modulo 2^16, by Newton's method.
+fn inverse(odd: u16) -> u16 {
+    (0..4).fold(odd, |x, _| x.wrapping_mul(2u16.wrapping_sub(odd.wrapping_mul(x))))
 }
 
 /// Runs the race for all arcs. `racers` must be sorted by id. Returns the winner of each arc as an index into `racers`,
@@ -161,11 +203,11 @@ pub(crate) fn run(racers: &[Arc<Racer>], arcs_log2: u32) -> (Vec<u16>, Time) {
     );
     let mut winners = Vec::with_capacity(1 << arcs_log2);
     let mut latest = 0;
-    let mut best: Vec<(Time, u16)> = Vec::new();
+    let mut best = alloc::vec![Bid::NONE; 1 << racers[0].chunk_log2];
     for chunk in 0..racers[0].chunks.len() {
         run_chunk(racers, chunk, &mut best);
-        winners.extend(best.iter().map(|(_, racer)| *racer));
-        latest = best.iter().map(|(time, _)| *time).fold(latest, Time::max);
+        winners.extend(best.iter().map(|bid| bid.racer()));
+        latest = best.iter().map(|bid| bid.time()).fold(latest, Time::max);
     }
     (winners, latest)
 }
@@ -182,7 +224,7 @@ pub(crate) fn award_vacant(racers: &[(u16, &Arc<Racer>)], table: &mut [u16]) -> 
         vacant.clear();
         let slots = winners.iter().enumerate().filter(|(_, owner)| **owner == VACANT);
         vacant.extend(slots.map(|(slot, _)| Vacant {
-            slot: slot as u32,
+            slot: slot as u16,
             time: Time::MAX,
             winner: VACANT,
             weight: 0,
@@ -213,82 +255,50 @@ pub(crate) fn award_vacant(racers: &[(u16, &Arc<Racer>)], table: &mut [u16]) -> 
 
 /// An arc without an owner, and the best dart so far.
 struct Vacant {
-    slot: u32,
+    slot: u16,
     time: Time,
     winner: u16,
     weight: u64,
-    dart: u32,
+    dart: u16,
 }
 
 /// Adds the racer `index` to a finished race, and gives it the arcs that it wins. No arc was won later than `latest`.
 pub(crate) fn add_racer(racers: &[Arc<Racer>], index: u16, latest: Time, table: &mut [u16]) {
     let racer = &racers[usize::from(index)];
+    let mut slots = Vec::new();
+    let mut holders: Vec<(&Racer, Darts)> = Vec::new();
     for (chunk, winners) in table.chunks_mut(1 << racer.chunk_log2).enumerate() {
-        let darts = &racer.chunks[chunk];
-        for dart in 0..winners.len() as u32 {
-            let time = racer.time(darts, dart);
-            if time > latest {
-                break;
-            }
-            let slot = racer.arc_of(darts, dart);
-            let held = &mut winners[slot as usize];
-            let holder = &racers[usize::from(*held)];
-            let darts = &holder.chunks[chunk];
-            let theirs = holder.time(darts, holder.dart_at(darts, slot));
-            if (time, index) < (theirs, *held) {
-                *held = index;
-            }
+        holders.clear();
+        holders.extend(racers.iter().map(|holder| (&**holder, holder.chunks[chunk])));
+        for (slot, time) in racer.darts_until(chunk, latest, &mut slots) {
+            let held = &mut winners[usize::from(slot)];
+            let (holder, darts) = &holders[usize::from(*held)];
+            let theirs = Bid::new(holder.time(darts, holder.dart_at(darts, slot)), *held);
+            *held = Bid::new(time, index).min(theirs).racer();
         }
     }
 }
 
-/// Runs the race for one chunk, in windows of time. An arc that is hit in a window is decided at the window's end,
-/// because by then every earlier dart has been thrown.
-fn run_chunk(racers: &[Arc<Racer>], chunk: usize, best: &mut Vec<(Time, u16)>) {
-    let slots = 1usize << racers[0].chunk_log2;
-    best.clear();
-    best.resize(slots, (Time::MAX, VACANT));
+/// Runs the race for one chunk. All racers throw their darts up to one time, which decides each arc that is hit. The few others are
+/// cheaper to decide directly than by waiting for their darts.
+fn run_chunk(racers: &[Arc<Racer>], chunk: usize, best: &mut [Bid]) {
     let weight: u64 = racers.iter().map(|racer| racer.weight).sum();
-    // In each window, about one dart is thrown for every two arcs.
-    let window = (1 << LOG_BITS) / weight * 3 / 4 + 1;
-    let mut next: Vec<u32> = alloc::vec![0; racers.len()];
-    let mut open = slots;
-    let mut end = window;
-    while open > 0 {
-        for (index, racer) in racers.iter().enumerate() {
-            let darts = &racer.chunks[chunk];
-            let mut dart = next[index];
-            while (dart as usize) < slots {
-                let time = racer.time(darts, dart);
-                if time >= end {
-                    break;
-                }
-                let held = &mut best[racer.arc_of(darts, dart) as usize];
-                open -= usize::from(held.1 == VACANT);
-                // Racers are sorted by id, so of two equal times the lower id wins.
-                if time < held.0 {
-                    *held = (time, index as u16);
-                }
-                dart += 1;
-            }
-            next[index] = dart;
-        }
-        end += window;
-        // The last few arcs are cheaper to decide directly than by waiting for their darts.
-        if open * racers.len() * 4 < slots {
-            return finish(racers, chunk, best);
+    // The share of arcs without a hit halves in each 1/weight. This leaves one in about three times the number of racers.
+    let end = (u64::from(racers.len().ilog2() + 2) << LOG_BITS) / weight;
+    let mut slots = Vec::new();
+    best.fill(Bid::NONE);
+    for (racer, index) in racers.iter().zip(0..VACANT) {
+        for (slot, time) in racer.darts_until(chunk, end, &mut slots) {
+            let held = &mut best[usize::from(slot)];
+            *held = Bid::new(time, index).min(*held);
         }
     }
-}
-
-fn finish(racers: &[Arc<Racer>], chunk: usize, best: &mut [(Time, u16)]) {
-    for (slot, held) in best.iter_mut().enumerate().filter(|(_, held)| held.1 == VACANT) {
-        for (index, racer) in racers.iter().enumerate() {
-            let darts = &racer.chunks[chunk];
-            let time = racer.time(darts, racer.dart_at(darts, slot as u32));
-            if time < held.0 {
-                *held = (time, index as u16);
-            }
+    let missed: Vec<u16> = (0..best.len() as u16).filter(|slot| best[usize::from(*slot)] == Bid::NONE).collect();
+    for (racer, index) in racers.iter().zip(0..VACANT) {
+        let darts = &racer.chunks[chunk];
+        for &slot in &missed {
+            let held = &mut best[usize::from(slot)];
+            *held = Bid::new(racer.time(darts, racer.dart_at(darts, slot)), index).min(*held);
         }
     }
 }
@@ -314,7 +324,7 @@ mod tests {
     fn darts_hit_every_arc_once_and_the_inverse_finds_the_dart() {
         for arcs_log2 in [8, 9, 13, 14, 16] {
             let racer = racer(5, 3, arcs_log2);
-            let slots = 1u32 << racer.chunk_log2;
+            let slots = 1u16 << racer.chunk_log2;
             for darts in &racer.chunks {
                 let mut hit = alloc::vec![false; slots as usize];
                 for dart in 0..slots {

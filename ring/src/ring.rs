@@ -386,9 +386,11 @@ impl Ring {
 
     /// The same as one bit for each arc, the lowest bit of a word first.
     pub fn owned_bits(&self, id: NodeId) -> Vec<u64> {
-        let index = self.owners.index_of(id);
-        let word = |arcs: &[u16]| arcs.iter().rev().fold(0, |word, owner| word << 1 | u64::from(Some(*owner) == index));
-        let mut words: Vec<u64> = self.table.chunks(64).map(word).collect();
+        let index = self.owners.index_of(id).unwrap_or(VACANT);
+        // In two steps with fixed lengths, which compilers vectorise.
+        let byte = |arcs: &[u16; 8]| (0..8).fold(0, |byte, bit| byte | u8::from(arcs[bit] == index) << bit);
+        let bytes: Vec<u8> = self.table.as_chunks().0.iter().map(byte).collect();
+        let mut words: Vec<u64> = bytes.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes)).collect();
         // An empty ring has no table.
         words.resize(self.arcs().div_ceil(64) as usize, 0);
         words

@@ -6,19 +6,22 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Blob, Slice};
+use swimring_membership::{Instance, NodeId};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::interest::Bucket;
+use self::interest::{Audiences, Interest};
 pub(crate) use self::sending::Message;
 use self::sending::QueuedMessage;
 use crate::commands::glob::Pattern;
 use crate::commands::outbox::Outbox;
 use crate::commands::reply::Reply;
 
+mod interest;
 mod sending;
 
 /// The service through which nodes tell each other of messages. It runs at every member.
@@ -48,6 +51,8 @@ pub(crate) enum PubSubRequest<'a> {
     Names(Kind, #[serde(borrow)] Slice<'a>),
     /// Several messages, in order. There is a count for each. 0.1.1 does not know this.
     Several(#[serde(borrow)] Vec<(Kind, Slice<'a>, Slice<'a>)>),
+    /// The summary of the sender's subscriptions no longer holds. It is only sent to members that have asked for one.
+    Revoke,
 }
 
 /// A count for each message or name in the request, or the names that it has asked for.
@@ -62,6 +67,8 @@ pub(crate) struct PubSubResponse {
 pub(crate) struct Channels {
     subscriptions: Mutex<Subscriptions>,
     outboxes: Mutex<Outboxes>,
+    interest: Mutex<Interest>,
+    audiences: Mutex<Audiences>,
 }
 
 /// The members with messages in flight.
@@ -70,8 +77,9 @@ type Outboxes = BTreeMap<NodeId, Outbox<QueuedMessage>>;
 type Subscriptions = BTreeMap<(Kind, Vec<u8>), Subscribers>;
 
 /// The clients that have subscribed to a name.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Subscribers {
+    bucket: Bucket,
     /// The name, if it is a pattern.
     pattern: Option<Pattern>,
     clients: BTreeMap<u64, Subscriber>,
@@ -117,9 +125,21 @@ impl Channels {
         self.subscriptions.lock().expect("nothing panics while it holds the lock")
     }
 
-    pub(crate) fn subscribe(&self, client: u64, inbox: &Inbox, kind: Kind, name: &[u8]) {
+    fn interest(&self) -> MutexGuard<'_, Interest> {
+        self.interest.lock().expect("nothing panics while it holds the lock")
+    }
+
+    fn audiences(&self) -> MutexGuard<'_, Audiences> {
+        self.audiences.lock().expect("nothing panics while it holds the lock")
+    }
+
+    /// Other members may hold its messages back until it is [announced](Self::announce).
+    pub(crate) fn subscribe(&self, client: u64, inbox: &Inbox, kind: Kind, name: &[u8], bucket: Bucket) {
         let pattern = || (kind == Kind::Pattern).then(|| Pattern::new(name));
-        let new = || Subscribers { pattern: pattern(), clients: BTreeMap::new() };
+        let new = || {
+            self.interest().add(bucket);
+            Subscribers { bucket, pattern: pattern(), clients: BTreeMap::new() }
+        };
         let mut subscriptions = self.lock();
         let subscribers = subscriptions.entry((kind, name.to_vec())).or_insert_with(new);
         subscribers.clients.insert(client, inbox.subscriber.clone());
@@ -131,6 +151,7 @@ impl Channels {
         let Some(subscribers) = subscriptions.get_mut(&key) else { return };
         subscribers.clients.remove(&client);
         if subscribers.clients.is_empty() {
+            self.interest().remove(subscribers.bucket);
             subscriptions.remove(&key);
         }
     }
@@ -162,7 +183,7 @@ impl Channels {
         audience(&self.lock(), kind, name).map(|(_, clients)| clients.len()).sum()
     }
 
-    fn handle(&self, request: &PubSubRequest<'_>) -> PubSubResponse {
+    fn handle(&self, from: Instance, request: &PubSubRequest<'_>) -> PubSubResponse {
         let count = |kind: Kind, name: &[u8]| {
             self.lock().get(&(kind, name.to_vec())).map_or(0, |subscribers| subscribers.clients.len() as u64)
         };
@@ -173,6 +194,10 @@ impl Channels {
             PubSubRequest::Several(messages) => {
                 let deliver = |(kind, name, text): &(Kind, Slice<'_>, Slice<'_>)| self.deliver(*kind, name.0, text.0);
                 PubSubResponse { counts: messages.iter().map(deliver).collect(), names: Vec::new() }
+            }
+            PubSubRequest::Revoke => {
+                self.audiences().revoke(from);
+                PubSubResponse::default()
             }
             PubSubRequest::Count(kind, names) => {
                 PubSubResponse { counts: names.iter().map(|name| count(*kind, name.0)).collect(), names: Vec::new() }
@@ -203,8 +228,12 @@ fn audience<'a>(
 /// The service that takes the messages and questions of other nodes.
 pub(crate) fn service(channels: Arc<Channels>) -> Entry {
     let answer = move |request: Request| {
-        let decoded = codec::decode_long::<PubSubRequest<'_>>(&request.body);
-        let response = decoded.map(|decoded| encode(&channels.handle(&decoded)));
+        let response = codec::decode_long_prefix(&request.body).map(|(decoded, mut appended)| {
+            let response = channels.handle(request.caller, &decoded);
+            let wants_summary: bool = codec::decode_appended(&mut appended);
+            let summary = wants_summary.then(|| channels.interest().grant(request.received, request.caller));
+            encode(&(response, summary))
+        });
         std::future::ready(response.map_err(|_| ServiceError::from("this is not a notice")))
     };
     Entry::new(handler(answer)).quick().everywhere()
@@ -212,6 +241,8 @@ pub(crate) fn service(channels: Arc<Channels>) -> Entry {
 
 #[cfg(test)]
 mod tests {
+    use swimring_ring::KeyHash;
+
     use super::*;
 
     /// Nodes of all later releases have to read these.
@@ -235,8 +266,8 @@ mod tests {
         let channels = Channels::default();
         let mut slow = Inbox::new();
         let mut quick = Inbox::new();
-        channels.subscribe(1, &slow, Kind::Channel, b"c");
-        channels.subscribe(2, &quick, Kind::Pattern, b"*");
+        channels.subscribe(1, &slow, Kind::Channel, b"c", Bucket::of(Kind::Channel, KeyHash(1)));
+        channels.subscribe(2, &quick, Kind::Pattern, b"*", Bucket::of(Kind::Pattern, KeyHash(2)));
         let text = vec![0; WAITING_BYTES_MAX / 4];
         for _ in 0..3 {
             assert_eq!(channels.deliver(Kind::Channel, b"c", &text), 2);

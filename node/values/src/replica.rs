@@ -68,6 +68,7 @@ pub mod deaths;
 pub mod entity;
 pub mod entries;
 mod gaps;
+mod group_set;
 mod guesses;
 pub mod history;
 mod holders;
@@ -102,8 +103,9 @@ const MESSAGE_BYTES: usize = 128 << 10;
 const FRAME_BYTES: usize = 64;
 /// The shortest limit for messages with which stores can talk to each other: offers of many entries take up to half of it.
 pub const MESSAGE_BYTES_MAX_MIN: usize = 1 << 20;
-/// How many groups are checked at once.
-const CHECKS_AT_ONCE: usize = 16;
+/// One turn checks at least so many groups, and goes on until it has seen so many entries. What it finds leaves in one message for each peer.
+const GROUPS_OF_TURN: usize = 16;
+const ENTRIES_OF_TURN: usize = 1_024;
 
 /// Whether an operation may run here now.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -394,10 +396,7 @@ impl<W> Replica<W> {
             self.gaps.give_up(Some(now));
             self.checks.begin_routine(now);
         }
-        for _ in 0..CHECKS_AT_ONCE {
-            let Some(group) = self.checks.poll_due(now) else { break };
-            self.check(now, group);
-        }
+        self.check_some(now);
         self.missing.expire(now);
         let has_expired = self.sweep(now);
         self.spread_pending(now);
@@ -405,6 +404,18 @@ impl<W> Replica<W> {
         self.requests.handle_timeout(now);
         self.assert_invariants();
         has_expired || self.checks.has_due(now)
+    }
+
+    fn check_some(&mut self, now: Instant) {
+        let mut groups = 0;
+        let mut entries = 0;
+        while (groups < GROUPS_OF_TURN || entries < ENTRIES_OF_TURN && groups < self.config.layout.groups())
+            && let Some(group) = self.checks.poll_due(now)
+        {
+            groups += 1;
+            entries += self.entries.group(group.into()).len();
+            self.check(now, group);
+        }
     }
 
     /// Whether the node owns any keys.

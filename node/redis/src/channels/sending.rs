@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, MutexGuard};
 
+use futures_util::future::join_all;
 use swimring_forwarder::Outcome;
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
@@ -10,7 +11,8 @@ use swimring_values::encode;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Channels, Kind, Outboxes, PubSubRequest, PubSubResponse, SERVICE};
+use super::interest::{Grant, Summary};
+use super::{Bucket, Channels, Kind, Outboxes, PubSubRequest, PubSubResponse, SERVICE};
 use crate::commands::outbox::{LATE_AFTER, Outbox};
 use crate::counts;
 use crate::service::ask;
@@ -48,7 +50,7 @@ impl Channels {
         receivers
     }
 
-    /// Gives a message to the subscribers here, and queues it for the other members. Returns how many subscribers there are here, and
+    /// Gives a message to the subscribers here, and queues it for the members that may have some. Returns how many subscribers there are here, and
     /// what the members that are not late will answer.
     pub(crate) fn send(self: &Arc<Self>, calls: &Arc<Calls>, message: Message) -> (u64, Vec<oneshot::Receiver<u64>>) {
         let here = self.deliver(message.kind, &message.name, &message.text);
@@ -56,10 +58,13 @@ impl Channels {
         let now = calls.clock.now();
         let message = Arc::new(message);
         let me = view.me().node;
-        let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
+        let bucket = Bucket::of(message.kind, calls.hash(&message.name));
+        let others = view.members().filter(|member| member.state.is_present() && member.record.id() != me);
+        let audiences = self.audiences();
+        let members = others.filter(|member| audiences.may_want(now, member.record.instance(), message.kind, bucket));
         let mut answers = Vec::new();
         let mut outboxes = self.outboxes();
-        for member in members.filter(|member| *member != me) {
+        for member in members.map(|member| member.record.id()) {
             let (sender, answer) = oneshot::channel();
             let outbox = outboxes.entry(member).or_insert_with(|| {
                 let ending = calls.ending();
@@ -80,7 +85,7 @@ impl Channels {
     /// Sends a member the messages in its outbox, until that is empty.
     async fn drain(self: Arc<Self>, calls: Arc<Calls>, member: NodeId) {
         while let Some(batch) = self.next_batch(&calls, member) {
-            let counts = tell(&calls, member, &batch).await;
+            let counts = self.tell(&calls, member, &batch).await;
             for (queued, count) in batch.into_iter().zip(counts) {
                 // The publisher may have stopped waiting.
                 _ = queued.receivers.send(count);
@@ -98,31 +103,58 @@ impl Channels {
         }
         Some(batch)
     }
-}
 
-/// Sends messages to a member. Returns how many subscribers each has reached there.
-async fn tell(calls: &Arc<Calls>, member: NodeId, queued: &[QueuedMessage]) -> Vec<u64> {
-    let parts =
-        queued.iter().map(|QueuedMessage { message, .. }| (message.kind, Slice(&message.name), Slice(&message.text)));
-    let ask = async |request| {
-        let outcome = ask(calls, member, SERVICE, false, encode(&request)).await;
-        let counts =
-            |answer: &[u8]| codec::decode_long::<PubSubResponse>(answer).map_or(Vec::new(), |response| response.counts);
-        match outcome {
-            Some(Outcome::Executed(_)) => None,
-            Some(Outcome::Ok(answer)) => Some(counts(&answer)),
-            _ => Some(Vec::new()),
+    /// Sends messages to a member. Returns how many subscribers each has reached there.
+    async fn tell(&self, calls: &Arc<Calls>, member: NodeId, queued: &[QueuedMessage]) -> Vec<u64> {
+        let parts = queued
+            .iter()
+            .map(|QueuedMessage { message, .. }| (message.kind, Slice(&message.name), Slice(&message.text)));
+        if queued.len() > 1
+            && let Some(counts) = self.request(calls, member, PubSubRequest::Several(parts.clone().collect())).await
+        {
+            return counts;
         }
-    };
-    if queued.len() > 1
-        && let Some(counts) = ask(PubSubRequest::Several(parts.clone().collect())).await
-    {
-        return counts;
+        let mut counts = Vec::new();
+        // 0.1.1 refuses several messages at once.
+        for (kind, name, text) in parts {
+            let reached = self.request(calls, member, PubSubRequest::Publish(kind, name, text)).await;
+            counts.push(reached.into_iter().flatten().sum());
+        }
+        counts
     }
-    let mut counts = Vec::new();
-    // 0.1.1 refuses several messages at once.
-    for (kind, name, text) in parts {
-        counts.push(ask(PubSubRequest::Publish(kind, name, text)).await.into_iter().flatten().sum());
+
+    /// Returns the counts, or `None` if the member has not understood. A flag after the request asks for its summary, which follows the
+    /// response. 0.1.2 ignores the flag.
+    async fn request(&self, calls: &Arc<Calls>, member: NodeId, request: PubSubRequest<'_>) -> Option<Vec<u64>> {
+        let Some(process) = calls.view().member(member).map(|member| member.record.instance()) else {
+            return Some(Vec::new());
+        };
+        let wants_summary = self.audiences().begin_request(calls.clock.now(), process);
+        let body = match ask(calls, member, SERVICE, false, encode(&(request, wants_summary))).await {
+            Some(Outcome::Executed(_)) => return None,
+            Some(Outcome::Ok(body)) => body,
+            _ => return Some(Vec::new()),
+        };
+        let (response, appended): (PubSubResponse, _) = codec::decode_long_prefix(&body).unwrap_or_default();
+        if let Ok(Some(summary)) = codec::decode_long::<Option<Summary>>(appended) {
+            self.audiences().note_summary(process, summary);
+        }
+        Some(response.counts)
     }
-    counts
+
+    /// Waits until no member holds back messages for these buckets.
+    pub(crate) async fn announce(&self, calls: &Arc<Calls>, buckets: &[Bucket]) {
+        let outdated = self.interest().to_revoke(calls.clock.now(), buckets);
+        join_all(outdated.into_iter().map(|grant| self.revoke(calls, grant))).await;
+    }
+
+    /// Returns once the publisher has dropped its summary or is gone, or the summary has expired.
+    async fn revoke(&self, calls: &Arc<Calls>, grant: Grant) {
+        let request = ask(calls, grant.publisher.node, SERVICE, true, encode(&PubSubRequest::Revoke));
+        tokio::select! {
+            biased;
+            Some(Outcome::Ok(_)) | None = request => self.interest().note_revoked(grant),
+            () = calls.clock.wait_until(grant.until) => {}
+        }
+    }
 }

@@ -10,7 +10,7 @@ use tokio::task::coop::consume_budget;
 use super::nodes::{NAMES_AT_ONCE_MAX, ask_all};
 use super::quota::{LIMITS_IN_WORDS, Quota};
 use super::session::{no_handler, unknown_subcommand};
-use crate::channels::{Inbox, Kind, Message, PubSubRequest, PubSubResponse, SERVICE};
+use crate::channels::{Bucket, Inbox, Kind, Message, PubSubRequest, PubSubResponse, SERVICE};
 use crate::commands::reply::Reply;
 use crate::node::Redis;
 
@@ -105,6 +105,7 @@ impl Subscriptions {
         let all = || self.names.iter().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect();
         let names: Vec<Bytes> = if names.is_empty() { all() } else { names.to_vec() };
         let mut answers = Vec::new();
+        let mut buckets = Vec::new();
         for name in &names {
             if subscribes && !self.names.contains(&(kind, name.clone())) {
                 if !self.quota.take(&[name]) {
@@ -114,7 +115,9 @@ impl Subscriptions {
                 self.names.insert((kind, Bytes::copy_from_slice(name)));
                 *self.counts.of(kind) += 1;
                 let inbox = self.inbox.get_or_insert_with(Inbox::new);
-                self.redis.common.channels.subscribe(self.client, inbox, kind, name);
+                let bucket = Bucket::of(kind, self.redis.calls().hash(name));
+                self.redis.common.channels.subscribe(self.client, inbox, kind, name, bucket);
+                buckets.push(bucket);
             } else if !subscribes && self.names.remove(&(kind, name.clone())) {
                 self.quota.give_back(name);
                 *self.counts.of(kind) -= 1;
@@ -123,6 +126,7 @@ impl Subscriptions {
             answers.push(self.answer(&word, kind, Reply::text(&**name)));
             consume_budget().await;
         }
+        self.redis.common.channels.announce(self.redis.calls(), &buckets).await;
         if names.is_empty() {
             answers.push(self.answer(&word, kind, Reply::Null));
         }

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
 use swimring_membership::{Instance, Instant, NodeId, codec};
 use swimring_ring::{KeyHash, Ring};
 
 use super::cells::{Cells, Layout, numbers};
 use super::conflicts::Source;
-use super::entries::{Entry, PeerId};
+use super::entries::Entry;
+use super::group_set::GroupSet;
 use super::message::{self, Appended, Cursor, HeldGroup, Item, Items, Response};
 use super::peer::{Kind, Peer};
 use super::{MESSAGE_BYTES, Replica, Sent};
@@ -71,9 +73,6 @@ struct Claim<W> {
     last: Option<BTreeSet<NodeId>>,
     /// The next nodes of the ring, once they are needed because the last owners are gone.
     next: Option<BTreeSet<NodeId>>,
-    /// The processes that were asked, and those that have answered everything.
-    asked: BTreeSet<PeerId>,
-    heard: BTreeSet<PeerId>,
     /// How many answers are still needed.
     unanswered: usize,
     waiting: Vec<W>,
@@ -81,16 +80,7 @@ struct Claim<W> {
 
 impl<W> Claim<W> {
     fn new() -> Self {
-        Self {
-            number: 0,
-            cells: Vec::new(),
-            last: None,
-            next: None,
-            asked: BTreeSet::new(),
-            heard: BTreeSet::new(),
-            unanswered: 0,
-            waiting: Vec::new(),
-        }
+        Self { number: 0, cells: Vec::new(), last: None, next: None, unanswered: 0, waiting: Vec::new() }
     }
 }
 
@@ -159,7 +149,8 @@ impl<W> Claims<W> {
     /// That is for good: if a later ring gives them back, the node has to claim them.
     fn give_up(&mut self, group: usize, owned: &Cells, is_theirs: impl Fn(u16) -> bool) -> Vec<u16> {
         let serving = self.serving.group_mut(group);
-        let lost: Vec<u64> = owned.group(group).iter().zip(&*serving).map(|(owned, held)| held & !owned).collect();
+        let lost: SmallVec<[u64; 4]> =
+            owned.group(group).iter().zip(&*serving).map(|(owned, held)| held & !owned).collect();
         let cells: Vec<u16> = numbers(&lost).filter(|cell| is_theirs(*cell)).collect();
         for cell in &cells {
             serving[usize::from(cell / 64)] &= !(1 << (cell % 64));
@@ -167,13 +158,17 @@ impl<W> Claims<W> {
         cells
     }
 
-    /// The cells of a group that were given to this claimant under the present ring.
-    fn given_to(&mut self, claimant: NodeId, group: u16) -> &mut Vec<u16> {
+    /// Adds to the cells of a group that were given to this claimant under the present ring, and returns them all.
+    fn note_given(&mut self, claimant: NodeId, group: u16, cells: Vec<u16>) -> &[u16] {
+        if cells.is_empty() && self.given.get(&group).is_none_or(|given| given.to != claimant) {
+            return &[];
+        }
         let given = self.given.entry(group).or_insert(Given { to: claimant, cells: Vec::new() });
         if given.to != claimant {
             *given = Given { to: claimant, cells: Vec::new() };
         }
-        &mut given.cells
+        given.cells.extend(cells);
+        &given.cells
     }
 }
 
@@ -182,6 +177,7 @@ impl<W> Replica<W> {
     pub(super) fn renew_claims(&mut self, now: Instant, before: Option<&Ring>) {
         let Some(view) = &self.view else { return };
         let owned = Arc::clone(&view.owned);
+        let mut renewed = GroupSet::default();
         for group in 0..self.config.layout.groups() {
             let lacking =
                 || owned.group(group).iter().zip(self.claims.serving.group(group)).map(|(owned, held)| owned & !held);
@@ -196,16 +192,9 @@ impl<W> Replica<W> {
             let is_new = claim.cells.is_empty() || cells.iter().zip(&claim.cells).any(|(new, held)| new & !held != 0);
             claim.cells = cells;
             if is_new {
-                // No peer may go on from the cursor of the earlier claim.
-                if claim.number > 0 {
-                    for peer in self.peers.values_mut() {
-                        peer.forget_claim(number);
-                    }
-                }
+                renewed.insert(number);
                 self.claims.last_number += 1;
                 claim.number = self.claims.last_number;
-                claim.asked.clear();
-                claim.heard.clear();
                 // Other owners may have told the holders to drop their copies.
                 for entry in self.entries.group_mut(group).iter_mut().filter(|entry| owned.has(entry.place())) {
                     entry.forget_all();
@@ -214,15 +203,21 @@ impl<W> Replica<W> {
                 claim.last =
                     before.map(|before| key_hashes().filter_map(|key_hash| before.owner(key_hash).ok()).collect());
             }
-            self.finish_claim(now, number);
+        }
+        for peer in self.peers.values_mut() {
+            peer.claims.forget(&renewed);
+        }
+        let open: Vec<u16> = self.claims.open.keys().copied().collect();
+        for group in open {
+            self.finish_claim(now, group);
         }
     }
 
     /// Asks the peers whose answers a claim needs now. Returns whether there are any.
     fn ask(&mut self, group: u16) -> bool {
         let Some(claim) = self.claims.open.get(&group) else { return false };
-        let has_to_answer =
-            |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.is_able && !claim.heard.contains(&peer.id));
+        let is_unheard = |peer: &Peer| peer.is_able && !peer.claims.heard.contains(group);
+        let has_to_answer = |node: &NodeId| self.peers.get(node).is_some_and(is_unheard);
         let is_gone = |node: &NodeId| *node != self.config.me && !self.peers.contains(node);
         let open: Vec<NodeId> = match &claim.last {
             Some(last) if last.iter().any(has_to_answer) => last.iter().copied().filter(has_to_answer).collect(),
@@ -235,17 +230,14 @@ impl<W> Replica<W> {
                 open
             }
             // The last owners are not known, or were still claiming the cells themselves.
-            _ => self.peers.nodes().filter(has_to_answer).collect(),
+            _ => self.peers.iter().filter(|(_, peer)| is_unheard(peer)).map(|(node, _)| *node).collect(),
         };
         let Some(claim) = self.claims.open.get_mut(&group) else { return false };
         claim.unanswered = open.len();
         for node in open {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
-            if claim.asked.insert(peer.id) {
-                peer.claims.insert(group, None);
-                if !claim.waiting.is_empty() {
-                    peer.urgent.insert(group);
-                }
+            if peer.claims.asked.insert(group) {
+                peer.claims.queue(group, None, !claim.waiting.is_empty());
                 self.requests.note_ready(node);
             }
         }
@@ -294,9 +286,10 @@ impl<W> Replica<W> {
         let group = self.group(key_hash);
         let Some(claim) = self.claims.open.get_mut(&group) else { return self.released.push(caller) };
         claim.waiting.push(caller);
-        for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.claims.contains_key(&group)) {
-            peer.urgent.insert(group);
-            self.requests.note_ready(*node);
+        for (node, peer) in self.peers.iter_mut() {
+            if peer.claims.hurry(group) {
+                self.requests.note_ready(*node);
+            }
         }
     }
 
@@ -317,7 +310,7 @@ impl<W> Replica<W> {
             peer.groups_per_claim.clamp(GROUPS_MIN, GROUPS_MAX)
         };
         while groups.len() < max
-            && let Some((group, cursor)) = next_claim(peer, kind)
+            && let Some((group, cursor)) = peer.claims.pop(kind)
         {
             if let Some(claim) = self.claims.open.get(&group) {
                 sent.claims.push(AskedGroup { group, number: claim.number, cursor });
@@ -337,8 +330,11 @@ impl<W> Replica<W> {
         groups: &[(u16, Option<Cursor>)],
     ) -> Vec<u8> {
         self.clock.hear(now, time);
-        let asked: BTreeSet<u16> = groups.iter().map(|(group, _)| *group).collect();
-        self.requests.void_offers(|offered| asked.contains(&offered.group));
+        let mut asked = GroupSet::default();
+        for (group, _) in groups {
+            asked.insert(*group);
+        }
+        self.requests.void_offers(|offered| asked.contains(offered.group));
         let time = self.time(now);
         // A store that has not taken its saved values yet cannot say what it has.
         let can_answer = self.peers.of_process(from).is_some() && !self.saving.has_files();
@@ -362,8 +358,7 @@ impl<W> Replica<W> {
                 // Claims of many entries take a while. An owner that is still busy with them can use no offers.
                 self.claims.expected_until = now + CLAIMED_WITHIN;
             }
-            let given = self.claims.given_to(from.node, *group);
-            given.extend(served);
+            let given = self.claims.note_given(from.node, *group, served);
             let entries = self.entries.group(index).iter().filter(|entry| is_theirs(entry.place()));
             let mut entries: Vec<&Entry> =
                 entries.filter(|entry| after.is_none_or(|after| position(entry) > after)).collect();
@@ -377,7 +372,7 @@ impl<W> Replica<W> {
                 bytes += message::bytes_of(entry);
                 items.push(entry, None);
             }
-            let served = if more.is_none() { given.clone() } else { Vec::new() };
+            let served = if more.is_none() { given.to_vec() } else { Vec::new() };
             bytes += message::HELD_GROUP_BYTES + size_of::<u32>() * served.len();
             held.push(HeldGroup { group: *group, more, served });
         }
@@ -420,11 +415,16 @@ impl<W> Replica<W> {
             // What does not fit stays with the other process, which offers it again.
             _ = self.merge(now, item, source);
         }
-        let mut left = sent.claims.clone();
+        let mut unanswered = sent.claims.iter().copied();
+        let mut left = Vec::new();
         let answered = held.len();
         for HeldGroup { group, more, served } in held {
-            let Some(at) = left.iter().position(|asked| asked.group == group) else { continue };
-            let asked = left.swap_remove(at);
+            // An answer has the first groups of its request, in their order.
+            let Some(asked) = unanswered.next() else { break };
+            if asked.group != group {
+                left.push(asked);
+                continue;
+            }
             let claim = self.claims.open.get_mut(&group).filter(|claim| claim.number == asked.number);
             let Some(claim) = claim else { continue };
             if more.is_some() {
@@ -438,7 +438,7 @@ impl<W> Replica<W> {
                     *cells &= !bit;
                 }
             }
-            if claim.heard.insert(sent.peer) {
+            if self.peers.get_mut(&sent.to).is_some_and(|peer| peer.claims.heard.insert(group)) {
                 claim.unanswered = claim.unanswered.saturating_sub(1);
             }
             if !served.is_empty() {
@@ -449,35 +449,16 @@ impl<W> Replica<W> {
                 self.finish_claim(now, group);
             }
         }
+        left.extend(unanswered);
         let Some(peer) = self.peers.get_mut(&sent.to) else { return };
         peer.groups_per_claim = if left.is_empty() { peer.groups_per_claim.max(2 * answered) } else { 2 * answered };
         // The rest did not fit into the message.
         for asked in left {
             if let Some(claim) = self.claims.current(asked) {
-                peer.claims.insert(asked.group, asked.cursor);
-                if !claim.waiting.is_empty() {
-                    peer.urgent.insert(asked.group);
-                }
+                peer.claims.queue(asked.group, asked.cursor, !claim.waiting.is_empty());
             }
         }
     }
-}
-
-/// The next group that a process has to answer for.
-fn next_claim(peer: &mut Peer, kind: Kind) -> Option<(u16, Option<Cursor>)> {
-    if kind == Kind::Claim {
-        let next = peer.claims.pop_first();
-        if let Some((group, _)) = &next {
-            peer.urgent.remove(group);
-        }
-        return next;
-    }
-    while let Some(group) = peer.urgent.pop_first() {
-        if let Some(cursor) = peer.claims.remove(&group) {
-            return Some((group, cursor));
-        }
-    }
-    None
 }
 
 fn position(entry: &Entry) -> Cursor {

@@ -8,6 +8,7 @@ use swimring_membership::{Instance, Instant};
 use super::barrier::Stage;
 use super::changes::Changes;
 use super::entries::{Entry, Lacked, PeerId};
+use super::group_set::GroupSet;
 use super::message::{self, Cursor};
 use super::saving::Coverage;
 
@@ -54,6 +55,56 @@ impl Kind {
     }
 }
 
+/// How far a peer is with the present claim of each group.
+#[derive(Debug, Default)]
+pub(super) struct PeerClaims {
+    /// The groups for which its answer has been needed, and those that it has answered completely.
+    pub(super) asked: GroupSet,
+    pub(super) heard: GroupSet,
+    /// The groups for which a request has to be sent, and those of them for which calls wait.
+    unsent: GroupSet,
+    urgent: GroupSet,
+    /// Where to go on in groups that did not fit into one answer.
+    cursors: BTreeMap<u16, Cursor>,
+}
+
+impl PeerClaims {
+    pub(super) fn queue(&mut self, group: u16, cursor: Option<Cursor>, is_urgent: bool) {
+        self.unsent.insert(group);
+        if let Some(cursor) = cursor {
+            self.cursors.insert(group, cursor);
+        }
+        if is_urgent {
+            self.urgent.insert(group);
+        }
+    }
+
+    /// Returns whether a request for the group has yet to be sent.
+    pub(super) fn hurry(&mut self, group: u16) -> bool {
+        let is_unsent = self.unsent.contains(group);
+        if is_unsent {
+            self.urgent.insert(group);
+        }
+        is_unsent
+    }
+
+    /// The next group for a request of this kind, and where to begin in it.
+    pub(super) fn pop(&mut self, kind: Kind) -> Option<(u16, Option<Cursor>)> {
+        let group = if kind == Kind::UrgentClaim { self.urgent.pop_first()? } else { self.unsent.pop_first()? };
+        self.unsent.remove(group);
+        self.urgent.remove(group);
+        Some((group, self.cursors.remove(&group)))
+    }
+
+    /// Forgets the earlier claims of these groups.
+    pub(super) fn forget(&mut self, groups: &GroupSet) {
+        for set in [&mut self.asked, &mut self.heard, &mut self.unsent, &mut self.urgent] {
+            set.remove_all(groups);
+        }
+        self.cursors.retain(|group, _| !groups.contains(*group));
+    }
+}
+
 /// How often the time between two retries doubles.
 const DOUBLED_MAX: u32 = 5;
 
@@ -79,10 +130,7 @@ pub(super) struct Peer {
     pub(super) takes_edits: bool,
     /// Whether it has said that it has saved values from before this store began.
     pub(super) has_earlier_values: bool,
-    /// The groups whose claim it has to answer, and where to begin.
-    pub(super) claims: BTreeMap<u16, Option<Cursor>>,
-    /// Those of them for which calls wait.
-    pub(super) urgent: BTreeSet<u16>,
+    pub(super) claims: PeerClaims,
     /// How many groups to claim at once: twice as many as have fitted into an answer.
     pub(super) groups_per_claim: usize,
     /// Changes that it has to copy.
@@ -122,8 +170,7 @@ impl Peer {
             is_able: true,
             takes_edits: false,
             has_earlier_values: false,
-            claims: BTreeMap::new(),
-            urgent: BTreeSet::new(),
+            claims: PeerClaims::default(),
             groups_per_claim: 128,
             changes: Changes::default(),
             repairs: BTreeSet::new(),
@@ -166,17 +213,10 @@ impl Peer {
         self.lacks(entry).map_or(whole, |lacked| whole - entry.whole_bytes() + lacked.edits.len() + message::BASE_BYTES)
     }
 
-    /// Forgets that it has to answer for the claim of a group.
-    pub(super) fn forget_claim(&mut self, group: u16) {
-        self.claims.remove(&group);
-        self.urgent.remove(&group);
-    }
-
     /// Notes that the process cannot keep entries of others, and drops what it should have been told.
     pub(super) fn give_up(&mut self) {
         self.is_able = false;
-        self.claims.clear();
-        self.urgent.clear();
+        self.claims = PeerClaims::default();
         self.changes = Changes::default();
         self.repairs.clear();
         self.offers.clear();
@@ -184,7 +224,7 @@ impl Peer {
 
     /// Whether there is something to tell.
     pub(super) fn has_work(&self) -> bool {
-        let has_groups = !(self.claims.is_empty() && self.repairs.is_empty() && self.offers.is_empty());
+        let has_groups = !(self.claims.unsent.is_empty() && self.repairs.is_empty() && self.offers.is_empty());
         has_groups || self.changes.are_ready() || self.is_to_be_asked
     }
 

@@ -254,10 +254,7 @@ impl<W> Replica<W> {
             Kind::UrgentClaim | Kind::Claim => {
                 for asked in sent.claims {
                     if self.claims.is_current(asked) {
-                        peer.claims.entry(asked.group).or_insert(asked.cursor);
-                        if sent.kind == Kind::UrgentClaim {
-                            peer.urgent.insert(asked.group);
-                        }
+                        peer.claims.queue(asked.group, asked.cursor, sent.kind == Kind::UrgentClaim);
                     }
                 }
             }
