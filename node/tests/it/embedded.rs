@@ -68,6 +68,10 @@ impl Instance {
         serde_json::from_str(&self.output(command)).expect("the output is JSON")
     }
 
+    fn wait_until_ready(&self) {
+        eventually("the node is ready", TIMEOUT, || self.run(&["health"]).status.success().then_some(()));
+    }
+
     fn enter(&self, trip: &str, phase: &str) {
         let stream = TcpStream::connect(&self.http).expect("the instance listens");
         let response = http_request(stream, "POST", &format!("/trips/{trip}/{phase}"), &[], b"");
@@ -156,7 +160,7 @@ fn a_shutdown_ends_open_event_streams_and_keeps_the_values() {
     let testbed = Testbed::new();
     let save = testbed.path_to("saved");
     let mut a = Instance::start(&testbed, "a", &[("SWIMRING_SAVE", &save)]);
-    a.output(&["check", "--wait", "20"]);
+    a.wait_until_ready();
     a.enter("t7", "riding");
     let mut stream = TcpStream::connect(&a.http).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -170,7 +174,7 @@ fn a_shutdown_ends_open_event_streams_and_keeps_the_values() {
     assert!(rest.ends_with("0\r\n\r\n"), "the response is complete: {rest:?}");
 
     let a = Instance::start(&testbed, "a", &[("SWIMRING_SAVE", &save)]);
-    a.output(&["check", "--wait", "20"]);
+    a.wait_until_ready();
     assert_eq!(a.json(&["get", "--map", "trips", "t7"])["value"]["phase"], "riding");
 }
 
