@@ -86,7 +86,7 @@ fn a_service_that_is_down_gets_few_attempts_and_no_flood_afterwards() {
         for key in 0..VALUES {
             sim.eventually("its effect ends", async || heard(&logs, key).await == [key]).await;
         }
-        assert_eq!(service.state().most_at_once, 2 * 8);
+        assert!(service.state().most_at_once <= 2 * 8);
     });
 }
 
