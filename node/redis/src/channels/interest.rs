@@ -3,7 +3,7 @@
 //! With its answer to a message, a member gives the publisher a [`Summary`] of its subscriptions, which is valid for a few seconds. Before it
 //! confirms a subscription that such a summary lacks, it revokes that summary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -94,7 +94,7 @@ impl Interest {
     }
 
     /// The summaries by which publishers would hold back messages for these buckets.
-    pub(super) fn to_revoke(&self, now: Instant, buckets: &[Bucket]) -> Vec<Grant> {
+    pub(super) fn to_revoke(&self, now: Instant, buckets: &BTreeSet<Bucket>) -> Vec<Grant> {
         let is_outdated = |lease: &Lease| now < lease.until && !buckets.iter().all(|bucket| lease.summary.has(*bucket));
         let outdated = self.granted.iter().filter(|(_, lease)| is_outdated(lease));
         outdated.map(|(publisher, lease)| Grant { publisher: *publisher, until: lease.until }).collect()
@@ -177,8 +177,8 @@ mod tests {
             [may_want(NOW, ROOM), may_want(NOW, Bucket(8)), may_want(NOW + VALID_FOR, ROOM)],
             [false, true, true]
         );
-        assert_eq!(interest.to_revoke(NOW + VALID_FOR, &[ROOM]).len(), 1);
-        assert!(interest.to_revoke(NOW, &[Bucket(8)]).is_empty());
+        assert_eq!(interest.to_revoke(NOW + VALID_FOR, &[ROOM].into()).len(), 1);
+        assert!(interest.to_revoke(NOW, &[Bucket(8)].into()).is_empty());
     }
 
     #[test]

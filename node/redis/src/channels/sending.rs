@@ -1,5 +1,6 @@
 //! Sends messages to the subscribers of all nodes. A member that does not answer delays only its own messages.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, MutexGuard};
 
 use futures_util::future::join_all;
@@ -143,17 +144,18 @@ impl Channels {
     }
 
     /// Waits until no member holds back messages for these buckets.
-    pub(crate) async fn announce(&self, calls: &Arc<Calls>, buckets: &[Bucket]) {
+    pub(crate) async fn announce(&self, calls: &Arc<Calls>, buckets: &BTreeSet<Bucket>) {
         let outdated = self.interest().to_revoke(calls.clock.now(), buckets);
         join_all(outdated.into_iter().map(|grant| self.revoke(calls, grant))).await;
     }
 
-    /// Returns once the publisher has dropped its summary or is gone, or the summary has expired.
+    /// Returns once the publisher has dropped its summary, or the summary has expired.
     async fn revoke(&self, calls: &Arc<Calls>, grant: Grant) {
         let request = ask(calls, grant.publisher.node, SERVICE, true, encode(&PubSubRequest::Revoke));
         tokio::select! {
             biased;
-            Some(Outcome::Ok(_)) | None = request => self.interest().note_revoked(grant),
+            // A publisher that is listed as dead may be alive.
+            Some(Outcome::Ok(_)) = request => self.interest().note_revoked(grant),
             () = calls.clock.wait_until(grant.until) => {}
         }
     }

@@ -105,7 +105,7 @@ impl Subscriptions {
         let all = || self.names.iter().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect();
         let names: Vec<Bytes> = if names.is_empty() { all() } else { names.to_vec() };
         let mut answers = Vec::new();
-        let mut buckets = Vec::new();
+        let mut buckets = BTreeSet::new();
         for name in &names {
             if subscribes && !self.names.contains(&(kind, name.clone())) {
                 if !self.quota.take(&[name]) {
@@ -117,7 +117,7 @@ impl Subscriptions {
                 let inbox = self.inbox.get_or_insert_with(Inbox::new);
                 let bucket = Bucket::of(kind, self.redis.calls().hash(name));
                 self.redis.common.channels.subscribe(self.client, inbox, kind, name, bucket);
-                buckets.push(bucket);
+                buckets.insert(bucket);
             } else if !subscribes && self.names.remove(&(kind, name.clone())) {
                 self.quota.give_back(name);
                 *self.counts.of(kind) -= 1;

@@ -72,10 +72,10 @@ impl Process {
         self.orders.abort.run_until_cancelled(self.wait_gracefully(&mut child, group)).await;
         signal(group, Signal::KILL);
         let status = child.wait().await;
-        for group in self.strays.groups_of(self.run.run).await {
-            signal(group, Signal::KILL);
-        }
         self.guard.tell(&Notice::Ended(group.as_raw_nonzero().get()));
+        for stray in self.strays.groups_of(self.run.run).await {
+            signal(stray, Signal::KILL);
+        }
         status
     }
 
@@ -110,15 +110,20 @@ impl Process {
         if self.orders.stop.run_until_cancelled(child.wait()).await.is_some() {
             return;
         }
+        signal(group, Signal::TERM);
         let mut groups = self.strays.groups_of(self.run.run).await;
         groups.retain(|other| *other != group);
-        groups.push(group);
-        for group in &groups {
-            signal(*group, Signal::TERM);
+        for stray in &groups {
+            signal(*stray, Signal::TERM);
         }
+        groups.push(group);
         _ = child.wait().await;
         // A shell ends at once, while the program that it has started may still save its position.
-        while groups.iter().copied().any(has_processes) {
+        loop {
+            groups.retain(|group| has_processes(*group));
+            if groups.is_empty() {
+                return;
+            }
             tokio::time::sleep(CHECK_EVERY).await;
         }
     }
