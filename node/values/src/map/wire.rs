@@ -64,7 +64,7 @@ impl Policy {
     }
 }
 
-/// The copies of a new value. See [`Copies`](super::Copies).
+/// The copies of a new value. See [`Copies`].
 #[derive(Copy, Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct CopyPolicy {
     pub(crate) count: u8,
