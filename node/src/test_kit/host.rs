@@ -4,7 +4,7 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
@@ -25,19 +25,24 @@ pub(super) struct Clock {
     begun: Instant,
     /// The time of the simulation when the process began.
     offset: Duration,
+    /// Up to when the process was paused, in milliseconds of the simulation. tokio's clock only catches up in its next step, and the
+    /// test may call the node before that.
+    paused_until: Arc<AtomicU64>,
 }
 
 impl Clock {
     /// The clock of a paused runtime that begins at `now`.
     pub(super) fn new(runtime: &Runtime, now: Duration) -> Self {
-        Self { runtime: runtime.handle().clone(), begun: runtime.block_on(async { Instant::now() }), offset: now }
+        let begun = runtime.block_on(async { Instant::now() });
+        Self { runtime: runtime.handle().clone(), begun, offset: now, paused_until: Arc::default() }
     }
 
     /// The time since the simulation began.
     pub(super) fn now(&self) -> Duration {
         // The node may be asked by the test, which has another runtime.
         let _within = self.runtime.enter();
-        self.offset + self.begun.elapsed()
+        let paused_until = Duration::from_millis(self.paused_until.load(Ordering::Relaxed));
+        paused_until.max(self.offset + self.begun.elapsed())
     }
 }
 
@@ -73,6 +78,11 @@ impl Host {
             }
             sleep_until(until).await;
         });
+    }
+
+    /// Lets the time pass until `until`, and runs no task.
+    pub(super) fn skip(&self, until: Duration) {
+        self.clock.paused_until.store(until.as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Like [`step`](Self::step), and polls the test.

@@ -133,11 +133,9 @@ impl World {
                 self.carry_out(request, now);
             }
             for (number, node) in self.nodes.iter().enumerate() {
-                if let Some(node) = node
-                    && !self.shared.lock().slots[number].is_paused
-                {
-                    node.step(until);
-                }
+                let Some(node) = node else { continue };
+                let is_paused = self.shared.lock().slots[number].is_paused;
+                if is_paused { node.skip(until) } else { node.step(until) }
             }
             now = until;
             self.shared.lock().now = now;

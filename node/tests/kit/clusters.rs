@@ -97,6 +97,8 @@ fn an_owner_that_was_removed_while_paused_does_not_serve_its_old_values() {
             values.put(key, &2).await.unwrap();
         }
         sim.resume(1);
+        let resumed: Map<str, u64> = sim.node(1).map("values");
+        assert_eq!(resumed.get(&keys[0]).await, Ok(Some(2)), "not even before it has taken its first step");
         sim.node(0).wait_for(|view| view.ring().members().len() == 2).await;
         for key in &keys {
             assert_eq!(values.get(key).await, Ok(Some(2)), "{key}");
