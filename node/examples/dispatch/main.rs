@@ -1,6 +1,6 @@
 //! A ride dispatch with timers, effects and messages. `dispatch.rs` has the application, and `tests.rs` runs it under faults.
 //!
-//! Each process is a node with one driver, and takes a ride every two seconds. docs/library.md says how to start and inspect several.
+//! Each process is a node with one driver, and takes a ride every two seconds. docs/effects.md says how to start and inspect several.
 
 mod dispatch;
 mod payments;

@@ -50,7 +50,7 @@ pub struct EffectReport {
     pub failing: u64,
     /// Those that have failed for good, and stay with their values.
     pub failed: u64,
-    /// For how long the next one has been due.
+    /// For how long the first one has been due, or has been failing.
     pub late_s: u64,
     /// Those that have failed for good here, whatever became of them. It is 0 again ten minutes after the last one.
     pub recent_failures: u64,

@@ -138,7 +138,7 @@ const GREEN: u8 = 32;
 const YELLOW: u8 = 33;
 
 /// Text from other machines, without control characters that a terminal would obey.
-fn plain(text: &str) -> String {
+pub(super) fn plain(text: &str) -> String {
     text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
 }
 

@@ -5,7 +5,9 @@ use std::process::ExitCode;
 use clap::Args;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
+use swimring_values::map::LISTED_MAX;
 
+use super::cluster::plain;
 use super::maps::{encoded, request};
 use super::{AdminArgs, Failure, PROBLEM_FOUND};
 
@@ -63,8 +65,11 @@ pub(super) fn run(args: &EffectsArgs) -> Result<ExitCode, Failure> {
         outln!("{}", serde_json::json!(listing));
     } else {
         for Effect { name, id, map, key, attempts, reason } in &listing.effects {
-            outln!("{verb} {id}  {name} of {map} {key}, attempt {attempts}: {}", reason.escape_debug());
+            outln!("{verb} {id}  {name} of {map} {key}, attempt {attempts}: {}", plain(reason));
         }
+    }
+    if listing.effects.len() >= LISTED_MAX {
+        errln!("swimring: there may be more, because each member lists at most {LISTED_MAX} at a time");
     }
     if listing.effects.is_empty() && (args.retry || args.discard) {
         return Err(Failure(

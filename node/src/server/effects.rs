@@ -72,10 +72,19 @@ async fn list(State(node): State<Swimring>, Query(selection): Query<Selection>) 
 
 async fn retry(State(node): State<Swimring>, Query(selection): Query<Selection>) -> Result<Json<Listing>, Refusal> {
     let effects = select(&node, selection).await?;
-    for some in effects.chunks(AT_ONCE_MAX) {
-        try_join_all(some.iter().map(|effect| node.retry_effect(effect))).await.map_err(partly_done)?;
+    let by_value: Vec<_> = effects.chunk_by(|one, next| one.map == next.map && one.key == next.key).collect();
+    for some in by_value.chunks(AT_ONCE_MAX) {
+        try_join_all(some.iter().map(|effects| retry_in_order(&node, effects))).await.map_err(partly_done)?;
     }
     Ok(Listing::of(effects))
+}
+
+/// Messages arrive in the order of their retries.
+async fn retry_in_order(node: &Swimring, effects: &[FailedEffect]) -> Result<(), MapError> {
+    for effect in effects {
+        node.retry_effect(effect).await?;
+    }
+    Ok(())
 }
 
 async fn discard(State(node): State<Swimring>, Query(selection): Query<Selection>) -> Result<Json<Listing>, Refusal> {

@@ -18,7 +18,7 @@ pub use self::effect::{Attempt, Done, Effect, EffectError, EffectResult, Failed}
 pub use self::encoding::Encoding;
 pub use self::error::MapError;
 use self::error::refusal;
-pub use self::failed::FailedEffect;
+pub use self::failed::{FailedEffect, LISTED_MAX};
 pub use self::keys::{KeyCursor, KeyPage, ListedKey};
 pub use self::method::Method;
 use self::sending::RawMap;

@@ -51,6 +51,8 @@ pub use self::view::StoreView;
 use self::wakeups::Wakeups;
 pub use self::wakeups::WatcherId;
 use self::writes::Evictions;
+#[cfg(feature = "store")]
+pub(crate) use self::writes::Reserve;
 
 pub(crate) mod agenda;
 pub mod barrier;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Problem, Severity, Survey, duration, problem};
 use crate::supplement::EffectReport;
 
-/// An effect that has been due for longer is reported, in seconds.
+/// An effect that has been due or failing for longer is reported, in seconds.
 const LATE_MAX_S: u64 = 60;
 
 /// The effects with one name at all members.
@@ -52,8 +52,7 @@ fn failed(name: &str, total: &Total<'_>) -> Option<Problem> {
 fn delayed(name: &str, total: &Total<'_>) -> Option<Problem> {
     let EffectReport { waiting, failing, late_s, .. } = total.counts;
     if late_s > LATE_MAX_S {
-        let text =
-            format!("{} not ended, and one has waited {} to start", effects_have(waiting, name), duration(late_s));
+        let text = format!("{} not ended, and one is {} late", effects_have(waiting, name), duration(late_s));
         let advice = if failing > 0 {
             "their attempts end with errors, which `swimring get --map MAP KEY` shows. They go on when the cause is mended"
         } else {

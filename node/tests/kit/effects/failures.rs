@@ -113,3 +113,51 @@ fn a_full_store_evicts_no_effect_and_runs_them_all() {
         assert_eq!(service.numbers(), accepted);
     });
 }
+
+#[test]
+fn a_store_that_is_full_of_messages_delivers_them() {
+    test_kit::seeds([0]).run(async |sim| {
+        let limits = StoreLimits { entries_max: 1_000, bytes_max: 6_000 };
+        sim.start(1, move |builder| methods(builder.store(Store::with_limits(limits)))).await;
+        let logs = logs(&sim, 0);
+        let tell = |count| (0..count).map(|number| Act::Tell { to: 1, number }).collect::<Vec<_>>();
+        let mut count = 200;
+        while logs.call(ACT, &0, &tell(count)).await == Err(MapError::Full) {
+            count -= 1;
+        }
+        assert!(count < 200, "the messages fill the store");
+        sim.eventually("all have arrived", async || heard(&logs, 1).await.len() == count as usize).await;
+    });
+}
+
+#[test]
+fn the_effect_of_a_removed_value_leaves_the_next_value_of_its_key_alone() {
+    test_kit::seeds([0]).run(async |sim| {
+        let service = Service::start(&sim, 2).await;
+        service.state().takes = SECOND;
+        let logs = logs(&sim, 0);
+        act(&logs, 1, &[Act::Report(7), Act::Remove]).await;
+        logs.call(HEAR, &1, &8).await.unwrap();
+        sleep(2 * SECOND).await;
+        assert_eq!(service.numbers(), [7]);
+        assert_eq!(heard(&logs, 1).await, [8]);
+    });
+}
+
+#[test]
+fn an_effect_whose_result_is_too_large_stays_as_failed_and_calls_no_method() {
+    const KEEP: Method<Log, String, ()> = Method::new("keep");
+    test_kit::seeds([0]).run(async |sim| {
+        let app = |builder| {
+            let builder = methods(builder).method(KEEP, |_, _, _| {});
+            builder.effect(REPORT, async |effect, _| effect.then(KEEP, "x".repeat(17 << 20)))
+        };
+        let nodes = sim.start(1, app).await;
+        let logs = logs(&sim, 0);
+        act(&logs, 1, &[Act::ReportOrNote(7)]).await;
+        sleep(5 * SECOND).await;
+        let failed = nodes[0].failed_effects(None).await.unwrap();
+        assert!(failed.len() == 1 && failed[0].attempts == 1, "{failed:?}");
+        assert_eq!(logs.get(&1).await, Ok(Some(Log::default())));
+    });
+}

@@ -25,6 +25,8 @@ mod effects;
 
 /// How long after its deadline a call is still remembered. The hybrid logical clock may step forward when they meet.
 const REMEMBERED_LONGER: Duration = Duration::from_secs(10);
+/// By how many bytes an effect can grow while it runs: by its last error, and by the process that runs it.
+const EFFECT_GROWTH_MAX: usize = 1_024;
 
 /// A new entry, or a deletion.
 pub(super) struct Write {
@@ -86,6 +88,8 @@ pub(super) struct Change<'a> {
     pub(super) now: Instant,
     pub(super) time_of_day: Duration,
     pub(super) deadline: Instant,
+    /// Most bytes of the stored key and its entity together.
+    pub(super) entry_bytes_max: usize,
     /// Finds a member whose release would not run effects.
     pub(super) member_without_effects: &'a dyn Fn() -> Option<String>,
 }
@@ -196,6 +200,9 @@ impl<'a> Change<'a> {
     /// Makes the new entry. One without a value stays for as long as it has an outbox, or its calls may be repeated.
     fn write(&self, value: Option<(Encoding, &[u8])>, ledger: Ledger<'_>, mut options: WriteOptions) -> Write {
         let Ledger { mut notes, mut outbox } = ledger;
+        for effect in &mut outbox.effects {
+            effect.is_orphan |= value.is_none();
+        }
         let value = match value {
             Some((Positional, value)) => {
                 debug_assert!(outbox.is_empty(), "only a value with field names can have an outbox");
@@ -276,7 +283,14 @@ impl<'a> Change<'a> {
         // The stored bytes may have fields that this build does not know.
         let same = self.value().filter(|(stored, _)| !output.has_changed && *stored == encoding);
         let value = (!requests.removes).then(|| same.unwrap_or((encoding, &output.value)));
-        Ok(Decision::Write(self.write(value, ledger, options), Some(encode(&Reply::Updated(Slice(&output.answer))))))
+        let growth = ledger.outbox.effects.len() * EFFECT_GROWTH_MAX;
+        let write = self.write(value, ledger, options);
+        // Otherwise the store would refuse the steps of an effect or a message for ever.
+        let must_fit = growth > 0 || matches!(self.operation.action, Action::Effect(_));
+        if must_fit && write.content.as_ref().is_some_and(|content| content.bytes() + growth > self.entry_bytes_max) {
+            return Err(Failure::TooLarge);
+        }
+        Ok(Decision::Write(write, Some(encode(&Reply::Updated(Slice(&output.answer))))))
     }
 
     fn update(&self, name: &str, argument: &[u8], encoding: Encoding) -> Result<Decision, Failure> {

@@ -91,6 +91,7 @@ impl From<Failure> for MapError {
             Failure::TooManyEffects => Self::TooManyEffects,
             Failure::UnknownEffect(name) => Self::UnknownEffect(name),
             Failure::EarlierRelease(member) => Self::EarlierRelease(member),
+            Failure::TooLarge => Self::Full,
         }
     }
 }

@@ -23,7 +23,8 @@ use crate::store::{Replica, Store};
 
 pub(crate) const SERVICE: &str = "swimring.effects";
 /// Most effects that one owner lists.
-const LISTED_MAX: usize = 500;
+#[doc(hidden)]
+pub const LISTED_MAX: usize = 500;
 
 /// An effect or a message that has failed for good, and stays with its value.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -85,7 +86,10 @@ impl Values {
             let body = calls.call(options.clone().at(owner, Scope::Members)).await.into_result()?;
             codec::decode_long::<Vec<FailedEffect>>(&body).map_err(|_| CallError::Undecodable)
         };
-        Ok(try_join_all(owners.filter(has_effects).map(ask)).await?.concat())
+        let mut effects = try_join_all(owners.filter(has_effects).map(ask)).await?.concat();
+        // Retrying them in this order keeps the order of each sender's messages.
+        effects.sort_by(|one, other| (&one.map, &one.key, one.number).cmp(&(&other.map, &other.key, other.number)));
+        Ok(effects)
     }
 
     pub async fn retry_effect(&self, effect: &FailedEffect) -> Result<bool, MapError> {

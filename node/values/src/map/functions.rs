@@ -106,9 +106,12 @@ impl Failure {
             Self::OtherType(_) => "a value or an argument has another type",
             Self::Unencodable(_) => "a value or an argument cannot be encoded",
             Self::Panicked => "the function has panicked",
-            Self::NotReadOnly | Self::TooManyTimers | Self::TooManyEffects | Self::Busy | Self::AnswerLost => {
-                "it breaks a limit"
-            }
+            Self::NotReadOnly
+            | Self::TooManyTimers
+            | Self::TooManyEffects
+            | Self::TooLarge
+            | Self::Busy
+            | Self::AnswerLost => "it breaks a limit",
             Self::MayBeMissing => "the value may be at members that are lost",
             Self::NoValue => "the key has no value",
             Self::UnknownEffect(_) => "this node has no such effect",

@@ -37,6 +37,8 @@ const INQUIRIES_MAX: usize = 64;
 const HELD_AFTER_ERROR: Duration = Duration::from_secs(1);
 /// How long a node tries to store an outcome. If it gives up, the effect runs again.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
+/// What the step that stores an outcome has besides the argument, in bytes.
+const STEP_BYTES_MAX: usize = 1_024;
 /// The longest sleep while there are jobs, because the hybrid logical clock may step forward.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
@@ -203,11 +205,16 @@ impl Runner {
             let finish = EffectStep::Finish { number: effect.number, attempts: effect.attempts, outcome };
             entity.send(&self.calls, finish, FINISH_TIMEOUT).await
         };
+        let outcome = match outcome {
+            Outcome::Then(_, argument) if argument.0.len() + STEP_BYTES_MAX > self.calls.body_bytes_max => {
+                Outcome::Unstored
+            }
+            _ => outcome,
+        };
         let mut body = store(outcome).await;
         if matches!(outcome, Outcome::Then(..)) && body.as_ref().is_ok_and(|body| reply(body) == Ok(Reply::Full)) {
             // Otherwise the handler would run again and again.
-            body = store(Outcome::Failure("the effect has run, but its value does not fit into the store afterwards"))
-                .await;
+            body = store(Outcome::Unstored).await;
         }
         let stored = body.as_deref().map_err(Clone::clone).and_then(reply);
         let has_failed = matches!(outcome, Outcome::Failure(_)) || stored == Ok(Reply::FailedForGood);

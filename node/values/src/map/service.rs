@@ -13,7 +13,7 @@ use super::wire::{Action, CopyPolicy, EffectStep, Failure, InGap, MAP_NAME_BYTES
 use super::{Encoding, MapError};
 use crate::encode;
 use crate::replica::entity::NO_NOTES;
-use crate::replica::{Basis, entries};
+use crate::replica::{Basis, Reserve, entries};
 use crate::store::{Copied, Mode, Replica, Retry, Step, Store, content_with_head};
 
 /// How many locks the keys share. A method delays the operations of other keys that have the same one.
@@ -167,6 +167,7 @@ impl Owner {
                 now,
                 time_of_day,
                 deadline: request.deadline,
+                entry_bytes_max: replica.entry_bytes_max(),
                 member_without_effects: &member_without_effects,
             }
         })?;
@@ -200,11 +201,17 @@ fn write(
     if is_strict && !replica.has_holders(keys.key_hash, copies) {
         return Served::unchanged(encode(&Reply::TooFewCopies));
     }
-    let may_use_reserve = matches!(operation.action, Action::Effect(_)) && operation.action.is_follow_up();
+    let reserve = match operation.action {
+        Action::Effect(EffectStep::Deliver(_)) => Some(Reserve::Half),
+        Action::Effect(_) => Some(Reserve::Whole),
+        _ => None,
+    };
     let basis = if new.is_attempt { Basis::Attempt } else { operation.action.basis() };
-    let written = match new.content {
-        Some(content) if may_use_reserve => replica.write_in_reserve(now, keys.key_hash, content, new.options, basis),
-        content => keys.set(replica, now, content, new.options, basis),
+    let written = match (new.content, reserve) {
+        (Some(content), Some(reserve)) => {
+            replica.write_in_reserve(now, keys.key_hash, content, new.options, basis, reserve)
+        }
+        (content, _) => keys.set(replica, now, content, new.options, basis),
     };
     match written {
         Ok(version) => {

@@ -156,6 +156,8 @@ pub(crate) enum Outcome<'a> {
     Error(&'a str),
     /// It has failed for good.
     Failure(&'a str),
+    /// The handler has succeeded, but the argument for its method cannot be stored.
+    Unstored,
 }
 
 /// One attempt to deliver a message.
@@ -268,6 +270,8 @@ pub(crate) enum Failure {
     TooManyEffects,
     UnknownEffect(String),
     EarlierRelease(String),
+    /// The value would leave no room for the records of its effects.
+    TooLarge,
 }
 
 impl Failure {
@@ -284,7 +288,10 @@ impl Failure {
     }
 
     pub(super) fn is_known_to_earlier_releases(&self) -> bool {
-        !matches!(self, Self::NoValue | Self::TooManyEffects | Self::UnknownEffect(_) | Self::EarlierRelease(_))
+        !matches!(
+            self,
+            Self::NoValue | Self::TooManyEffects | Self::UnknownEffect(_) | Self::EarlierRelease(_) | Self::TooLarge
+        )
     }
 }
 

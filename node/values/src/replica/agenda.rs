@@ -50,8 +50,8 @@ impl JobId {
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 enum Health {
     Healthy,
-    /// Its last attempt has ended with an error.
-    Failing,
+    /// Its last attempt has ended with an error. It has been tried since this time.
+    Failing(u64),
     Failed,
 }
 
@@ -69,7 +69,7 @@ struct Queue {
     due: BTreeSet<(u64, JobId)>,
     planned: usize,
     started: usize,
-    failing: usize,
+    failing: BTreeSet<(u64, JobId)>,
     failed: BTreeSet<JobId>,
 }
 
@@ -97,7 +97,7 @@ pub(crate) struct EffectCounts {
     pub(crate) waiting: usize,
     pub(crate) failing: usize,
     pub(crate) failed: usize,
-    /// For how long the first one has been due, in seconds.
+    /// For how long the first one has been due or failing, in seconds.
     pub(crate) late_s: u64,
 }
 
@@ -135,7 +135,7 @@ impl<W> Agenda<W> {
         queue.planned += 1;
         match plan.health {
             Health::Healthy => {}
-            Health::Failing => queue.failing += 1,
+            Health::Failing(since) => _ = queue.failing.insert((since, id)),
             Health::Failed => _ = queue.failed.insert(id),
         }
         if plan.due != NEVER && !self.started.contains(&id) {
@@ -149,7 +149,9 @@ impl<W> Agenda<W> {
         let Some(plan) = self.plans.remove(&id) else { return };
         let queue = self.queue(&plan.queue);
         queue.planned -= 1;
-        queue.failing -= usize::from(plan.health == Health::Failing);
+        if let Health::Failing(since) = plan.health {
+            queue.failing.remove(&(since, id));
+        }
         queue.failed.remove(&id);
         queue.due.remove(&(plan.due, id));
     }
@@ -226,7 +228,7 @@ impl<W> Replica<W> {
             let kind = if effect.task == Task::Handler { JobKind::Handler } else { JobKind::Method };
             let health = match (effect.stage, effect.last_error) {
                 (Stage::Failed, _) => Health::Failed,
-                (_, Some(_)) => Health::Failing,
+                (_, Some(_)) => Health::Failing(effect.since),
                 (_, None) => Health::Healthy,
             };
             let queue = names
@@ -323,10 +325,11 @@ impl<W> Replica<W> {
     pub(crate) fn effect_counts(&self, now: Instant) -> BTreeMap<String, EffectCounts> {
         let mut all = BTreeMap::<String, EffectCounts>::new();
         for (name, queue) in self.agenda.queues.iter().filter(|(name, _)| name.kind != JobKind::Receipts) {
-            let late = queue.due.first().map_or(0, |(due, _)| self.time(now).saturating_sub(*due));
+            let earliest = queue.due.first().into_iter().chain(queue.failing.first()).min();
+            let late = earliest.map_or(0, |(since, _)| self.time(now).saturating_sub(*since));
             let counts = all.entry(name.effect.clone()).or_default();
             counts.waiting += queue.planned - queue.failed.len();
-            counts.failing += queue.failing;
+            counts.failing += queue.failing.len();
             counts.failed += queue.failed.len();
             counts.late_s = counts.late_s.max(late / SECOND);
         }

@@ -443,6 +443,13 @@ impl Entries {
             && self.bytes + room.bytes <= self.limits.bytes_max.saturating_mul(factor)
     }
 
+    /// Whether so many more values and bytes fit into one and a half times the limits.
+    pub(super) fn fits_with_half_reserve(&self, room: Room) -> bool {
+        let StoreLimits { entries_max, bytes_max } = self.limits;
+        self.live + room.entries <= entries_max.saturating_add(entries_max / 2)
+            && self.bytes + room.bytes <= bytes_max.saturating_add(bytes_max / 2)
+    }
+
     /// How many values and bytes a new value adds. `None` if it does not grow: that fits even into a node that has taken over more than its
     /// limits from others.
     pub(super) fn growth(&self, now: Instant, key_hash: KeyHash, content: &KeyValue) -> Option<Room> {

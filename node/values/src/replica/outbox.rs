@@ -95,6 +95,8 @@ pub(crate) struct StoredEffect<'a> {
     /// How many attempts have started.
     pub(crate) attempts: u32,
     pub(crate) last_error: Option<&'a str>,
+    /// Whether its value has been removed. A later value of the same key hears nothing of it.
+    pub(crate) is_orphan: bool,
 }
 
 /// Says that all messages of a sender up to a number have arrived.
@@ -325,6 +327,7 @@ mod tests {
             since: 3,
             attempts: 5,
             last_error: None,
+            is_orphan: false,
         }
     }
 
@@ -333,7 +336,7 @@ mod tests {
     fn the_bytes_of_items_stay_the_same() {
         assert_eq!(
             encode(&Item::Effect(effect())),
-            b"\0\x03\x01\x01e\x01\x01m\x01k\x01p\x01a\x01\x01f\0\x04\x03\x05\0"
+            b"\0\x03\x01\x01e\x01\x01m\x01k\x01p\x01a\x01\x01f\0\x04\x03\x05\0\0"
         );
         let receipt =
             Receipt { stage: ReceiptStage::Closed { until: 9 }, ..Receipt::new((2, 3), SENDER, NUMBER, Some("r")) };

@@ -33,6 +33,15 @@ impl Evictions {
     }
 }
 
+/// How far a write may exceed the limits of a store.
+#[derive(Copy, Clone)]
+pub(crate) enum Reserve {
+    /// By half, if nothing can be evicted. For deliveries, which free their senders.
+    Half,
+    /// By as much again. For the steps of effects, which have to go on after deliveries have used their part.
+    Whole,
+}
+
 impl<W> Replica<W> {
     /// Sets what the store does when it is full.
     pub(crate) fn set_eviction(&mut self, policy: Eviction) {
@@ -42,6 +51,11 @@ impl<W> Replica<W> {
     /// How many values the store has evicted.
     pub(crate) fn evicted(&self) -> u64 {
         self.evictions.count
+    }
+
+    /// Most bytes of a key and its value together.
+    pub(crate) fn entry_bytes_max(&self) -> usize {
+        self.config.message_bytes_max.saturating_sub(FRAME_BYTES)
     }
 
     /// Whether a key and its value, with so many bytes together, are too long to be copied.
@@ -90,7 +104,7 @@ impl<W> Replica<W> {
         Ok(self.replace(now, key_hash, content, options, basis))
     }
 
-    /// Like [`write`](Self::write), up to twice the limits. A store that is full of waiting effects must be able to run them.
+    /// Like [`write`](Self::write), beyond the limits. A store that is full of waiting effects must be able to run them.
     pub(crate) fn write_in_reserve(
         &mut self,
         now: Instant,
@@ -98,9 +112,18 @@ impl<W> Replica<W> {
         content: KeyValue,
         options: WriteOptions,
         basis: Basis,
+        reserve: Reserve,
     ) -> Result<u64, Full> {
-        let fits = self.entries.growth(now, key_hash, &content).is_none_or(|growth| self.entries.fits(growth, 2));
-        if !fits || self.is_too_long(content.bytes()) {
+        if self.is_too_long(content.bytes()) {
+            return Err(Full);
+        }
+        let fits = self.entries.growth(now, key_hash, &content).is_none_or(|growth| match reserve {
+            Reserve::Half => {
+                self.make_room(now, key_hash, growth).is_ok() || self.entries.fits_with_half_reserve(growth)
+            }
+            Reserve::Whole => self.entries.fits(growth, 2),
+        });
+        if !fits {
             return Err(Full);
         }
         Ok(self.replace(now, key_hash, content, options, basis))

@@ -1,5 +1,7 @@
 //! What the steps of an effect or a message make of an entity.
 
+use std::time::Duration;
+
 use swimring_membership::Instance;
 use swimring_membership::codec::Slice;
 
@@ -68,6 +70,7 @@ impl<'a> Change<'a> {
                 since: time,
                 attempts: 0,
                 last_error: None,
+                is_orphan: false,
             });
         }
         Ok(())
@@ -92,12 +95,15 @@ impl<'a> Change<'a> {
         let mut ledger = self.ledger();
         let Some(effect) = ledger.outbox.take(number) else { return only(&Reply::Absent) };
         let is_latest = effect.attempts == attempts && matches!(effect.stage, Stage::Running { .. });
-        let has_value = self.value().is_some();
+        let has_value = self.value().is_some() && !effect.is_orphan;
         match outcome {
             Outcome::Then(method, argument) if has_value => self.end_with(ledger, effect, method, argument),
             Outcome::Done | Outcome::Then(..) => self.keep_value(ledger, &Reply::Done),
             // A later attempt may still succeed.
-            Outcome::Error(_) | Outcome::Failure(_) if !is_latest => only(&Reply::Absent),
+            Outcome::Error(_) | Outcome::Failure(_) | Outcome::Unstored if !is_latest => only(&Reply::Absent),
+            Outcome::Unstored => {
+                self.keep_effect(ledger, effect.failed("it has run, but its result does not fit into the store"))
+            }
             Outcome::Error(reason) => self.keep_effect(ledger, effect.postponed(self.writer.time, reason)),
             Outcome::Failure(reason) => match effect.on_failure {
                 Some(method) if has_value => {
@@ -120,8 +126,12 @@ impl<'a> Change<'a> {
     /// Ends an effect with a method. If that fails, the call takes the effect's place, so that the effect does not run again.
     fn end_with(&self, ledger: Ledger<'_>, effect: StoredEffect<'_>, method: &str, argument: Slice<'_>) -> Decision {
         let ran = self.run_method(method, argument.0);
-        let setback = match self
-            .accept(ran, effect.since, |output| self.apply(output, Named, ledger.clone(), self.same_options()))
+        let mut options = self.same_options();
+        // Otherwise a value that only this effect has kept would expire before its result can be read.
+        if let Some(ttl_ms) = self.functions.policies.get(self.operation.map).and_then(|policy| policy.ttl_ms) {
+            options.expires = Some(self.now + Duration::from_millis(ttl_ms));
+        }
+        let setback = match self.accept(ran, effect.since, |output| self.apply(output, Named, ledger.clone(), options))
         {
             Ok(decision) => return decision,
             Err(setback) => setback,
