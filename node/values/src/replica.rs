@@ -42,8 +42,8 @@ pub use self::merging::Merger;
 use self::missing::Missing;
 use self::peers::Peers;
 pub use self::progress::Progress;
-use self::requests::{OTHER_RING_RETRY_AFTER, RETRY_AFTER, Requests, Sent};
 pub use self::requests::{Outgoing, RequestOutcome};
+use self::requests::{RETRY_AFTER, Requests, Sent};
 use self::reservations::Reservations;
 use self::saving::Saving;
 use self::versions::Versions;
@@ -55,6 +55,7 @@ use self::writes::Evictions;
 pub(crate) use self::writes::Reserve;
 
 pub(crate) mod agenda;
+mod backoff;
 pub mod barrier;
 pub mod cells;
 mod changes;
@@ -70,6 +71,7 @@ pub mod deaths;
 pub mod entity;
 pub mod entries;
 mod gaps;
+mod group_map;
 mod group_set;
 mod guesses;
 pub mod history;
@@ -246,6 +248,8 @@ impl<W> Replica<W> {
         self.note_deaths(now, &view);
         self.note_losses(now, &view);
         let must_claim_anew = self.may_have_shared_keys(&view);
+        let has_same_places = self.view.as_ref().is_some_and(|previous| previous.places_like(&view));
+        let moves_nothing = has_same_places && !must_claim_anew && !self.claims.needs_renewal();
         let returned = self.peers.observe(&view.others, self.time(now));
         self.note_returns(view.retaken);
         self.missing.observe(now, &view);
@@ -254,6 +258,9 @@ impl<W> Replica<W> {
 
         let digest = view.ring.digest();
         let mut previous_ring = self.view.replace(view).map(|previous| previous.ring);
+        if moves_nothing {
+            return self.assert_invariants();
+        }
         self.forget_holders();
         self.give_up_to(&returned);
         if must_claim_anew {
@@ -285,11 +292,12 @@ impl<W> Replica<W> {
         self.majority.note_new_ring(now);
         self.versions.note_new_ring();
         let time = self.time(now);
+        let offers_at = now + self.offer_pause();
         for (node, peer) in self.peers.iter_mut() {
             peer.counts_since = time;
+            peer.next_offer_at = offers_at;
             // A peer that had another ring may have the same one now.
-            if peer.retry_after == OTHER_RING_RETRY_AFTER {
-                peer.not_before = now;
+            if peer.other_ring.cut_short(now) {
                 self.requests.note_ready(*node);
             }
         }

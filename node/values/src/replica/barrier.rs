@@ -114,7 +114,8 @@ impl<W> Replica<W> {
     pub(super) fn begin_barrier(&mut self, now: Instant) {
         self.barrier.since = self.time(now);
         self.barrier.round += 1;
-        self.barrier.next_attempt = Some((now + FIRST_PAUSE, FIRST_PAUSE));
+        // No store finishes before it has made its offers.
+        self.barrier.next_attempt = Some((now + self.offer_pause(), FIRST_PAUSE.max(self.offer_pause() / 2)));
         for peer in self.peers.values_mut() {
             peer.stage = Stage::Busy;
             peer.is_to_be_asked = false;
@@ -140,7 +141,7 @@ impl<W> Replica<W> {
 
     pub(super) fn handle_barrier_timeout(&mut self, now: Instant) {
         let Some((_, pause)) = self.barrier.next_attempt.filter(|(at, _)| *at <= now) else { return };
-        self.barrier.next_attempt = Some((now + pause, (pause * 2).min(LONGEST_PAUSE)));
+        self.barrier.next_attempt = Some((now + pause, (pause * 2).min(LONGEST_PAUSE.max(self.offer_pause() / 2))));
         for node in self.advance_barrier(now) {
             self.peers.get_mut(&node).expect("only peers are awaited").is_to_be_asked = true;
             self.requests.note_ready(node);
@@ -198,7 +199,7 @@ impl<W> Replica<W> {
             return None;
         }
         let question = Question { members: self.barrier.members, time: self.time(now), since: self.barrier.since };
-        Some((self.sent(node, Kind::Barrier), message::encode(&(QUESTION, question))))
+        Some((self.sent(now, node, Kind::Barrier), message::encode(&(QUESTION, question))))
     }
 
     pub(super) fn handle_barrier_question(&mut self, now: Instant, from: Instance, question: &Question) -> Vec<u8> {

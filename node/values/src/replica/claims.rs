@@ -1,6 +1,6 @@
 //! How a node claims the arcs that it owns, and what it answers to the claims of others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,13 +11,14 @@ use swimring_ring::{KeyHash, Ring};
 use super::cells::{Cells, Layout, numbers};
 use super::conflicts::Source;
 use super::entries::Entry;
+use super::group_map::GroupMap;
 use super::group_set::GroupSet;
 use super::message::{self, Appended, Cursor, HeldGroup, Item, Items, Response};
 use super::peer::{Kind, Peer};
 use super::{MESSAGE_BYTES, Replica, Sent};
 
 /// Most groups in one claim. The answer covers as many of them as fit into a message.
-const GROUPS_MAX: usize = 1_024;
+const GROUPS_MAX: usize = 4_096;
 const GROUPS_MIN: usize = 4;
 /// Most groups in one claim for which calls wait.
 const URGENT_GROUPS_MAX: usize = 16;
@@ -38,10 +39,12 @@ pub(super) struct Claims<W> {
     /// The cells that this process serves, or served until now: it knows everything that was written there.
     serving: Cells,
     /// This node's claims that have not ended yet, by group.
-    open: BTreeMap<u16, Claim<W>>,
+    open: GroupMap<Claim<W>>,
     last_number: u64,
+    /// Whether the store has stopped serving cells, and has not claimed them yet.
+    needs_renewal: bool,
     /// What was given up under this ring, by group, in case the claimant has to ask again.
-    given: BTreeMap<u16, Given>,
+    given: GroupMap<Given>,
     /// Until when other nodes are expected to claim what this one has served.
     expected_until: Instant,
 }
@@ -88,9 +91,10 @@ impl<W> Claims<W> {
     pub(super) fn new(layout: Layout) -> Self {
         Self {
             serving: Cells::none(layout),
-            open: BTreeMap::new(),
+            open: GroupMap::default(),
             last_number: 0,
-            given: BTreeMap::new(),
+            needs_renewal: false,
+            given: GroupMap::default(),
             expected_until: Instant::ORIGIN,
         }
     }
@@ -110,17 +114,17 @@ impl<W> Claims<W> {
     }
 
     pub(super) fn is_claiming(&self, group: u16) -> bool {
-        self.open.contains_key(&group)
+        self.open.get(group).is_some()
     }
 
     /// The claim for which a group was asked, unless it has ended or begun anew.
     fn current(&mut self, asked: AskedGroup) -> Option<&mut Claim<W>> {
-        self.open.get_mut(&asked.group).filter(|claim| claim.number == asked.number)
+        self.open.get_mut(asked.group).filter(|claim| claim.number == asked.number)
     }
 
     /// Whether an answer for this group would still count.
     pub(super) fn is_current(&self, asked: AskedGroup) -> bool {
-        self.open.get(&asked.group).is_some_and(|claim| claim.number == asked.number)
+        self.open.get(asked.group).is_some_and(|claim| claim.number == asked.number)
     }
 
     pub(super) fn expected_until(&self) -> Instant {
@@ -129,14 +133,19 @@ impl<W> Claims<W> {
 
     /// Forgets what the store serves, and all answers to its claims: other nodes may have owned the keys in the meantime.
     pub(super) fn stop_serving(&mut self) {
+        self.needs_renewal = true;
         self.serving.clear();
         for claim in self.open.values_mut() {
             claim.cells.clear();
         }
     }
 
+    pub(super) fn needs_renewal(&self) -> bool {
+        self.needs_renewal
+    }
+
     pub(super) fn forget_given(&mut self) {
-        self.given.clear();
+        self.given = GroupMap::default();
     }
 
     pub(super) fn note_new_ring(&mut self, now: Instant) {
@@ -149,8 +158,11 @@ impl<W> Claims<W> {
     /// That is for good: if a later ring gives them back, the node has to claim them.
     fn give_up(&mut self, group: usize, owned: &Cells, is_theirs: impl Fn(u16) -> bool) -> Vec<u16> {
         let serving = self.serving.group_mut(group);
-        let lost: SmallVec<[u64; 4]> =
-            owned.group(group).iter().zip(&*serving).map(|(owned, held)| held & !owned).collect();
+        let lost = owned.group(group).iter().zip(&*serving).map(|(owned, held)| held & !owned);
+        if lost.clone().all(|word| word == 0) {
+            return Vec::new();
+        }
+        let lost: SmallVec<[u64; 4]> = lost.collect();
         let cells: Vec<u16> = numbers(&lost).filter(|cell| is_theirs(*cell)).collect();
         for cell in &cells {
             serving[usize::from(cell / 64)] &= !(1 << (cell % 64));
@@ -160,10 +172,10 @@ impl<W> Claims<W> {
 
     /// Adds to the cells of a group that were given to this claimant under the present ring, and returns them all.
     fn note_given(&mut self, claimant: NodeId, group: u16, cells: Vec<u16>) -> &[u16] {
-        if cells.is_empty() && self.given.get(&group).is_none_or(|given| given.to != claimant) {
+        if cells.is_empty() && self.given.get(group).is_none_or(|given| given.to != claimant) {
             return &[];
         }
-        let given = self.given.entry(group).or_insert(Given { to: claimant, cells: Vec::new() });
+        let given = self.given.get_or_insert_with(group, || Given { to: claimant, cells: Vec::new() });
         if given.to != claimant {
             *given = Given { to: claimant, cells: Vec::new() };
         }
@@ -177,17 +189,18 @@ impl<W> Replica<W> {
     pub(super) fn renew_claims(&mut self, now: Instant, before: Option<&Ring>) {
         let Some(view) = &self.view else { return };
         let owned = Arc::clone(&view.owned);
+        self.claims.needs_renewal = false;
         let mut renewed = GroupSet::default();
         for group in 0..self.config.layout.groups() {
             let lacking =
                 || owned.group(group).iter().zip(self.claims.serving.group(group)).map(|(owned, held)| owned & !held);
             let number = group as u16;
             if lacking().all(|word| word == 0) {
-                self.released.extend(self.claims.open.remove(&number).into_iter().flat_map(|claim| claim.waiting));
+                self.released.extend(self.claims.open.remove(number).into_iter().flat_map(|claim| claim.waiting));
                 continue;
             }
             let cells: Vec<u64> = lacking().collect();
-            let claim = self.claims.open.entry(number).or_insert_with(Claim::new);
+            let claim = self.claims.open.get_or_insert_with(number, Claim::new);
             claim.next = None;
             let is_new = claim.cells.is_empty() || cells.iter().zip(&claim.cells).any(|(new, held)| new & !held != 0);
             claim.cells = cells;
@@ -207,38 +220,48 @@ impl<W> Replica<W> {
         for peer in self.peers.values_mut() {
             peer.claims.forget(&renewed);
         }
-        let open: Vec<u16> = self.claims.open.keys().copied().collect();
-        for group in open {
+        for group in self.claims.open.groups() {
             self.finish_claim(now, group);
         }
     }
 
     /// Asks the peers whose answers a claim needs now. Returns whether there are any.
     fn ask(&mut self, group: u16) -> bool {
-        let Some(claim) = self.claims.open.get(&group) else { return false };
+        let Some(claim) = self.claims.open.get(group) else { return false };
         let is_unheard = |peer: &Peer| peer.is_able && !peer.claims.heard.contains(group);
         let has_to_answer = |node: &NodeId| self.peers.get(node).is_some_and(is_unheard);
         let is_gone = |node: &NodeId| *node != self.config.me && !self.peers.contains(node);
-        let open: Vec<NodeId> = match &claim.last {
-            Some(last) if last.iter().any(has_to_answer) => last.iter().copied().filter(has_to_answer).collect(),
+        let needed: Option<Vec<NodeId>> = match &claim.last {
+            Some(last) if last.iter().any(has_to_answer) => Some(last.iter().copied().filter(has_to_answer).collect()),
             Some(last) if !last.is_empty() && last.iter().all(is_gone) => {
                 let next = claim.next.clone().unwrap_or_else(|| self.next_owners(group, &claim.cells));
                 let open = next.iter().copied().filter(has_to_answer).collect();
-                if let Some(claim) = self.claims.open.get_mut(&group) {
+                if let Some(claim) = self.claims.open.get_mut(group) {
                     claim.next = Some(next);
                 }
-                open
+                Some(open)
             }
             // The last owners are not known, or were still claiming the cells themselves.
-            _ => self.peers.iter().filter(|(_, peer)| is_unheard(peer)).map(|(node, _)| *node).collect(),
+            _ => None,
         };
-        let Some(claim) = self.claims.open.get_mut(&group) else { return false };
-        claim.unanswered = open.len();
-        for node in open {
-            let Some(peer) = self.peers.get_mut(&node) else { continue };
+        let Some(claim) = self.claims.open.get_mut(group) else { return false };
+        claim.unanswered = 0;
+        let mut ask = |peer: &mut Peer| {
+            claim.unanswered += 1;
             if peer.claims.asked.insert(group) {
+                if !peer.claims.has_unsent() || !claim.waiting.is_empty() {
+                    self.requests.note_ready(peer.process.node);
+                }
                 peer.claims.queue(group, None, !claim.waiting.is_empty());
-                self.requests.note_ready(node);
+            }
+        };
+        if let Some(nodes) = needed {
+            for node in nodes {
+                ask(self.peers.get_mut(&node).expect("only peers have to answer"));
+            }
+        } else {
+            for peer in self.peers.values_mut().filter(|peer| is_unheard(peer)) {
+                ask(peer);
             }
         }
         claim.unanswered > 0
@@ -266,11 +289,11 @@ impl<W> Replica<W> {
 
     /// Serves the cells of a claim once it has all the answers that it needs.
     fn finish_claim(&mut self, now: Instant, group: u16) {
-        let Some(claim) = self.claims.open.get(&group) else { return };
+        let Some(claim) = self.claims.open.get(group) else { return };
         if claim.cells.iter().any(|word| *word != 0) && self.ask(group) {
             return;
         }
-        let Some(claim) = self.claims.open.remove(&group) else { return };
+        let Some(claim) = self.claims.open.remove(group) else { return };
         self.clock.begin();
         self.begin_history(now);
         let serving = self.claims.serving.group_mut(group.into());
@@ -284,7 +307,7 @@ impl<W> Replica<W> {
     /// Lets a caller wait until this node may serve its key, or no longer owns it.
     pub fn await_claim(&mut self, key_hash: KeyHash, caller: W) {
         let group = self.group(key_hash);
-        let Some(claim) = self.claims.open.get_mut(&group) else { return self.released.push(caller) };
+        let Some(claim) = self.claims.open.get_mut(group) else { return self.released.push(caller) };
         claim.waiting.push(caller);
         for (node, peer) in self.peers.iter_mut() {
             if peer.claims.hurry(group) {
@@ -301,10 +324,11 @@ impl<W> Replica<W> {
     pub(super) fn claim_request(&mut self, now: Instant, node: NodeId, kind: Kind) -> Option<(Sent, Vec<u8>)> {
         let ring = self.view.as_ref()?.ring.digest();
         let time = self.time(now);
-        let mut sent = self.sent(node, kind);
+        let mut sent = self.sent(now, node, kind);
         let peer = self.peers.get_mut(&node)?;
         let mut groups: Vec<(u16, Option<Cursor>)> = Vec::new();
-        let max = if kind == Kind::UrgentClaim {
+        // A claim that will probably fail again should cost little.
+        let max = if kind == Kind::UrgentClaim || peer.failed.has_failed() || peer.other_ring.has_failed() {
             URGENT_GROUPS_MAX
         } else {
             peer.groups_per_claim.clamp(GROUPS_MIN, GROUPS_MAX)
@@ -312,7 +336,7 @@ impl<W> Replica<W> {
         while groups.len() < max
             && let Some((group, cursor)) = peer.claims.pop(kind)
         {
-            if let Some(claim) = self.claims.open.get(&group) {
+            if let Some(claim) = self.claims.open.get(group) {
                 sent.claims.push(AskedGroup { group, number: claim.number, cursor });
                 groups.push((group, cursor));
             }
@@ -341,6 +365,10 @@ impl<W> Replica<W> {
         let Some(view) = self.view.as_ref().filter(|view| view.ring.digest() == ring && can_answer) else {
             return message::encode(&Response::OtherRing);
         };
+        // The claimant has this node's ring, so it can answer this node's claims as well.
+        if self.peers.get_mut(&from.node).is_some_and(|peer| peer.other_ring.cut_short(now)) {
+            self.requests.note_ready(from.node);
+        }
         let is_theirs = |key_hash| view.ring.owner(key_hash) == Ok(from.node);
         let mut held = Vec::new();
         let mut items = Items::default();
@@ -415,8 +443,10 @@ impl<W> Replica<W> {
             // What does not fit stays with the other process, which offers it again.
             _ = self.merge(now, item, source);
         }
+        let Some(peer) = self.peers.get_mut(&sent.to) else { return };
         let mut unanswered = sent.claims.iter().copied();
         let mut left = Vec::new();
+        let mut finished = Vec::new();
         let answered = held.len();
         for HeldGroup { group, more, served } in held {
             // An answer has the first groups of its request, in their order.
@@ -425,7 +455,7 @@ impl<W> Replica<W> {
                 left.push(asked);
                 continue;
             }
-            let claim = self.claims.open.get_mut(&group).filter(|claim| claim.number == asked.number);
+            let claim = self.claims.open.get_mut(group).filter(|claim| claim.number == asked.number);
             let Some(claim) = claim else { continue };
             if more.is_some() {
                 left.push(AskedGroup { cursor: more, ..asked });
@@ -438,7 +468,7 @@ impl<W> Replica<W> {
                     *cells &= !bit;
                 }
             }
-            if self.peers.get_mut(&sent.to).is_some_and(|peer| peer.claims.heard.insert(group)) {
+            if peer.claims.heard.insert(group) {
                 claim.unanswered = claim.unanswered.saturating_sub(1);
             }
             if !served.is_empty() {
@@ -446,17 +476,19 @@ impl<W> Replica<W> {
                 self.checks.add(now, group);
             }
             if claim.unanswered == 0 || claim.cells.iter().all(|word| *word == 0) {
-                self.finish_claim(now, group);
+                finished.push(group);
             }
         }
         left.extend(unanswered);
-        let Some(peer) = self.peers.get_mut(&sent.to) else { return };
         peer.groups_per_claim = if left.is_empty() { peer.groups_per_claim.max(2 * answered) } else { 2 * answered };
         // The rest did not fit into the message.
         for asked in left {
             if let Some(claim) = self.claims.current(asked) {
                 peer.claims.queue(asked.group, asked.cursor, !claim.waiting.is_empty());
             }
+        }
+        for group in finished {
+            self.finish_claim(now, group);
         }
     }
 }

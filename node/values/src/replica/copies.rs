@@ -12,10 +12,11 @@ use swimring_ring::KeyHash;
 use super::conflicts::{Replaced, Source};
 use super::entries::{Base, COPIES_MAX, Merged, PeerId};
 use super::message::{self, Appended, Item, Items, Response};
-use super::peer::{Kind, VersionRef};
+use super::peer::{Kind, Peer, VersionRef};
 use super::{Access, FRAME_BYTES, MESSAGE_BYTES, RETRY_AFTER, Replica, Sent};
 
-/// If a copy takes longer, the next node gets one as well. So callers do not notice that a node has died.
+/// If a copy takes this much longer than two round trips, the next node gets one as well. So callers do not notice that a node has died.
+/// The second round trip is for repeating a lost packet.
 const SPREAD_AFTER: Duration = Duration::from_millis(100);
 /// Most further nodes that get a copy.
 const SPREAD_MAX: usize = 3;
@@ -49,7 +50,7 @@ impl<W> AwaitedCopies<W> {
 
     /// When to look for copies that take too long.
     pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
-        (!self.pending.is_empty()).then(|| now + SPREAD_AFTER)
+        (!self.pending.is_empty()).then(|| now + SPREAD_AFTER / 4)
     }
 }
 
@@ -157,7 +158,7 @@ impl<W> Replica<W> {
 
     /// Sends the changes that take too long to further nodes.
     pub(super) fn spread_pending(&mut self, now: Instant) {
-        let is_late = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER && !self.is_queued(now, pending);
+        let is_late = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER && self.is_late(now, pending);
         let late: Vec<u64> =
             self.awaited.pending.iter().filter(|(_, pending)| is_late(pending)).map(|(key, _)| *key).collect();
         for key in late {
@@ -167,13 +168,16 @@ impl<W> Replica<W> {
         }
     }
 
-    /// Whether a change only waits for its turn at nodes that answer. Further copies would make the queues longer.
-    fn is_queued(&self, now: Instant, pending: &Pending<W>) -> bool {
+    /// Whether a change takes longer than the distance and the queues of its holders explain.
+    fn is_late(&self, now: Instant, pending: &Pending<W>) -> bool {
         let holders = self.holders(pending.key_hash, pending.copies);
         let mut peers = holders.iter().filter_map(|node| self.peers.get(node));
-        pending.spread == 0
-            && peers.clone().all(|peer| now.since(peer.answered) < SPREAD_AFTER)
-            && peers.any(|peer| peer.changes.has(pending.change.group))
+        let patience = SPREAD_AFTER + 2 * peers.clone().map(Peer::round_trip).max().unwrap_or_default();
+        // If it only waits for its turn at nodes that answer, further copies would make the queues longer.
+        let is_queued = pending.spread == 0
+            && peers.clone().all(|peer| now.since(peer.answered) < patience)
+            && peers.any(|peer| peer.changes.has(pending.change.group));
+        now.since(pending.sent) >= patience && !is_queued
     }
 
     /// Sends an awaited change to one more node. After a refusal, it does so only a few times and skips the node that has refused.
@@ -246,7 +250,7 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn change_request(&mut self, now: Instant, node: NodeId, kind: Kind) -> Option<(Sent, Vec<u8>)> {
-        let mut sent = self.sent(node, kind);
+        let mut sent = self.sent(now, node, kind);
         let mut items = Items::default();
         let mut bytes = 0;
         let mut collections = Vec::new();
@@ -312,7 +316,7 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn repair_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
-        let mut sent = self.sent(node, Kind::Repair);
+        let mut sent = self.sent(now, node, Kind::Repair);
         let mut items = Items::default();
         let mut bytes = 0;
         let time = self.time(now);

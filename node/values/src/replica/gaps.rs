@@ -349,14 +349,17 @@ impl Gaps {
         self.0.iter().filter(is_wanted).map(tell).collect()
     }
 
+    /// Most stores report the same rings, and making a ranking takes far longer than finding it.
+    fn ranking_of(&self, present: &Ring, members: Vec<ReportedMember>) -> Ranking {
+        let members: Vec<RingMember> = members.into_iter().take(u16::MAX.into()).map(ring_member).collect();
+        let known = self.0.iter().flat_map(|outage| &outage.rings).find(|ring| ring.members() == members);
+        known.cloned().unwrap_or_else(|| present.ranking_of(members))
+    }
+
     /// Learns of the outages that another store has seen. `ring` is the present one.
     pub(super) fn hear(&mut self, now: Instant, ring: &Ring, told: Vec<OutageReport>) {
-        let ranking = |members: Vec<ReportedMember>| {
-            let members = members.into_iter().take(u16::MAX.into());
-            ring.ranking_of(members.map(ring_member))
-        };
         for OutageReport { rings, lost, is_over, ends_in_s } in told {
-            let rankings = rings.into_iter().take(RINGS_MAX).map(ranking);
+            let rankings = rings.into_iter().take(RINGS_MAX).map(|members| self.ranking_of(ring, members));
             let rings: Vec<Ranking> = rankings.filter(|ring| owners(ring).next().is_some()).collect();
             let ends = now + Duration::from_secs(ends_in_s).min(LASTS);
             if !rings.is_empty() {

@@ -50,9 +50,9 @@ impl GroupSet {
         self.trim();
     }
 
-    pub(super) fn pop_first(&mut self) -> Option<u16> {
-        let word = self.words.iter().position(|word| *word != 0)?;
-        let group = word as u16 * 64 + self.words[word].trailing_zeros() as u16;
+    pub(super) fn pop(&mut self) -> Option<u16> {
+        let last = self.words.last()?;
+        let group = (self.words.len() - 1) as u16 * 64 + last.ilog2() as u16;
         self.remove(group);
         Some(group)
     }
@@ -69,13 +69,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_come_out_in_order_and_only_once() {
+    fn groups_come_out_from_the_highest_and_only_once() {
         let mut set = GroupSet::default();
         assert_eq!([4_095, 0, 64, 63, 64].map(|group| set.insert(group)), [true, true, true, true, false]);
         let mut others = GroupSet::default();
         others.insert(63);
         set.remove_all(&others);
-        assert_eq!(std::iter::from_fn(|| set.pop_first()).collect::<Vec<_>>(), [0, 64, 4_095]);
+        assert_eq!(std::iter::from_fn(|| set.pop()).collect::<Vec<_>>(), [4_095, 64, 0]);
         assert!(set.is_empty());
     }
 }

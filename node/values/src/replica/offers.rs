@@ -14,8 +14,16 @@ use super::{Access, Replica, Sent};
 const OFFERED_MAX: usize = 8_192;
 /// How long to wait after an owner has said "later".
 const LATER: Duration = Duration::from_millis(50);
+/// After a new ring, almost each node has offers for each other one. They wait for so long for each peer, up to a limit, and again after
+/// a "later". Then they leave in one message, and the owner has usually made its copies.
+const PAUSE_PER_PEER: Duration = Duration::from_millis(15);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 impl<W> Replica<W> {
+    pub(super) fn offer_pause(&self) -> Duration {
+        (PAUSE_PER_PEER * self.peers.len() as u32).min(PAUSE_MAX)
+    }
+
     /// Finds out which entries of a group other nodes should have, and to whom this node has to offer what it has.
     pub(super) fn check(&mut self, now: Instant, group: u16) {
         self.confirm_guesses(group);
@@ -83,7 +91,12 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn offer_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
-        let mut sent = self.sent(node, Kind::Offer);
+        let peer = self.peers.get(&node).filter(|peer| !peer.offers.is_empty())?;
+        if now < peer.next_offer_at {
+            self.requests.note_ready_at(peer.next_offer_at, node);
+            return None;
+        }
+        let mut sent = self.sent(now, node, Kind::Offer);
         let mut entries = Vec::new();
         let mut groups = std::mem::take(&mut self.peers.get_mut(&node)?.offers);
         let owner = self.peers[&node].id;
@@ -163,6 +176,11 @@ impl<W> Replica<W> {
     }
 
     pub(super) fn note_verdicts(&mut self, now: Instant, sent: &Sent, verdicts: &[Verdict]) {
+        // A full message says little about the next one.
+        if verdicts.contains(&Verdict::Later) && verdicts.len() < OFFERED_MAX {
+            let offers_at = now + self.offer_pause();
+            self.peers.get_mut(&sent.to).expect("answers of former peers are dropped").next_offer_at = offers_at;
+        }
         for (offered, verdict) in sent.entries.iter().zip(verdicts) {
             match verdict {
                 // See `Requests::void_offers`.

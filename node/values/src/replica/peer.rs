@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swimring_membership::{Instance, Instant};
 
+use super::backoff::Backoff;
 use super::barrier::Stage;
 use super::changes::Changes;
 use super::entries::{Entry, Lacked, PeerId};
@@ -79,6 +80,10 @@ impl PeerClaims {
         }
     }
 
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
     /// Returns whether a request for the group has yet to be sent.
     pub(super) fn hurry(&mut self, group: u16) -> bool {
         let is_unsent = self.unsent.contains(group);
@@ -90,7 +95,7 @@ impl PeerClaims {
 
     /// The next group for a request of this kind, and where to begin in it.
     pub(super) fn pop(&mut self, kind: Kind) -> Option<(u16, Option<Cursor>)> {
-        let group = if kind == Kind::UrgentClaim { self.urgent.pop_first()? } else { self.unsent.pop_first()? };
+        let group = if kind == Kind::UrgentClaim { self.urgent.pop()? } else { self.unsent.pop()? };
         self.unsent.remove(group);
         self.urgent.remove(group);
         Some((group, self.cursors.remove(&group)))
@@ -105,8 +110,8 @@ impl PeerClaims {
     }
 }
 
-/// How often the time between two retries doubles.
-const DOUBLED_MAX: u32 = 5;
+/// No path on earth is longer. Answers that take longer have waited for something else.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct Peer {
@@ -148,12 +153,15 @@ pub(super) struct Peer {
     pub(super) sent: BTreeMap<u64, u64>,
     /// When it last answered a request.
     pub(super) answered: Instant,
+    /// About the shortest time in which it has answered recently. `None` until it has.
+    round_trip: Option<Duration>,
     in_flight: [u8; Kind::ALL.len()],
-    /// When the next request may be sent, after one has failed.
-    pub(super) not_before: Instant,
-    /// How often in a row requests have failed in the same way, and how long to wait after the first time.
-    pub(super) failures: u32,
-    pub(super) retry_after: Duration,
+    /// Delays all requests after one has failed.
+    pub(super) failed: Backoff,
+    /// Delays claims after it has answered that it has another ring.
+    pub(super) other_ring: Backoff,
+    /// Until then it is probably still moving the entries that it would be offered.
+    pub(super) next_offer_at: Instant,
 }
 
 impl Peer {
@@ -171,7 +179,7 @@ impl Peer {
             takes_edits: false,
             has_earlier_values: false,
             claims: PeerClaims::default(),
-            groups_per_claim: 128,
+            groups_per_claim: 2_048,
             changes: Changes::default(),
             repairs: BTreeSet::new(),
             offers: BTreeSet::new(),
@@ -180,26 +188,26 @@ impl Peer {
             is_to_be_asked: false,
             sent: BTreeMap::new(),
             answered: Instant::ORIGIN,
+            round_trip: None,
             in_flight: Default::default(),
-            not_before: Instant::ORIGIN,
-            failures: 0,
-            retry_after: Duration::ZERO,
+            failed: Backoff::default(),
+            other_ring: Backoff::default(),
+            next_offer_at: Instant::ORIGIN,
         }
     }
 
-    /// When to ask again after a failure: `after` the first one, and twice as late after each further one. So processes that are
-    /// overloaded, or change their rings all the time, are not kept busy with questions.
-    pub(super) fn retry_at(&mut self, now: Instant, after: Duration) -> Instant {
-        if self.retry_after != after {
-            self.retry_after = after;
-            self.failures = 0;
-        }
-        // Requests that were sent together fail together, and count once.
-        if self.not_before <= now {
-            self.not_before = now + after * (1 << self.failures.min(DOUBLED_MAX));
-            self.failures += 1;
-        }
-        self.not_before
+    /// Notes an answer to a request that was sent at this time.
+    pub(super) fn note_success(&mut self, now: Instant, sent_at: Instant) {
+        self.failed.succeed();
+        self.answered = now;
+        let took = now.since(sent_at).min(ROUND_TRIP_MAX);
+        // It rises slowly, because most slow answers are due to load.
+        let risen = self.round_trip.map_or(took, |round_trip| round_trip + took.saturating_sub(round_trip) / 256);
+        self.round_trip = Some(risen.min(took));
+    }
+
+    pub(super) fn round_trip(&self) -> Duration {
+        self.round_trip.unwrap_or_default()
     }
 
     /// The edits that it can be sent instead of an entry.
@@ -233,7 +241,12 @@ impl Peer {
     }
 
     /// Whether a request of this kind may be sent now.
-    pub(super) fn has_room_for(&self, kind: Kind) -> bool {
+    pub(super) fn may_send(&self, now: Instant, kind: Kind) -> bool {
+        if matches!(kind, Kind::UrgentClaim | Kind::Claim) && (self.other_ring.has_failed() || self.failed.has_failed())
+        {
+            // One claim is enough to find out whether it answers now.
+            return self.other_ring.is_over(now) && self.in_flight(kind) == 0;
+        }
         self.in_flight[kind as usize] < kind.in_flight_max()
     }
 

@@ -37,6 +37,10 @@ impl Peers {
         returned
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.by_node.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.by_node.is_empty()
     }

@@ -14,8 +14,10 @@ use super::{Replica, barrier};
 
 /// How long to wait after a request has failed. It doubles with each further failure.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The same if the peer had another ring.
-pub(super) const OTHER_RING_RETRY_AFTER: Duration = Duration::from_millis(3);
+const RETRY_AFTER_MAX: Duration = Duration::from_millis(1_600);
+/// The same for a claim, if the peer had another ring. The longest wait grows with the peers, because all nodes may be asking all others.
+const OTHER_RING_RETRY_AFTER: Duration = Duration::from_millis(3);
+const OTHER_RING_RETRY_AFTER_MAX_PER_PEER: Duration = Duration::from_millis(20);
 
 /// A request for another process.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,6 +49,7 @@ pub(super) struct Sent {
     pub(super) to: NodeId,
     pub(super) peer: PeerId,
     pub(super) kind: Kind,
+    at: Instant,
     /// For a claim: the groups.
     pub(super) claims: Vec<AskedGroup>,
     /// For copies and offers: the entries.
@@ -72,6 +75,11 @@ impl Requests {
     /// Notes that there may be something to send to a peer.
     pub(super) fn note_ready(&mut self, node: NodeId) {
         self.ready.insert(node);
+    }
+
+    /// Notes that there may be something to send to a peer at this time.
+    pub(super) fn note_ready_at(&mut self, at: Instant, node: NodeId) {
+        self.retries.insert((at, node));
     }
 
     /// Returns the id of the request.
@@ -133,11 +141,11 @@ impl<W> Replica<W> {
 
     fn next_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
         let peer = self.peers.get(&node)?;
-        if now < peer.not_before || !peer.is_able || !peer.has_work() {
+        if !peer.failed.is_over(now) || !peer.is_able || !peer.has_work() {
             return None;
         }
         for kind in Kind::ALL {
-            if !self.peers[&node].has_room_for(kind) {
+            if !self.peers[&node].may_send(now, kind) {
                 continue;
             }
             let request = match kind {
@@ -154,12 +162,13 @@ impl<W> Replica<W> {
         None
     }
 
-    pub(super) fn sent(&self, to: NodeId, kind: Kind) -> Sent {
+    pub(super) fn sent(&self, now: Instant, to: NodeId, kind: Kind) -> Sent {
         let peer = self.peers[&to].id;
         Sent {
             to,
             peer,
             kind,
+            at: now,
             claims: Vec::new(),
             entries: Vec::new(),
             groups: Vec::new(),
@@ -187,6 +196,7 @@ impl<W> Replica<W> {
     }
 
     fn apply_answer(&mut self, now: Instant, sent: Sent, answer: RequestOutcome<'_>) {
+        let peers = self.peers.len() as u32;
         let Some(peer) = self.peers.get_mut(&sent.to).filter(|peer| peer.id == sent.peer) else { return };
         peer.note_answered(sent.kind);
         if matches!(sent.kind, Kind::Change | Kind::LargeChange) {
@@ -213,19 +223,25 @@ impl<W> Replica<W> {
             RequestOutcome::Body(body) => message::decode_with_appended(body).ok(),
             RequestOutcome::Failed => None,
         };
-        let Some((response, appended)) = decoded else { return self.send_again(now, RETRY_AFTER, sent) };
+        let Some((response, appended)) = decoded else {
+            let at = peer.failed.fail(now, RETRY_AFTER, RETRY_AFTER_MAX);
+            return self.send_again(at, sent);
+        };
         let time = match response {
             // One of the two nodes is a few milliseconds behind.
-            Response::OtherRing => return self.send_again(now, OTHER_RING_RETRY_AFTER, sent),
+            Response::OtherRing => {
+                let at = peer.other_ring.fail(now, OTHER_RING_RETRY_AFTER, OTHER_RING_RETRY_AFTER_MAX_PER_PEER * peers);
+                return self.send_again(at, sent);
+            }
             Response::Have { time, .. } | Response::Copied { time, .. } | Response::Offered { time, .. } => time,
         };
-        peer.failures = 0;
-        peer.answered = now;
+        peer.note_success(now, sent.at);
         let counts = time >= peer.counts_since;
         let source = Source { holder: counts.then_some(sent.peer), apart_since: peer.apart_since };
         self.clock.hear(now, time);
         match response {
             Response::Have { groups, items, .. } => {
+                peer.other_ring.succeed();
                 self.missing.hear(now, appended.missing, |node| node == self.config.me || self.peers.contains(&node));
                 self.hear_history(now, appended.history);
                 self.hear_outages(now, appended.outages);
@@ -236,20 +252,19 @@ impl<W> Replica<W> {
                 if counts {
                     self.note_copied(now, &sent, &refused, &outdated);
                 } else {
-                    self.send_again(now, Duration::ZERO, sent);
+                    self.send_again(now, sent);
                 }
             }
             Response::Offered { verdicts, .. } if counts => self.note_verdicts(now, &sent, &verdicts),
-            Response::Offered { .. } => self.send_again(now, Duration::ZERO, sent),
+            Response::Offered { .. } => self.send_again(now, sent),
             Response::OtherRing => {}
         }
     }
 
-    /// Sends a failed request again, `after` this time or a multiple of it.
-    fn send_again(&mut self, now: Instant, after: Duration, sent: Sent) {
+    /// Sends a request again at this time.
+    fn send_again(&mut self, at: Instant, sent: Sent) {
         let Some(peer) = self.peers.get_mut(&sent.to) else { return };
-        let at = peer.retry_at(now, after);
-        self.requests.retries.insert((at, sent.to));
+        self.requests.note_ready_at(at, sent.to);
         match sent.kind {
             Kind::UrgentClaim | Kind::Claim => {
                 for asked in sent.claims {

@@ -36,4 +36,9 @@ impl StoreView {
         let down = down.map(|member| member.record.instance()).collect();
         Self { ring, owned, others, down, retaken }
     }
+
+    /// Whether both views want each entry at the same processes. A suspicion or a new fence changes nothing about that.
+    pub(super) fn places_like(&self, other: &Self) -> bool {
+        self.ring.digest() == other.ring.digest() && self.others == other.others
+    }
 }

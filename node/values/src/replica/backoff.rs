@@ -1,0 +1,42 @@
+//! When to ask a peer again. The wait doubles, so processes that are overloaded, or change their rings all the time, are not kept busy.
+
+use std::time::Duration;
+
+use swimring_membership::Instant;
+
+#[derive(Debug, Default)]
+pub(super) struct Backoff {
+    not_before: Instant,
+    /// The last wait. Zero if the last request has succeeded.
+    wait: Duration,
+}
+
+impl Backoff {
+    pub(super) fn is_over(&self, now: Instant) -> bool {
+        self.not_before <= now
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        !self.wait.is_zero()
+    }
+
+    /// Notes a failure, and returns when to ask again. Requests that were sent together fail together, and count once.
+    pub(super) fn fail(&mut self, now: Instant, first: Duration, longest: Duration) -> Instant {
+        if self.is_over(now) {
+            self.wait = (self.wait * 2).clamp(first, longest);
+            self.not_before = now + self.wait;
+        }
+        self.not_before
+    }
+
+    pub(super) fn succeed(&mut self) {
+        self.wait = Duration::ZERO;
+    }
+
+    /// Ends the present wait, because its cause may be gone. Returns whether there was one.
+    pub(super) fn cut_short(&mut self, now: Instant) -> bool {
+        let was_waiting = !self.is_over(now);
+        self.not_before = now;
+        was_waiting
+    }
+}
