@@ -6,7 +6,8 @@
 //!
 //! **Calls** use Cubic, up to the window that keeps a short path busy. Cubic grows until a packet is lost, and
 //! between neighbours none is. One large body would then keep a CPU busy at each end, and all other calls of
-//! both nodes would wait.
+//! both nodes would wait. Cubic does not hear of a few losses while no queue builds up. It would take them for congestion, and carry
+//! only 300 kB/s over a path of 80 ms that loses 0.5 % of its packets.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -54,6 +55,9 @@ impl ControllerFactory for ConstantWindow {
 
 /// How many packets may wait for an acknowledgement. One more makes the peer acknowledge at once.
 pub(crate) const PACKETS_UNACKNOWLEDGED: u32 = 10;
+/// How long a packet waits for its acknowledgement at most.
+pub(crate) const ACK_DELAY_MAX: Duration = Duration::from_millis(5);
+
 /// The window on the shortest paths: a few packets more than trigger an acknowledgement. With fewer in flight, each
 /// acknowledgement would take the longest delay; with more, both ends would be busy all the time.
 const CLAMP_BYTES_MIN: u64 = CALLS_PACKET_BYTES_MAX as u64 * (PACKETS_UNACKNOWLEDGED as u64 + 5);
@@ -86,9 +90,45 @@ impl MinRoundTrip {
         self.current = self.current.min(round_trip);
     }
 
+    fn shortest(&self) -> Duration {
+        self.current.min(self.previous)
+    }
+
     /// The most bytes in flight on this path.
     fn clamp(&self) -> u64 {
-        CLAMP_BYTES_MIN.max((self.current.min(self.previous).as_secs_f64() * CLAMP_BYTES_PER_S) as u64)
+        CLAMP_BYTES_MIN.max((self.shortest().as_secs_f64() * CLAMP_BYTES_PER_S) as u64)
+    }
+
+    /// Whether packets with this round trip have waited in a queue, and not only for a delayed acknowledgement.
+    fn is_exceeded_by(&self, round_trip: Duration) -> bool {
+        round_trip.saturating_sub(ACK_DELAY_MAX) > self.shortest().saturating_add(self.shortest() / 4)
+    }
+}
+
+/// The share of recent bytes that were lost.
+#[derive(Copy, Clone, Debug, Default)]
+struct Losses {
+    acknowledged: u64,
+    lost: u64,
+}
+
+impl Losses {
+    /// About how many bytes count as recent.
+    const RECENT_BYTES: u64 = 4 << 20;
+    /// A few lost packets say nothing about a young connection.
+    const TOLERATED_BYTES: u64 = 6_000;
+
+    fn add_acknowledged(&mut self, bytes: u64) {
+        self.acknowledged += bytes;
+        if self.acknowledged > Self::RECENT_BYTES {
+            self.acknowledged /= 2;
+            self.lost /= 2;
+        }
+    }
+
+    /// At most 2 %, which BBR tolerates as well (`BBR.LossThresh` in draft-ietf-ccwg-bbr).
+    fn are_few(&self) -> bool {
+        self.lost <= Self::TOLERATED_BYTES + self.acknowledged / 50
     }
 }
 
@@ -96,6 +136,20 @@ impl MinRoundTrip {
 pub(crate) struct ClampedCubic {
     cubic: Box<dyn Controller>,
     min_round_trip: MinRoundTrip,
+    /// The smoothed round trip.
+    round_trip: Duration,
+    losses: Losses,
+}
+
+impl ClampedCubic {
+    fn new(now: Instant, mtu: u16) -> Self {
+        Self {
+            cubic: Arc::new(CubicConfig::default()).build(now, mtu),
+            min_round_trip: MinRoundTrip::new(now),
+            round_trip: Duration::ZERO,
+            losses: Losses::default(),
+        }
+    }
 }
 
 impl Controller for ClampedCubic {
@@ -105,6 +159,8 @@ impl Controller for ClampedCubic {
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
         self.min_round_trip.add(now, now.saturating_duration_since(sent));
+        self.round_trip = rtt.get();
+        self.losses.add_acknowledged(bytes);
         // Cubic's own window may grow to twice the limit: then a single loss changes nothing, but a second one does.
         let is_unused = self.cubic.window() > self.min_round_trip.clamp().saturating_mul(2);
         self.cubic.on_ack(now, sent, bytes, app_limited || is_unused, rtt);
@@ -115,7 +171,12 @@ impl Controller for ClampedCubic {
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
-        self.cubic.on_congestion_event(now, sent, is_persistent, lost_bytes);
+        self.losses.lost += lost_bytes;
+        // Without lost bytes, a router has signalled congestion (ECN).
+        let is_signalled = is_persistent || lost_bytes == 0;
+        if is_signalled || !self.losses.are_few() || self.min_round_trip.is_exceeded_by(self.round_trip) {
+            self.cubic.on_congestion_event(now, sent, is_persistent, lost_bytes);
+        }
     }
 
     fn on_mtu_update(&mut self, new_mtu: u16) {
@@ -127,7 +188,7 @@ impl Controller for ClampedCubic {
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(Self { cubic: self.cubic.clone_box(), min_round_trip: self.min_round_trip })
+        Box::new(Self { cubic: self.cubic.clone_box(), ..*self })
     }
 
     fn initial_window(&self) -> u64 {
@@ -145,8 +206,7 @@ pub(crate) struct ClampedCubicFactory;
 
 impl ControllerFactory for ClampedCubicFactory {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
-        let cubic = Arc::new(CubicConfig::default()).build(now, current_mtu);
-        Box::new(ClampedCubic { cubic, min_round_trip: MinRoundTrip::new(now) })
+        Box::new(ClampedCubic::new(now, current_mtu))
     }
 }
 
@@ -159,7 +219,27 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn calls(now: Instant) -> ClampedCubic {
-        ClampedCubic { cubic: Arc::new(CubicConfig::default()).build(now, MTU), min_round_trip: MinRoundTrip::new(now) }
+        ClampedCubic::new(now, MTU)
+    }
+
+    /// Whether the window shrinks on a path of 80 ms, if so much of a megabyte is lost.
+    fn shrinks(lost_bytes: u64, round_trip: Duration) -> bool {
+        let now = Instant::now();
+        let mut calls = calls(now);
+        calls.min_round_trip.add(now, MS * 80);
+        calls.round_trip = round_trip;
+        calls.losses.add_acknowledged(1_000_000);
+        let before = calls.window();
+        calls.on_congestion_event(now + MS, now, false, lost_bytes);
+        calls.window() < before
+    }
+
+    #[test]
+    fn the_window_shrinks_with_many_losses_or_a_queue_but_not_with_few_losses_alone() {
+        assert!(!shrinks(5_000, MS * 82));
+        assert!(shrinks(50_000, MS * 82));
+        assert!(shrinks(5_000, MS * 120));
+        assert!(shrinks(0, MS * 82), "a router has signalled congestion");
     }
 
     #[test]

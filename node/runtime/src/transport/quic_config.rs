@@ -6,7 +6,7 @@ use std::time::Duration;
 use quinn::{IdleTimeout, TransportConfig, VarInt};
 use swimring_proto::hello::Class;
 
-use super::congestion::{ClampedCubicFactory, ConstantWindow, PACKETS_UNACKNOWLEDGED};
+use super::congestion::{ACK_DELAY_MAX, ClampedCubicFactory, ConstantWindow, PACKETS_UNACKNOWLEDGED};
 use super::keep_alive::{GOSSIP_WINDOW, calls_interval};
 use super::stream_limits::{ConnectionLimits, DUPLEX_BYTES};
 use super::tls::IdleTimeouts;
@@ -47,9 +47,7 @@ pub(super) fn transport_config(class: Class, idle: IdleTimeouts) -> TransportCon
             config.congestion_controller_factory(Arc::new(ClampedCubicFactory));
             config.datagram_receive_buffer_size(None);
             let mut acknowledgements = quinn::AckFrequencyConfig::default();
-            acknowledgements
-                .ack_eliciting_threshold(int(PACKETS_UNACKNOWLEDGED))
-                .max_ack_delay(Some(Duration::from_millis(5)));
+            acknowledgements.ack_eliciting_threshold(int(PACKETS_UNACKNOWLEDGED)).max_ack_delay(Some(ACK_DELAY_MAX));
             config.ack_frequency_config(Some(acknowledgements));
             let mut discovery = quinn::MtuDiscoveryConfig::default();
             discovery.upper_bound(CALLS_PACKET_BYTES_MAX);
