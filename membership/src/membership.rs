@@ -360,6 +360,12 @@ impl Membership {
     /// rumours do not count as sent, and a probe in it proves nothing if it fails.
     pub fn handle_unsent(&mut self, transmit: &Transmit) {
         self.stats.unsent += 1;
+        self.handle_delayed(transmit);
+    }
+
+    /// Reports that the last message of [`poll_transmit`](Self::poll_transmit) waits for a connection that cannot be expected yet. Its
+    /// rumours do not count as sent, and a probe in it proves nothing if it fails.
+    pub fn handle_delayed(&mut self, transmit: &Transmit) {
         self.handle_unreachable();
         if let Some(seq) = transmit.probe {
             self.prober.unsent(seq);

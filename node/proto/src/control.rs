@@ -50,6 +50,8 @@ pub struct Control {
     takes_keys: bool,
     /// Whether the driver still builds the ring in which this node owns keys.
     lacks_ring: bool,
+    /// The node is joining, and has not begun to dial all its neighbours yet.
+    waits_for_dials: bool,
     /// Whether the node still lacks what it needs to serve keys, such as its saved values.
     withholds_keys: bool,
     majority: Majority,
@@ -117,6 +119,7 @@ impl Control {
             reach: Reach::new(now),
             takes_keys: true,
             lacks_ring: false,
+            waits_for_dials: false,
             withholds_keys: false,
             majority: Majority::new(me.id, rng.fork(3)),
             lacks_majority: false,
@@ -296,7 +299,11 @@ impl Control {
                             waiting.push(message);
                         }
                         // The dial may fail, so the rumours in this message do not count as told yet.
-                        self.membership.handle_unreachable();
+                        if self.peers.is_dial_pending(target) {
+                            self.membership.handle_delayed(&transmit);
+                        } else {
+                            self.membership.handle_unreachable();
+                        }
                     } else {
                         self.membership.handle_unsent(&transmit);
                     }
@@ -361,7 +368,11 @@ impl Control {
             self.on_peers_event(now, &event);
             self.events.push_back(ControlEvent::Peers(event));
         }
-        if self.check_reach(now) {
+        let has_dialled_all = self.waits_for_dials && !self.peers.has_dials_queued();
+        if has_dialled_all {
+            self.update_phase(now);
+        }
+        if self.check_reach(now) || has_dialled_all {
             self.process_events(now);
         }
         self.majority_due = self.majority.poll_timeout(now, &self.membership);

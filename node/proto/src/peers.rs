@@ -11,12 +11,14 @@ use swimring_forwarder::Unsent;
 use swimring_membership::{Instance, Instant, NodeId, Peer, Rng, Timers};
 
 use self::awaited::Awaited;
+use self::window::DialWindow;
 use super::hello::{Class, Hello, Refusal};
 
 mod awaited;
 mod eviction;
 mod interface;
 mod moving;
+mod window;
 
 pub use interface::{Command, ConnId, DialId, Goodbye, PeersConfig, PeersEvent, Route, Target};
 
@@ -56,6 +58,7 @@ struct Conn {
 #[derive(Clone, Debug)]
 struct Dial {
     target: Target,
+    began: Instant,
 }
 
 /// The dials of one target that have failed in a row.
@@ -69,6 +72,7 @@ struct Failures {
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Timer {
     Dial(DialId),
+    Overdue(DialId),
     Linger(ConnId),
     Age(ConnId),
     Expiry(ConnId),
@@ -82,6 +86,14 @@ enum Wait {
     Shared(SocketAddr),
 }
 
+/// What a dial is for.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Need {
+    /// One that the other end opens meanwhile will do.
+    AnyConnection,
+    NewConnection,
+}
+
 /// The connections of one class.
 #[derive(Debug)]
 pub struct Peers {
@@ -93,6 +105,7 @@ pub struct Peers {
     by_peer: BTreeMap<Peer, Vec<ConnId>>,
     dials: BTreeMap<DialId, Dial>,
     dialling: BTreeMap<Target, DialId>,
+    window: DialWindow,
     failures: BTreeMap<Target, Failures>,
     oneself: BTreeSet<SocketAddr>,
     /// The node that answered at a seed's address, as long as that is remembered.
@@ -122,6 +135,7 @@ impl Peers {
             by_peer: BTreeMap::new(),
             dials: BTreeMap::new(),
             dialling: BTreeMap::new(),
+            window: DialWindow::default(),
             failures: BTreeMap::new(),
             oneself: BTreeSet::new(),
             seed_peers: BTreeMap::new(),
@@ -142,16 +156,16 @@ impl Peers {
         if let Some(conn) = self.connection_to(target) {
             return Route::Connected(conn);
         }
-        self.dial_unless_waiting(now, target)
+        self.dial_unless_waiting(now, target, Need::AnyConnection)
     }
 
     /// Dials `target` even if there is a connection, to find out whether that works.
     pub fn dial_anew(&mut self, now: Instant, target: Target) -> Route {
-        self.dial_unless_waiting(now, target)
+        self.dial_unless_waiting(now, target, Need::NewConnection)
     }
 
-    fn dial_unless_waiting(&mut self, now: Instant, target: Target) -> Route {
-        if self.dialling.contains_key(&target) {
+    fn dial_unless_waiting(&mut self, now: Instant, target: Target, need: Need) -> Route {
+        if self.dialling.contains_key(&target) || self.window.hurry(target, need) {
             return Route::Dialling;
         }
         if self.waits.deadline(Wait::Retry(target)).is_some() {
@@ -170,10 +184,13 @@ impl Peers {
             }
             return Route::Refused;
         }
-        if self.closing || self.dials.len() >= self.config.dials_max {
+        if self.closing || self.dials.len() + self.window.queued() >= self.config.dials_max {
             return Route::Refused;
         }
-        self.dial(now, target);
+        match target {
+            Target::Peer(..) if self.window.is_full() => self.window.queue(target, need),
+            _ => self.dial(now, target),
+        }
         Route::Dialling
     }
 
@@ -208,10 +225,25 @@ impl Peers {
             Target::Peer(peer, address) => (address, Some(peer.id)),
             Target::Seed(address) => (address, None),
         };
-        self.dials.insert(dial, Dial { target });
+        self.dials.insert(dial, Dial { target, began: now });
         self.dialling.insert(target, dial);
-        self.timers.set(Timer::Dial(dial), now + self.config.dial_timeout);
+        self.window.take_slot(dial);
+        self.set_dial_timers(now, dial, now);
         self.commands.push_back(Command::Dial { dial, address, expect });
+    }
+
+    fn set_dial_timers(&mut self, now: Instant, dial: DialId, began: Instant) {
+        let patience = self.window.patience(now);
+        self.timers.set(Timer::Overdue(dial), began + patience);
+        self.timers.set(Timer::Dial(dial), began + self.timeout_of(dial).max(patience));
+    }
+
+    /// A node without connections waits longer for a seed that has not answered twice. Many others may be dialling it, too.
+    fn timeout_of(&self, dial: DialId) -> Duration {
+        let target = self.dials[&dial].target;
+        let has_failed_twice = self.failures.get(&target).is_some_and(|failures| failures.count > 1);
+        let may_be_busy = matches!(target, Target::Seed(_)) && has_failed_twice && self.conns.is_empty();
+        if may_be_busy { self.config.dial_timeout * 2 } else { self.config.dial_timeout }
     }
 
     /// The connection on which messages to `peer` are sent.
@@ -280,10 +312,17 @@ impl Peers {
 
     /// A dial succeeded: its hello was answered, and the answer was accepted.
     pub fn handle_dialled(&mut self, now: Instant, dial: DialId, conn: ConnId, hello: &Hello) {
-        let Some(Dial { target }) = self.end_dial(dial) else {
-            self.commands.push_back(Command::Close { conn, why: Goodbye::Late });
-            return;
-        };
+        match self.end_dial(dial) {
+            Some(Dial { target, began }) => {
+                self.window.note_success(now, now.since(began));
+                self.on_dialled(now, target, conn, hello);
+            }
+            None => self.commands.push_back(Command::Close { conn, why: Goodbye::Late }),
+        }
+        self.dial_queued(now);
+    }
+
+    fn on_dialled(&mut self, now: Instant, target: Target, conn: ConnId, hello: &Hello) {
         if self.is_full() {
             self.commands.push_back(Command::Close { conn, why: Goodbye::Full });
             return self.on_failed(now, target, Refusal::Full.to_string());
@@ -311,9 +350,10 @@ impl Peers {
 
     /// A dial failed.
     pub fn handle_dial_failed(&mut self, now: Instant, dial: DialId, why: String) {
-        if let Some(Dial { target }) = self.end_dial(dial) {
+        if let Some(Dial { target, .. }) = self.end_dial(dial) {
             self.on_failed(now, target, why);
         }
+        self.dial_queued(now);
     }
 
     fn on_failed(&mut self, now: Instant, target: Target, why: String) {
@@ -341,12 +381,15 @@ impl Peers {
             Some(target) => self.on_failed(now, target, Refusal::Oneself.to_string()),
             None => {}
         }
+        self.dial_queued(now);
     }
 
     fn end_dial(&mut self, dial: DialId) -> Option<Dial> {
         let ended = self.dials.remove(&dial)?;
         self.dialling.remove(&ended.target);
         self.timers.cancel(Timer::Dial(dial));
+        self.timers.cancel(Timer::Overdue(dial));
+        self.window.free_slot(dial);
         Some(ended)
     }
 
@@ -495,6 +538,7 @@ impl Peers {
         self.give_up_awaited(|_| true);
         self.by_peer = BTreeMap::new();
         self.dialling = BTreeMap::new();
+        self.window = DialWindow::default();
         self.timers = Timers::default();
         self.waits = Timers::default();
     }
@@ -527,12 +571,14 @@ impl Peers {
                 Wait::Shared(address) => _ = self.seed_peers.remove(&address),
             }
         }
-        while let Some((_, timer)) = self.timers.pop_due(now) {
+        while let Some((due, timer)) = self.timers.pop_due(now) {
+            self.window.note_lateness(now, now.since(due));
             match timer {
                 Timer::Dial(dial) => {
                     self.commands.push_back(Command::Abort { dial });
                     self.handle_dial_failed(now, dial, NO_ANSWER.into());
                 }
+                Timer::Overdue(dial) => self.on_dial_overdue(now, dial),
                 Timer::Age(conn) => self.renew(now, conn),
                 Timer::Expiry(conn) => self.close_one(conn, Goodbye::Gone),
                 Timer::Linger(conn) if self.is_kept(conn) => {
@@ -575,7 +621,7 @@ impl Peers {
                 Target::Peer(..) => target,
                 Target::Seed(_) => Target::Peer(peer, peer.address),
             };
-            self.dial_unless_waiting(now, target);
+            self.dial_anew(now, target);
         }
         let again = self.rng.jitter(self.config.age_max / 16);
         self.timers.set(Timer::Age(id), now + again);

@@ -127,7 +127,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
     let membership = start.control.membership();
     let first = View::of(membership, start.placement, &rings);
     let publishing = Publishing::new(membership.id(), start.placement, rings);
-    let (publisher, published) = publisher::start(first, has_threads)?;
+    let (publisher, published) = publisher::start(first, Clock::new(Arc::clone(&start.system)))?;
     let (inbox, inputs) = mpsc::channel(INBOX);
     let lease = Arc::new(LivenessLease::default());
     let (lose_name, name_lost) = watch::channel(None);
@@ -172,6 +172,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         majority: start.majority,
         followed: Followed::default(),
         warned: HashMap::new(),
+        processes: HashMap::new(),
     };
     runtime.run(driver.run(inputs, Arc::clone(&gossip.published.has_ring)))?;
     Ok((gossip, to_dial))
@@ -220,6 +221,8 @@ struct Driver {
     followed: Followed,
     /// The failures that were logged, by target. Cleared regularly.
     warned: HashMap<Target, Vec<String>>,
+    /// The process of each present member, so that the log can tell a restart from a process that has raised its boot.
+    processes: HashMap<NodeId, u64>,
 }
 
 impl Driver {

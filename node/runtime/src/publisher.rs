@@ -6,9 +6,10 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use swimring_membership::{Event, Phase};
+use swimring_membership::{Event, Phase, State};
 use swimring_proto::publishing::Edition;
 use swimring_proto::transient_owners::TransientOwners;
 use swimring_proto::view::View;
@@ -17,11 +18,16 @@ use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
 
 use super::keeper::KeeperSlot;
 use super::sabotage;
+use crate::transport::system::Clock;
 
 /// Most events that a slow listener may lag behind.
 const EVENTS_LAG_MAX: usize = 1_024;
 /// Most ring changes that a slow listener may lag behind. Lower than for events, because each change holds a ring.
 const RING_CHANGES_LAG_MAX: usize = 128;
+/// While several members are joining or suspected, the thread pauses after a view for this many times as long as that took, up to a limit. So an
+/// overloaded node takes their changes together: each ring that it publishes causes work at the stores of all members.
+const BURST_PAUSE_FACTOR: u32 = 3;
+const BURST_PAUSE_MAX: Duration = Duration::from_secs(6);
 
 /// A change of who owns which keys. Also sent with an unchanged ring, after other members owned this node's keys for a
 /// time.
@@ -108,13 +114,17 @@ pub(crate) type Behind = Arc<AtomicU64>;
 
 /// Starts the thread with the first view. The thread ends when the sender is dropped. If there can be no threads, a task
 /// of the current runtime does its work.
-pub(crate) fn start(first: View, has_threads: bool) -> io::Result<(mpsc::UnboundedSender<Publication>, Published)> {
+pub(crate) fn start(first: View, clock: Clock) -> io::Result<(mpsc::UnboundedSender<Publication>, Published)> {
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let (mut publisher, published) = Publisher::new(first);
-    if has_threads {
+    if clock.system().has_threads() {
         let run = move || {
             while let Some(first) = receiver.blocking_recv() {
+                let began = clock.now();
                 publisher.publish(first, &mut receiver);
+                if is_burst(&publisher.view.load()) {
+                    std::thread::sleep((clock.now().since(began) * BURST_PAUSE_FACTOR).min(BURST_PAUSE_MAX));
+                }
             }
         };
         std::thread::Builder::new().name("swimring-views".into()).spawn(run)?;
@@ -250,16 +260,24 @@ impl Publisher {
         self.changed_in_order.0.notify_waiters();
     }
 
-    /// A joining member will own keys soon. Every node builds that ring now, or calls for those keys would wait for it.
+    /// A joining member will own keys soon. Every node builds that ring now, or calls for those keys would wait for it. If several
+    /// members are joining, the next ring cannot be foreseen.
     fn build_expected_ring(&mut self) {
         let view = self.view.load();
-        let is_joining =
-            view.members().any(|member| member.state.is_present() && member.record.phase() == Phase::Joining);
-        self._expected = is_joining.then(|| view.expected_ring());
+        self._expected = (count_joining(&view) == 1).then(|| view.expected_ring());
         if view.members().nth(1).is_some() {
             self.has_ring.notify_one();
         }
     }
+}
+
+/// Whether more than one change of the ring is to be expected.
+fn is_burst(view: &View) -> bool {
+    count_joining(view) + view.members().filter(|member| member.state == State::Suspect).count() > 1
+}
+
+fn count_joining(view: &View) -> usize {
+    view.members().filter(|member| member.state.is_present() && member.record.phase() == Phase::Joining).count()
 }
 
 #[cfg(test)]
@@ -269,6 +287,7 @@ mod tests {
     use swimring_ring::{KeyHash, Placement};
 
     use super::*;
+    use crate::transport::system::OperatingSystem;
 
     fn cluster() -> Name {
         Name::new("test").expect("the name follows the rule")
@@ -295,7 +314,8 @@ mod tests {
         let view = |membership: &Membership| View::of(membership, Placement { arcs_log2: 10 }, &rings);
         let mut membership = node(1);
         let other = node(2);
-        let (sender, published) = start(view(&membership), true).expect("a thread can be started");
+        let (sender, published) =
+            start(view(&membership), Clock::new(Arc::new(OperatingSystem))).expect("a thread can be started");
         let mut events = listen(&published.events);
         merge_record_of(&mut membership, &other);
         let events_waiting = std::iter::from_fn(|| membership.poll_event()).collect();

@@ -35,9 +35,11 @@ impl Control {
     }
 
     pub(super) fn update_phase(&mut self, now: Instant) {
-        let waits_for_ring =
-            self.lacks_ring && self.membership.record().phase() == Phase::Joining && self.others_own_keys();
-        let is_held_back = waits_for_ring || self.withholds_keys || self.lacks_majority;
+        let is_joining = self.membership.record().phase() == Phase::Joining;
+        // In a mass start, the rings and claims that follow would take the CPU from the handshakes.
+        self.waits_for_dials = is_joining && self.peers.has_dials_queued();
+        let is_unprepared = is_joining && (self.lacks_ring || self.waits_for_dials) && self.others_own_keys();
+        let is_held_back = is_unprepared || self.withholds_keys || self.lacks_majority;
         let phase = if !self.takes_keys {
             Phase::Draining
         } else if self.membership.is_joined() && self.reach.may_own() && !is_held_back {

@@ -8,7 +8,7 @@ use swimring_forwarder::Unsent;
 use swimring_membership::{Instance, Instant, Peer};
 
 use super::interface::{Route, Target};
-use super::{OTHER_PROCESS_RETRY, Peers, Wait};
+use super::{Need, OTHER_PROCESS_RETRY, Peers, Wait};
 
 /// How long a failed dial says something about the way to a peer.
 const FAILURE_COUNTS: Duration = Duration::from_secs(20);
@@ -79,7 +79,8 @@ impl Peers {
             return Route::Connected(conn);
         }
         let target = Target::Peer(peer, address);
-        let route = self.dial_unless_waiting(now, target);
+        let need = if held.is_some() { Need::NewConnection } else { Need::AnyConnection };
+        let route = self.dial_unless_waiting(now, target, need);
         if route == Route::Dialling && held.is_some() {
             // A caller with an old view asks for this process often, and each dial may reach the other process again.
             self.waits.set(Wait::Retry(target), now + OTHER_PROCESS_RETRY);

@@ -29,7 +29,7 @@ pub enum Target {
 #[derive(Clone, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct PeersConfig {
-    /// How long a dial may take, including the answer to its hello.
+    /// How long a dial may take, including the answer to its hello. An overloaded node waits for up to 8 s.
     pub dial_timeout: Duration,
     /// How long to wait after the first failed dial. Doubles with each further failure.
     pub retry_min: Duration,

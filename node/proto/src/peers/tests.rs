@@ -32,6 +32,13 @@ fn dialled(peers: &mut Peers) -> DialId {
     }
 }
 
+/// Handles each timeout on time.
+fn run_until(peers: &mut Peers, end: Instant) {
+    while let Some(due) = peers.poll_timeout().filter(|due| *due <= end) {
+        peers.handle_timeout(due);
+    }
+}
+
 #[test]
 fn two_ends_that_dial_at_once_keep_the_same_connection() {
     let now = Instant::ORIGIN;
@@ -210,7 +217,7 @@ fn a_dial_that_takes_too_long_is_given_up() {
     let mut low = peers(1);
     assert_eq!(low.route(now, target(2)), Route::Dialling);
     let dial = dialled(&mut low);
-    low.handle_timeout(now + PeersConfig::default().dial_timeout);
+    run_until(&mut low, now + PeersConfig::default().dial_timeout);
     assert_eq!(low.poll_command(), Some(Command::Abort { dial }));
     // If it still succeeds, its connection is closed.
     low.handle_dialled(now, dial, ConnId(1), &hello(2, 2));
@@ -306,4 +313,66 @@ fn an_old_connection_that_is_needed_again_is_replaced_later() {
     assert_eq!(low.connection(peer(2)), Some(ConnId(1)));
     next(&mut low);
     dialled(&mut low);
+}
+
+/// The dials that have begun, and the numbers of their targets.
+fn begun(peers: &mut Peers) -> Vec<(DialId, u128)> {
+    let dial_of = |command| match command {
+        Command::Dial { dial, expect: Some(node), .. } => Some((dial, node.to_u128())),
+        _ => None,
+    };
+    std::iter::from_fn(|| peers.poll_command()).filter_map(dial_of).collect()
+}
+
+/// A node that needs connections to the members 2 to 40 at once, and its first dials.
+fn dialling_many() -> (Peers, Vec<(DialId, u128)>) {
+    let mut peers = peers(1);
+    for number in 2..=40 {
+        assert_eq!(peers.route(Instant::ORIGIN, target(number)), Route::Dialling);
+    }
+    let first = begun(&mut peers);
+    assert_eq!(first.len(), 12);
+    (peers, first)
+}
+
+#[test]
+fn the_member_that_was_needed_last_is_dialled_next_unless_it_has_connected() {
+    let (mut peers, first) = dialling_many();
+    let now = Instant::from_millis(2);
+    peers.route(now, target(20));
+    peers.route(now, target(30));
+    peers.handle_accepted(now, ConnId(30), &hello(30, 30));
+    assert!(peers.is_dial_pending(target(20)));
+    peers.handle_dialled(now, first[0].0, ConnId(2), &hello(2, 2));
+    let next = begun(&mut peers);
+    assert_eq!(next[0].1, 20);
+    assert_eq!(next.len(), 39 - 12 - 1, "handshakes are quick, so all others begin");
+}
+
+#[test]
+fn dead_members_do_not_hold_up_other_dials() {
+    let (mut peers, _) = dialling_many();
+    peers.handle_timeout(Instant::from_millis(30));
+    assert_eq!(begun(&mut peers).len(), 12);
+    assert!(!peers.is_dial_pending(target(2)), "its silence counts now");
+}
+
+#[test]
+fn a_node_whose_handshakes_are_slow_makes_one_at_a_time() {
+    let (mut peers, first) = dialling_many();
+    let now = Instant::from_millis(900);
+    for (dial, number) in first {
+        peers.handle_dialled(now, dial, ConnId(number as u64), &hello(number, number as u64));
+    }
+    assert_eq!(begun(&mut peers).len(), 1);
+    peers.handle_timeout(now + Duration::from_secs(1));
+    assert_eq!(begun(&mut peers), []);
+}
+
+#[test]
+fn a_node_whose_timers_are_late_gives_its_dials_more_time() {
+    let (mut peers, _) = dialling_many();
+    peers.handle_timeout(Instant::from_millis(530));
+    run_until(&mut peers, Instant::from_millis(5_000));
+    assert_eq!(peers.poll_command(), None, "no dial is given up, and none is added");
 }

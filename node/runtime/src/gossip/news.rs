@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use swimring_membership::wire::Belief;
-use swimring_membership::{Event, Incarnation, NodeId, State};
+use swimring_membership::{Event, NodeId, State};
 use swimring_proto::hello::Class;
 use swimring_proto::peers::Target;
 use swimring_proto::reach::ReachEvent;
@@ -29,8 +29,8 @@ pub(crate) fn address_list(addresses: &[SocketAddr]) -> String {
 impl Driver {
     pub(super) fn on_membership_event(&mut self, event: &Event) {
         match event {
-            Event::Changed { id, before, state, incarnation, .. } => {
-                self.log_state_change(*id, *before, *state, *incarnation);
+            Event::Changed { id, before, state, .. } => {
+                self.log_state_change(*id, *before, *state);
             }
             Event::Rebooted { boot } => {
                 metrics::finding("boot_raised");
@@ -135,17 +135,20 @@ impl Driver {
     }
 
     /// Logs members that join, leave or go down: operators look for these first.
-    fn log_state_change(&self, id: NodeId, before: Belief, state: State, incarnation: Incarnation) {
+    fn log_state_change(&mut self, id: NodeId, before: Belief, state: State) {
         let membership = self.control.membership();
+        let Some(member) = membership.member(id) else { return };
+        let process = member.record.process_id();
+        let earlier_process =
+            if state.is_present() { self.processes.insert(id, process) } else { self.processes.remove(&id) };
         // A node that joins learns about all members at once, which is not worth logging.
         if !membership.is_joined() {
             return;
         }
-        let Some(member) = membership.member(id) else { return };
         let name = &member.record.profile().name;
         let address = member.record.profile().gossip;
         let was_present = before.is_some_and(|(state, _)| state.is_present());
-        let has_ended = before.is_some_and(|(_, before)| before.boot < incarnation.boot) && id != membership.id();
+        let has_ended = earlier_process.is_some_and(|earlier| earlier != process);
         match state {
             // No member has noticed that its earlier process was gone.
             State::Alive if was_present && has_ended => {

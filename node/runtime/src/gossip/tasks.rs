@@ -16,7 +16,7 @@ use super::{ControlRequest, Input, STREAM_TIMEOUT};
 use crate::log_event;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
-use crate::transport::endpoint::{DialError, Established, Port};
+use crate::transport::endpoint::{Backlog, DialError, Established, Port};
 use crate::transport::handshake_limiter::HandshakeLimiter;
 
 /// Passes an input to the driver, if it still runs.
@@ -29,7 +29,8 @@ async fn tell(inbox: &mpsc::WeakSender<Input>, input: Input) {
 /// Accepts connections and answers their handshakes.
 pub(super) async fn accept(port: Port, inbox: mpsc::WeakSender<Input>, log: EventLog) {
     let limiter = Arc::new(HandshakeLimiter::default());
-    while let Some((incoming, permit)) = port.accept(&limiter).await {
+    let mut backlog = Backlog::default();
+    while let Some((incoming, permit)) = port.accept(&mut backlog, &limiter).await {
         let port = port.clone();
         let inbox = inbox.clone();
         let log = log.clone();

@@ -14,6 +14,7 @@ use swimring_membership::{Instant, NodeId};
 use swimring_proto::hello::{Class, HELLO_BYTES_MAX, Hello, HelloReply, Refusal};
 use swimring_proto::peers::{ConnId, Goodbye};
 
+pub(crate) use self::backlog::Backlog;
 pub(crate) use self::dial_error::DialError;
 use super::families;
 use super::keep_alive::{is_translated, keep_alive};
@@ -27,6 +28,7 @@ use crate::telemetry::metrics;
 use crate::transport::handshake_limiter::{Decision, HandshakeLimiter, HandshakePermit};
 use crate::transport::udp_filter::{IdGenerator, Ids, QUIC_VERSION, UdpFilter};
 
+mod backlog;
 mod dial_error;
 
 /// The shortest time between two stateless resets. A restarted node uses resets to tell up to 2,048 peers that their
@@ -123,7 +125,8 @@ impl Port {
     ) -> io::Result<Self> {
         let runtime = system.runtime();
         let address = socket.local_addr();
-        let (socket, failure) = UdpFilter::new(socket.open(runtime.as_ref())?, class, keys.ids, relay.clone());
+        let (socket, failure) =
+            UdpFilter::new(socket.open_for(class, runtime.as_ref())?, class, keys.ids, relay.clone());
         let mut config = EndpointConfig::new(Arc::new(ResetKey(keys.reset)));
         let ids = keys.ids;
         let of_ids = Arc::clone(system);
@@ -204,10 +207,14 @@ impl Port {
 
     /// Waits for the next connection attempt that may start its handshake. Returns it with its permit, or `None` once
     /// the endpoint is closed.
-    pub(crate) async fn accept(&self, limiter: &Arc<HandshakeLimiter>) -> Option<(quinn::Incoming, HandshakePermit)> {
+    pub(crate) async fn accept(
+        &self,
+        backlog: &mut Backlog,
+        limiter: &Arc<HandshakeLimiter>,
+    ) -> Option<(quinn::Incoming, HandshakePermit)> {
         let endpoint = self.endpoint()?;
         loop {
-            let Some(incoming) = endpoint.accept().await else {
+            let Some(incoming) = backlog.next(&endpoint, &self.clock).await else {
                 self.log_end();
                 return None;
             };

@@ -158,7 +158,7 @@ impl SocketWatch {
         let opened = loop {
             match self.system.bind(self.address) {
                 Err(_) if opening.elapsed() < REOPEN_TIMEOUT => tokio::time::sleep(REOPEN_EVERY).await,
-                bound => break bound.and_then(|socket| socket.open(self.system.runtime().as_ref())),
+                bound => break bound.and_then(|socket| socket.open_for(self.class, self.system.runtime().as_ref())),
             }
         };
         match opened {

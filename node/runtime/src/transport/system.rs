@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quinn::{AsyncUdpSocket, Runtime};
 use rustix::time::{ClockId, clock_gettime};
 use swimring_membership::Instant;
+use swimring_proto::hello::Class;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
@@ -26,7 +27,7 @@ use super::token::Token;
 use super::udp_socket::UdpSocket;
 
 /// Creates the transport's socket, within the runtime that will drive it.
-type Open = Box<dyn FnOnce(&dyn Runtime) -> io::Result<Arc<dyn AsyncUdpSocket>> + Send>;
+type Open = Box<dyn FnOnce(&dyn Runtime, Class) -> io::Result<Arc<dyn AsyncUdpSocket>> + Send>;
 
 /// A bound UDP socket that is not yet driven by a runtime.
 pub struct Socket {
@@ -40,7 +41,7 @@ impl Socket {
         local: SocketAddr,
         open: impl FnOnce(&dyn Runtime) -> io::Result<Arc<dyn AsyncUdpSocket>> + Send + 'static,
     ) -> Self {
-        Self { local, open: Box::new(open) }
+        Self { local, open: Box::new(|runtime, _| open(runtime)) }
     }
 
     /// The address that the socket is bound to.
@@ -53,7 +54,11 @@ impl Socket {
     /// # Errors
     /// If the runtime cannot drive it.
     pub fn open(self, runtime: &dyn Runtime) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        (self.open)(runtime)
+        self.open_for(Class::Calls, runtime)
+    }
+
+    pub(crate) fn open_for(self, class: Class, runtime: &dyn Runtime) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        (self.open)(runtime, class)
     }
 }
 
@@ -183,7 +188,8 @@ impl System for OperatingSystem {
     fn bind(&self, address: SocketAddr) -> io::Result<Socket> {
         let socket = std::net::UdpSocket::bind(address)?;
         socket.set_nonblocking(true)?;
-        Ok(Socket::new(socket.local_addr()?, move |_| Ok(Arc::new(UdpSocket::new(socket)?))))
+        let local = socket.local_addr()?;
+        Ok(Socket { local, open: Box::new(move |_, class| Ok(Arc::new(UdpSocket::new(socket, class)?))) })
     }
 
     fn runtime(&self) -> Arc<dyn Runtime> {

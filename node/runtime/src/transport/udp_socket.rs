@@ -2,7 +2,7 @@
 //!
 //! quinn's own adapter for tokio repeats a failed receive until it succeeds (`runtime/tokio.rs` in 0.11.12). A
 //! permanent error then keeps a CPU busy and is never reported. This adapter reports errors. It also asks for a
-//! larger receive buffer.
+//! larger receive buffer for calls.
 
 use std::future::Future;
 use std::io::{self, IoSliceMut};
@@ -13,6 +13,7 @@ use std::task::{Context, Poll, ready};
 
 use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
+use swimring_proto::hello::Class;
 use tokio::io::Interest;
 
 /// The size of the receive buffer to ask for, in bytes. All connections of a port share the buffer, and one call may
@@ -34,12 +35,15 @@ pub(crate) struct UdpSocket {
 
 impl UdpSocket {
     /// Must be called within a tokio runtime.
-    pub(crate) fn new(socket: std::net::UdpSocket) -> io::Result<Self> {
+    pub(crate) fn new(socket: std::net::UdpSocket, class: Class) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
-        let granted = enlarge(&state, &socket)?;
-        let address = socket.local_addr()?;
-        let wanted = RECEIVE_BUFFER_BYTES;
-        tracing::info!(%address, granted, wanted, "opened a UDP socket; net.core.rmem_max limits its receive buffer");
+        // Gossip copes with losses. In a large buffer, probes of an overloaded node would wait for longer than a suspicion lasts.
+        if class == Class::Calls {
+            let granted = enlarge(&state, &socket)?;
+            let address = socket.local_addr()?;
+            let wanted = RECEIVE_BUFFER_BYTES;
+            tracing::info!(%address, granted, wanted, "opened a UDP socket; net.core.rmem_max limits its receive buffer");
+        }
         Ok(Self { io: tokio::net::UdpSocket::from_std(socket)?, state })
     }
 
@@ -157,7 +161,7 @@ mod tests {
         let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         // The standard library can shut down only streams. The system reports an error for a UDP socket, but does it.
         let same = TcpStream::from(OwnedFd::from(socket.try_clone().unwrap()));
-        let socket = UdpSocket::new(socket).unwrap();
+        let socket = UdpSocket::new(socket, Class::Calls).unwrap();
         assert!(same.shutdown(Shutdown::Both).is_err());
         let mut buffer = [0; 2_000];
         let mut metas = [RecvMeta::default()];
@@ -168,7 +172,7 @@ mod tests {
 
     #[tokio::test]
     async fn all_packets_arrive_even_if_the_socket_was_emptied_in_between() {
-        let socket = UdpSocket::new(std::net::UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
+        let socket = UdpSocket::new(std::net::UdpSocket::bind("127.0.0.1:0").unwrap(), Class::Calls).unwrap();
         let address = socket.local_addr().unwrap();
         let sender = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let mut bytes = [[0; 8]; BATCH_SIZE];

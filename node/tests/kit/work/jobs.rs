@@ -65,14 +65,16 @@ fn a_crash_repeats_only_the_run_that_it_has_cut_off() {
         let began = Began::default();
         sim.start(3, began.app(SECOND, SECOND / 2)).await;
         for number in 0..3 {
+            // By then the job is at the member that the plan of all three names.
+            sleep(6 * SECOND).await;
             let count = began.count();
             sim.eventually("a run begins", async || began.count() > count).await;
             sim.kill(number).await;
             sim.settled().await;
             sim.restart(number).await;
             sim.settled().await;
-            sleep(6 * SECOND).await;
         }
+        sleep(SECOND).await;
         let steps = began.steps();
         assert!(steps.iter().all(|step| *step <= 1), "{steps:?}");
         assert!((1..=3).contains(&steps.iter().filter(|step| **step == 0).count()), "{steps:?}");

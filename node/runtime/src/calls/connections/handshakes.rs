@@ -12,13 +12,15 @@ use crate::calls::Calls;
 use crate::gossip::ToDial;
 use crate::log_event;
 use crate::telemetry::metrics;
+use crate::transport::endpoint::Backlog;
 use crate::transport::handshake_limiter::HandshakeLimiter;
 use crate::transport::tls;
 
 /// Accepts connections until the endpoint ends.
 pub(in crate::calls) async fn accept(calls: Arc<Calls>) {
     let limiter = Arc::new(HandshakeLimiter::default());
-    while let Some((incoming, permit)) = calls.connections.port.accept(&limiter).await {
+    let mut backlog = Backlog::default();
+    while let Some((incoming, permit)) = calls.connections.port.accept(&mut backlog, &limiter).await {
         let task_calls = Arc::clone(&calls);
         calls.spawn(async move {
             let _permit = permit;
