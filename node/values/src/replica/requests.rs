@@ -18,6 +18,9 @@ const RETRY_AFTER_MAX: Duration = Duration::from_millis(1_600);
 /// The same for a claim, if the peer had another ring. The longest wait grows with the peers, because all nodes may be asking all others.
 const OTHER_RING_RETRY_AFTER: Duration = Duration::from_millis(3);
 const OTHER_RING_RETRY_AFTER_MAX_PER_PEER: Duration = Duration::from_millis(20);
+/// Most claims in flight to all peers together, urgent ones aside. If all nodes of a large cluster asked all others at once, the
+/// answers would come after the requests have timed out.
+const CLAIMS_IN_FLIGHT_MAX: usize = 12;
 
 /// A request for another process.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,6 +72,9 @@ pub(super) struct Requests {
     ready: BTreeSet<NodeId>,
     /// When peers become ready again after a failure.
     retries: BTreeSet<(Instant, NodeId)>,
+    claims_in_flight: usize,
+    /// The peers that become ready when a claim is answered.
+    held_back: BTreeSet<NodeId>,
 }
 
 impl Requests {
@@ -84,9 +90,24 @@ impl Requests {
 
     /// Returns the id of the request.
     fn add(&mut self, sent: Sent) -> u64 {
+        self.claims_in_flight += usize::from(sent.kind == Kind::Claim);
         self.last_id += 1;
         self.in_flight.insert(self.last_id, sent);
         self.last_id
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Sent> {
+        let sent = self.in_flight.remove(&id)?;
+        if sent.kind == Kind::Claim {
+            self.claims_in_flight -= 1;
+            self.ready.append(&mut self.held_back);
+        }
+        Some(sent)
+    }
+
+    /// The next peer that may be ready. Each node begins after its own id, so that not all ask the same peers first.
+    fn next_ready(&self, me: NodeId) -> Option<NodeId> {
+        self.ready.range(me..).next().or(self.ready.first()).copied()
     }
 
     pub(super) fn last_id(&self) -> u64 {
@@ -127,7 +148,7 @@ impl<W> Replica<W> {
 
     /// The next request for another process.
     pub fn poll_request(&mut self, now: Instant) -> Option<Outgoing> {
-        while let Some(node) = self.requests.ready.first().copied() {
+        while let Some(node) = self.requests.next_ready(self.config.me) {
             if let Some((sent, request)) = self.next_request(now, node) {
                 let peer = self.peers.get_mut(&node)?;
                 peer.note_sent(sent.kind);
@@ -149,6 +170,10 @@ impl<W> Replica<W> {
                 continue;
             }
             let request = match kind {
+                Kind::Claim if self.requests.claims_in_flight >= CLAIMS_IN_FLIGHT_MAX => {
+                    self.requests.held_back.insert(node);
+                    None
+                }
                 Kind::UrgentClaim | Kind::Claim => self.claim_request(now, node, kind),
                 Kind::Change | Kind::LargeChange => self.change_request(now, node, kind),
                 Kind::Repair => self.repair_request(now, node),
@@ -178,7 +203,7 @@ impl<W> Replica<W> {
 
     /// Handles the answer to a request.
     pub fn handle_answer(&mut self, now: Instant, id: u64, answer: RequestOutcome<'_>) {
-        let Some(sent) = self.requests.in_flight.remove(&id) else { return };
+        let Some(sent) = self.requests.remove(id) else { return };
         let from = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer).map(|peer| peer.process);
         self.apply_answer(now, sent, answer);
         if let Some(from) = from
