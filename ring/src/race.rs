@@ -176,15 +176,14 @@ pub(crate) fn logs(arcs_log2: u32) -> Arc<[u64]> {
 /// `log2(value)` in units of 2^-40, by repeated squaring.
 fn log2(value: u32) -> u64 {
     let integer = value.ilog2();
-    let mut mantissa = u128::from(value) << (63 - integer);
+    let mut mantissa = u64::from(value) << (63 - integer);
     let mut fraction = 0;
     for _ in 0..LOG_BITS {
-        mantissa = (mantissa * mantissa) >> 63;
-        fraction <<= 1;
-        if mantissa >= 1 << 64 {
-            mantissa >>= 1;
-            fraction |= 1;
-        }
+        let square = u128::from(mantissa) * u128::from(mantissa);
+        // 1 if the square has reached 2, and has to be halved.
+        let bit = (square >> 127) as u64;
+        mantissa = (square >> (63 + bit)) as u64;
+        fraction = fraction << 1 | bit;
     }
     (u64::from(integer) << LOG_BITS) + fraction
 }
@@ -194,63 +193,68 @@ fn inverse(odd: u16) -> u16 {
     (0..4).fold(odd, |x, _| x.wrapping_mul(2u16.wrapping_sub(odd.wrapping_mul(x))))
 }
 
-/// Runs the race for all arcs. `racers` must be sorted by id. Returns the winner of each arc as an index into `racers`,
-/// and the time at which the last arc was won.
-pub(crate) fn run(racers: &[Arc<Racer>], arcs_log2: u32) -> (Vec<u16>, Time) {
-    assert!(
-        !racers.is_empty() && racers.len() <= usize::from(VACANT),
-        "a race has at least one racer, and each has an index"
-    );
-    let mut winners = Vec::with_capacity(1 << arcs_log2);
-    let mut latest = 0;
-    let mut best = alloc::vec![Bid::NONE; 1 << racers[0].chunk_log2];
-    for chunk in 0..racers[0].chunks.len() {
-        run_chunk(racers, chunk, &mut best);
-        winners.extend(best.iter().map(|bid| bid.racer()));
-        latest = best.iter().map(|bid| bid.time()).fold(latest, Time::max);
-    }
-    (winners, latest)
+/// The time until which `racers` throw their darts. Later, about one arc in three times their number has no owner.
+pub(crate) fn horizon(racers: &[Arc<Racer>]) -> Time {
+    let weight: u64 = racers.iter().map(|racer| racer.weight).sum();
+    // The share of arcs without a hit halves in each 1/weight.
+    racers.len().checked_ilog2().map_or(0, |log| (u64::from(log + 2) << LOG_BITS) / weight)
 }
 
-/// Lets `racers`, each with its index, race for the vacant arcs of `table`. Returns the time at which the last of them
-/// was won.
-pub(crate) fn award_vacant(racers: &[(u16, &Arc<Racer>)], table: &mut [u16]) -> Time {
-    let Some((_, first)) = racers.first() else {
-        return 0;
-    };
-    let mut latest = 0;
-    let mut vacant: Vec<Vacant> = Vec::new();
-    for (chunk, winners) in table.chunks_mut(1 << first.chunk_log2).enumerate() {
-        vacant.clear();
-        let slots = winners.iter().enumerate().filter(|(_, owner)| **owner == VACANT);
-        vacant.extend(slots.map(|(slot, _)| Vacant {
-            slot: slot as u16,
-            time: Time::MAX,
-            winner: VACANT,
-            weight: 0,
-            dart: 0,
-        }));
-        for (index, racer) in racers {
-            let darts = &racer.chunks[chunk];
-            for held in &mut vacant {
-                let dart = racer.dart_at(darts, held.slot);
-                // Of two equally heavy racers, the one with the later dart loses. This skips most of them without
-                // computing a time.
-                if racer.weight == held.weight && dart > held.dart {
-                    continue;
-                }
-                let time = racer.time(darts, dart);
-                if time < held.time {
-                    *held = Vacant { time, winner: *index, weight: racer.weight, dart, ..*held };
-                }
-            }
-        }
-        for held in &vacant {
-            winners[held.slot as usize] = held.winner;
-            latest = latest.max(held.time);
+/// The outcome of a race.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Outcome {
+    /// The winner of each arc, as an index into the racers. Empty if there are none.
+    pub(crate) winners: Vec<u16>,
+    /// A new racer throws its darts until this time. After it, only the late arcs can be won.
+    pub(crate) horizon: Time,
+    /// For each chunk, the slots that were won after the horizon.
+    pub(crate) late: Vec<Vec<u16>>,
+}
+
+/// Runs the race for all arcs. `racers` must be sorted by id.
+pub(crate) fn run(racers: &[Arc<Racer>]) -> Outcome {
+    assert!(racers.len() <= usize::from(VACANT), "each racer has an index");
+    let Some(first) = racers.first() else { return Outcome::default() };
+    let horizon = horizon(racers);
+    let mut winners = Vec::with_capacity(first.chunks.len() << first.chunk_log2);
+    let mut late = Vec::new();
+    let mut best = alloc::vec![Bid::NONE; 1 << first.chunk_log2];
+    for chunk in 0..first.chunks.len() {
+        late.push(run_chunk(racers, chunk, horizon, &mut best));
+        winners.extend(best.iter().map(|bid| bid.racer()));
+    }
+    Outcome { winners, horizon, late }
+}
+
+/// Runs the race for one chunk, and returns its late slots. Those are cheaper to decide directly than by waiting for their darts.
+fn run_chunk(racers: &[Arc<Racer>], chunk: usize, horizon: Time, best: &mut [Bid]) -> Vec<u16> {
+    let mut slots = Vec::new();
+    best.fill(Bid::NONE);
+    for (racer, index) in racers.iter().zip(0..VACANT) {
+        for (slot, time) in racer.darts_until(chunk, horizon, &mut slots) {
+            let held = &mut best[usize::from(slot)];
+            *held = Bid::new(time, index).min(*held);
         }
     }
-    latest
+    let late: Vec<u16> = (0..best.len() as u16).filter(|slot| best[usize::from(*slot)] == Bid::NONE).collect();
+    for (racer, index) in racers.iter().zip(0..VACANT) {
+        let darts = &racer.chunks[chunk];
+        for &slot in &late {
+            let held = &mut best[usize::from(slot)];
+            *held = Bid::new(racer.time(darts, racer.dart_at(darts, slot)), index).min(*held);
+        }
+    }
+    late
+}
+
+/// One chunk of a finished race, while racers leave and join.
+pub(crate) struct Chunk<'a> {
+    pub(crate) number: usize,
+    /// All racers after the change.
+    pub(crate) racers: &'a [Arc<Racer>],
+    pub(crate) winners: &'a mut [u16],
+    pub(crate) horizon: Time,
+    pub(crate) late: &'a mut Vec<u16>,
 }
 
 /// An arc without an owner, and the best dart so far.
@@ -262,44 +266,56 @@ struct Vacant {
     dart: u16,
 }
 
-/// Adds the racer `index` to a finished race, and gives it the arcs that it wins. No arc was won later than `latest`.
-pub(crate) fn add_racer(racers: &[Arc<Racer>], index: u16, latest: Time, table: &mut [u16]) {
-    let racer = &racers[usize::from(index)];
-    let mut slots = Vec::new();
-    let mut holders: Vec<(&Racer, Darts)> = Vec::new();
-    for (chunk, winners) in table.chunks_mut(1 << racer.chunk_log2).enumerate() {
-        holders.clear();
-        holders.extend(racers.iter().map(|holder| (&**holder, holder.chunks[chunk])));
-        for (slot, time) in racer.darts_until(chunk, latest, &mut slots) {
-            let held = &mut winners[usize::from(slot)];
-            let (holder, darts) = &holders[usize::from(*held)];
-            let theirs = Bid::new(holder.time(darts, holder.dart_at(darts, slot)), *held);
-            *held = Bid::new(time, index).min(theirs).racer();
+impl Chunk<'_> {
+    /// Lets the racers with these indices race for the vacant arcs.
+    pub(crate) fn award_vacant(&mut self, indices: &[u16]) {
+        self.late.retain(|slot| self.winners[usize::from(*slot)] != VACANT);
+        let slots = self.winners.iter().zip(0..VACANT).filter(|(owner, _)| **owner == VACANT);
+        let mut vacant: Vec<Vacant> =
+            slots.map(|(_, slot)| Vacant { slot, time: Time::MAX, winner: VACANT, weight: 0, dart: 0 }).collect();
+        for &index in indices {
+            let racer = &self.racers[usize::from(index)];
+            let darts = &racer.chunks[self.number];
+            for held in &mut vacant {
+                let dart = racer.dart_at(darts, held.slot);
+                // Of two equally heavy racers, the one with the later dart loses. This skips most of them without
+                // computing a time.
+                if racer.weight == held.weight && dart > held.dart {
+                    continue;
+                }
+                let time = racer.time(darts, dart);
+                if time < held.time {
+                    *held = Vacant { time, winner: index, weight: racer.weight, dart, ..*held };
+                }
+            }
         }
+        for held in &vacant {
+            self.winners[usize::from(held.slot)] = held.winner;
+        }
+        self.late.extend(vacant.iter().filter(|held| held.time > self.horizon).map(|held| held.slot));
     }
-}
 
-/// Runs the race for one chunk. All racers throw their darts up to one time, which decides each arc that is hit. The few others are
-/// cheaper to decide directly than by waiting for their darts.
-fn run_chunk(racers: &[Arc<Racer>], chunk: usize, best: &mut [Bid]) {
-    let weight: u64 = racers.iter().map(|racer| racer.weight).sum();
-    // The share of arcs without a hit halves in each 1/weight. This leaves one in about three times the number of racers.
-    let end = (u64::from(racers.len().ilog2() + 2) << LOG_BITS) / weight;
-    let mut slots = Vec::new();
-    best.fill(Bid::NONE);
-    for (racer, index) in racers.iter().zip(0..VACANT) {
-        for (slot, time) in racer.darts_until(chunk, end, &mut slots) {
-            let held = &mut best[usize::from(slot)];
-            *held = Bid::new(time, index).min(*held);
+    /// Gives the racers with these indices the arcs that they win. No arc may be vacant.
+    pub(crate) fn add_racers(&mut self, indices: &[u16]) {
+        let entrants: Vec<(&Racer, Darts)> =
+            self.racers.iter().map(|racer| (&**racer, racer.chunks[self.number])).collect();
+        let bid_of = |index: u16, slot: u16| {
+            let (racer, darts) = &entrants[usize::from(index)];
+            Bid::new(racer.time(darts, racer.dart_at(darts, slot)), index)
+        };
+        let mut slots = Vec::new();
+        for &index in indices {
+            for (slot, time) in self.racers[usize::from(index)].darts_until(self.number, self.horizon, &mut slots) {
+                let held = &mut self.winners[usize::from(slot)];
+                *held = Bid::new(time, index).min(bid_of(*held, slot)).racer();
+            }
         }
-    }
-    let missed: Vec<u16> = (0..best.len() as u16).filter(|slot| best[usize::from(*slot)] == Bid::NONE).collect();
-    for (racer, index) in racers.iter().zip(0..VACANT) {
-        let darts = &racer.chunks[chunk];
-        for &slot in &missed {
-            let held = &mut best[usize::from(slot)];
-            *held = Bid::new(racer.time(darts, racer.dart_at(darts, slot)), index).min(*held);
-        }
+        self.late.retain(|&slot| {
+            let held = &mut self.winners[usize::from(slot)];
+            let best = indices.iter().map(|index| bid_of(*index, slot)).fold(bid_of(*held, slot), Bid::min);
+            *held = best.racer();
+            best.time() > self.horizon
+        });
     }
 }
 
@@ -340,11 +356,12 @@ mod tests {
     #[test]
     fn the_race_gives_each_arc_to_the_earliest_arrival() {
         let racers: Vec<Arc<Racer>> = (1..40u128).map(|n| Arc::new(racer(n << 100, 1 + (n % 5) as u16, 15))).collect();
-        let (winners, latest) = run(&racers, 15);
+        let Outcome { winners, horizon, late } = run(&racers);
         for (arc, winner) in winners.iter().enumerate() {
             let first = (0..racers.len()).min_by_key(|racer| (racers[*racer].arrival(arc as u32), *racer));
             assert_eq!(first, Some(usize::from(*winner)), "arc {arc}");
-            assert!(racers[usize::from(*winner)].arrival(arc as u32) <= latest);
+            let is_late = racers[usize::from(*winner)].arrival(arc as u32) > horizon;
+            assert_eq!(late[arc >> CHUNK_LOG2].contains(&(arc as u16 & racers[0].mask)), is_late);
         }
     }
 

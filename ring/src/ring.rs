@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use swimring_membership::NodeId;
 
 use crate::hash::{Arc, KeyHash};
-use crate::race::{self, Racer, Time, VACANT};
+use crate::race::{self, Outcome, Racer, Time, VACANT};
 
 /// log2 of the fewest arcs.
 pub const ARCS_LOG2_MIN: u32 = 8;
@@ -103,11 +103,8 @@ pub struct Explained {
 pub struct Ring {
     placement: Placement,
     pub(crate) owners: Owners,
-    /// The owner of each arc, as an index into `owners`.
-    pub(crate) table: Vec<u16>,
-    /// No arc was won later than this, in a race of `race_size` members. The more members race, the earlier all arcs are won.
-    pub(crate) latest: Time,
-    pub(crate) race_size: usize,
+    /// Has the owner of each arc, as an index into `owners`.
+    pub(crate) outcome: Outcome,
     digest: u128,
 }
 
@@ -255,23 +252,13 @@ impl Ring {
     }
 
     pub(crate) fn race(placement: Placement, owners: Owners) -> Self {
-        let (table, latest) = match owners.len() {
-            0 => (Vec::new(), 0),
-            _ => race::run(&owners.racers, placement.arcs_log2),
-        };
-        let race_size = owners.len();
-        Self::assembled(placement, owners, table, latest, race_size)
+        let outcome = race::run(&owners.racers);
+        Self::assembled(placement, owners, outcome)
     }
 
-    pub(crate) fn assembled(
-        placement: Placement,
-        owners: Owners,
-        table: Vec<u16>,
-        latest: Time,
-        race_size: usize,
-    ) -> Self {
+    pub(crate) fn assembled(placement: Placement, owners: Owners, outcome: Outcome) -> Self {
         let digest = digest(placement, &owners.members);
-        Self { placement, owners, table, latest, race_size, digest }
+        Self { placement, owners, outcome, digest }
     }
 
     /// The digest of the ring that these members would have, without building it. Equal digests mean equal rings.
@@ -319,7 +306,7 @@ impl Ring {
     /// The owner of an arc. `None` if no member owns keys.
     #[inline]
     pub fn owner_of_arc(&self, arc: Arc) -> Option<NodeId> {
-        let index = *self.table.get(arc.0 as usize)?;
+        let index = *self.outcome.winners.get(arc.0 as usize)?;
         Some(self.owners.ids[usize::from(index)])
     }
 
@@ -365,13 +352,13 @@ impl Ring {
         let Some(index) = self.owners.index_of(id) else {
             return 0;
         };
-        self.table.iter().filter(|owner| **owner == index).count() as u32
+        self.outcome.winners.iter().filter(|owner| **owner == index).count() as u32
     }
 
     /// The number of arcs that each member owns, in the order of [`members`](Self::members).
     pub fn owned_counts(&self) -> Vec<u32> {
         let mut counts = alloc::vec![0; self.owners.members.len()];
-        for owner in &self.table {
+        for owner in &self.outcome.winners {
             counts[usize::from(self.owners.weighted[usize::from(*owner)])] += 1;
         }
         counts
@@ -380,7 +367,7 @@ impl Ring {
     /// The arcs that a node owns, in order.
     pub fn owned_arcs(&self, id: NodeId) -> impl Iterator<Item = Arc> {
         let index = self.owners.index_of(id);
-        let owned = self.table.iter().enumerate().filter(move |(_, owner)| Some(**owner) == index);
+        let owned = self.outcome.winners.iter().enumerate().filter(move |(_, owner)| Some(**owner) == index);
         owned.map(|(arc, _)| Arc(arc as u32))
     }
 
@@ -389,7 +376,7 @@ impl Ring {
         let index = self.owners.index_of(id).unwrap_or(VACANT);
         // In two steps with fixed lengths, which compilers vectorise.
         let byte = |arcs: &[u16; 8]| (0..8).fold(0, |byte, bit| byte | u8::from(arcs[bit] == index) << bit);
-        let bytes: Vec<u8> = self.table.as_chunks().0.iter().map(byte).collect();
+        let bytes: Vec<u8> = self.outcome.winners.as_chunks().0.iter().map(byte).collect();
         let mut words: Vec<u64> = bytes.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes)).collect();
         // An empty ring has no table.
         words.resize(self.arcs().div_ceil(64) as usize, 0);

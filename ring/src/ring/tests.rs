@@ -26,7 +26,7 @@ fn rings_are_pinned_across_releases() {
     let ring =
         Ring::build(Placement { arcs_log2: 14 }, (0..5).map(|n| RingMember { weight: 1 + n as u16, ..member(n) }));
     let mut hasher = blake3::Hasher::new();
-    for owner in &ring.table {
+    for owner in &ring.outcome.winners {
         hasher.update(&owner.to_le_bytes());
     }
     assert_eq!(&hasher.finalize().to_hex()[..32], "a21f25b750a37e689276fb91fe215b20");
@@ -37,8 +37,8 @@ fn rings_are_pinned_across_releases() {
 fn joins_stay_cheap_in_a_ring_that_has_grown_one_by_one() {
     let grown = (5..200).fold(ring(0..4), |ring, count| ring.change((0..count).map(member)));
     let built = ring(0..199);
-    assert_eq!(grown.table, built.table);
-    assert!(grown.latest <= built.latest * 2, "{} {}", grown.latest, built.latest);
+    assert_eq!(grown.outcome.winners, built.outcome.winners);
+    assert!(grown.outcome.horizon <= built.outcome.horizon * 2, "{} {}", grown.outcome.horizon, built.outcome.horizon);
 }
 
 #[test]
@@ -60,7 +60,7 @@ proptest! {
         let one = ring(numbers.clone());
         Rng::new(seed).shuffle(&mut numbers);
         let two = ring(numbers);
-        prop_assert_eq!(&one.table, &two.table);
+        prop_assert_eq!(&one.outcome.winners, &two.outcome.winners);
         prop_assert_eq!(one.digest(), two.digest());
     }
 
@@ -78,7 +78,7 @@ proptest! {
             if leaves { members.remove(&number); } else { members.insert(number, weight); }
             changed = changed.change(set(&members));
             let built = Ring::build(SMALL, set(&members));
-            prop_assert_eq!(&changed.table, &built.table);
+            prop_assert_eq!(&changed.outcome.winners, &built.outcome.winners);
             prop_assert_eq!(changed.digest(), built.digest());
             prop_assert_eq!(changed.members(), built.members());
         }
