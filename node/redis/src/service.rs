@@ -16,6 +16,7 @@ use swimring_runtime::calls::{CallOptions, CallResponse, Calls};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_runtime::transport::system::Clock;
 use swimring_values::encode;
+use swimring_values::replica::message::encode_long;
 use swimring_values::replica::{Access, Basis};
 use swimring_values::store::{Caller, Copied, Mode, Replica, Step, Store};
 
@@ -52,7 +53,8 @@ impl<'a> Batch<'a> {
     /// Encodes the batch with this node's time of day. The owner judges absolute times by that, so its own clock may be wrong.
     /// An owner with 0.1.1 uses its own clock.
     pub fn encode(&self, clock: &Clock) -> Bytes {
-        encode(&(self, Some(unix_ms(clock))))
+        let bytes = self.commands.iter().flatten().map(|argument| argument.0.len()).sum();
+        encode_long(&(self, Some(unix_ms(clock))), self.commands.len(), bytes).into()
     }
 }
 

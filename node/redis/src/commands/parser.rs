@@ -4,8 +4,11 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// The longest line, in bytes.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// How much memory an argument gets before any of it has arrived.
+/// How much memory an argument gets before any of it has arrived. Later it gets a multiple of what has: a buffer that grows is copied.
 const AHEAD_BYTES_MAX: usize = 256 << 10;
+const AHEAD_FACTOR: usize = 7;
+/// Room for what follows an argument that is still arriving.
+const BEHIND_BYTES: usize = 4 << 10;
 /// Once this many arguments have arrived, there is room for all that were announced. Moving a long list would delay other clients.
 const RESERVE_AFTER: usize = 16_384;
 
@@ -99,7 +102,10 @@ impl Parser {
                 }
             };
             if input.len() < length + 2 {
-                input.reserve((length + 2 - input.len()).min(AHEAD_BYTES_MAX));
+                if input.capacity() < length + 2 && input.capacity() - input.len() < BEHIND_BYTES {
+                    let allowed = AHEAD_BYTES_MAX.max(AHEAD_FACTOR * input.len());
+                    input.reserve((length + 2 - input.len()).min(allowed) + BEHIND_BYTES);
+                }
                 return Ok(None);
             }
             if self.arguments.len() == RESERVE_AFTER {

@@ -27,8 +27,10 @@ use crate::transport::stream_limits::LANES;
 
 /// Most bytes in one write.
 pub(super) const BATCH: usize = 64 * 1_024;
-/// Size of a lane's read buffer: the longest frame, and as much again for the frames behind it.
-const BUFFER: usize = 2 * (PREFIX_BYTES + HEADER_BYTES_MAX + LANE_BODY_BYTES_MAX);
+/// A lane's read buffer doubles whenever a read fills it. Most connections of a large cluster carry little.
+const BUFFER_MIN: usize = 1_024;
+/// The longest frame, and as much again for the frames behind it.
+const BUFFER_MAX: usize = 2 * (PREFIX_BYTES + HEADER_BYTES_MAX + LANE_BODY_BYTES_MAX);
 /// Number of groups in which awaited responses are handled. With several groups, both ends work at the same time.
 const GROUPS: usize = 8;
 /// Fewest frames in a group. The calls that follow a group of responses share packets, and a packet costs both ends more
@@ -129,7 +131,7 @@ async fn write(session: &Session, mut send: SendStream) {
 /// Reads frames until the lane ends or carries invalid data.
 async fn read(session: &Session, mut recv: RecvStream) {
     let mut reader = Reader::new(session.clone());
-    let mut buffer = vec![0; BUFFER];
+    let mut buffer = vec![0; BUFFER_MIN];
     // `buffer[from..to]` was read and not handled yet.
     let mut from = 0;
     let mut to = 0;
@@ -160,7 +162,10 @@ async fn read(session: &Session, mut recv: RecvStream) {
                 yield_once().await;
             }
         }
-        if from == to || to > BUFFER / 2 {
+        if to == buffer.len() {
+            buffer.resize((2 * to).min(BUFFER_MAX), 0);
+        }
+        if from == to || to > buffer.len() / 2 {
             buffer.copy_within(from..to, 0);
             to -= from;
             from = 0;

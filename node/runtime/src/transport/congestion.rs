@@ -58,9 +58,9 @@ pub(crate) const PACKETS_UNACKNOWLEDGED: u32 = 10;
 /// How long a packet waits for its acknowledgement at most.
 pub(crate) const ACK_DELAY_MAX: Duration = Duration::from_millis(5);
 
-/// The window on the shortest paths: a few packets more than trigger an acknowledgement. With fewer in flight, each
-/// acknowledgement would take the longest delay; with more, both ends would be busy all the time.
-const CLAMP_BYTES_MIN: u64 = CALLS_PACKET_BYTES_MAX as u64 * (PACKETS_UNACKNOWLEDGED as u64 + 5);
+/// The window on the shortest paths: enough packets to trigger two acknowledgements, and less than Linux's default receive
+/// buffer. With half as many, the two ends take turns and large writes are half as fast. With more, small calls wait longer.
+const CLAMP_BYTES_MIN: u64 = CALLS_PACKET_BYTES_MAX as u64 * PACKETS_UNACKNOWLEDGED as u64 * 3;
 /// On longer paths, the window allows this rate, in bytes a second. The rate is lower than what a short path carries,
 /// so that queueing under load does not raise the window.
 const CLAMP_BYTES_PER_S: f64 = 7e8;
@@ -243,13 +243,13 @@ mod tests {
     }
 
     #[test]
-    fn a_short_path_has_slightly_more_in_flight_than_triggers_an_acknowledgement() {
+    fn a_short_path_has_enough_in_flight_for_two_acknowledgements() {
         let now = Instant::now();
         let mut calls = calls(now);
         assert_eq!(calls.window(), calls.initial_window(), "nothing is known of the path yet");
         calls.min_round_trip.add(now, MS / 20);
         let brings_one = u64::from(CALLS_PACKET_BYTES_MAX) * u64::from(PACKETS_UNACKNOWLEDGED + 1);
-        assert!((brings_one + 1..2 * brings_one).contains(&calls.min_round_trip.clamp()));
+        assert!((2 * brings_one..3 * brings_one).contains(&calls.min_round_trip.clamp()));
         assert_eq!(calls.window(), calls.initial_window(), "Cubic decides while it allows less");
         assert_eq!(calls.clone_box().window(), calls.window());
     }

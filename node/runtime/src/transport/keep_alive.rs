@@ -3,7 +3,7 @@
 //! Many routers forget a flow after 20 to 30 s without a packet. The node's next packet then leaves from another
 //! port, and packets to the old port are dropped.
 //!
-//! Connections for calls are few, and the first call after an idle period must not fail, so QUIC keeps all of them
+//! The first call after an idle period must not fail, so QUIC keeps all connections for calls
 //! alive. A node of a large cluster has hundreds of idle gossip connections, so only those behind address translation
 //! are kept alive.
 

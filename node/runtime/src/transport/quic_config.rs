@@ -34,6 +34,8 @@ pub(super) fn transport_config(class: Class, idle: IdleTimeouts) -> TransportCon
             config.stream_receive_window(int(256 << 10)).receive_window(int(GOSSIP_WINDOW)).send_window(2 << 20);
             config.datagram_receive_buffer_size(Some(256 << 10)).datagram_send_buffer_size(DATAGRAM_BYTES_MAX);
             config.congestion_controller_factory(Arc::new(ConstantWindow));
+            // Its datagrams fit into the smallest packet, and probing would take a third of a connection's first packets.
+            config.mtu_discovery_config(None);
         }
         Class::Calls => {
             config.max_idle_timeout(Some(timeout(idle.calls)));

@@ -193,7 +193,7 @@ impl System for OperatingSystem {
     }
 
     fn runtime(&self) -> Arc<dyn Runtime> {
-        Arc::new(quinn::TokioRuntime)
+        Arc::new(super::quic_runtime::QuicRuntime)
     }
 
     fn now(&self) -> Instant {

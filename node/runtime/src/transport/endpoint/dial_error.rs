@@ -65,9 +65,13 @@ impl DialError {
     /// Whether the peer gave up its attempt. Nodes do that all the time: two of them have dialled each other, or an answer came too
     /// late. It is no refusal.
     pub(crate) fn is_given_up(&self) -> bool {
-        use quinn::ConnectionError::{ApplicationClosed, ConnectionClosed, LocallyClosed, Reset, TimedOut};
+        use quinn::ConnectionError::{
+            ApplicationClosed, ConnectionClosed, LocallyClosed, Reset, TimedOut, TransportError,
+        };
         match self {
             Self::Silent => true,
+            // quinn's words for a first packet that does not decrypt, like a late one of a handshake that has timed out here.
+            Self::Connection(TransportError(error)) => error.reason == "authentication failed",
             Self::Connection(ConnectionClosed(close)) => {
                 [TransportErrorCode::NO_ERROR, TransportErrorCode::APPLICATION_ERROR].contains(&close.error_code)
             }
