@@ -13,6 +13,7 @@ mod join;
 mod loss;
 mod observer_reports;
 mod overlay;
+mod overload;
 mod probe;
 mod purpose;
 mod reconcile;
@@ -36,6 +37,7 @@ pub use self::loss::Loss;
 use self::observer_reports::ObserverReports;
 use self::overlay::Overlay;
 pub use self::overlay::{Observers, observers};
+use self::overload::Overload;
 use self::probe::Prober;
 use self::purpose::Purpose;
 use self::reconcile::Reconciler;
@@ -170,6 +172,7 @@ pub struct Membership {
     detours: Detours,
     last_heard: LastHeard,
     health: u32,
+    overload: Overload,
     joiner: Joiner,
     reconciler: Reconciler,
     contacts: Contacts,
@@ -211,6 +214,7 @@ impl Membership {
             enforces_floor: false,
             last_heard: LastHeard::default(),
             health: 0,
+            overload: Overload::default(),
             reconciler: Reconciler::default(),
             timers: Timers::default(),
             outbox: VecDeque::new(),
@@ -339,6 +343,7 @@ impl Membership {
     /// Handles all deadlines that have passed. An early or repeated call is harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.detect_stall(now);
+        self.note_lateness(now);
         while let Some((due, timer)) = self.timers.pop_due(now) {
             match timer {
                 Timer::ProbeRound => self.on_probe_round(now),

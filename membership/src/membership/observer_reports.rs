@@ -189,7 +189,7 @@ impl Membership {
         let members = self.roster.present_count();
         // The suspect hears of the suspicion from the next member that it probes, and its refutation does not wait for
         // a rumour round.
-        let refutation_time = (self.config.dissemination(members) / 2).max(self.config.period(members));
+        let refutation_time = (self.dissemination() / 2).max(self.config.period(members));
         let late = |at: Instant| now.since(at) > self.config.period(members) / 4;
         // Once the isolation has lasted for its time limit, no answers are expected.
         let is_answered_since = |at| self.prober.answers.any_since(at) || self.prober.isolated_since.is_some();
@@ -223,9 +223,9 @@ impl Membership {
         } else if now < self.prober.settled_at + self.detection_time() {
             // A node that joined recently does not know which observers are new, and so which reports to expect. It
             // waits for less time.
-            deadline + self.config.dissemination(members) / 2
+            deadline + self.dissemination() / 2
         } else {
-            deadline + self.config.dissemination(members) * 2
+            deadline + self.dissemination() * 2
         };
         let next = removal_at.unwrap_or(due);
         if now < next {

@@ -244,7 +244,8 @@ impl Membership {
     /// Probes one more member after a new suspicion, because members often die together. A node in poor health does
     /// not.
     pub(super) fn probe_one_more(&mut self, now: Instant, suspect: NodeId, incarnation: Incarnation) {
-        if self.joiner.joined && self.health == 0 && self.prober.extra_probes > 0 && now >= self.prober.settled_at {
+        let is_healthy = self.health == 0 && self.slowdown() == 1;
+        if self.joiner.joined && is_healthy && self.prober.extra_probes > 0 && now >= self.prober.settled_at {
             self.prober.extra_probes -= 1;
             match self.extra_target(suspect, incarnation) {
                 Some(peer) => self.start_probe(now, peer, Purpose::Check),
@@ -303,7 +304,7 @@ impl Membership {
             target,
             purpose,
             started: now,
-            deadline: now + timeout,
+            deadline: now + timeout.max(period * self.slowdown()),
             evidence_from: now,
             step: 0,
             sent: 0,
@@ -322,6 +323,7 @@ impl Membership {
     /// Sends the next ping, asks the helpers, or ends the probe, whichever is due.
     pub(super) fn on_probe_step(&mut self, now: Instant, due: Instant, seq: u32) {
         let floor = self.config.probe_step_floor;
+        let is_overloaded = self.slowdown() > 1;
         let Some(probe) = self.prober.probes.get_mut(&seq) else {
             return;
         };
@@ -334,8 +336,9 @@ impl Membership {
         let ask_helpers = lacks_helpers && now >= helpers_at;
         let target = probe.target;
         let accusation = probe.purpose.accusation();
-        let step =
-            self.prober.round_trips.get(&target.id).map_or(floor, |trip| (*trip * 3).max(floor)).min(timeout / STEPS);
+        let expected = self.prober.round_trips.get(&target.id).map_or(floor, |trip| (*trip * 3).max(floor));
+        // Under overload, answers take far longer than expected. Early repeats would only add to the load.
+        let step = if is_overloaded { timeout / STEPS } else { expected.min(timeout / STEPS) };
         // Direct pings go out after 0, 1, 3 and 7 steps. Once the helpers are asked, a ping follows every quarter of
         // the timeout.
         let wait = if probe.helpers_asked || ask_helpers { timeout / 4 } else { step * (1 << probe.step.min(6)) };

@@ -132,7 +132,7 @@ impl Membership {
 
     /// How long views may differ before they are compared.
     fn reconcile_delay(&self) -> Duration {
-        self.config.reconcile_after.max(self.config.dissemination(self.roster.present_count()))
+        self.config.reconcile_after.max(self.dissemination())
     }
 
     /// Probes the peer whose view has differed for the longest time, to learn whether it still does.

@@ -255,7 +255,7 @@ impl Membership {
     /// Schedules a rumour round soon. Updates that arrive together share one round, and a steady stream of them at most
     /// doubles the number of rounds.
     pub(super) fn send_rumours_soon(&mut self, now: Instant) {
-        let period = self.config.rumour_period;
+        let period = self.rumour_period();
         let due = (now + period / 10).max(self.rumours.last_round + period / 2);
         self.timers.set_earlier(Timer::Rumours, due);
     }
@@ -268,7 +268,8 @@ impl Membership {
         for peer in self.pick_neighbours(self.config.rumour_fanout, None) {
             self.send(peer, Outgoing::Rumours { introduce: false, delivery: Delivery::Datagram });
         }
-        self.timers.set_earlier(Timer::Rumours, now + self.rng.jitter(self.config.rumour_period));
+        let period = self.rumour_period();
+        self.timers.set_earlier(Timer::Rumours, now + self.rng.jitter(period));
     }
 }
 
