@@ -73,7 +73,7 @@ pub(super) struct Requests {
     /// When peers become ready again after a failure.
     retries: BTreeSet<(Instant, NodeId)>,
     claims_in_flight: usize,
-    /// The peers that become ready when a claim is answered.
+    /// The peers that become ready, one at a time, while there is room for another claim.
     held_back: BTreeSet<NodeId>,
 }
 
@@ -98,16 +98,23 @@ impl Requests {
 
     fn remove(&mut self, id: u64) -> Option<Sent> {
         let sent = self.in_flight.remove(&id)?;
-        if sent.kind == Kind::Claim {
-            self.claims_in_flight -= 1;
-            self.ready.append(&mut self.held_back);
-        }
+        self.claims_in_flight -= usize::from(sent.kind == Kind::Claim);
         Some(sent)
     }
 
     /// The next peer that may be ready. Each node begins after its own id, so that not all ask the same peers first.
-    fn next_ready(&self, me: NodeId) -> Option<NodeId> {
-        self.ready.range(me..).next().or(self.ready.first()).copied()
+    fn next_ready(&mut self, me: NodeId) -> Option<NodeId> {
+        let next_of = |nodes: &BTreeSet<NodeId>| nodes.range(me..).next().or(nodes.first()).copied();
+        if self.ready.is_empty() && self.has_room_for_claim() {
+            let released = next_of(&self.held_back)?;
+            self.held_back.remove(&released);
+            self.ready.insert(released);
+        }
+        next_of(&self.ready)
+    }
+
+    fn has_room_for_claim(&self) -> bool {
+        self.claims_in_flight < CLAIMS_IN_FLIGHT_MAX
     }
 
     pub(super) fn last_id(&self) -> u64 {
@@ -143,7 +150,7 @@ impl Requests {
 impl<W> Replica<W> {
     /// Whether [`poll_request`](Self::poll_request) may have something.
     pub fn has_requests(&self) -> bool {
-        !self.requests.ready.is_empty()
+        !self.requests.ready.is_empty() || self.requests.has_room_for_claim() && !self.requests.held_back.is_empty()
     }
 
     /// The next request for another process.
@@ -170,7 +177,7 @@ impl<W> Replica<W> {
                 continue;
             }
             let request = match kind {
-                Kind::Claim if self.requests.claims_in_flight >= CLAIMS_IN_FLIGHT_MAX => {
+                Kind::Claim if !self.requests.has_room_for_claim() => {
                     self.requests.held_back.insert(node);
                     None
                 }

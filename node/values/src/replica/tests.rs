@@ -12,6 +12,7 @@ use super::*;
 mod cases;
 mod deaths;
 mod edits;
+mod many_peers;
 
 const NODES: usize = 6;
 const PLACEMENT: Placement = Placement { arcs_log2: 8 };
