@@ -12,6 +12,8 @@
 pub mod arcs;
 pub mod backlog;
 pub mod breaker;
+#[doc(hidden)]
+pub mod bursts;
 mod compat;
 pub mod control;
 #[doc(hidden)]

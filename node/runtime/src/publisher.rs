@@ -6,10 +6,10 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use swimring_membership::{Event, Phase, State};
+use swimring_membership::Event;
+use swimring_proto::bursts::PendingChanges;
 use swimring_proto::publishing::Edition;
 use swimring_proto::transient_owners::TransientOwners;
 use swimring_proto::view::View;
@@ -24,10 +24,6 @@ use crate::transport::system::Clock;
 const EVENTS_LAG_MAX: usize = 1_024;
 /// Most ring changes that a slow listener may lag behind. Lower than for events, because each change holds a ring.
 const RING_CHANGES_LAG_MAX: usize = 128;
-/// While several members are joining or suspected, the thread pauses after a view for this many times as long as that took, up to a limit. So an
-/// overloaded node takes their changes together: each ring that it publishes causes work at the stores of all members.
-const BURST_PAUSE_FACTOR: u32 = 3;
-const BURST_PAUSE_MAX: Duration = Duration::from_secs(6);
 
 /// A change of who owns which keys. Also sent with an unchanged ring, after other members owned this node's keys for a
 /// time.
@@ -122,9 +118,8 @@ pub(crate) fn start(first: View, clock: Clock) -> io::Result<(mpsc::UnboundedSen
             while let Some(first) = receiver.blocking_recv() {
                 let began = clock.now();
                 publisher.publish(first, &mut receiver);
-                if is_burst(&publisher.view.load()) {
-                    std::thread::sleep((clock.now().since(began) * BURST_PAUSE_FACTOR).min(BURST_PAUSE_MAX));
-                }
+                let pause = PendingChanges::of(&publisher.view.load()).pause_after(clock.now().since(began));
+                std::thread::sleep(pause);
             }
         };
         std::thread::Builder::new().name("swimring-views".into()).spawn(run)?;
@@ -260,29 +255,19 @@ impl Publisher {
         self.changed_in_order.0.notify_waiters();
     }
 
-    /// A joining member will own keys soon. Every node builds that ring now, or calls for those keys would wait for it. If several
-    /// members are joining, the next ring cannot be foreseen.
+    /// A joining member will own keys soon. Every node builds that ring now, or calls for those keys would wait for it.
     fn build_expected_ring(&mut self) {
         let view = self.view.load();
-        self._expected = (count_joining(&view) == 1).then(|| view.expected_ring());
+        self._expected = PendingChanges::of(&view).foretell_next_ring().then(|| view.expected_ring());
         if view.members().nth(1).is_some() {
             self.has_ring.notify_one();
         }
     }
 }
 
-/// Whether more than one change of the ring is to be expected.
-fn is_burst(view: &View) -> bool {
-    count_joining(view) + view.members().filter(|member| member.state == State::Suspect).count() > 1
-}
-
-fn count_joining(view: &View) -> usize {
-    view.members().filter(|member| member.state.is_present() && member.record.phase() == Phase::Joining).count()
-}
-
 #[cfg(test)]
 mod tests {
-    use swimring_membership::{Config, Instant, Membership, Name, Preset, Profile, Settings, Start};
+    use swimring_membership::{Config, Instant, Membership, Name, Phase, Preset, Profile, Settings, Start};
     use swimring_proto::view::Rings;
     use swimring_ring::{KeyHash, Placement};
 
