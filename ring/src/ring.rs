@@ -364,6 +364,12 @@ impl Ring {
         counts
     }
 
+    /// The share of the arcs that each member owns, from 0 to 1.
+    pub fn shares(&self) -> BTreeMap<NodeId, f64> {
+        let counts = self.members().iter().zip(self.owned_counts());
+        counts.map(|(member, count)| (member.id, f64::from(count) / f64::from(self.arcs()))).collect()
+    }
+
     /// The arcs that a node owns, in order.
     pub fn owned_arcs(&self, id: NodeId) -> impl Iterator<Item = Arc> {
         let index = self.owners.index_of(id);

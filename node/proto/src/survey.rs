@@ -218,6 +218,7 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
     }
     let views = compare_views(view, &first, &second);
     let reached_here = first.get(&me).and_then(Option::as_ref).map(|own| own.reached.clone()).unwrap_or_default();
+    let shares = view.ring().shares();
     let present = view.members().filter(|member| member.state.is_present());
     let members = present.map(|member| {
         let id = member.record.id();
@@ -226,7 +227,7 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
             name: profile.name.to_string(),
             state: member.state,
             phase: member.record.phase(),
-            share: f64::from(view.ring().owned_count(id)) / f64::from(view.ring().arcs()),
+            share: shares.get(&id).copied().unwrap_or_default(),
             calls: profile.calls.to_string(),
             answered: first.contains_key(&id),
             report: first.remove(&id).flatten(),

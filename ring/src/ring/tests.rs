@@ -42,6 +42,17 @@ fn joins_stay_cheap_in_a_ring_that_has_grown_one_by_one() {
 }
 
 #[test]
+fn a_ring_in_which_several_members_change_at_once_equals_a_newly_built_one() {
+    let placement = Placement { arcs_log2: 15 };
+    let members = |first: u64| (first..first + 30).map(|n| RingMember { weight: 1 + (n % 3) as u16, ..member(n) });
+    let mut changed = Ring::build(placement, members(0));
+    for first in (4..60).step_by(4) {
+        changed = changed.change(members(first));
+        assert_eq!(changed.outcome.winners, Ring::build(placement, members(first)).outcome.winners);
+    }
+}
+
+#[test]
 fn an_empty_ring_has_no_owner_and_a_single_node_owns_all_arcs() {
     let key = KeyHasher::new(Hashing::Keyed, &[0; 32]).hash(b"k");
     assert_eq!(ring([]).owner(key), Err(EmptyRing));

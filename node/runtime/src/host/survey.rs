@@ -31,6 +31,10 @@ impl Host {
     /// Asks members, and returns the answers that arrive in time.
     pub(super) async fn ask_members(&self, Round { after, timeout, questions }: Round) -> Replies {
         tokio::time::sleep(after).await;
+        // Most reports ask no other member, and what follows looks at every connection.
+        if questions.is_empty() {
+            return Replies::default();
+        }
         let acknowledged = self.0.calls.connections().acknowledged();
         let calls = questions.iter().map(|(id, question)| self.ask_member(*id, question, timeout));
         let mut replies = Replies::default();

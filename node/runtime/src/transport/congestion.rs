@@ -58,8 +58,8 @@ pub(crate) const PACKETS_UNACKNOWLEDGED: u32 = 10;
 /// How long a packet waits for its acknowledgement at most.
 pub(crate) const ACK_DELAY_MAX: Duration = Duration::from_millis(5);
 
-/// The window on the shortest paths: enough packets to trigger two acknowledgements, and less than Linux's default receive
-/// buffer. With half as many, the two ends take turns and large writes are half as fast. With more, small calls wait longer.
+/// The window on the shortest paths: enough packets to trigger two acknowledgements. With half as many, the two ends take
+/// turns and large writes are half as fast. With more, small calls wait longer and receive buffers overflow.
 const CLAMP_BYTES_MIN: u64 = CALLS_PACKET_BYTES_MAX as u64 * PACKETS_UNACKNOWLEDGED as u64 * 3;
 /// On longer paths, the window allows this rate, in bytes a second. The rate is lower than what a short path carries,
 /// so that queueing under load does not raise the window.

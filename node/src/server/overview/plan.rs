@@ -90,11 +90,12 @@ pub(super) async fn serve(State(overviews): State<Overviews>, RawQuery(query): R
     let Ok((after, moved)) = planned.await else { return refuse("this node is ending".into()) };
     let before = view.ring();
     let owners: BTreeSet<NodeId> = before.members().iter().chain(after.members()).map(|member| member.id).collect();
-    let share = |ring: &Ring, id| f64::from(ring.owned_count(id)) / f64::from(ring.arcs());
+    let shares_before = before.shares();
+    let shares_after = after.shares();
     let shares = owners.into_iter().map(|id| PlannedShare {
         name: names.get(&id).cloned().unwrap_or_default(),
-        before: share(before, id),
-        after: share(&after, id),
+        before: shares_before.get(&id).copied().unwrap_or_default(),
+        after: shares_after.get(&id).copied().unwrap_or_default(),
     });
     let mut owners: Vec<PlannedShare> = shares.collect();
     owners.sort_by(|one, other| one.name.cmp(&other.name));
