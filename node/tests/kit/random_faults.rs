@@ -91,13 +91,14 @@ fn assert_symptoms(faults: Faults, expected: &Symptoms) {
         let mut seen = Symptoms::default();
         while seen != *expected {
             assert!(sim.elapsed() < 600 * SECOND, "{seen:?}");
-            let end = sim.elapsed() + 15 * SECOND;
+            // Not `sim.elapsed()`, which lags behind timers by up to a step.
+            let end = tokio::time::Instant::now() + 15 * SECOND;
             tokio::select! {
                 biased;
                 () = sim.random_faults(faults, 15 * SECOND) => {}
                 () = watch(&sim, &mut seen) => {}
             }
-            assert!(sim.elapsed() >= end);
+            assert!(tokio::time::Instant::now() >= end);
             assert_eq!([0, 1, 2].map(|number| present(&sim.node(number))), [3, 3, 3]);
         }
     });
