@@ -90,12 +90,14 @@ mod progress;
 mod requests;
 mod reservations;
 pub mod saving;
+mod store_tree;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod versions;
 mod view;
 mod wakeups;
+mod window;
 mod writes;
 
 /// The number of groups, as a power of two. With a million entries each group has about 250, and a look at all of them takes less

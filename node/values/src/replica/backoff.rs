@@ -36,7 +36,11 @@ impl Backoff {
     /// Ends the present wait, because its cause may be gone. Returns whether there was one.
     pub(super) fn cut_short(&mut self, now: Instant) -> bool {
         let was_waiting = !self.is_over(now);
-        self.not_before = now;
+        self.end_wait();
         was_waiting
+    }
+
+    pub(super) fn end_wait(&mut self) {
+        self.not_before = Instant::ORIGIN;
     }
 }

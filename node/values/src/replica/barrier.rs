@@ -1,7 +1,7 @@
 //! Finds out when no store has anything left to claim, copy or offer under the present members. Gaps close only then.
 //!
-//! A store that has finished asks the first store in the order of ids, which asks all others. So a change of the members costs each
-//! store a few messages, and no store depends on a first one that has an earlier release or keeps no values.
+//! The stores form a [tree](super::store_tree). A store that has finished asks its children whether they have, together with theirs. Then it
+//! asks its parent whether all have. So a change of the members costs each store a few messages, whatever the size of the cluster.
 
 use std::time::Duration;
 
@@ -11,11 +11,14 @@ use swimring_membership::{Instance, Instant, NodeId};
 use super::gaps::{Lost, OutageReport, Return};
 use super::peer::Kind;
 use super::saving::Coverage;
+use super::store_tree::StoreTree;
 use super::{Replica, Sent, message};
 
 /// The first and the longest pause between two attempts to pass. It doubles, so a cluster that cannot finish is not kept busy.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(320);
+/// How long a store waits before it repeats its questions. Stores tell each other of their progress, so that is rarely needed.
+const REPEAT_PER_PEER: Duration = Duration::from_millis(30);
 
 /// The first byte of a [`Question`]: the number after that of [`Edits`](message::Edits).
 const QUESTION: u8 = 4;
@@ -43,11 +46,22 @@ pub(super) enum Stage {
     /// It still moves values, has other members, or has not answered.
     #[default]
     Busy,
-    Finished,
-    /// It knows that all stores have finished.
-    Passed,
+    /// It and the stores below it have finished. The earliest of them said so at this HLC time.
+    Finished(u64),
+    /// The same of all stores.
+    Passed(u64),
     /// It has no store, or runs 0.1.2 or earlier. It counts as finished.
     Absent,
+}
+
+impl Stage {
+    /// The earliest HLC time at which one of the stores that it speaks for has said that it has finished.
+    fn finished_at(self) -> Option<u64> {
+        match self {
+            Self::Finished(time) | Self::Passed(time) => Some(time),
+            Self::Busy | Self::Absent => None,
+        }
+    }
 }
 
 /// The answer to a [`Question`].
@@ -56,7 +70,7 @@ struct StageReport {
     stage: Stage,
     /// The sides of a partition may meet without claims, which would carry these.
     outages: Vec<OutageReport>,
-    /// Of the sender, and of the present members that it still counts as lost. `None`: the member saves nothing.
+    /// Of the sender and the stores below it. Once it has passed, of the present members that it still counts as lost. `None`: the member saves nothing.
     coverages: Vec<(NodeId, Option<Coverage>)>,
 }
 
@@ -66,6 +80,8 @@ pub(super) struct Barrier {
     members: u128,
     /// Only what stores say after this HLC time counts.
     since: u64,
+    /// Once the barrier is passed: when the earliest store said that it had finished.
+    finished_at: u64,
     /// Rises each time the barrier begins anew. An answer counts only in the round of its question.
     round: u64,
     /// When to try next, and the pause after that. `None`: all stores have finished.
@@ -133,44 +149,67 @@ impl<W> Replica<W> {
         steps_left == 0 && self.peers.values().all(|peer| peer.wanted.is_empty()) && !self.saving.has_files()
     }
 
-    /// The store that asks all others on behalf of this one. `None` for the first store.
-    fn first_store(&self) -> Option<NodeId> {
-        let mut before = self.peers.iter().take_while(|(node, _)| **node < self.config.me);
-        before.find(|(_, peer)| peer.is_able && peer.stage != Stage::Absent).map(|(node, _)| *node)
+    fn store_tree(&self) -> StoreTree {
+        let peers = self.peers.iter().map(|(node, peer)| (*node, peer.is_able && peer.stage != Stage::Absent));
+        StoreTree::new(self.config.me, peers)
     }
 
-    pub(super) fn handle_barrier_timeout(&mut self, now: Instant) {
-        let Some((_, pause)) = self.barrier.next_attempt.filter(|(at, _)| *at <= now) else { return };
-        self.barrier.next_attempt = Some((now + pause, (pause * 2).min(LONGEST_PAUSE.max(self.offer_pause() / 2))));
-        for node in self.advance_barrier(now) {
-            self.peers.get_mut(&node).expect("only peers are awaited").is_to_be_asked = true;
+    fn ask_about_barrier(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        for node in nodes {
+            self.peers.get_mut(&node).expect("only peers are in the tree").is_to_be_asked = true;
             self.requests.note_ready(node);
         }
     }
 
-    /// Passes the barrier if all stores have finished. Otherwise returns those to ask.
+    pub(super) fn handle_barrier_timeout(&mut self, now: Instant) {
+        let Some((_, pause)) = self.barrier.next_attempt.filter(|(at, _)| *at <= now) else { return };
+        let until_repeated =
+            if self.has_finished() { REPEAT_PER_PEER * self.peers.len() as u32 } else { Duration::ZERO };
+        let longest_pause = LONGEST_PAUSE.max(self.offer_pause() / 2);
+        self.barrier.next_attempt = Some((now + pause.max(until_repeated), longest_pause.min(pause * 2)));
+        let awaited = self.advance_barrier(now);
+        self.ask_about_barrier(awaited);
+    }
+
+    /// The children whose answers are missing or too old.
+    fn busy_children(&self, tree: &StoreTree) -> Vec<NodeId> {
+        let is_busy = |node: &NodeId| self.peers[node].stage.finished_at() < Some(self.barrier.since);
+        tree.children().into_iter().filter(is_busy).collect()
+    }
+
+    /// When the earliest of this store and those below it has said that it has finished. `None` until all have.
+    fn subtree_finished_at(&mut self, now: Instant) -> Option<u64> {
+        let tree = self.store_tree();
+        if !self.has_finished() || !self.busy_children(&tree).is_empty() {
+            return None;
+        }
+        let of_children = tree.children().into_iter().filter_map(|node| self.peers[&node].stage.finished_at());
+        of_children.chain([self.time(now).max(self.barrier.since)]).min()
+    }
+
+    /// Passes the barrier if all stores have finished. Otherwise returns those whose answers it needs next.
     fn advance_barrier(&mut self, now: Instant) -> Vec<NodeId> {
-        if self.barrier.is_passed() || !self.has_finished() {
+        let Some((at, pause)) = self.barrier.next_attempt else { return Vec::new() };
+        if !self.has_finished() {
+            self.barrier.next_attempt = Some((at.min(now + pause), pause));
             return Vec::new();
         }
-        let awaited: Vec<NodeId> = match self.first_store() {
-            Some(first) if self.peers[&first].stage == Stage::Passed => Vec::new(),
-            Some(first) => vec![first],
-            None => self
-                .peers
-                .iter()
-                .filter(|(_, peer)| peer.is_able && peer.stage == Stage::Busy)
-                .map(|(node, _)| *node)
-                .collect(),
+        let tree = self.store_tree();
+        let Some(finished_at) = self.subtree_finished_at(now) else { return self.busy_children(&tree) };
+        self.barrier.finished_at = match tree.parent().map(|parent| (parent, self.peers[&parent].stage)) {
+            None => finished_at,
+            Some((_, Stage::Passed(time))) if time >= self.barrier.since => time,
+            Some((parent, _)) => return vec![parent],
         };
-        if awaited.is_empty() {
-            self.pass_barrier(now);
-        }
-        awaited
+        self.pass_barrier(now);
+        // They wait for this store, so they ask back.
+        self.ask_about_barrier(tree.children());
+        Vec::new()
     }
 
     fn pass_barrier(&mut self, now: Instant) {
         self.barrier.next_attempt = None;
+        self.claims.note_barrier_passed();
         let Some(view) = &self.view else { return };
         let return_of = |node: NodeId, lost: &Lost| match self.peers.get(&node) {
             Some(peer) if peer.process.life == lost.life => Return::WithValues,
@@ -204,19 +243,37 @@ impl<W> Replica<W> {
 
     pub(super) fn handle_barrier_question(&mut self, now: Instant, from: Instance, question: &Question) -> Vec<u8> {
         self.clock.hear(now, question.time);
-        let has_same_members = question.members == self.barrier.members;
-        // The sender has seen a change that this node has missed, and relies on it to ask all stores again.
-        if has_same_members && from.node > self.config.me && question.since > self.barrier.since {
-            self.begin_barrier(now);
-        }
-        if !has_same_members || !self.has_finished() {
+        if question.members != self.barrier.members {
             return message::encode(&StageReport::default());
         }
-        let stage = if self.barrier.is_passed() { Stage::Passed } else { Stage::Finished };
-        let lost = self.peers.iter().filter(|(node, _)| stage == Stage::Passed && self.gaps.is_lost(**node));
-        let coverages = lost.map(|(node, peer)| (*node, peer.coverage));
+        self.raise_barrier(now, question.since);
+        // The sender has made progress.
+        if self.advance_barrier(now).contains(&from.node) {
+            self.ask_about_barrier([from.node]);
+        }
+        let passed = self.barrier.is_passed().then_some(Stage::Passed(self.barrier.finished_at));
+        let Some(stage) = passed.or_else(|| self.subtree_finished_at(now).map(Stage::Finished)) else {
+            return message::encode(&StageReport::default());
+        };
+        let is_told = |node: NodeId| !self.barrier.is_passed() || self.gaps.is_lost(node);
+        let coverages = self.peers.iter().map(|(node, peer)| (*node, peer.coverage));
+        let coverages = coverages.filter(|(node, coverage)| *coverage != Some(Coverage::ALL) && is_told(*node));
         let coverages = coverages.chain([(self.config.me, self.saving.coverage())]).collect();
         message::encode(&StageReport { stage, outages: self.gaps.told(now), coverages })
+    }
+
+    /// Follows a store that has seen the last change later than this one, or one that this store has missed.
+    fn raise_barrier(&mut self, now: Instant, since: u64) {
+        if since <= self.barrier.since {
+            return;
+        }
+        let tree = self.store_tree();
+        let was_waiting_for = self.busy_children(&tree).len();
+        self.barrier.since = since;
+        let is_outdated = self.barrier.is_passed() && self.barrier.finished_at < since;
+        if is_outdated || !self.barrier.is_passed() && self.busy_children(&tree).len() > was_waiting_for {
+            self.barrier.next_attempt = Some((now, FIRST_PAUSE.max(self.offer_pause() / 2)));
+        }
     }
 
     /// Handles the body of an answer. A store that does not know the question sends an empty one.
@@ -225,14 +282,21 @@ impl<W> Replica<W> {
             return;
         }
         let answer = message::decode(body).unwrap_or(StageReport { stage: Stage::Absent, ..StageReport::default() });
-        self.peers.get_mut(&sent.to).expect("answers of former peers are dropped").stage = answer.stage;
+        let peer = self.peers.get_mut(&sent.to).expect("answers of former peers are dropped");
+        let is_news = std::mem::replace(&mut peer.stage, answer.stage) != answer.stage;
+        let is_parent = sent.to < self.config.me;
         for (node, coverage) in answer.coverages {
             if let Some(peer) = self.peers.get_mut(&node) {
                 peer.coverage = coverage;
             }
         }
         self.hear_outages(now, answer.outages);
-        self.advance_barrier(now);
+        let mut awaited = self.advance_barrier(now);
+        // The next stores to ask are the parent, or those that stand in for an absent one.
+        awaited.retain(|node| answer.stage == Stage::Absent || *node < self.config.me && !is_parent);
+        if is_news {
+            self.ask_about_barrier(awaited);
+        }
     }
 
     pub(super) fn hear_outages(&mut self, now: Instant, outages: Vec<OutageReport>) {
@@ -268,8 +332,8 @@ mod tests {
         );
         gaps.note_lost(Instant::ORIGIN, node, &Lost { name: "a".into(), life: 8, heard_at: 9 });
         let coverages = vec![(node, Some(Coverage { from: 5, until: 6 }))];
-        let answer = StageReport { stage: Stage::Passed, outages: gaps.told(Instant::ORIGIN), coverages };
+        let answer = StageReport { stage: Stage::Passed(4), outages: gaps.told(Instant::ORIGIN), coverages };
         let outages = b"\x01\x01\x01\x07\x02\x01\x01z\x01\x07\x01a\x08\x09\x00\xfc\x80\x3a\x09\x00";
-        assert_eq!(message::encode(&answer), [&[2][..], outages, &[1, 7, 1, 5, 6]].concat());
+        assert_eq!(message::encode(&answer), [&[2, 4][..], outages, &[1, 7, 1, 5, 6]].concat());
     }
 }

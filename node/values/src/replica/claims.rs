@@ -13,7 +13,7 @@ use super::conflicts::Source;
 use super::entries::Entry;
 use super::group_map::GroupMap;
 use super::group_set::GroupSet;
-use super::message::{self, Appended, Cursor, HeldGroup, Item, Items, Response};
+use super::message::{self, Appended, ClaimOptions, Cursor, HeldGroup, Item, Items, Response};
 use super::peer::{Kind, Peer};
 use super::{MESSAGE_BYTES, Replica, Sent};
 
@@ -26,6 +26,9 @@ const URGENT_GROUPS_MAX: usize = 16;
 /// How many nodes may have copies of a key whose owner has died: the next ones of the ring. Copies are with the first of them, unless
 /// nodes were slow or have just joined.
 const NEXT_MAX: usize = 16;
+
+/// How many nodes may have owned a key before the joiners that now come first on the ring.
+const EARLIER_MAX: usize = 4;
 
 /// About how long the answer to a claim is on its way.
 const CLAIM_TAKES: Duration = Duration::from_millis(20);
@@ -45,6 +48,9 @@ pub(super) struct Claims<W> {
     needs_renewal: bool,
     /// What was given up under this ring, by group, in case the claimant has to ask again.
     given: GroupMap<Given>,
+    /// Whether this node's share of the ring has changed since the last barrier. It may then win back cells that it has told another
+    /// claimant it does not serve, and must not get them from a store whose ring is older than that answer.
+    may_win_back: bool,
     /// Until when other nodes are expected to claim what this one has served.
     expected_until: Instant,
 }
@@ -74,7 +80,7 @@ struct Claim<W> {
     cells: Vec<u64>,
     /// Who owned the cells before, and is asked first. `None`: it is not known.
     last: Option<BTreeSet<NodeId>>,
-    /// The next nodes of the ring, once they are needed because the last owners are gone.
+    /// The next nodes of the ring, once they are needed because the last owners are gone or do not serve the cells.
     next: Option<BTreeSet<NodeId>>,
     /// How many answers are still needed.
     unanswered: usize,
@@ -95,6 +101,7 @@ impl<W> Claims<W> {
             last_number: 0,
             needs_renewal: false,
             given: GroupMap::default(),
+            may_win_back: false,
             expected_until: Instant::ORIGIN,
         }
     }
@@ -117,14 +124,16 @@ impl<W> Claims<W> {
         self.open.get(group).is_some()
     }
 
-    /// The claim for which a group was asked, unless it has ended or begun anew.
-    fn current(&mut self, asked: AskedGroup) -> Option<&mut Claim<W>> {
-        self.open.get_mut(asked.group).filter(|claim| claim.number == asked.number)
+    /// Whether calls wait for the claim of a group.
+    pub(super) fn is_urgent(&self, group: u16) -> bool {
+        self.open.get(group).is_some_and(|claim| !claim.waiting.is_empty())
     }
 
-    /// Whether an answer for this group would still count.
-    pub(super) fn is_current(&self, asked: AskedGroup) -> bool {
-        self.open.get(asked.group).is_some_and(|claim| claim.number == asked.number)
+    /// Lets a peer be asked for a group again, unless its claim has ended or begun anew.
+    pub(super) fn queue_again(&self, asked: AskedGroup, peer: &mut Peer) {
+        if let Some(claim) = self.open.get(asked.group).filter(|claim| claim.number == asked.number) {
+            peer.claims.queue(asked.group, asked.cursor, !claim.waiting.is_empty());
+        }
     }
 
     pub(super) fn expected_until(&self) -> Instant {
@@ -146,6 +155,10 @@ impl<W> Claims<W> {
 
     pub(super) fn forget_given(&mut self) {
         self.given = GroupMap::default();
+    }
+
+    pub(super) fn note_barrier_passed(&mut self) {
+        self.may_win_back = false;
     }
 
     pub(super) fn note_new_ring(&mut self, now: Instant) {
@@ -171,7 +184,7 @@ impl<W> Claims<W> {
     }
 
     /// Adds to the cells of a group that were given to this claimant under the present ring, and returns them all.
-    fn note_given(&mut self, claimant: NodeId, group: u16, cells: Vec<u16>) -> &[u16] {
+    fn note_given(&mut self, claimant: NodeId, group: u16, cells: &[u16]) -> &[u16] {
         if cells.is_empty() && self.given.get(group).is_none_or(|given| given.to != claimant) {
             return &[];
         }
@@ -190,6 +203,12 @@ impl<W> Replica<W> {
         let Some(view) = &self.view else { return };
         let owned = Arc::clone(&view.owned);
         self.claims.needs_renewal = false;
+        let weight_in =
+            |ring: &Ring| ring.members().iter().find(|member| member.id == self.config.me).map(|me| me.weight);
+        self.claims.may_win_back |= match before {
+            Some(before) => weight_in(before).is_some_and(|weight| Some(weight) != weight_in(&view.ring)),
+            None => self.claims.last_number > 0,
+        };
         let mut renewed = GroupSet::default();
         for group in 0..self.config.layout.groups() {
             let lacking =
@@ -227,23 +246,7 @@ impl<W> Replica<W> {
 
     /// Asks the peers whose answers a claim needs now. Returns whether there are any.
     fn ask(&mut self, group: u16) -> bool {
-        let Some(claim) = self.claims.open.get(group) else { return false };
-        let is_unheard = |peer: &Peer| peer.is_able && !peer.claims.heard.contains(group);
-        let has_to_answer = |node: &NodeId| self.peers.get(node).is_some_and(is_unheard);
-        let is_gone = |node: &NodeId| *node != self.config.me && !self.peers.contains(node);
-        let needed: Option<Vec<NodeId>> = match &claim.last {
-            Some(last) if last.iter().any(has_to_answer) => Some(last.iter().copied().filter(has_to_answer).collect()),
-            Some(last) if !last.is_empty() && last.iter().all(is_gone) => {
-                let next = claim.next.clone().unwrap_or_else(|| self.next_owners(group, &claim.cells));
-                let open = next.iter().copied().filter(has_to_answer).collect();
-                if let Some(claim) = self.claims.open.get_mut(group) {
-                    claim.next = Some(next);
-                }
-                Some(open)
-            }
-            // The last owners are not known, or were still claiming the cells themselves.
-            _ => None,
-        };
+        let needed = self.needed_peers(group);
         let Some(claim) = self.claims.open.get_mut(group) else { return false };
         claim.unanswered = 0;
         let mut ask = |peer: &mut Peer| {
@@ -260,31 +263,66 @@ impl<W> Replica<W> {
                 ask(self.peers.get_mut(&node).expect("only peers have to answer"));
             }
         } else {
-            for peer in self.peers.values_mut().filter(|peer| is_unheard(peer)) {
+            for peer in self.peers.values_mut().filter(|peer| peer.has_to_answer(group)) {
                 ask(peer);
             }
         }
         claim.unanswered > 0
     }
 
+    /// The peers whose answers a claim needs now. `None`: all that have not answered.
+    fn needed_peers(&mut self, group: u16) -> Option<Vec<NodeId>> {
+        let claim = self.claims.open.get(group)?;
+        let last = claim.last.as_ref().filter(|last| !last.is_empty())?;
+        let of_last = self.unheard_among(last, group);
+        if !of_last.is_empty() {
+            return Some(of_last);
+        }
+        let are_gone = last.iter().all(|node| *node != self.config.me && !self.peers.contains(node));
+        // The last owners were still claiming the cells themselves. With many such claims, their predecessors are all members.
+        if !are_gone && self.claims.len() >= self.peers.len() {
+            return None;
+        }
+        let next = match &claim.next {
+            Some(next) => next.clone(),
+            None if are_gone => self.possible_holders(group, &claim.cells),
+            None => self.first_owners(group, &claim.cells, EARLIER_MAX),
+        };
+        let of_next = self.unheard_among(&next, group);
+        self.claims.open.get_mut(group)?.next = Some(next);
+        (are_gone || !of_next.is_empty()).then_some(of_next)
+    }
+
+    fn unheard_among(&self, nodes: &BTreeSet<NodeId>, group: u16) -> Vec<NodeId> {
+        let has_to_answer = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_to_answer(group));
+        nodes.iter().copied().filter(has_to_answer).collect()
+    }
+
     /// The next nodes of the ring for these cells of a group, and all that own no keys: they may just have given them up.
-    fn next_owners(&self, group: u16, cells: &[u64]) -> BTreeSet<NodeId> {
+    fn possible_holders(&self, group: u16, cells: &[u64]) -> BTreeSet<NodeId> {
         let Some(view) = &self.view else { return BTreeSet::new() };
         let owns_keys = |node: &NodeId| view.ring.members().binary_search_by_key(node, |member| member.id).is_ok();
+        let mut holders = self.first_owners(group, cells, NEXT_MAX + self.peers.count_unable());
+        holders.extend(self.peers.nodes().filter(|node| !owns_keys(node)));
+        holders
+    }
+
+    /// At least the first `count` nodes of the ring for each of these cells of a group.
+    fn first_owners(&self, group: u16, cells: &[u64], count: usize) -> BTreeSet<NodeId> {
+        let Some(view) = &self.view else { return BTreeSet::new() };
         // The first owner of each zone comes before all others.
         let zones: BTreeSet<_> = view.ring.members().iter().map(|member| &member.zone).collect();
-        let unable = self.peers.count_unable();
-        let count = NEXT_MAX + zones.len() + unable;
-        let mut next = BTreeSet::new();
-        for cell in numbers(cells) {
-            if next.len() >= view.ring.members().len() {
+        let mut key_hashes: Vec<_> =
+            numbers(cells).map(|cell| self.config.layout.place_of(group.into(), cell)).collect();
+        key_hashes.dedup_by_key(|key_hash| view.ring.arc(*key_hash));
+        let mut owners = BTreeSet::new();
+        for key_hash in key_hashes {
+            if owners.len() >= view.ring.members().len() {
                 break;
             }
-            let key_hash = self.config.layout.place_of(group.into(), cell);
-            next.extend(view.ring.owners(key_hash, count).into_iter().map(|owner| owner.id));
+            owners.extend(view.ring.owners(key_hash, count + zones.len()).into_iter().map(|owner| owner.id));
         }
-        next.extend(self.peers.nodes().filter(|node| !owns_keys(node)));
-        next
+        owners
     }
 
     /// Serves the cells of a claim once it has all the answers that it needs.
@@ -309,8 +347,12 @@ impl<W> Replica<W> {
         let group = self.group(key_hash);
         let Some(claim) = self.claims.open.get_mut(group) else { return self.released.push(caller) };
         claim.waiting.push(caller);
+        let is_first = claim.waiting.len() == 1;
         for (node, peer) in self.peers.iter_mut() {
             if peer.claims.hurry(group) {
+                if is_first {
+                    peer.other_ring.end_wait();
+                }
                 self.requests.note_ready(*node);
             }
         }
@@ -341,10 +383,17 @@ impl<W> Replica<W> {
                 groups.push((group, cursor));
             }
         }
-        (!groups.is_empty()).then(|| (sent, message::encode(&message::Request::Claim { ring, time, groups })))
+        if groups.is_empty() {
+            return None;
+        }
+        let request = message::Request::Claim { ring, time, groups };
+        Some((sent, message::encode(&(request, ClaimOptions { takes_other_ring: !self.claims.may_win_back }))))
     }
 
     /// Answers another process that claims arcs in these groups.
+    ///
+    /// Under another ring, it only hands over the cells that it has served and that are the claimant's by its own ring. While many
+    /// nodes join, two rings are rarely equal, but they agree about most cells.
     pub(super) fn handle_claim(
         &mut self,
         now: Instant,
@@ -352,6 +401,7 @@ impl<W> Replica<W> {
         ring: u128,
         time: u64,
         groups: &[(u16, Option<Cursor>)],
+        options: ClaimOptions,
     ) -> Vec<u8> {
         self.clock.hear(now, time);
         let mut asked = GroupSet::default();
@@ -362,11 +412,13 @@ impl<W> Replica<W> {
         let time = self.time(now);
         // A store that has not taken its saved values yet cannot say what it has.
         let can_answer = self.peers.of_process(from).is_some() && !self.saving.has_files();
-        let Some(view) = self.view.as_ref().filter(|view| view.ring.digest() == ring && can_answer) else {
+        let has_other_ring = self.view.as_ref().is_none_or(|view| view.ring.digest() != ring);
+        let Some(view) = self.view.as_ref().filter(|_| can_answer && (!has_other_ring || options.takes_other_ring))
+        else {
             return message::encode(&Response::OtherRing);
         };
         // The claimant has this node's ring, so it can answer this node's claims as well.
-        if self.peers.get_mut(&from.node).is_some_and(|peer| peer.other_ring.cut_short(now)) {
+        if !has_other_ring && self.peers.get_mut(&from.node).is_some_and(|peer| peer.other_ring.cut_short(now)) {
             self.requests.note_ready(from.node);
         }
         let is_theirs = |key_hash| view.ring.owner(key_hash) == Ok(from.node);
@@ -377,6 +429,11 @@ impl<W> Replica<W> {
             if bytes >= MESSAGE_BYTES {
                 break;
             }
+            // The earlier parts of a group may lack cells that are the claimant's only by this ring.
+            if has_other_ring && after.is_some() {
+                held.push(HeldGroup::empty(*group));
+                continue;
+            }
             let index = usize::from(*group);
             let served =
                 self.claims.give_up(index, &view.owned, |cell| is_theirs(self.config.layout.place_of(index, cell)));
@@ -386,7 +443,13 @@ impl<W> Replica<W> {
                 // Claims of many entries take a while. An owner that is still busy with them can use no offers.
                 self.claims.expected_until = now + CLAIMED_WITHIN;
             }
-            let given = self.claims.note_given(from.node, *group, served);
+            let all_given = self.claims.note_given(from.node, *group, &served);
+            // The claimant may have passed on what it was given earlier, and have won it back under a later ring.
+            let given = if has_other_ring { &served } else { all_given };
+            if has_other_ring && given.is_empty() {
+                held.push(HeldGroup::empty(*group));
+                continue;
+            }
             let entries = self.entries.group(index).iter().filter(|entry| is_theirs(entry.place()));
             let mut entries: Vec<&Entry> =
                 entries.filter(|entry| after.is_none_or(|after| position(entry) > after)).collect();
@@ -404,6 +467,9 @@ impl<W> Replica<W> {
             bytes += message::HELD_GROUP_BYTES + size_of::<u32>() * served.len();
             held.push(HeldGroup { group: *group, more, served });
         }
+        if has_other_ring && items.is_empty() && held.iter().all(|group| group.served.is_empty()) {
+            return message::encode(&Response::OtherRing);
+        }
         let mut response =
             message::encode_long(&Response::Have { time, groups: held, items: items.list(now) }, 0, bytes);
         let appended = Appended {
@@ -411,6 +477,7 @@ impl<W> Replica<W> {
             history: self.history(now),
             outages: self.gaps.told(now),
             conflicts: Vec::new(),
+            has_other_ring,
         };
         codec::encode(&appended, &mut response);
         response
@@ -438,6 +505,7 @@ impl<W> Replica<W> {
         source: Source,
         held: Vec<HeldGroup>,
         items: &[Item<'_>],
+        has_same_ring: bool,
     ) {
         for item in items {
             // What does not fit stays with the other process, which offers it again.
@@ -458,7 +526,7 @@ impl<W> Replica<W> {
             let claim = self.claims.open.get_mut(group).filter(|claim| claim.number == asked.number);
             let Some(claim) = claim else { continue };
             if more.is_some() {
-                left.push(AskedGroup { cursor: more, ..asked });
+                left.push(if has_same_ring { AskedGroup { cursor: more, ..asked } } else { asked });
                 continue;
             }
             let serving = self.claims.serving.group_mut(group.into());
@@ -468,7 +536,10 @@ impl<W> Replica<W> {
                     *cells &= !bit;
                 }
             }
-            if peer.claims.heard.insert(group) {
+            if !has_same_ring {
+                // It may serve further cells, which are this node's by a ring that it does not have yet.
+                left.push(asked);
+            } else if peer.claims.heard.insert(group) {
                 claim.unanswered = claim.unanswered.saturating_sub(1);
             }
             if !served.is_empty() {
@@ -483,9 +554,7 @@ impl<W> Replica<W> {
         peer.groups_per_claim = if left.is_empty() { peer.groups_per_claim.max(2 * answered) } else { 2 * answered };
         // The rest did not fit into the message.
         for asked in left {
-            if let Some(claim) = self.claims.current(asked) {
-                peer.claims.queue(asked.group, asked.cursor, !claim.waiting.is_empty());
-            }
+            self.claims.queue_again(asked, peer);
         }
         for group in finished {
             self.finish_claim(now, group);

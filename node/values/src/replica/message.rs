@@ -271,6 +271,18 @@ pub fn decode_response(bytes: &[u8]) -> Result<(Response<'_>, Vec<Told>), Malfor
     decode_with_appended(bytes).map(|(response, appended)| (response, appended.missing))
 }
 
+/// What follows [`Request::Claim`], since 0.1.3.
+#[derive(Copy, Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ClaimOptions {
+    /// Whether the claimant takes cells from a store with another ring. See [`Appended::has_other_ring`].
+    pub(super) takes_other_ring: bool,
+}
+
+pub(super) fn decode_request(bytes: &[u8]) -> Result<(Request<'_>, ClaimOptions), Malformed> {
+    let (request, rest) = codec::decode_long_prefix(bytes)?;
+    Ok((request, codec::decode_long(rest).unwrap_or_default()))
+}
+
 /// What follows [`Response::Have`] and some [`Response::Copied`], as far as the responder's release knows it.
 #[derive(PartialEq, Debug, Default, Serialize)]
 pub(super) struct Appended {
@@ -279,6 +291,8 @@ pub(super) struct Appended {
     /// Since 0.1.3.
     pub(super) outages: Vec<OutageReport>,
     pub(super) conflicts: Vec<Replaced>,
+    /// The responder has another ring than the claim names. It has only answered for the cells that it gives up.
+    pub(super) has_other_ring: bool,
 }
 
 pub(super) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Appended), Malformed> {
@@ -286,8 +300,9 @@ pub(super) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Append
     let (missing, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (history, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (outages, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let conflicts = codec::decode_long(rest).unwrap_or_default();
-    Ok((response, Appended { missing, history, outages, conflicts }))
+    let (conflicts, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let has_other_ring = codec::decode_long(rest).unwrap_or_default();
+    Ok((response, Appended { missing, history, outages, conflicts, has_other_ring }))
 }
 
 #[cfg(test)]
@@ -333,6 +348,10 @@ mod tests {
         let history = History { since: 1, forgotten: 2 };
         let of_0_1_2 = Appended { missing, history, ..Appended::default() };
         assert_eq!(decode_with_appended(&[&have[..], &appended, &[1, 2]].concat()).unwrap().1, of_0_1_2);
+        let of_other_ring = decode_with_appended(&[&have[..], &[0, 0, 0, 0, 0, 1]].concat()).unwrap().1;
+        assert_eq!(of_other_ring, Appended { has_other_ring: true, ..Appended::default() });
+        assert!(!decode_request(&bytes[0]).unwrap().1.takes_other_ring);
+        assert!(decode_request(&[&bytes[0][..], &[1]].concat()).unwrap().1.takes_other_ring);
         let edits = encode(&(EDITS, Edits { time: 5, items: vec![item], bases: vec![(0, Base(8, 9))] }));
         assert_eq!(hex(&edits), format!("03{}01000809", &GOLDEN[1][2..]));
         assert!(decode::<Request<'_>>(&edits).is_err() && Edits::decode(&edits).is_some());

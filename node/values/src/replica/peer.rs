@@ -44,6 +44,11 @@ impl Kind {
     pub(super) const ALL: [Self; 7] =
         [Self::UrgentClaim, Self::Claim, Self::Change, Self::LargeChange, Self::Repair, Self::Offer, Self::Barrier];
 
+    /// Whether it moves values for which no caller waits, and so needs a slot in the [`Window`](super::window::Window).
+    pub(super) fn can_wait(self) -> bool {
+        matches!(self, Self::Claim | Self::Repair | Self::Offer)
+    }
+
     fn in_flight_max(self) -> u8 {
         match self {
             Self::UrgentClaim => 16,
@@ -228,6 +233,11 @@ impl Peer {
         self.changes = Changes::default();
         self.repairs.clear();
         self.offers.clear();
+    }
+
+    /// Whether the present claim of a group lacks its answer.
+    pub(super) fn has_to_answer(&self, group: u16) -> bool {
+        self.is_able && !self.claims.heard.contains(group)
     }
 
     /// Whether there is something to tell.

@@ -1,6 +1,7 @@
 //! The requests of a replica to others: which one is next, and what follows from its answer.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId};
@@ -10,6 +11,7 @@ use super::conflicts::Source;
 use super::entries::PeerId;
 use super::message::{self, Appended, Edits, Request, Response};
 use super::peer::{Kind, VersionRef};
+use super::window::Window;
 use super::{Replica, barrier};
 
 /// How long to wait after a request has failed. It doubles with each further failure.
@@ -18,9 +20,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_millis(1_600);
 /// The same for a claim, if the peer had another ring. The longest wait grows with the peers, because all nodes may be asking all others.
 const OTHER_RING_RETRY_AFTER: Duration = Duration::from_millis(3);
 const OTHER_RING_RETRY_AFTER_MAX_PER_PEER: Duration = Duration::from_millis(20);
-/// Most claims in flight to all peers together, urgent ones aside. If all nodes of a large cluster asked all others at once, the
-/// answers would come after the requests have timed out.
-const CLAIMS_IN_FLIGHT_MAX: usize = 12;
+/// The longest wait if calls wait for the claim.
+const URGENT_RETRY_AFTER_MAX: Duration = Duration::from_millis(200);
 
 /// A request for another process.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -72,9 +73,11 @@ pub(super) struct Requests {
     ready: BTreeSet<NodeId>,
     /// When peers become ready again after a failure.
     retries: BTreeSet<(Instant, NodeId)>,
-    claims_in_flight: usize,
-    /// The peers that become ready, one at a time, while there is room for another claim.
+    window: Window,
+    /// The peers that become ready, one at a time, while the window has a free slot.
     held_back: BTreeSet<NodeId>,
+    /// They take turns, from this one on.
+    last_released: Option<NodeId>,
 }
 
 impl Requests {
@@ -90,31 +93,33 @@ impl Requests {
 
     /// Returns the id of the request.
     fn add(&mut self, sent: Sent) -> u64 {
-        self.claims_in_flight += usize::from(sent.kind == Kind::Claim);
+        if sent.kind.can_wait() {
+            self.window.note_sent(sent.at, sent.to);
+        }
         self.last_id += 1;
         self.in_flight.insert(self.last_id, sent);
         self.last_id
     }
 
-    fn remove(&mut self, id: u64) -> Option<Sent> {
+    fn remove(&mut self, now: Instant, id: u64) -> Option<Sent> {
         let sent = self.in_flight.remove(&id)?;
-        self.claims_in_flight -= usize::from(sent.kind == Kind::Claim);
+        if sent.kind.can_wait() {
+            self.window.note_ended(now, sent.to);
+        }
         Some(sent)
     }
 
     /// The next peer that may be ready. Each node begins after its own id, so that not all ask the same peers first.
     fn next_ready(&mut self, me: NodeId) -> Option<NodeId> {
-        let next_of = |nodes: &BTreeSet<NodeId>| nodes.range(me..).next().or(nodes.first()).copied();
-        if self.ready.is_empty() && self.has_room_for_claim() {
-            let released = next_of(&self.held_back)?;
+        let next_of =
+            |nodes: &BTreeSet<NodeId>, last| nodes.range((Excluded(last), Unbounded)).next().or(nodes.first()).copied();
+        if self.ready.is_empty() && self.window.has_free_slot() {
+            let released = next_of(&self.held_back, self.last_released.unwrap_or(me))?;
+            self.last_released = Some(released);
             self.held_back.remove(&released);
             self.ready.insert(released);
         }
-        next_of(&self.ready)
-    }
-
-    fn has_room_for_claim(&self) -> bool {
-        self.claims_in_flight < CLAIMS_IN_FLIGHT_MAX
+        next_of(&self.ready, me)
     }
 
     pub(super) fn last_id(&self) -> u64 {
@@ -134,12 +139,14 @@ impl Requests {
         }
     }
 
-    /// When the next retry is due.
+    /// When the next retry is due, or a slot becomes free for a peer that waits.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.retries.first().map(|(at, _)| *at)
+        let next_slot = if self.held_back.is_empty() { None } else { self.window.poll_timeout() };
+        self.retries.first().map(|(at, _)| *at).into_iter().chain(next_slot).min()
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
+        self.window.handle_timeout(now);
         while let Some((at, node)) = self.retries.first().copied().filter(|(at, _)| *at <= now) {
             self.retries.remove(&(at, node));
             self.note_ready(node);
@@ -150,7 +157,7 @@ impl Requests {
 impl<W> Replica<W> {
     /// Whether [`poll_request`](Self::poll_request) may have something.
     pub fn has_requests(&self) -> bool {
-        !self.requests.ready.is_empty() || self.requests.has_room_for_claim() && !self.requests.held_back.is_empty()
+        !self.requests.ready.is_empty() || self.requests.window.has_free_slot() && !self.requests.held_back.is_empty()
     }
 
     /// The next request for another process.
@@ -177,7 +184,7 @@ impl<W> Replica<W> {
                 continue;
             }
             let request = match kind {
-                Kind::Claim if !self.requests.has_room_for_claim() => {
+                _ if kind.can_wait() && !self.requests.window.admits(node) => {
                     self.requests.held_back.insert(node);
                     None
                 }
@@ -210,7 +217,10 @@ impl<W> Replica<W> {
 
     /// Handles the answer to a request.
     pub fn handle_answer(&mut self, now: Instant, id: u64, answer: RequestOutcome<'_>) {
-        let Some(sent) = self.requests.remove(id) else { return };
+        let Some(sent) = self.requests.remove(now, id) else { return };
+        if sent.kind.can_wait() && matches!(answer, RequestOutcome::Body(_)) {
+            self.requests.window.note_answer(now, now.since(sent.at));
+        }
         let from = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer).map(|peer| peer.process);
         self.apply_answer(now, sent, answer);
         if let Some(from) = from
@@ -262,13 +272,17 @@ impl<W> Replica<W> {
         let time = match response {
             // One of the two nodes is a few milliseconds behind.
             Response::OtherRing => {
-                let at = peer.other_ring.fail(now, OTHER_RING_RETRY_AFTER, OTHER_RING_RETRY_AFTER_MAX_PER_PEER * peers);
+                let mut longest_wait = OTHER_RING_RETRY_AFTER_MAX_PER_PEER * peers;
+                if sent.claims.iter().any(|asked| self.claims.is_urgent(asked.group)) {
+                    longest_wait = longest_wait.min(URGENT_RETRY_AFTER_MAX);
+                }
+                let at = peer.other_ring.fail(now, OTHER_RING_RETRY_AFTER, longest_wait);
                 return self.send_again(at, sent);
             }
             Response::Have { time, .. } | Response::Copied { time, .. } | Response::Offered { time, .. } => time,
         };
         peer.note_success(now, sent.at);
-        let counts = time >= peer.counts_since;
+        let counts = time >= peer.counts_since && !appended.has_other_ring;
         let source = Source { holder: counts.then_some(sent.peer), apart_since: peer.apart_since };
         self.clock.hear(now, time);
         match response {
@@ -277,7 +291,7 @@ impl<W> Replica<W> {
                 self.missing.hear(now, appended.missing, |node| node == self.config.me || self.peers.contains(&node));
                 self.hear_history(now, appended.history);
                 self.hear_outages(now, appended.outages);
-                self.take_claimed(now, &sent, source, groups, &items);
+                self.take_claimed(now, &sent, source, groups, &items, !appended.has_other_ring);
             }
             Response::Copied { refused, outdated, .. } => {
                 self.note_reported_conflicts(now, &sent, &appended.conflicts);
@@ -300,9 +314,7 @@ impl<W> Replica<W> {
         match sent.kind {
             Kind::UrgentClaim | Kind::Claim => {
                 for asked in sent.claims {
-                    if self.claims.is_current(asked) {
-                        peer.claims.queue(asked.group, asked.cursor, sent.kind == Kind::UrgentClaim);
-                    }
+                    self.claims.queue_again(asked, peer);
                 }
             }
             Kind::Change | Kind::LargeChange => {
@@ -347,9 +359,9 @@ impl<W> Replica<W> {
         if let Some(question) = barrier::Question::decode(body) {
             return self.handle_barrier_question(now, from, &question);
         }
-        let Ok(request) = message::decode::<Request<'_>>(body) else { return Vec::new() };
+        let Ok((request, options)) = message::decode_request(body) else { return Vec::new() };
         match request {
-            Request::Claim { ring, time, groups } => self.handle_claim(now, from, ring, time, &groups),
+            Request::Claim { ring, time, groups } => self.handle_claim(now, from, ring, time, &groups, options),
             Request::Copy { time, items } => self.handle_copies(now, from, time, &items, &[]),
             Request::Offer { time, entries } => self.handle_offers(now, from, time, &entries),
         }

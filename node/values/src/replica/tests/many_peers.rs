@@ -1,34 +1,48 @@
 //! A store among many others.
 
+use super::message::{ClaimOptions, HeldGroup, Request, Response};
 use super::*;
 
 const PEERS: usize = 100;
+const ARCS_LOG2: u32 = 12;
 
-/// A store that has just begun to own keys, and does not know who has served them.
-fn joiner() -> Replica<u64> {
-    let layout = Layout::new(2, 12);
-    let limits = StoreLimits { entries_max: 10, bytes_max: 1_000 };
-    let mut store = Replica::new(StoreConfig {
-        me: id(0),
+fn store(node: usize, layout: Layout) -> Replica<u64> {
+    Replica::new(StoreConfig {
+        me: id(node),
         process_id: 1,
         layout,
-        limits,
+        limits: StoreLimits { entries_max: 10, bytes_max: 1_000 },
         message_bytes_max: MESSAGE_BYTES_MAX_MIN,
         seed: 1,
         allocate: KeyValue::new,
-    });
-    let members = (0..=PEERS).map(|node| RingMember { id: id(node), weight: 1, zone: None });
-    let ring = Arc::new(Ring::build(Placement { arcs_log2: 12 }, members));
-    let owned = Arc::new(Cells::owned(layout, &ring, id(0)));
-    let others = (1..=PEERS).map(|node| (Instance { node: id(node), life: 1 }, false)).collect();
-    store.observe(Instant::ORIGIN, StoreView { ring, owned, others, down: Vec::new(), retaken: false });
-    store
+    })
+}
+
+fn process(node: usize) -> Instance {
+    Instance { node: id(node), life: 1 }
+}
+
+fn member(node: usize) -> RingMember {
+    RingMember { id: id(node), weight: 1, zone: None }
+}
+
+fn ring_of(members: impl IntoIterator<Item = RingMember>) -> Arc<Ring> {
+    Arc::new(Ring::build(Placement { arcs_log2: ARCS_LOG2 }, members))
+}
+
+/// Shows a store all nodes, of which those in the ring own keys.
+fn observe(store: &mut Replica<u64>, now: Instant, ring: &Arc<Ring>) {
+    let me = store.config.me;
+    let owned = Arc::new(Cells::owned(store.config.layout, ring, me));
+    let others = (0..=PEERS).filter(|node| id(*node) != me).map(|node| (process(node), false)).collect();
+    store.observe(now, StoreView { ring: Arc::clone(ring), owned, others, down: Vec::new(), retaken: false });
 }
 
 #[test]
 fn a_store_that_has_to_ask_all_members_asks_a_few_at_a_time() {
     let now = Instant::ORIGIN;
-    let mut store = joiner();
+    let mut store = store(0, Layout::new(2, ARCS_LOG2));
+    observe(&mut store, now, &ring_of((0..=PEERS).map(member)));
     let mut in_flight: Vec<Outgoing> = Vec::new();
     let mut asked = BTreeSet::new();
     loop {
@@ -40,4 +54,171 @@ fn a_store_that_has_to_ask_all_members_asks_a_few_at_a_time() {
     }
     assert_eq!(asked.len(), PEERS);
     assert!(store.claims.is_empty());
+}
+
+/// What a store answers to a claim if it still serves its cells of `ring`.
+fn give_up_cells_of(ring: &Ring, layout: Layout, claim: &Outgoing) -> Vec<u8> {
+    let Ok(Request::Claim { groups, .. }) = message::decode(&claim.body) else { panic!("it is a claim") };
+    let held_of = |group: u16| {
+        let is_served = |cell: &u16| ring.owner(layout.place_of(group.into(), *cell)) == Ok(claim.to.node);
+        HeldGroup { group, more: None, served: (0..layout.cells_of_group() as u16).filter(is_served).collect() }
+    };
+    let groups = groups.iter().map(|(group, _)| held_of(*group)).collect();
+    message::encode(&Response::Have { time: 0, groups, items: Vec::new() })
+}
+
+#[test]
+fn a_joiner_whose_last_owner_has_just_joined_asks_the_owners_before_it_and_not_all_members() {
+    let now = Instant::ORIGIN;
+    let layout = Layout::new(ARCS_LOG2, ARCS_LOG2);
+    let old_members = || (2..=PEERS).map(member);
+    let other_joiner = RingMember { weight: 100, ..member(1) };
+    let old_ring = ring_of(old_members());
+    let mut store = store(0, layout);
+    observe(&mut store, now, &ring_of(old_members().chain([other_joiner.clone()])));
+    observe(&mut store, now, &ring_of(old_members().chain([other_joiner, member(0)])));
+
+    let mut asked = BTreeSet::new();
+    while let Some(claim) = store.poll_request(now) {
+        asked.insert(claim.to.node);
+        store.handle_answer(now, claim.id, RequestOutcome::Body(&give_up_cells_of(&old_ring, layout, &claim)));
+    }
+    assert!(store.claims.is_empty());
+    assert!(asked.len() < PEERS / 2, "it has asked {} members", asked.len());
+}
+
+/// Stores that reach each other at once.
+struct Stores {
+    all: Vec<Replica<u64>>,
+    now: Instant,
+    /// How many questions of the barrier each store has got.
+    questions: Vec<usize>,
+}
+
+impl Stores {
+    fn new() -> Self {
+        let now = Instant::from_millis(1_000);
+        let ring = ring_of([member(0)]);
+        let mut all: Vec<_> = (0..=PEERS).map(|node| store(node, Layout::new(2, ARCS_LOG2))).collect();
+        for store in &mut all {
+            observe(store, now, &ring);
+        }
+        Self { all, now, questions: vec![0; PEERS + 1] }
+    }
+
+    /// Lets 20 s pass. The store `busy` answers requests, but does not get to check its entries.
+    fn run(&mut self, busy: Option<usize>) {
+        for _ in 0..200 {
+            self.now = self.now + Duration::from_millis(100);
+            for node in 0..=PEERS {
+                while Some(node) != busy && self.all[node].handle_timeout(self.now) {}
+                self.send_requests(node);
+            }
+        }
+    }
+
+    fn send_requests(&mut self, from: usize) {
+        while let Some(request) = self.all[from].poll_request(self.now) {
+            let to = (0..=PEERS).find(|node| id(*node) == request.to.node).unwrap();
+            self.questions[to] += usize::from(barrier::Question::decode(&request.body).is_some());
+            let answer = self.all[to].handle_request(self.now, process(from), &request.body);
+            self.all[from].handle_answer(self.now, request.id, RequestOutcome::Body(&answer));
+        }
+    }
+
+    fn count_passed(&self) -> usize {
+        self.all.iter().filter(|store| store.barrier.is_passed()).count()
+    }
+}
+
+#[test]
+fn no_store_passes_the_barrier_while_any_is_busy_and_none_is_asked_by_all() {
+    let mut stores = Stores::new();
+    stores.run(Some(PEERS));
+    assert_eq!(stores.count_passed(), 0);
+    stores.run(None);
+    assert_eq!(stores.count_passed(), PEERS + 1);
+    let most = stores.questions.iter().max().unwrap();
+    assert!(*most < PEERS, "one store has got {most} questions");
+}
+
+#[test]
+fn a_store_that_begins_the_barrier_anew_waits_for_new_answers_of_all() {
+    let mut stores = Stores::new();
+    stores.run(None);
+    let now = stores.now;
+    stores.all[PEERS / 2].checks.begin_all(now);
+    stores.all[PEERS].begin_barrier(now);
+    stores.run(Some(PEERS / 2));
+    assert!(!stores.all[PEERS].barrier.is_passed());
+    stores.run(None);
+    assert_eq!(stores.count_passed(), PEERS + 1);
+}
+
+/// A store that serves all keys under a ring of its own, and has a value at each of these key hashes.
+fn first_owner(now: Instant, layout: Layout, key_hashes: &[KeyHash]) -> Replica<u64> {
+    let mut owner = store(0, layout);
+    observe(&mut owner, now, &ring_of([member(0)]));
+    while let Some(claim) = owner.poll_request(now) {
+        owner.handle_answer(now, claim.id, RequestOutcome::Body(&[]));
+    }
+    for key_hash in key_hashes {
+        let content = KeyValue::new(&key_hash.0.to_le_bytes(), b"value");
+        owner.put(now, *key_hash, content, WriteOptions::default()).unwrap();
+    }
+    owner
+}
+
+/// Delivers the claims of node 1 to node 0. No other member answers.
+fn claim_from(owner: &mut Replica<u64>, claimant: &mut Replica<u64>, now: Instant) {
+    while let Some(claim) = claimant.poll_request(now) {
+        if claim.to.node == id(0) {
+            let answer = owner.handle_request(now, process(1), &claim.body);
+            claimant.handle_answer(now, claim.id, RequestOutcome::Body(&answer));
+        }
+    }
+}
+
+#[test]
+fn an_owner_with_another_ring_hands_over_the_keys_about_which_both_rings_agree() {
+    let now = Instant::from_millis(1_000);
+    let layout = Layout::new(2, ARCS_LOG2);
+    let owners_ring = ring_of([0, 1, 2].map(member));
+    let claimants_ring = ring_of([0, 1].map(member));
+    let find_key_of = |node: usize| {
+        let mut key_hashes = (0..1 << ARCS_LOG2).map(|arc: u64| KeyHash(arc << (64 - ARCS_LOG2)));
+        key_hashes
+            .find(|key| claimants_ring.owner(*key) == Ok(id(1)) && owners_ring.owner(*key) == Ok(id(node)))
+            .unwrap()
+    };
+    let agreed = find_key_of(1);
+    let disputed = find_key_of(2);
+    let mut owner = first_owner(now, layout, &[agreed, disputed]);
+    let mut claimant = store(1, layout);
+    observe(&mut claimant, now, &ring_of([member(0)]));
+    observe(&mut claimant, now, &claimants_ring);
+    observe(&mut owner, now, &owners_ring);
+
+    claim_from(&mut owner, &mut claimant, now);
+    assert_eq!(claimant.access(agreed), Access::Served);
+    assert!(claimant.get(now, agreed, &agreed.0.to_le_bytes()).is_some());
+    assert_eq!(claimant.access(disputed), Access::Claiming);
+}
+
+#[test]
+fn an_owner_with_another_ring_hands_over_no_key_twice() {
+    let now = Instant::from_millis(1_000);
+    let layout = Layout::new(2, ARCS_LOG2);
+    let ring = ring_of([0, 1].map(member));
+    let mut owner = first_owner(now, layout, &[]);
+    observe(&mut owner, now, &ring);
+    let mut gives_cells = |ring: u128| {
+        let claim = Request::Claim { ring, time: 0, groups: vec![(0, None)] };
+        let claim = message::encode(&(claim, ClaimOptions { takes_other_ring: true }));
+        let answer = owner.handle_request(now, process(1), &claim);
+        matches!(message::decode(&answer), Ok(Response::Have { groups, .. }) if !groups[0].served.is_empty())
+    };
+    assert!(gives_cells(1));
+    assert!(!gives_cells(2), "the claimant may have passed them on since");
+    assert!(gives_cells(ring.digest()), "the first answer may have been lost");
 }

@@ -1,0 +1,124 @@
+//! Limits with how many peers a store moves values at once.
+//!
+//! After a crash in a large cluster, almost every store has requests for almost every other one. If all were sent at once, the answers
+//! would come after the requests have timed out. So the slower answers are, the fewer peers are asked.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swimring_membership::{Instant, NodeId};
+
+/// How many peers have a slot: as many as answers would fit into [`SLOTS_SPAN`], one after the other.
+const SLOTS_MIN: u128 = 2;
+const SLOTS_MAX: u128 = 12;
+const SLOTS_SPAN: Duration = Duration::from_secs(2);
+/// A peer that is silent for so many times the typical duration is probably dead or cut off, so its slot no longer counts.
+const OVERDUE_FACTOR: u32 = 3;
+const OVERDUE_MIN: Duration = Duration::from_secs(1);
+/// How long an answer says something about the next ones.
+const ESTIMATE_LASTS: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    slots: BTreeMap<NodeId, Slot>,
+    /// How long an answer takes. Each has a weight of a quarter.
+    typical: Duration,
+    measured_at: Instant,
+}
+
+#[derive(Debug)]
+struct Slot {
+    in_flight: usize,
+    /// Since when an answer is awaited. `None` once it is overdue.
+    silent_since: Option<Instant>,
+}
+
+impl Window {
+    pub(super) fn has_free_slot(&self) -> bool {
+        let slots = SLOTS_SPAN.as_nanos().checked_div(self.typical.as_nanos()).unwrap_or(SLOTS_MAX);
+        let taken = self.slots.values().filter(|slot| slot.silent_since.is_some()).count();
+        (taken as u128) < slots.clamp(SLOTS_MIN, SLOTS_MAX)
+    }
+
+    /// Whether another request may be sent to this peer.
+    pub(super) fn admits(&self, node: NodeId) -> bool {
+        self.has_free_slot() || self.slots.contains_key(&node)
+    }
+
+    pub(super) fn note_sent(&mut self, now: Instant, node: NodeId) {
+        if now.since(self.measured_at) > ESTIMATE_LASTS {
+            self.typical = Duration::ZERO;
+        }
+        self.slots.entry(node).or_insert(Slot { in_flight: 0, silent_since: Some(now) }).in_flight += 1;
+    }
+
+    /// Notes that a request was answered or has failed.
+    pub(super) fn note_ended(&mut self, now: Instant, node: NodeId) {
+        let slot = self.slots.get_mut(&node).expect("a request in flight holds a slot");
+        slot.in_flight -= 1;
+        slot.silent_since = Some(now);
+        if slot.in_flight == 0 {
+            self.slots.remove(&node);
+        }
+    }
+
+    /// Failures say nothing, because the peer may be dead.
+    pub(super) fn note_answer(&mut self, now: Instant, took: Duration) {
+        self.typical = (self.typical * 3 + took) / 4;
+        self.measured_at = now;
+    }
+
+    fn patience(&self) -> Duration {
+        OVERDUE_MIN.max(self.typical * OVERDUE_FACTOR)
+    }
+
+    /// When the next slot is overdue.
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        Some(self.slots.values().filter_map(|slot| slot.silent_since).min()? + self.patience())
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        let patience = self.patience();
+        for slot in self.slots.values_mut() {
+            slot.silent_since = slot.silent_since.filter(|since| now.since(*since) < patience);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Instant = Instant::ORIGIN;
+
+    /// A window whose slots are all taken.
+    fn full_window(answers_take: Duration) -> Window {
+        let mut window = Window::default();
+        for _ in 0..20 {
+            window.note_answer(NOW, answers_take);
+        }
+        for node in (0..).map(NodeId::from_u128) {
+            if !window.admits(node) {
+                break;
+            }
+            window.note_sent(NOW, node);
+        }
+        window
+    }
+
+    #[test]
+    fn fewer_peers_are_asked_at_once_while_answers_are_slow() {
+        assert_eq!(full_window(Duration::from_millis(80)).slots.len() as u128, SLOTS_MAX);
+        let slow = full_window(Duration::from_secs(5));
+        assert_eq!(slow.slots.len() as u128, SLOTS_MIN);
+        assert!(slow.admits(NodeId::from_u128(0)), "a peer with a slot gets further requests");
+    }
+
+    #[test]
+    fn silent_peers_do_not_keep_others_waiting() {
+        let mut window = full_window(Duration::from_millis(1));
+        assert_eq!(window.poll_timeout(), Some(NOW + OVERDUE_MIN));
+        window.handle_timeout(NOW + OVERDUE_MIN);
+        assert!(window.has_free_slot());
+    }
+}
