@@ -86,6 +86,14 @@ pub struct Transmit {
     /// Whether it goes as a datagram or on a stream.
     pub delivery: Delivery,
     pub(crate) probe: Option<u32>,
+    is_rumour_round: bool,
+}
+
+impl Transmit {
+    /// Whether the message only carries rumours to a member that was picked at random. Nothing waits for it.
+    pub fn is_rumour_round(&self) -> bool {
+        self.is_rumour_round
+    }
 }
 
 /// A message in the outbox. Its header is written when it is polled, so that it carries the current view.
@@ -406,6 +414,9 @@ impl Membership {
             Destination::Peer(peer) => Some(peer),
             Destination::Seed(_) => None,
         };
+        let has_only_rumours = matches!(outgoing, Outgoing::Rumours { introduce: false, delivery: Delivery::Datagram });
+        // A node that leaves tells all its neighbours in this way.
+        let is_rumour_round = has_only_rumours && !self.me.stopped;
         let mut probe = None;
         let mut delivery = Delivery::Datagram;
         let message = match outgoing {
@@ -441,7 +452,7 @@ impl Membership {
             delivery == Delivery::Stream || out.len() - start <= self.config.datagram_bytes_max,
             "datagrams fit `datagram_bytes_max`"
         );
-        Some(Transmit { to, delivery, probe })
+        Some(Transmit { to, delivery, probe, is_rumour_round })
     }
 
     /// Returns the next event. Every input may add events.

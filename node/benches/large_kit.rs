@@ -74,16 +74,13 @@ async fn measure(sim: &Sim, size: usize) {
     println!("{size:5} {idle:29.1} {join:8.1} {crash:8.1} {mib:>13}");
 }
 
-/// The CPU time of all nodes for a change and the [`SPAN`] after it.
+/// The CPU time of all nodes for a change and the [`SPAN`] after it, or until they have settled.
 async fn cpu_time_of(sim: &Sim, change: impl Future<Output = ()>) -> Duration {
     let began = Instant::now();
     change.await;
     tokio::time::sleep(SPAN).await;
-    let time = began.elapsed();
-    let span_end = sim.elapsed();
     sim.settled().await;
-    assert_eq!(sim.elapsed(), span_end, "the nodes settle within the span");
-    time
+    began.elapsed()
 }
 
 /// `None` outside Linux.

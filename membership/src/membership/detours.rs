@@ -84,10 +84,15 @@ impl Membership {
         self.detours.version
     }
 
-    /// Looks for another member that reaches `id`, because `id` does not answer calls. Does nothing if `id` answers a ping.
+    /// Looks for another member that reaches `id`, because `id` does not answer calls. Does nothing if `id` answers a ping, or
+    /// while this node is overloaded.
     pub fn find_detour(&mut self, now: Instant, id: NodeId) {
         let Some(target) = self.roster.present(id).map(|member| member.record.peer()) else { return };
         if self.me.stopped || id == self.me.id || !self.takes_detours(id) || self.detours.searches.contains_key(&id) {
+            return;
+        }
+        // Under overload all answers are late. Searches and relayed packets would make them later still.
+        if self.slowdown() > 1 {
             return;
         }
         let seq = self.prober.next_seq();

@@ -15,6 +15,12 @@ const MEMBERS_PER_FACTOR: usize = 16;
 /// Each further factor needs this many late timers, so that a single pause changes nothing.
 const LATE_TIMERS_PER_FACTOR: u32 = 2;
 
+/// A timer is late after this part of the shortest step of a probe: 5 ms in a LAN. With hundreds of nodes on one machine, rumours take
+/// all of its CPU time when timers are about 15 ms late.
+const LATE_PARTS_OF_STEP: u32 = 6;
+/// Timers of an idle machine are a millisecond or two late.
+const LATE_MIN: Duration = Duration::from_millis(5);
+
 /// By how many the recent late timers outnumber the punctual ones.
 #[derive(Copy, Clone, Debug, Default)]
 pub(super) struct Overload(u32);
@@ -24,7 +30,7 @@ impl Membership {
     pub(super) fn note_lateness(&mut self, now: Instant) {
         let Some(due) = self.timers.next().filter(|due| *due <= now) else { return };
         let Overload(score) = &mut self.overload;
-        if now.since(due) > self.config.probe_step_floor {
+        if now.since(due) > LATE_MIN.max(self.config.probe_step_floor / LATE_PARTS_OF_STEP) {
             *score = (*score + 1).min(SLOWDOWN_MAX * LATE_TIMERS_PER_FACTOR);
         } else {
             *score = score.saturating_sub(1);
@@ -105,6 +111,21 @@ mod tests {
             handle_next_timer(&mut local, Duration::ZERO);
         }
         assert_eq!(local.slowdown(), 1);
+    }
+
+    #[test]
+    fn an_overloaded_node_searches_for_no_detour() {
+        let searches = |lateness| {
+            let mut local = node_among(200);
+            let mut now = Instant::ORIGIN;
+            for _ in 0..20 {
+                now = handle_next_timer(&mut local, lateness);
+            }
+            local.find_detour(now, node("n1").id());
+            local.poll_transmit(&mut alloc::vec::Vec::new()).is_some()
+        };
+        assert!(searches(Duration::ZERO));
+        assert!(!searches(LATE));
     }
 
     #[test]

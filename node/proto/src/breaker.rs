@@ -88,7 +88,8 @@ impl Breaker {
             None if was_asked && !late => self.open = Some(now),
             _ => {}
         }
-        Action::Ask
+        // An overloaded process that went on asking hundreds of peers would never catch up with their answers.
+        if late && was_asked { Action::Wait } else { Action::Ask }
     }
 }
 
@@ -140,15 +141,15 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_was_stalled_itself_asks_again_first() {
+    fn a_process_that_was_stalled_itself_waits_for_unread_answers_first() {
         let mut breaker = Breaker::default();
         let since = Some(at(0));
         assert_eq!(breaker.check(at(500), since, false), Action::Ask);
-        assert_eq!(breaker.check(at(20_000), since, false), Action::Ask);
+        assert_eq!(breaker.check(at(20_000), since, false), Action::Wait);
         assert!(!breaker.is_open());
         assert_eq!(breaker.check(at(21_500), since, false), Action::Ask);
         assert!(breaker.is_open());
-        assert_eq!(breaker.check(at(50_000), since, false), Action::Ask, "the answer may have arrived unread");
+        assert_eq!(breaker.check(at(50_000), since, false), Action::Wait, "the answer may have arrived unread");
         assert_eq!(check_on(&mut breaker, at(50_500), false), (at(58_000), Action::GiveUp));
     }
 }

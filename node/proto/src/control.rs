@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use swimring_membership::codec::Malformed;
 use swimring_membership::{
-    Config, Delivery, Destination, Event, Instant, InvalidProfile, Loss, Membership, NodeId, Peer, Rng, Start, State,
-    Timers, Transmit,
+    Config, Delivery, Destination, Event, Instant, InvalidProfile, Loss, Membership, NodeId, Peer, Phase, Rng, Start,
+    State, Timers, Transmit,
 };
 
 use super::hello::{Class, Hello, Refusal};
@@ -285,6 +285,11 @@ impl Control {
             let start = out.len();
             let transmit = self.membership.poll_transmit(out)?;
             let target = target_of(transmit.to);
+            if transmit.is_rumour_round() && matches!(target, Target::Peer(peer, _) if self.awaits_dial_of(peer)) {
+                self.membership.handle_unreachable();
+                out.truncate(start);
+                continue;
+            }
             match self.peers.route(now, target) {
                 Route::Connected(conn) => {
                     self.peers.note_use(now, conn);
@@ -414,15 +419,26 @@ impl Control {
         // While the node joins, the member list arrives in parts, and each part changes the neighbours.
         if self.membership.is_joined() && self.membership.is_neighbour(peer.id) && self.peers.connection(peer).is_none()
         {
-            let delay = if self.me < peer.id { Duration::ZERO } else { self.rng.jitter(HIGHER_ID_DIAL_DELAY) };
+            let is_first = self.me < peer.id || self.is_joining(self.me) && !self.is_joining(peer.id);
+            let delay = if is_first { Duration::ZERO } else { self.rng.jitter(HIGHER_ID_DIAL_DELAY) };
             self.to_dial.set_earlier(peer, now + delay);
         }
+    }
+
+    fn is_joining(&self, id: NodeId) -> bool {
+        self.membership.member(id).is_some_and(|member| member.record.phase() == Phase::Joining)
+    }
+
+    /// Whether this node waits for a joining member to dial it. A joiner paces its own dials. If hundreds of members dialled it at
+    /// once, it would answer neither them nor probes in time.
+    fn awaits_dial_of(&self, peer: Peer) -> bool {
+        self.is_joining(peer.id) && !self.is_joining(self.me) && self.peers.connection(peer).is_none()
     }
 
     /// Dials a neighbour that is not connected, so that no probe has to wait for a dial.
     fn ensure_connected(&mut self, now: Instant, peer: Peer) {
         let current = self.membership.roster().present(peer.id).is_some_and(|member| member.record.peer() == peer);
-        if !current || !self.membership.is_neighbour(peer.id) {
+        if !current || !self.membership.is_neighbour(peer.id) || self.awaits_dial_of(peer) {
             return;
         }
         if !matches!(self.peers.route(now, Target::Peer(peer, peer.address)), Route::Connected(_)) {
@@ -465,5 +481,43 @@ fn target_of(destination: Destination) -> Target {
     match destination {
         Destination::Peer(peer) => Target::Peer(peer, peer.address),
         Destination::Seed(address) => Target::Seed(address),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swimring_membership::{Name, Preset, Profile};
+
+    use super::*;
+
+    const NOW: Instant = Instant::ORIGIN;
+
+    /// A node that has begun a cluster of its own.
+    fn node(number: u16, phase: Phase) -> Control {
+        let address = |port| ([127, 0, 0, 1], port).into();
+        let profile = Profile::new(Name::new(&format!("n{number}")).unwrap(), address(number), address(number + 1_000));
+        let start = Start { cluster: Name::new("test").unwrap(), profile, boot: 1, process_id: 1, seed: 1 };
+        let mut node = Control::new(NOW, Config::preset(Preset::Wan), PeersConfig::default(), start, [0; 16]).unwrap();
+        node.withhold_keys(NOW, phase == Phase::Joining);
+        node.command(NOW, |membership| membership.join(NOW, &[]));
+        assert_eq!(node.membership.record().phase(), phase);
+        node
+    }
+
+    /// How many of eight new members a node dials at once.
+    fn count_dials(own: Phase, of_others: Phase) -> usize {
+        let mut local = node(1, own);
+        for number in 2..10 {
+            let other = node(number, of_others).membership;
+            local.command(NOW, |membership| membership.merge_record(NOW, other.id(), other.record().bytes())).unwrap();
+        }
+        local.handle_timeout(NOW);
+        std::iter::from_fn(|| local.poll_command()).filter(|command| matches!(command, Command::Dial { .. })).count()
+    }
+
+    #[test]
+    fn a_joiner_dials_the_members_and_they_wait_for_it() {
+        assert_eq!(count_dials(Phase::Joining, Phase::Ready), 8);
+        assert_eq!(count_dials(Phase::Ready, Phase::Joining), 0);
     }
 }

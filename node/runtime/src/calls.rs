@@ -42,6 +42,7 @@ pub use self::load::ServedCounter;
 use self::local::{CallerThreads, LocalStart};
 use self::long_streams::LongStreams;
 pub use self::options::CallOptions;
+use self::preparing::prepare;
 use self::refusing::refused;
 use self::retry_budget::RetryBudget;
 pub(crate) use self::routing::Routing;
@@ -51,6 +52,7 @@ use self::upkeep::run_upkeep;
 use crate::bodies::EndOnDrop;
 use crate::gossip::{Input, ToDial};
 use crate::majority::MajorityState;
+use crate::publisher::Published;
 use crate::service::{self, Services, Unfulfilled};
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::{metrics, trace};
@@ -72,6 +74,7 @@ mod local;
 pub mod long_streams;
 mod options;
 mod peer_link;
+mod preparing;
 mod reader;
 mod refusing;
 pub mod retries;
@@ -195,6 +198,7 @@ pub(crate) struct CallsStart {
     pub(crate) majority: Option<Arc<MajorityState>>,
     pub(crate) control: mpsc::Sender<Input>,
     pub(crate) to_dial: ToDial,
+    pub(crate) published: Published,
     pub(crate) services: Services,
     pub(crate) long_streams: LongStreams,
     pub(crate) connections: Connections,
@@ -230,6 +234,7 @@ impl Calls {
         calls.spawn(accept(Arc::clone(&calls)));
         calls.spawn(run_upkeep(Arc::clone(&calls)));
         calls.spawn(dial_on_request(Arc::clone(&calls), start.to_dial));
+        calls.spawn(prepare(Arc::clone(&calls), start.published));
         calls.spawn(run_deadlines(Arc::clone(&calls)));
         calls
     }

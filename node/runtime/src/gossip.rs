@@ -19,7 +19,7 @@ use swimring_proto::peers::{Command, ConnId, DialId, PeersEvent, Target};
 use swimring_proto::publishing::Publishing;
 use swimring_proto::view::{Rings, View};
 use swimring_ring::Placement;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
@@ -32,7 +32,7 @@ use super::losses::Losses;
 use super::majority::MajorityState;
 use super::publisher::{self, Behind, Publication, Published};
 use super::state::State as StateDirectory;
-use crate::liveness_lease::{LivenessLease, RENEW_EVERY};
+use crate::liveness_lease::{LivenessLease, renew_after};
 use crate::log_event;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
@@ -159,6 +159,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         behind,
         publish_waiters: Vec::new(),
         lease,
+        renew_at: Instant::ORIGIN,
         losses,
         seeds: Vec::new(),
         draining: false,
@@ -174,7 +175,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         warned: HashMap::new(),
         processes: HashMap::new(),
     };
-    runtime.run(driver.run(inputs, Arc::clone(&gossip.published.has_ring)))?;
+    runtime.run(driver.run(inputs))?;
     Ok((gossip, to_dial))
 }
 
@@ -202,6 +203,8 @@ struct Driver {
     /// Notified once the published view contains everything that is known now.
     publish_waiters: Vec<oneshot::Sender<()>>,
     lease: Arc<LivenessLease>,
+    /// When to renew the lease if nothing else wakes the driver.
+    renew_at: Instant,
     losses: Arc<Losses>,
     seeds: Vec<SocketAddr>,
     /// The application wants to leave. This node takes no keys any more, even if it joins the cluster only now.
@@ -226,36 +229,29 @@ struct Driver {
 }
 
 impl Driver {
-    async fn run(mut self, mut inputs: mpsc::Receiver<Input>, has_ring: Arc<Notify>) {
+    async fn run(mut self, mut inputs: mpsc::Receiver<Input>) {
         let accepting = tokio::spawn(accept(self.port.clone(), self.inbox.clone(), self.log.clone()));
         let mut store = tokio::time::interval(STORE_EVERY);
         let mut forget = tokio::time::interval(WARN_AGAIN_EVERY);
         let mut observe = tokio::time::interval(metrics::OBSERVE_EVERY);
         let mut reported = metrics::ReportedTotals::default();
-        let mut renew = tokio::time::interval(RENEW_EVERY);
         // After a pause, missed ticks are skipped.
         observe.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        renew.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.control.set_lacks_ring(self.clock.now(), true);
         self.settle();
         loop {
-            let deadline = self.control.poll_timeout();
+            let deadline = self.control.poll_timeout().map_or(self.renew_at, |timeout| timeout.min(self.renew_at));
             let continues = tokio::select! {
                 biased;
-                () = self.clock.wait_for(deadline) => {
+                () = self.clock.wait_for(Some(deadline)) => {
                     self.control.handle_timeout(self.clock.now());
                     true
                 }
                 input = inputs.recv() => self.handle_batch(input, &mut inputs),
-                () = has_ring.notified() => {
-                    self.control.set_lacks_ring(self.clock.now(), false);
-                    true
-                }
                 _ = store.tick() => {
                     self.store_contacts();
                     true
                 }
-                _ = renew.tick() => true,
                 _ = forget.tick() => {
                     self.warned.clear();
                     true
@@ -431,6 +427,7 @@ impl Driver {
         let is_confirmed = membership.is_confirmed() && !self.is_view_outdated;
         let confirmed_for = is_confirmed.then(|| membership.stall_limit().min(majority_for));
         self.lease.renew(now, confirmed_for);
+        self.renew_at = now + renew_after(confirmed_for);
         self.publish();
     }
 

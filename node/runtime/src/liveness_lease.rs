@@ -9,8 +9,12 @@ use std::time::Duration;
 
 use swimring_membership::Instant;
 
-/// How often the gossip thread renews the lease.
-pub(crate) const RENEW_EVERY: Duration = Duration::from_millis(200);
+const RENEW_AFTER_MIN: Duration = Duration::from_millis(200);
+
+/// When to renew a lease of this length. Larger clusters have longer leases, so their idle nodes wake up less often.
+pub(crate) fn renew_after(confirmed_for: Option<Duration>) -> Duration {
+    RENEW_AFTER_MIN.max(confirmed_for.unwrap_or_default() / 10)
+}
 
 /// The lease that the gossip thread renews.
 #[derive(Debug, Default)]

@@ -17,8 +17,8 @@ impl Control {
         self.process_events(now);
     }
 
-    /// Sets whether the driver still builds the ring in which this node owns keys. Meanwhile the node takes none from other
-    /// members, because their calls would wait for that ring.
+    /// Sets whether the driver still builds the ring in which this node owns keys, or connects to its members. Meanwhile the node takes
+    /// no keys from other members, because their calls would wait.
     pub fn set_lacks_ring(&mut self, now: Instant, lacks_ring: bool) {
         self.lacks_ring = lacks_ring;
         self.take_keys(now, self.takes_keys);

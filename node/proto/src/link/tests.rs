@@ -146,6 +146,24 @@ fn a_process_that_is_silent_after_an_answer_is_asked_and_finally_given_up() {
 }
 
 #[test]
+fn a_link_behind_a_router_is_kept_alive_only_while_it_is_quiet() {
+    let mut link = link();
+    link.keep_alive(NOW);
+    assert!(take(&mut link).is_empty());
+    link.keep_alive(NOW + UPKEEP_EVERY);
+    assert!(matches!(take_at(&mut link, NOW + UPKEEP_EVERY)[..], [Frame::Clock { .. }]));
+}
+
+#[test]
+fn an_idle_link_forgets_the_deadlines_of_its_attempts() {
+    let mut link = link();
+    let seq = link.enqueue(outbound(NOW + SILENT_AFTER), "a").unwrap();
+    link.abandon(seq);
+    link.expire(NOW);
+    assert_eq!(link.next_check(NOW), None);
+}
+
+#[test]
 fn a_process_whose_handler_takes_long_does_not_lack_contact() {
     let mut link = link();
     link.enqueue(outbound(NOW + SILENT_AFTER), "a").unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use swimring_membership::Instant;
 
 use super::{Link, SILENT_AFTER};
-use crate::peers::ConnId;
+use crate::peers::{ConnId, SILENCE_MAX};
 
 /// How often the driver calls [`Link::upkeep`].
 pub const UPKEEP_EVERY: Duration = Duration::from_secs(10);
@@ -17,6 +17,15 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         let in_use = self.in_use(now, runs).collect();
         self.compare_clocks(now);
         in_use
+    }
+
+    /// Sends something on each connection that would otherwise be silent for longer than [`SILENCE_MAX`]. The driver calls it with
+    /// each upkeep if a router between the two processes translates addresses.
+    pub fn keep_alive(&mut self, now: Instant) {
+        let is_due = |conn: &&mut super::Connection<B>| conn.is_quiet(now + UPKEEP_EVERY, SILENCE_MAX);
+        for conn in self.conns.iter_mut().filter(is_due) {
+            conn.ask_clock(now);
+        }
     }
 
     /// The connections that [`upkeep`](Self::upkeep) returns.

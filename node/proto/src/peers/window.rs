@@ -97,7 +97,8 @@ impl Peers {
     }
 
     /// Whether any target waits for its first dial.
-    pub(crate) fn has_dials_queued(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_dials_queued(&self) -> bool {
         self.window.queued.iter().any(|(target, _)| !self.failures.contains_key(target))
     }
 

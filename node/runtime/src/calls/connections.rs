@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dashmap::DashMap;
 use quinn::Connection;
 use swimring_forwarder::Unsent;
-use swimring_membership::{Instance, Instant, NodeId, Peer, State};
+use swimring_membership::{Instance, Instant, Member, NodeId, Peer, State};
 use swimring_proto::hello::Class;
 use swimring_proto::peers::{Command, ConnId, DialId, Goodbye, Peers, PeersEvent, Target};
 use swimring_proto::view::View;
@@ -115,6 +115,10 @@ impl Connections {
         self.peers().poll_timeout()
     }
 
+    pub(super) fn has_dials_queued(&self) -> bool {
+        self.peers().has_dials_queued()
+    }
+
     pub(super) fn timeout_changed(&self) -> Notified<'_> {
         self.timeout_changed.notified()
     }
@@ -159,6 +163,16 @@ impl Calls {
             if !self.links.to(to).lock().is_connected() {
                 peers.connect(self.clock.now(), member.record.peer(), member.record.profile().calls, to);
             }
+        }
+        self.settle();
+    }
+
+    /// Dials members that this node will call soon, unless they are connected.
+    pub(super) fn dial_ahead(self: &Arc<Self>, members: &[&Member]) {
+        for Member { record, .. } in members {
+            let target = Target::Peer(record.peer(), record.profile().calls);
+            // The first call finds out if the member cannot be reached.
+            _ = self.connections.peers().route(self.clock.now(), target);
         }
         self.settle();
     }

@@ -33,6 +33,11 @@ impl ControlPlane {
         _ = self.inbox.try_send(Input::CallsDialled(peer, reached));
     }
 
+    /// Reports that this node may take keys without letting their calls wait.
+    pub(super) async fn report_prepared(&self) {
+        _ = self.inbox.send(Input::ControlRequest(ControlRequest::Prepared)).await;
+    }
+
     pub(super) fn confirm_majority(&self) {
         // If the inbox is full, the lease is renewed at the usual time.
         _ = self.inbox.try_send(Input::ControlRequest(ControlRequest::ConfirmMajority));

@@ -1,5 +1,6 @@
 //! The periodic work of the data plane: it removes unused links and connections, times out dials, and updates metrics.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use swimring_forwarder::Repeat;
@@ -9,7 +10,9 @@ use swimring_proto::link::UPKEEP_EVERY;
 use tokio::time::MissedTickBehavior;
 
 use super::Calls;
+use super::peer_link::PeerLink;
 use crate::telemetry::metrics::{self, ReportedTotals};
+use crate::transport::keep_alive::is_translated;
 
 pub(super) async fn run_upkeep(calls: Arc<Calls>) {
     let mut upkeep = tokio::time::interval(UPKEEP_EVERY);
@@ -37,11 +40,17 @@ pub(super) async fn run_upkeep(calls: Arc<Calls>) {
 fn upkeep_links(calls: &Arc<Calls>) {
     let now = calls.clock.now();
     let view = calls.view();
+    let address_of = |node| view.member(node).map(|member| member.record.profile().calls);
+    let is_behind_router = address_of(calls.me.node).is_some_and(|own| calls.connections.port().is_translated(own));
     let mut in_use = Vec::new();
     for (process, link) in calls.links.in_order() {
         let is_busy = link.running.lock().has_tasks() || link.long_streams.most_in_use() > 0;
+        let needs_keep_alive = is_behind_router || is_peer_translated(calls, &link, address_of(process.node));
         let next_check = link.queue(|link| {
             in_use.extend(link.upkeep(now, is_busy));
+            if needs_keep_alive {
+                link.keep_alive(now);
+            }
             link.next_check(now)
         });
         if let Some(next_check) = next_check {
@@ -52,6 +61,13 @@ fn upkeep_links(calls: &Arc<Calls>) {
         }
     }
     calls.close_unneeded(now, in_use);
+}
+
+/// Whether the packets of a link come from another address than the `advertised` one.
+fn is_peer_translated(calls: &Calls, link: &PeerLink, advertised: Option<SocketAddr>) -> bool {
+    let preferred = link.lock().preferred();
+    let seen = preferred.and_then(|conn| calls.connections.find(conn)).map(|connection| connection.remote_address());
+    seen.zip(advertised).is_some_and(|(seen, advertised)| is_translated(seen, advertised))
 }
 
 fn update_metrics(calls: &Calls, reported: &mut ReportedTotals) {

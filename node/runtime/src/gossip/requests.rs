@@ -29,6 +29,8 @@ pub(crate) enum ControlRequest {
     ResetMajority(oneshot::Sender<bool>),
     /// Find out soon whether this node still reaches a majority.
     ConfirmMajority,
+    /// The joining node has its ring, and has dialled the members that it will call.
+    Prepared,
     /// Stop withholding the keys.
     ReleaseKeys,
     /// Return whether the node has joined its cluster, or begun one.
@@ -68,6 +70,7 @@ impl Driver {
                 }
                 self.publish_waiters.push(done);
             }
+            ControlRequest::Prepared => self.control.set_lacks_ring(now, false),
             ControlRequest::Publish(done) => self.publish_waiters.push(done),
             ControlRequest::Unreached(reply) => _ = reply.send(self.control.unreached(now).into_iter().collect()),
             ControlRequest::Seeds(seeds) => {

@@ -393,6 +393,7 @@ impl Prepared {
             majority,
             control: gossip.inbox.clone(),
             to_dial,
+            published: gossip.published.clone(),
             services: Services::new(settings.services),
             long_streams: LongStreams::new(settings.stream_services, gossip.published.clone()),
             connections: Connections::new(port, fingerprint, peers),

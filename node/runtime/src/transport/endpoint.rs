@@ -139,7 +139,8 @@ impl Port {
         let mut seed = [0; 32];
         system.random(&mut seed);
         config.rng_seed(Some(seed));
-        let server = tls.server(class).as_ref().clone();
+        // Each attempt is accepted with a configuration of its own.
+        let server = tls.server(class, address.ip());
         let endpoint =
             Endpoint::new_with_abstract_socket(config, Some(server), Arc::new(socket), Arc::clone(&runtime))?;
         let endpoint = Arc::new(Mutex::new(Some(endpoint)));
@@ -174,7 +175,7 @@ impl Port {
         hello: Hello,
     ) -> Result<Established, DialError> {
         let accepted_by = self.tls.version();
-        let config = self.tls.client(self.class, expect);
+        let config = self.tls.client(self.class, address.ip(), expect);
         let endpoint = self.endpoint().ok_or(quinn::ConnectError::EndpointStopping)?;
         if let Ok(local) = endpoint.local_addr() {
             families::check(local, address)?;
@@ -237,10 +238,16 @@ impl Port {
         }
     }
 
+    /// Whether this port, which is advertised as `own`, is behind a router that translates that address.
+    pub(crate) fn is_translated(&self, own: SocketAddr) -> bool {
+        own.port() != self.keep_alive.port || !self.clock.system().has_address(own.ip())
+    }
+
     /// Completes the handshake with a peer that has dialled, and reads its hello. The caller has to answer it.
     pub(crate) async fn greet(&self, incoming: quinn::Incoming) -> Result<(Established, NodeId), DialError> {
         let accepted_by = self.tls.version();
-        let connecting = incoming.accept_with(self.tls.server(self.class))?;
+        let config = self.tls.server(self.class, incoming.remote_address().ip());
+        let connecting = incoming.accept_with(Arc::new(config))?;
         let connection = match tokio::time::timeout(HELLO_TIMEOUT, connecting).await {
             Ok(connection) => connection?,
             Err(_) => return Err(DialError::Silent),

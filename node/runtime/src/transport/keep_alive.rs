@@ -3,9 +3,8 @@
 //! Many routers forget a flow after 20 to 30 s without a packet. The node's next packet then leaves from another
 //! port, and packets to the old port are dropped.
 //!
-//! The first call after an idle period must not fail, so QUIC keeps all connections for calls
-//! alive. A node of a large cluster has hundreds of idle gossip connections, so only those behind address translation
-//! are kept alive.
+//! A node of a large cluster has hundreds of idle connections, so only those behind address translation get packets that often.
+//! This file does it for gossip, and the upkeep of links does it for calls.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -18,9 +17,13 @@ use swimring_proto::peers::SILENCE_MAX;
 /// The connection-level flow control window of gossip streams, in bytes.
 pub(crate) const GOSSIP_WINDOW: u32 = 2 << 20;
 
-/// The keep-alive interval of connections for calls. `idle`: how long they may be silent before they count as lost.
+/// The longest silence of any connection for calls. A Linux firewall remembers a flow for twice as long
+/// (`nf_conntrack_udp_timeout_stream`).
+const CALLS_SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// QUIC's keep-alive interval for calls. `idle`: how long a connection may be silent before it counts as lost.
 pub(crate) fn calls_interval(idle: Duration) -> Duration {
-    (idle / 4).min(SILENCE_MAX)
+    (idle / 2).min(CALLS_SILENCE_MAX)
 }
 
 /// Whether a router translates an address: the one that is seen differs from the one that the node advertises.
@@ -58,9 +61,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_for_calls_are_kept_alive_before_a_router_forgets_them() {
-        assert_eq!(calls_interval(Duration::from_secs(120)), Duration::from_secs(15));
-        assert_eq!(calls_interval(Duration::from_secs(8)), Duration::from_secs(2), "and before they count as lost");
+    fn connections_for_calls_are_kept_alive_before_a_firewall_forgets_them() {
+        assert_eq!(calls_interval(Duration::from_secs(600)), Duration::from_secs(60));
+        assert_eq!(calls_interval(Duration::from_secs(8)), Duration::from_secs(4), "and before they count as lost");
     }
 
     #[test]

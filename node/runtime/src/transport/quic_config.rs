@@ -1,9 +1,10 @@
 //! The QUIC transport parameters of each class of connections: timeouts, streams, windows and packet sizes.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::{IdleTimeout, TransportConfig, VarInt};
+use quinn::{IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use swimring_proto::hello::Class;
 
 use super::congestion::{ACK_DELAY_MAX, ClampedCubicFactory, ConstantWindow, PACKETS_UNACKNOWLEDGED};
@@ -18,12 +19,15 @@ pub(crate) const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 /// jumbo frames. quinn hands up to ten packets to the system at once, and Linux drops more than 65,507 bytes.
 pub(crate) const CALLS_PACKET_BYTES_MAX: u16 = 6_500;
 
+/// The size of packets that every path carries.
+const PACKET_BYTES_MIN: u16 = 1_200;
+
 /// The flow control window of one stream for calls, in bytes.
 const STREAM_WINDOW: u32 = DUPLEX_BYTES as u32;
 
 /// quinn's defaults are meant for the open internet. A cluster needs few streams (quinn allocates each allowed one
 /// when it connects), bounded windows, a short estimate for the first round trip, and connections that stay open.
-pub(super) fn transport_config(class: Class, idle: IdleTimeouts) -> TransportConfig {
+pub(super) fn transport_config(class: Class, idle: IdleTimeouts, peer: IpAddr) -> TransportConfig {
     let mut config = TransportConfig::default();
     config.initial_rtt(Duration::from_millis(20));
     let int = VarInt::from_u32;
@@ -51,12 +55,20 @@ pub(super) fn transport_config(class: Class, idle: IdleTimeouts) -> TransportCon
             let mut acknowledgements = quinn::AckFrequencyConfig::default();
             acknowledgements.ack_eliciting_threshold(int(PACKETS_UNACKNOWLEDGED)).max_ack_delay(Some(ACK_DELAY_MAX));
             config.ack_frequency_config(Some(acknowledgements));
-            let mut discovery = quinn::MtuDiscoveryConfig::default();
-            discovery.upper_bound(CALLS_PACKET_BYTES_MAX);
-            config.mtu_discovery_config(Some(discovery));
+            config.mtu_discovery_config(Some(mtu_discovery(peer)));
         }
     }
     config
+}
+
+/// A binary search takes nine probes from each end. On loopback its result is known, so one probe for the largest size is enough.
+fn mtu_discovery(peer: IpAddr) -> MtuDiscoveryConfig {
+    let mut discovery = MtuDiscoveryConfig::default();
+    discovery.upper_bound(CALLS_PACKET_BYTES_MAX);
+    if peer.to_canonical().is_loopback() {
+        discovery.minimum_change(CALLS_PACKET_BYTES_MAX - PACKET_BYTES_MIN);
+    }
+    discovery
 }
 
 fn timeout(idle: Duration) -> IdleTimeout {

@@ -3,6 +3,7 @@
 //! rustls checks chains and signatures. This module adds only the rule for names: the certificate must name a node of
 //! this cluster, and the dialled one if that is known.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,8 +59,8 @@ struct Current {
     roots: Arc<RootCertStore>,
     cluster: Name,
     client: rustls::ClientConfig,
-    gossip: Arc<quinn::ServerConfig>,
-    calls: Arc<quinn::ServerConfig>,
+    gossip: quinn::ServerConfig,
+    calls: quinn::ServerConfig,
 }
 
 /// How long a connection may be silent before it counts as lost.
@@ -87,12 +88,12 @@ pub struct TlsError(#[from] Error);
 impl Tls {
     pub(crate) fn new(identity: &Identity, idle: IdleTimeouts, clock: Clock) -> Result<Self, TlsError> {
         let time = Arc::new(TimeOfDay(clock));
-        Ok(Self { current: Arc::new(ArcSwap::from_pointee(Current::new(identity, idle, &time, 0)?)), idle, time })
+        Ok(Self { current: Arc::new(ArcSwap::from_pointee(Current::new(identity, &time, 0)?)), idle, time })
     }
 
     /// Uses another identity for all new connections.
     pub(crate) fn renew(&self, identity: &Identity) -> Result<(), TlsError> {
-        self.current.store(Arc::new(Current::new(identity, self.idle, &self.time, self.version() + 1)?));
+        self.current.store(Arc::new(Current::new(identity, &self.time, self.version() + 1)?));
         Ok(())
     }
 
@@ -101,24 +102,26 @@ impl Tls {
         self.current.load().version
     }
 
-    /// The configuration for connections that this node accepts.
-    pub(crate) fn server(&self, class: Class) -> Arc<quinn::ServerConfig> {
+    /// The configuration for connections that this node accepts from `peer`.
+    pub(crate) fn server(&self, class: Class, peer: IpAddr) -> quinn::ServerConfig {
         let current = self.current.load();
-        Arc::clone(match class {
-            Class::Gossip => &current.gossip,
-            Class::Calls => &current.calls,
-        })
+        let mut config = match class {
+            Class::Gossip => current.gossip.clone(),
+            Class::Calls => current.calls.clone(),
+        };
+        config.transport_config(Arc::new(transport_config(class, self.idle, peer)));
+        config
     }
 
     /// The configuration for dialling the node `expect`, or any node of the cluster.
-    pub(crate) fn client(&self, class: Class, expect: Option<NodeId>) -> quinn::ClientConfig {
+    pub(crate) fn client(&self, class: Class, peer: IpAddr, expect: Option<NodeId>) -> quinn::ClientConfig {
         let current = self.current.load();
         let mut tls = current.client.clone();
         tls.alpn_protocols = vec![alpn(class).to_vec()];
         tls.dangerous().set_certificate_verifier(Arc::new(current.peer_verifier(expect)));
         let tls = QuicClientConfig::try_from(tls).expect("TLS 1.3 with the initial cipher suite, which ring has");
         let mut config = quinn::ClientConfig::new(Arc::new(tls));
-        config.transport_config(Arc::new(transport_config(class, self.idle)));
+        config.transport_config(Arc::new(transport_config(class, self.idle, peer)));
         config
     }
 
@@ -143,7 +146,7 @@ impl Tls {
 }
 
 impl Current {
-    fn new(identity: &Identity, idle: IdleTimeouts, time: &Arc<TimeOfDay>, version: u64) -> Result<Self, TlsError> {
+    fn new(identity: &Identity, time: &Arc<TimeOfDay>, version: u64) -> Result<Self, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut roots = RootCertStore::empty();
         for ca in &identity.cas {
@@ -177,8 +180,8 @@ impl Current {
         client.resumption = Resumption::disabled();
         client.enable_early_data = false;
         client.time_provider = Arc::<TimeOfDay>::clone(time);
-        let gossip = Arc::new(server_config(&server, Class::Gossip, idle));
-        let calls = Arc::new(server_config(&server, Class::Calls, idle));
+        let gossip = server_config(&server, Class::Gossip);
+        let calls = server_config(&server, Class::Calls);
         Ok(Self { version, provider, roots, cluster, client, gossip, calls })
     }
 
@@ -192,12 +195,11 @@ impl Current {
     }
 }
 
-fn server_config(tls: &rustls::ServerConfig, class: Class, idle: IdleTimeouts) -> quinn::ServerConfig {
+fn server_config(tls: &rustls::ServerConfig, class: Class) -> quinn::ServerConfig {
     let mut tls = tls.clone();
     tls.alpn_protocols = vec![alpn(class).to_vec()];
     let tls = QuicServerConfig::try_from(tls).expect("TLS 1.3 with the initial cipher suite, which ring has");
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
-    config.transport_config(Arc::new(transport_config(class, idle)));
     // A router that has forgotten a flow sends the next packet from another port.
     config.migration(true);
     config.max_incoming(1_024).incoming_buffer_size(64 << 10).incoming_buffer_size_total(8 << 20);

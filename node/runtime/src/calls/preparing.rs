@@ -1,0 +1,55 @@
+//! What a joining node does before it takes keys, so that calls for those keys wait neither for its ring nor for handshakes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use swimring_membership::Phase;
+use swimring_proto::bursts::{self, PendingChanges};
+use swimring_proto::view::View;
+
+use super::Calls;
+use crate::publisher::Published;
+
+/// How many dials are queued at once, and how often the node looks whether all have begun.
+const DIALS_AT_ONCE: usize = 32;
+const POLL_EVERY: Duration = Duration::from_millis(10);
+/// After this time the node takes keys anyway. Many members may be dead.
+const DIALS_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// Tells the gossip thread when this node is prepared to take keys.
+pub(super) async fn prepare(calls: Arc<Calls>, published: Published) {
+    published.has_ring.notified().await;
+    let view = calls.view();
+    let is_joining = view.member(calls.me.node).is_some_and(|me| me.record.phase() == Phase::Joining);
+    if is_joining && published.keeper.get().is_some() && bursts::takes_keys_from_most(&view) {
+        let began = calls.clock.now();
+        _ = tokio::time::timeout(DIALS_TIMEOUT, dial_all(&calls, &view)).await;
+        drop(view);
+        await_other_joiners(&calls, &published, calls.clock.now().since(began)).await;
+    }
+    calls.control.report_prepared().await;
+}
+
+/// Returns when the last dial has begun.
+async fn dial_all(calls: &Arc<Calls>, view: &View) {
+    let me = calls.me.node;
+    let mut others: Vec<_> =
+        view.members().filter(|member| member.state.is_present() && member.record.id() != me).collect();
+    // Each joiner begins after its own id, so that not all dial the same members first.
+    others.sort_by_key(|member| member.record.id() < me);
+    for members in others.chunks(DIALS_AT_ONCE) {
+        calls.dial_ahead(members);
+        while calls.connections.has_dials_queued() {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+}
+
+/// Waits until another joiner takes keys, but not for long. The members then build one ring for several joiners.
+async fn await_other_joiners(calls: &Calls, published: &Published, preparing_took: Duration) {
+    let view = calls.view();
+    let patience = PendingChanges::of(&view).patience_of_joiner(preparing_took);
+    let ring = view.ring().digest();
+    drop(view);
+    _ = tokio::time::timeout(patience, published.wait_for(|view| view.ring().digest() != ring)).await;
+}
