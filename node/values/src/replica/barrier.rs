@@ -1,6 +1,6 @@
 //! Finds out when no store has anything left to claim, copy or offer under the present members. Gaps close only then.
 //!
-//! The stores form a [tree](super::store_tree). A store that has finished asks its children whether they have, together with theirs. Then it
+//! The stores form a tree (`store_tree.rs`). A store that has finished asks its children whether they have, together with theirs. Then it
 //! asks its parent whether all have. So a change of the members costs each store a few messages, whatever the size of the cluster.
 
 use std::time::Duration;
