@@ -10,7 +10,9 @@ impl<W> Replica<W> {
         }
         assert!(!self.peers.contains(&self.config.me), "a store is no peer of itself");
         assert!(self.versions.settled() <= self.versions.last(), "only versions that exist are settled");
-        if self.barrier.is_passed() {
+        // Without owners, the barrier restores no value, so members that have returned still count as lost.
+        let has_owners = self.view.as_ref().is_some_and(|view| !view.ring.members().is_empty());
+        if self.barrier.is_passed() && has_owners {
             assert!(self.peers.values().all(|peer| peer.apart_since.is_none()), "the barrier ends each partition");
         }
         for sent in self.requests.in_flight() {
