@@ -249,6 +249,7 @@ impl<W> Replica<W> {
         // Until the view is replaced below, these steps compare it with the previous one.
         self.note_deaths(now, &view);
         self.note_losses(now, &view);
+        self.note_shrinking(now, &view);
         let must_claim_anew = self.may_have_shared_keys(&view);
         let has_same_places = self.view.as_ref().is_some_and(|previous| previous.places_like(&view));
         let moves_nothing = has_same_places && !must_claim_anew && !self.claims.needs_renewal();

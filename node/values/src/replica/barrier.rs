@@ -209,7 +209,7 @@ impl<W> Replica<W> {
 
     fn pass_barrier(&mut self, now: Instant) {
         self.barrier.next_attempt = None;
-        self.claims.note_barrier_passed();
+        self.claims.note_barrier_passed(self.owns_keys());
         let Some(view) = &self.view else { return };
         let return_of = |node: NodeId, lost: &Lost| match self.peers.get(&node) {
             Some(peer) if peer.process.life == lost.life => Return::WithValues,

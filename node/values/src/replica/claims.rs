@@ -17,18 +17,15 @@ use super::message::{self, Appended, ClaimOptions, Cursor, HeldGroup, Item, Item
 use super::peer::{Kind, Peer};
 use super::{MESSAGE_BYTES, Replica, Sent};
 
+mod asking;
+
+pub(super) use asking::Seniority;
+
 /// Most groups in one claim. The answer covers as many of them as fit into a message.
 const GROUPS_MAX: usize = 4_096;
 const GROUPS_MIN: usize = 4;
 /// Most groups in one claim for which calls wait.
 const URGENT_GROUPS_MAX: usize = 16;
-
-/// How many nodes may have copies of a key whose owner has died: the next ones of the ring. Copies are with the first of them, unless
-/// nodes were slow or have just joined.
-const NEXT_MAX: usize = 16;
-
-/// How many nodes may have owned a key before the joiners that now come first on the ring.
-const EARLIER_MAX: usize = 4;
 
 /// About how long the answer to a claim is on its way.
 const CLAIM_TAKES: Duration = Duration::from_millis(20);
@@ -51,6 +48,10 @@ pub(super) struct Claims<W> {
     /// Whether this node's share of the ring has changed since the last barrier. It may then win back cells that it has told another
     /// claimant it does not serve, and must not get them from a store whose ring is older than that answer.
     may_win_back: bool,
+    /// Whether this node owned keys at the last barrier, and members have only joined since.
+    is_established: bool,
+    /// When a member has last gone, or has given up keys.
+    shrunk_at: Option<Instant>,
     /// Until when other nodes are expected to claim what this one has served.
     expected_until: Instant,
 }
@@ -102,6 +103,8 @@ impl<W> Claims<W> {
             needs_renewal: false,
             given: GroupMap::default(),
             may_win_back: false,
+            is_established: false,
+            shrunk_at: None,
             expected_until: Instant::ORIGIN,
         }
     }
@@ -143,6 +146,7 @@ impl<W> Claims<W> {
     /// Forgets what the store serves, and all answers to its claims: other nodes may have owned the keys in the meantime.
     pub(super) fn stop_serving(&mut self) {
         self.needs_renewal = true;
+        self.is_established = false;
         self.serving.clear();
         for claim in self.open.values_mut() {
             claim.cells.clear();
@@ -157,8 +161,9 @@ impl<W> Claims<W> {
         self.given = GroupMap::default();
     }
 
-    pub(super) fn note_barrier_passed(&mut self) {
+    pub(super) fn note_barrier_passed(&mut self, owns_keys: bool) {
         self.may_win_back = false;
+        self.is_established = owns_keys;
     }
 
     pub(super) fn note_new_ring(&mut self, now: Instant) {
@@ -242,87 +247,6 @@ impl<W> Replica<W> {
         for group in self.claims.open.groups() {
             self.finish_claim(now, group);
         }
-    }
-
-    /// Asks the peers whose answers a claim needs now. Returns whether there are any.
-    fn ask(&mut self, group: u16) -> bool {
-        let needed = self.needed_peers(group);
-        let Some(claim) = self.claims.open.get_mut(group) else { return false };
-        claim.unanswered = 0;
-        let mut ask = |peer: &mut Peer| {
-            claim.unanswered += 1;
-            if peer.claims.asked.insert(group) {
-                if !peer.claims.has_unsent() || !claim.waiting.is_empty() {
-                    self.requests.note_ready(peer.process.node);
-                }
-                peer.claims.queue(group, None, !claim.waiting.is_empty());
-            }
-        };
-        if let Some(nodes) = needed {
-            for node in nodes {
-                ask(self.peers.get_mut(&node).expect("only peers have to answer"));
-            }
-        } else {
-            for peer in self.peers.values_mut().filter(|peer| peer.has_to_answer(group)) {
-                ask(peer);
-            }
-        }
-        claim.unanswered > 0
-    }
-
-    /// The peers whose answers a claim needs now. `None`: all that have not answered.
-    fn needed_peers(&mut self, group: u16) -> Option<Vec<NodeId>> {
-        let claim = self.claims.open.get(group)?;
-        let last = claim.last.as_ref().filter(|last| !last.is_empty())?;
-        let of_last = self.unheard_among(last, group);
-        if !of_last.is_empty() {
-            return Some(of_last);
-        }
-        let are_gone = last.iter().all(|node| *node != self.config.me && !self.peers.contains(node));
-        // The last owners were still claiming the cells themselves. With many such claims, their predecessors are all members.
-        if !are_gone && self.claims.len() >= self.peers.len() {
-            return None;
-        }
-        let next = match &claim.next {
-            Some(next) => next.clone(),
-            None if are_gone => self.possible_holders(group, &claim.cells),
-            None => self.first_owners(group, &claim.cells, EARLIER_MAX),
-        };
-        let of_next = self.unheard_among(&next, group);
-        self.claims.open.get_mut(group)?.next = Some(next);
-        (are_gone || !of_next.is_empty()).then_some(of_next)
-    }
-
-    fn unheard_among(&self, nodes: &BTreeSet<NodeId>, group: u16) -> Vec<NodeId> {
-        let has_to_answer = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_to_answer(group));
-        nodes.iter().copied().filter(has_to_answer).collect()
-    }
-
-    /// The next nodes of the ring for these cells of a group, and all that own no keys: they may just have given them up.
-    fn possible_holders(&self, group: u16, cells: &[u64]) -> BTreeSet<NodeId> {
-        let Some(view) = &self.view else { return BTreeSet::new() };
-        let owns_keys = |node: &NodeId| view.ring.members().binary_search_by_key(node, |member| member.id).is_ok();
-        let mut holders = self.first_owners(group, cells, NEXT_MAX + self.peers.count_unable());
-        holders.extend(self.peers.nodes().filter(|node| !owns_keys(node)));
-        holders
-    }
-
-    /// At least the first `count` nodes of the ring for each of these cells of a group.
-    fn first_owners(&self, group: u16, cells: &[u64], count: usize) -> BTreeSet<NodeId> {
-        let Some(view) = &self.view else { return BTreeSet::new() };
-        // The first owner of each zone comes before all others.
-        let zones: BTreeSet<_> = view.ring.members().iter().map(|member| &member.zone).collect();
-        let mut key_hashes: Vec<_> =
-            numbers(cells).map(|cell| self.config.layout.place_of(group.into(), cell)).collect();
-        key_hashes.dedup_by_key(|key_hash| view.ring.arc(*key_hash));
-        let mut owners = BTreeSet::new();
-        for key_hash in key_hashes {
-            if owners.len() >= view.ring.members().len() {
-                break;
-            }
-            owners.extend(view.ring.owners(key_hash, count + zones.len()).into_iter().map(|owner| owner.id));
-        }
-        owners
     }
 
     /// Serves the cells of a claim once it has all the answers that it needs.
@@ -478,6 +402,7 @@ impl<W> Replica<W> {
             outages: self.gaps.told(now),
             conflicts: Vec::new(),
             has_other_ring,
+            is_established: Some(self.claims.is_established && !has_other_ring),
         };
         codec::encode(&appended, &mut response);
         response

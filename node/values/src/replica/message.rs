@@ -293,6 +293,8 @@ pub(super) struct Appended {
     pub(super) conflicts: Vec<Replaced>,
     /// The responder has another ring than the claim names. It has only answered for the cells that it gives up.
     pub(super) has_other_ring: bool,
+    /// Whether the responder owned keys at the last barrier, and members have only joined since. `None`: it does not say.
+    pub(super) is_established: Option<bool>,
 }
 
 pub(super) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Appended), Malformed> {
@@ -301,8 +303,9 @@ pub(super) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Append
     let (history, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (outages, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (conflicts, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let has_other_ring = codec::decode_long(rest).unwrap_or_default();
-    Ok((response, Appended { missing, history, outages, conflicts, has_other_ring }))
+    let (has_other_ring, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let (is_established, _) = codec::decode_long_prefix(rest).unwrap_or_default();
+    Ok((response, Appended { missing, history, outages, conflicts, has_other_ring, is_established }))
 }
 
 #[cfg(test)]
@@ -350,6 +353,8 @@ mod tests {
         assert_eq!(decode_with_appended(&[&have[..], &appended, &[1, 2]].concat()).unwrap().1, of_0_1_2);
         let of_other_ring = decode_with_appended(&[&have[..], &[0, 0, 0, 0, 0, 1]].concat()).unwrap().1;
         assert_eq!(of_other_ring, Appended { has_other_ring: true, ..Appended::default() });
+        let of_established = decode_with_appended(&[&have[..], &[0, 0, 0, 0, 0, 0, 1, 1]].concat()).unwrap().1;
+        assert_eq!(of_established, Appended { is_established: Some(true), ..Appended::default() });
         assert!(!decode_request(&bytes[0]).unwrap().1.takes_other_ring);
         assert!(decode_request(&[&bytes[0][..], &[1]].concat()).unwrap().1.takes_other_ring);
         let edits = encode(&(EDITS, Edits { time: 5, items: vec![item], bases: vec![(0, Base(8, 9))] }));

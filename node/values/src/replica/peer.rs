@@ -8,6 +8,7 @@ use swimring_membership::{Instance, Instant};
 use super::backoff::Backoff;
 use super::barrier::Stage;
 use super::changes::Changes;
+use super::claims::Seniority;
 use super::entries::{Entry, Lacked, PeerId};
 use super::group_set::GroupSet;
 use super::message::{self, Cursor};
@@ -140,6 +141,7 @@ pub(super) struct Peer {
     pub(super) takes_edits: bool,
     /// Whether it has said that it has saved values from before this store began.
     pub(super) has_earlier_values: bool,
+    pub(super) seniority: Seniority,
     pub(super) claims: PeerClaims,
     /// How many groups to claim at once: twice as many as have fitted into an answer.
     pub(super) groups_per_claim: usize,
@@ -183,6 +185,7 @@ impl Peer {
             is_able: true,
             takes_edits: false,
             has_earlier_values: false,
+            seniority: Seniority::Unknown,
             claims: PeerClaims::default(),
             groups_per_claim: 2_048,
             changes: Changes::default(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId};
 
-use super::claims::AskedGroup;
+use super::claims::{AskedGroup, Seniority};
 use super::conflicts::Source;
 use super::entries::PeerId;
 use super::message::{self, Appended, Edits, Request, Response};
@@ -288,6 +288,11 @@ impl<W> Replica<W> {
         match response {
             Response::Have { groups, items, .. } => {
                 peer.other_ring.succeed();
+                peer.seniority = match appended.is_established {
+                    None => Seniority::Unknown,
+                    Some(false) => Seniority::Recent,
+                    Some(true) => Seniority::Established(sent.at),
+                };
                 self.missing.hear(now, appended.missing, |node| node == self.config.me || self.peers.contains(&node));
                 self.hear_history(now, appended.history);
                 self.hear_outages(now, appended.outages);

@@ -1,6 +1,6 @@
 //! A store among many others.
 
-use super::message::{ClaimOptions, HeldGroup, Request, Response};
+use super::message::{Appended, ClaimOptions, HeldGroup, Request, Response};
 use super::*;
 
 const PEERS: usize = 100;
@@ -85,6 +85,69 @@ fn a_joiner_whose_last_owner_has_just_joined_asks_the_owners_before_it_and_not_a
     }
     assert!(store.claims.is_empty());
     assert!(asked.len() < PEERS / 2, "it has asked {} members", asked.len());
+}
+
+/// How many members a joiner asks if no member serves its keys, because they were on their way to another joiner.
+fn count_asked_in_vain(
+    says_established: impl Fn(usize) -> Option<bool>,
+    meanwhile: impl FnOnce(&mut Replica<u64>),
+) -> usize {
+    let now = Instant::from_millis(1_000);
+    let layout = Layout::new(ARCS_LOG2, ARCS_LOG2);
+    let old_members = || (1..=PEERS).map(|node| RingMember { weight: 10, ..member(node) });
+    let mut store = store(0, layout);
+    observe(&mut store, now, &ring_of(old_members()));
+    observe(&mut store, now, &ring_of(old_members().chain([member(0)])));
+    let mut in_flight: Vec<Outgoing> = std::iter::from_fn(|| store.poll_request(now)).collect();
+    meanwhile(&mut store);
+
+    let mut asked = BTreeSet::new();
+    while let Some(claim) = in_flight.pop() {
+        let is_established = says_established(asked.len());
+        asked.insert(claim.to.node);
+        let mut answer = give_up_cells_of(&ring_of([]), layout, &claim);
+        answer.extend(message::encode(&Appended { is_established, ..Appended::default() }));
+        store.handle_answer(now, claim.id, RequestOutcome::Body(&answer));
+        in_flight.extend(std::iter::from_fn(|| store.poll_request(now)));
+    }
+    assert!(store.claims.is_empty());
+    asked.len()
+}
+
+#[test]
+fn a_joiner_asks_no_further_than_a_member_that_owned_keys_at_the_last_barrier() {
+    assert_eq!(count_asked_in_vain(|_| Some(false), |_| {}), PEERS);
+    assert!(count_asked_in_vain(|_| Some(true), |_| {}) < PEERS / 2);
+}
+
+#[test]
+fn a_joiner_asks_all_members_if_a_last_owner_runs_an_earlier_release() {
+    assert_eq!(count_asked_in_vain(|answered| (answered > 0).then_some(true), |_| {}), PEERS);
+}
+
+#[test]
+fn a_joiner_asks_all_members_if_one_has_given_up_keys_meanwhile() {
+    let lower_weight = |store: &mut Replica<u64>| {
+        let members = (0..=PEERS).map(|node| RingMember { weight: if node < 2 { 1 } else { 10 }, ..member(node) });
+        observe(store, Instant::from_millis(1_000), &ring_of(members));
+    };
+    assert_eq!(count_asked_in_vain(|_| Some(true), lower_weight), PEERS);
+}
+
+#[test]
+fn a_store_is_established_from_a_barrier_until_a_member_gives_up_keys() {
+    let mut stores = Stores::new();
+    stores.run(None);
+    let now = stores.now;
+    let says_established = |store: &mut Replica<u64>, ring: Arc<Ring>| {
+        observe(store, now, &ring);
+        let claim = message::encode(&Request::Claim { ring: ring.digest(), time: 0, groups: vec![(0, None)] });
+        let answer = store.handle_request(now, process(2), &claim);
+        message::decode_with_appended(&answer).unwrap().1.is_established == Some(true)
+    };
+    assert!(says_established(&mut stores.all[0], ring_of([0, 1, 2].map(member))));
+    assert!(!says_established(&mut stores.all[1], ring_of([0, 1, 2].map(member))), "it has joined since");
+    assert!(!says_established(&mut stores.all[0], ring_of([0, 2].map(member))));
 }
 
 /// Stores that reach each other at once.
