@@ -97,6 +97,7 @@ mod rank {
     pub(crate) const LINK_PARTS: u8 = 3;
     pub(crate) const ADMISSION: u8 = 4;
     pub(crate) const BUDGET: u8 = 5;
+    pub(crate) const WATCHED: u8 = 6;
 }
 
 /// The longest deadline of a call.

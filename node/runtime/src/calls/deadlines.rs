@@ -1,5 +1,6 @@
 //! One timer for the deadlines of all attempts, so that a call needs no timer of its own.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,7 +9,8 @@ use tokio::sync::Notify;
 
 use super::peer_link::PeerLink;
 use super::shutdown::EndCallsOnDrop;
-use super::{Calls, Report};
+use super::{Calls, Report, rank};
+use crate::ordered_mutex::OrderedMutex;
 
 /// The value of `next_check` while no link has to be checked.
 const NEVER: u64 = u64::MAX;
@@ -18,18 +20,29 @@ pub(super) struct Deadlines {
     /// In nanoseconds of the node's clock.
     next_check: AtomicU64,
     moved_earlier: Notify,
+    /// The processes whose links are checked then. In a large cluster, most links are idle.
+    watched: OrderedMutex<BTreeSet<Instance>, { rank::WATCHED }>,
 }
 
 impl Deadlines {
     pub(super) fn new() -> Self {
-        Self { next_check: AtomicU64::new(NEVER), moved_earlier: Notify::new() }
+        Self { next_check: AtomicU64::new(NEVER), moved_earlier: Notify::new(), watched: OrderedMutex::default() }
     }
 
-    /// Makes sure that the links are checked by `deadline`.
-    pub(super) fn check_by(&self, deadline: Instant) {
+    /// Makes sure that a link is checked by `deadline`. To be called after the change that needs the check.
+    pub(super) fn check_by(&self, deadline: Instant, process: Instance, link: &PeerLink) {
+        self.watch(process, link);
         if deadline.as_nanos() < self.next_check.load(Ordering::Acquire) {
             self.lower_to(deadline);
             self.moved_earlier.notify_one();
+        }
+    }
+
+    fn watch(&self, process: Instance, link: &PeerLink) {
+        if !link.is_watched.load(Ordering::Acquire) {
+            let mut watched = self.watched.lock();
+            watched.insert(process);
+            link.is_watched.store(true, Ordering::Release);
         }
     }
 
@@ -66,8 +79,12 @@ fn check_links(calls: &Arc<Calls>) {
     let now = calls.clock.now();
     // An attempt that is queued from here on is either seen below or lowers the value again.
     calls.deadlines.next_check.store(NEVER, Ordering::Release);
-    for (process, link) in calls.links.in_order() {
+    let watched = std::mem::take(&mut *calls.deadlines.watched.lock());
+    for process in watched {
+        let Some(link) = calls.links.find(process) else { continue };
+        link.is_watched.store(false, Ordering::Release);
         if let Some(next) = check_link(calls, now, process, &link) {
+            calls.deadlines.watch(process, &link);
             calls.deadlines.lower_to(next);
         }
     }

@@ -117,16 +117,17 @@ impl Calls {
         let (report, receiver) = oneshot::channel();
         let deadline = outbound.deadline;
         let (queued, is_connected) = self.links.with(to, |link| {
-            link.queue(|held| {
+            let queued = link.queue(|held| {
                 let queued = held.enqueue(outbound, report);
                 if let (Ok(seq), Some(duplex)) = (&queued, duplex) {
                     link.duplex.lock().insert(*seq, duplex);
                 }
                 (queued, held.is_connected())
-            })
+            });
+            self.deadlines.check_by(deadline.min(now + ASKED_AFTER), to, link);
+            queued
         });
         let seq = queued.map_err(|(_, proof)| proof)?;
-        self.deadlines.check_by(deadline.min(now + ASKED_AFTER));
         if !is_connected {
             self.connect(to);
         }

@@ -35,6 +35,8 @@ pub(super) struct PeerLink {
     /// Duplex attempts that wait for their stream, with the bodies that follow.
     pub(super) duplex: LinkPart<HashMap<u64, Arc<DuplexCall>>>,
     pub(super) long_streams: StreamPermits,
+    /// Whether the next check of the [deadlines](super::deadlines) includes this link.
+    pub(super) is_watched: AtomicBool,
 }
 
 /// Wakes the writing tasks of one connection.
@@ -127,6 +129,7 @@ impl PeerLink {
             room: Notify::new(),
             arriving: OrderedMutex::default(),
             duplex: OrderedMutex::default(),
+            is_watched: AtomicBool::new(false),
             long_streams: StreamPermits::new(LONG_STREAMS_MAX),
         }
     }

@@ -54,7 +54,7 @@ fn upkeep_links(calls: &Arc<Calls>) {
             link.next_check(now)
         });
         if let Some(next_check) = next_check {
-            calls.deadlines.check_by(next_check);
+            calls.deadlines.check_by(next_check, process, &link);
         }
         if calls.links.remove_if_obsolete(process, view.may_return(process)) {
             calls.inbound.admission().forget(process);
