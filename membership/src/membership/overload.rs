@@ -44,6 +44,11 @@ impl Membership {
         wanted.min(allowed).clamp(1, SLOWDOWN_MAX)
     }
 
+    /// Whether this node lacks CPU time, by how late its timers are. Never true in a cluster of fewer than 32 members.
+    pub fn is_overloaded(&self) -> bool {
+        self.slowdown() > 1
+    }
+
     /// The time between two rounds of rumours.
     pub(super) fn rumour_period(&self) -> Duration {
         self.config.rumour_period * self.slowdown()

@@ -323,7 +323,7 @@ impl Membership {
     /// Sends the next ping, asks the helpers, or ends the probe, whichever is due.
     pub(super) fn on_probe_step(&mut self, now: Instant, due: Instant, seq: u32) {
         let floor = self.config.probe_step_floor;
-        let is_overloaded = self.slowdown() > 1;
+        let is_overloaded = self.is_overloaded();
         let Some(probe) = self.prober.probes.get_mut(&seq) else {
             return;
         };

@@ -33,6 +33,8 @@ const ASKED_PER_ROUND: usize = 5;
 const KEYS_GIVEN_UP_AFTER: Duration = Duration::from_secs(30);
 /// How long a node that no member can dial waits for other members to take the keys. If none does, it takes them itself.
 const KEYS_TAKEN_ANYWAY_AFTER: Duration = Duration::from_secs(10);
+/// How long overload may postpone the test of a node's ports. On some machines, timers are always late.
+const POSTPONED_MAX: Duration = Duration::from_secs(600);
 /// Most members that this node tests at the same time.
 const TESTED_MAX: usize = 256;
 
@@ -94,6 +96,8 @@ pub struct Reach {
     /// When the round is evaluated, or the next one begins.
     due: Option<Instant>,
     silent_rounds: u32,
+    /// When overload has first postponed a test, since the ports were last reached.
+    postponed_since: Option<Instant>,
     tested: BTreeMap<Peer, TestedPeer>,
     /// Members that have asked this node to dial them for calls, because they cannot dial it.
     dialled_back: BTreeSet<Peer>,
@@ -123,6 +127,7 @@ impl Reach {
             asked: BTreeMap::new(),
             due: None,
             silent_rounds: 0,
+            postponed_since: None,
             tested: BTreeMap::new(),
             dialled_back: BTreeSet::new(),
         }
@@ -152,6 +157,18 @@ impl Reach {
     pub fn complain(&mut self, now: Instant) {
         if self.standing == Standing::Reached && self.due.is_none() {
             self.due = Some(now);
+        }
+    }
+
+    /// The node lacks CPU time, which makes dials fail too. If it owns keys, it keeps them, and has its ports tested later.
+    ///
+    /// Giving them up would add a change of the ring to the load of all members.
+    pub(crate) fn note_overload(&mut self, now: Instant) {
+        let is_tested_now = self.may_own() && self.due.is_some_and(|due| due <= now);
+        if is_tested_now && now.since(*self.postponed_since.get_or_insert(now)) < POSTPONED_MAX {
+            self.standing = Standing::Reached;
+            self.asked.clear();
+            self.due = Some(now + ROUND_PAUSE_MAX);
         }
     }
 
@@ -250,6 +267,9 @@ impl Reach {
     fn set_standing(&mut self, standing: Standing, events: &mut Vec<ReachEvent>) {
         let before = self.may_own();
         self.standing = standing;
+        if standing == Standing::Reached {
+            self.postponed_since = None;
+        }
         if before != self.may_own() {
             self.earlier_rounds = self.round;
             events.push(if before { ReachEvent::Lost } else { ReachEvent::Reached });

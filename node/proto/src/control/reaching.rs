@@ -63,6 +63,9 @@ impl Control {
         if self.reach.poll_timeout().is_none_or(|due| now < due) {
             return false;
         }
+        if self.membership.is_overloaded() {
+            self.reach.note_overload(now);
+        }
         let roster = self.membership.roster();
         let cluster = ClusterState { has_others: roster.present_count() > 1, is_owned: self.others_own_keys() };
         let mut events = Vec::new();

@@ -98,6 +98,21 @@ fn most_members_must_fail_for_half_a_minute_before_a_node_gives_up_its_keys() {
 }
 
 #[test]
+fn an_overloaded_node_that_members_cannot_dial_keeps_its_keys_for_ten_minutes() {
+    let mut reach = Reach::new(at(0));
+    reach.trust();
+    reach.complain(at(0));
+    let mut now = at(0);
+    while reach.may_own() {
+        now = reach.poll_timeout().expect("its ports are tested again");
+        assert!(now < at(700), "the overload may never end");
+        reach.note_overload(now);
+        round(&mut reach, now, OTHERS, Some(NO));
+    }
+    assert!(now > at(600));
+}
+
+#[test]
 fn messages_round_trip_and_other_kinds_are_ignored() {
     for message in [
         ReachMessage::Ask { round: 3, calls: ([10, 0, 0, 1], 7_947).into() },
