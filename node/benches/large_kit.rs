@@ -21,7 +21,7 @@ const SPAN: Duration = Duration::from_secs(15);
 
 #[derive(Parser)]
 struct Arguments {
-    /// The sizes of the cluster, in rising order. Memory grows with the square: 250 nodes take 7 GiB.
+    /// The sizes of the cluster, in rising order. 250 nodes take 5 GiB, and 1,000 take 13 GiB and half an hour.
     #[arg(long, default_values_t = [125, 250])]
     nodes: Vec<usize>,
     /// Set by `cargo bench`. Without it, as in `cargo test --benches`, a small cluster shows that the benchmark works.
