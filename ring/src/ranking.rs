@@ -23,14 +23,26 @@ impl Ring {
     /// # Panics
     /// If there are more than 65,535 members.
     pub fn ranking_of(&self, members: impl IntoIterator<Item = RingMember>) -> Ranking {
-        let placement = self.placement();
-        let owners = Owners::of(placement, members, Some(&self.owners));
-        let digest = Self::digest_of(placement, owners.members());
-        Ranking { placement, owners, digest }
+        Ranking::of(self.placement(), members, &self.owners)
     }
 }
 
 impl Ranking {
+    fn of(placement: Placement, members: impl IntoIterator<Item = RingMember>, similar: &Owners) -> Self {
+        let owners = Owners::of(placement, members, Some(similar));
+        let digest = Ring::digest_of(placement, owners.members());
+        Self { placement, owners, digest }
+    }
+
+    /// The same as [`Ring::ranking_of`]. It is quickest for members that this ranking has.
+    ///
+    /// # Panics
+    /// If there are more than 65,535 members.
+    #[must_use]
+    pub fn ranking_of(&self, members: impl IntoIterator<Item = RingMember>) -> Self {
+        Self::of(self.placement, members, &self.owners)
+    }
+
     /// The same as [`Ring::members`].
     pub fn members(&self) -> &[RingMember] {
         self.owners.members()

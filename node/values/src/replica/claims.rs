@@ -399,7 +399,7 @@ impl<W> Replica<W> {
         let appended = Appended {
             missing: self.missing.told(now),
             history: self.history(now),
-            outages: self.gaps.told(now),
+            outages: self.gaps.told_to_claimant(now, from),
             conflicts: Vec::new(),
             has_other_ring,
             is_established: Some(self.claims.is_established && !has_other_ring),

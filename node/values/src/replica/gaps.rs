@@ -160,6 +160,25 @@ impl Outage {
         !self.lost.is_empty() && self.rings.iter().any(is_lost_under)
     }
 
+    /// Whether a ring is the first one without some lost members. It then covers no further keys, until one of them has returned.
+    fn is_implied(&self, ring: &Ranking) -> bool {
+        // Both lists are sorted by id.
+        let mut remaining = ring.members().iter().peekable();
+        let remains_or_is_lost =
+            |member: &RingMember| remaining.next_if_eq(&member).is_some() || self.lost.contains_key(&member.id);
+        self.rings[0].members().iter().all(remains_or_is_lost) && remaining.next().is_none()
+    }
+
+    fn report<'a>(&self, now: Instant, rings: impl IntoIterator<Item = &'a Ranking>) -> OutageReport {
+        let members = |ring: &Ranking| ring.members().iter().map(ReportedMember::of).collect();
+        OutageReport {
+            rings: rings.into_iter().map(members).collect(),
+            lost: self.lost.clone(),
+            is_over: self.is_over,
+            ends_in_s: self.ends.since(now).as_secs(),
+        }
+    }
+
     /// Whether it [covers](Self::covers) any key hash.
     fn covers_any(&self, copies: u8) -> bool {
         self.rings.iter().any(|ring| has_gap(ring.members(), |node| self.lost.contains_key(&node), copies))
@@ -188,7 +207,7 @@ fn count_zones(members: &[&RingMember]) -> usize {
 impl Gaps {
     /// Whether any member is lost. If not, there is no gap.
     pub(super) fn has_losses(&self) -> bool {
-        self.0.iter().any(|outage| !outage.lost.is_empty())
+        self.with_losses().next().is_some()
     }
 
     /// Whether a value at `key_hash` with so many copies may be missing.
@@ -324,12 +343,30 @@ impl Gaps {
 
     /// What to tell other stores.
     pub(super) fn told(&self, now: Instant) -> Vec<OutageReport> {
-        self.describe(now, |outage| !outage.lost.is_empty())
+        self.with_losses().map(|outage| outage.report(now, &outage.rings)).collect()
+    }
+
+    /// What to tell a process that claims keys. When a zone dies, each store sees other rings, and almost all claim from all.
+    ///
+    /// Lost members count as returned only at the barrier, whose messages carry all rings. Only a lost process itself knows it earlier.
+    pub(super) fn told_to_claimant(&self, now: Instant, claimant: Instance) -> Vec<OutageReport> {
+        if self.heard_at(claimant).is_some() {
+            return self.told(now);
+        }
+        let report = |outage: &Outage| {
+            let later = outage.rings[1..].iter().filter(|ring| !outage.is_implied(ring));
+            outage.report(now, outage.rings[..1].iter().chain(later))
+        };
+        self.with_losses().map(report).collect()
+    }
+
+    fn with_losses(&self) -> impl Iterator<Item = &Outage> {
+        self.0.iter().filter(|outage| !outage.lost.is_empty())
     }
 
     /// What to save. A start from the files needs the present rings as well.
     pub(super) fn saved(&self, now: Instant) -> Vec<OutageReport> {
-        let mut outages = self.describe(now, |_| true);
+        let mut outages: Vec<OutageReport> = self.0.iter().map(|outage| outage.report(now, &outage.rings)).collect();
         // When all members leave, the last rings are small. But the files of a member keep what it has handed over.
         for outage in outages.iter_mut().filter(|outage| !outage.is_over) {
             let members = outage.rings[0].len();
@@ -338,29 +375,27 @@ impl Gaps {
         outages
     }
 
-    fn describe(&self, now: Instant, is_wanted: impl Fn(&&Outage) -> bool) -> Vec<OutageReport> {
-        let members = |ring: &Ranking| ring.members().iter().map(ReportedMember::of).collect();
-        let tell = |outage: &Outage| OutageReport {
-            rings: outage.rings.iter().map(members).collect(),
-            lost: outage.lost.clone(),
-            is_over: outage.is_over,
-            ends_in_s: outage.ends.since(now).as_secs(),
-        };
-        self.0.iter().filter(is_wanted).map(tell).collect()
-    }
-
-    /// Most stores report the same rings, and making a ranking takes far longer than finding it.
-    fn ranking_of(&self, present: &Ring, members: Vec<ReportedMember>) -> Ranking {
-        let members: Vec<RingMember> = members.into_iter().take(u16::MAX.into()).map(ring_member).collect();
-        let known = self.0.iter().flat_map(|outage| &outage.rings).find(|ring| ring.members() == members);
-        known.cloned().unwrap_or_else(|| present.ranking_of(members))
+    /// Making a ranking takes far longer than finding it, and longest from one that lacks many of its members.
+    fn rankings_of(&self, present: &Ring, reported: Vec<Vec<ReportedMember>>) -> Vec<Ranking> {
+        let mut rankings: Vec<Ranking> = Vec::new();
+        for members in reported.into_iter().take(RINGS_MAX) {
+            let members: Vec<RingMember> = members.into_iter().take(u16::MAX.into()).map(ring_member).collect();
+            let known = self.0.iter().flat_map(|outage| &outage.rings).find(|ring| ring.members() == members);
+            let ranking = match (known, rankings.first()) {
+                (Some(known), _) => known.clone(),
+                (None, Some(first)) => first.ranking_of(members),
+                (None, None) => present.ranking_of(members),
+            };
+            rankings.push(ranking);
+        }
+        rankings
     }
 
     /// Learns of the outages that another store has seen. `ring` is the present one.
     pub(super) fn hear(&mut self, now: Instant, ring: &Ring, told: Vec<OutageReport>) {
         for OutageReport { rings, lost, is_over, ends_in_s } in told {
-            let rankings = rings.into_iter().take(RINGS_MAX).map(|members| self.ranking_of(ring, members));
-            let rings: Vec<Ranking> = rankings.filter(|ring| owners(ring).next().is_some()).collect();
+            let mut rings = self.rankings_of(ring, rings);
+            rings.retain(|ring| owners(ring).next().is_some());
             let ends = now + Duration::from_secs(ends_in_s).min(LASTS);
             if !rings.is_empty() {
                 self.add(Outage { rings, lost, is_over, ends });
@@ -508,5 +543,21 @@ mod tests {
         }
         assert!(key_hashes().all(|key_hash| joiner.cover(key_hash, 1) == gaps.cover(key_hash, 1)));
         assert_eq!(joiner.told(NOW), gaps.told(NOW));
+    }
+
+    #[test]
+    fn a_claimant_gets_only_the_rings_that_add_to_its_gaps() {
+        let mut gaps = after_losing("abcdEFG", "bEc");
+        gaps.note_ring(NOW, &ring("adFGx"));
+        gaps.note_lost(NOW, id('x'), &loss_of('x'));
+        let told = gaps.told_to_claimant(NOW, Instance { node: id('j'), life: 1 });
+        assert_eq!(told[0].rings.len(), 2, "the first, and the one with a joiner");
+
+        let mut claimant = Gaps::default();
+        claimant.hear(NOW, &ring("adFGj"), told);
+        for copies in 0..4 {
+            assert!(key_hashes().all(|key_hash| claimant.cover(key_hash, copies) == gaps.cover(key_hash, copies)));
+        }
+        assert_eq!(gaps.told_to_claimant(NOW, Instance { node: id('b'), life: 1 }), gaps.told(NOW), "it has returned");
     }
 }
