@@ -295,10 +295,9 @@ impl<W> Replica<W> {
         self.majority.note_new_ring(now);
         self.versions.note_new_ring();
         let time = self.time(now);
-        let offers_at = now + self.offer_pause();
         for (node, peer) in self.peers.iter_mut() {
             peer.counts_since = time;
-            peer.next_offer_at = offers_at;
+            peer.offers_paused_at = now;
             // A peer that had another ring may have the same one now.
             if peer.other_ring.cut_short(now) {
                 self.requests.note_ready(*node);

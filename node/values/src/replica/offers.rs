@@ -24,6 +24,16 @@ impl<W> Replica<W> {
         (PAUSE_PER_PEER * self.peers.len() as u32).min(PAUSE_MAX)
     }
 
+    /// When a pause of offers ends. It is longer while answers are slow, because offers would delay the moves that owners wait for.
+    fn end_of_pause(&self, began: Instant) -> Instant {
+        let usual_end = began + self.offer_pause();
+        // A node that drains cannot end before its offers are answered.
+        if !self.owns_keys() {
+            return usual_end;
+        }
+        usual_end.max(self.requests.window.end_of_round(began, self.peers.len()))
+    }
+
     /// Finds out which entries of a group other nodes should have, and to whom this node has to offer what it has.
     pub(super) fn check(&mut self, now: Instant, group: u16) {
         self.confirm_guesses(group);
@@ -92,8 +102,9 @@ impl<W> Replica<W> {
 
     pub(super) fn offer_request(&mut self, now: Instant, node: NodeId) -> Option<(Sent, Vec<u8>)> {
         let peer = self.peers.get(&node).filter(|peer| !peer.offers.is_empty())?;
-        if now < peer.next_offer_at {
-            self.requests.note_ready_at(peer.next_offer_at, node);
+        let end_of_pause = self.end_of_pause(peer.offers_paused_at);
+        if now < end_of_pause {
+            self.requests.note_ready_at(end_of_pause, node);
             return None;
         }
         let mut sent = self.sent(now, node, Kind::Offer);
@@ -178,8 +189,7 @@ impl<W> Replica<W> {
     pub(super) fn note_verdicts(&mut self, now: Instant, sent: &Sent, verdicts: &[Verdict]) {
         // A full message says little about the next one.
         if verdicts.contains(&Verdict::Later) && verdicts.len() < OFFERED_MAX {
-            let offers_at = now + self.offer_pause();
-            self.peers.get_mut(&sent.to).expect("answers of former peers are dropped").next_offer_at = offers_at;
+            self.peers.get_mut(&sent.to).expect("answers of former peers are dropped").offers_paused_at = now;
         }
         for (offered, verdict) in sent.entries.iter().zip(verdicts) {
             match verdict {

@@ -167,8 +167,8 @@ pub(super) struct Peer {
     pub(super) failed: Backoff,
     /// Delays claims after it has answered that it has another ring.
     pub(super) other_ring: Backoff,
-    /// Until then it is probably still moving the entries that it would be offered.
-    pub(super) next_offer_at: Instant,
+    /// When the ring has changed, or it has said "later". For a while it is probably still moving the entries that it would be offered.
+    pub(super) offers_paused_at: Instant,
 }
 
 impl Peer {
@@ -200,7 +200,7 @@ impl Peer {
             in_flight: Default::default(),
             failed: Backoff::default(),
             other_ring: Backoff::default(),
-            next_offer_at: Instant::ORIGIN,
+            offers_paused_at: Instant::ORIGIN,
         }
     }
 

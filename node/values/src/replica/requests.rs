@@ -73,7 +73,7 @@ pub(super) struct Requests {
     ready: BTreeSet<NodeId>,
     /// When peers become ready again after a failure.
     retries: BTreeSet<(Instant, NodeId)>,
-    window: Window,
+    pub(super) window: Window,
     /// The peers that become ready, one at a time, while the window has a free slot.
     held_back: BTreeSet<NodeId>,
     /// They take turns, from this one on.

@@ -68,6 +68,11 @@ impl Window {
         self.measured_at = now;
     }
 
+    /// When so many peers would have answered one after the other, or the estimate for that expires.
+    pub(super) fn end_of_round(&self, began: Instant, peers: usize) -> Instant {
+        (began + self.typical * peers as u32).min(self.measured_at + ESTIMATE_LASTS)
+    }
+
     fn patience(&self) -> Duration {
         OVERDUE_MIN.max(self.typical * OVERDUE_FACTOR)
     }

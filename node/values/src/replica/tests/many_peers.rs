@@ -1,6 +1,6 @@
 //! A store among many others.
 
-use super::message::{Appended, ClaimOptions, HeldGroup, Request, Response};
+use super::message::{Appended, ClaimOptions, HeldGroup, Request, Response, Verdict};
 use super::*;
 
 const PEERS: usize = 100;
@@ -230,6 +230,35 @@ fn first_owner(now: Instant, layout: Layout, key_hashes: &[KeyHash]) -> Replica<
         owner.put(now, *key_hash, content, WriteOptions::default()).unwrap();
     }
     owner
+}
+
+/// How often a store offers a value within a minute, if the owner takes so long to say "later".
+fn count_offers(answers_take: Duration) -> usize {
+    let began = Instant::from_millis(1_000);
+    let ring = ring_of((0..=PEERS).map(member));
+    let key_hash = KeyHash(0);
+    assert_ne!(ring.owner(key_hash), Ok(id(0)));
+    let mut store = first_owner(began, Layout::new(2, ARCS_LOG2), &[key_hash]);
+    observe(&mut store, began, &ring);
+
+    let mut now = began;
+    let mut offers = 0;
+    while now.since(began) < Duration::from_secs(60) {
+        now = now + Duration::from_millis(100);
+        while store.handle_timeout(now) {}
+        let Some(offer) = store.poll_request(now) else { continue };
+        offers += 1;
+        now = now + answers_take;
+        let later = Response::Offered { time: store.time(now), verdicts: vec![Verdict::Later] };
+        store.handle_answer(now, offer.id, RequestOutcome::Body(&message::encode(&later)));
+    }
+    offers
+}
+
+#[test]
+fn offers_are_repeated_less_often_while_answers_are_slow() {
+    assert!(count_offers(Duration::from_millis(1)) > 20);
+    assert!((2..5).contains(&count_offers(Duration::from_secs(1))));
 }
 
 /// Delivers the claims of node 1 to node 0. No other member answers.
