@@ -4,12 +4,16 @@
 //! all its nodes in one of these rings are lost. The [barrier](super::barrier) says when the copies exist again, and when members that
 //! have returned have handed over what they had.
 
+mod reports;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{KeyHash, Ranking, Ring, RingMember};
+
+pub(super) use self::reports::OutageReport;
 
 /// A gap is given up after this time. It outlasts a partition over a long weekend.
 const LASTS: Duration = Duration::from_secs(7 * 86_400);
@@ -62,73 +66,6 @@ struct Outage {
     ends: Instant,
 }
 
-/// An [`Outage`] in a message.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct OutageReport {
-    rings: Vec<Vec<ReportedMember>>,
-    lost: BTreeMap<NodeId, Lost>,
-    is_over: bool,
-    /// A duration, because clocks differ.
-    ends_in_s: u64,
-}
-
-impl OutageReport {
-    /// An ongoing outage under a ring of only these members. Once they are lost, it covers all keys.
-    pub(super) fn of_unknown_ring(members: impl Iterator<Item = NodeId>) -> Self {
-        let ring = members.map(ReportedMember::unknown).collect();
-        Self { rings: vec![ring], lost: BTreeMap::new(), is_over: false, ends_in_s: 0 }
-    }
-
-    /// The loss of a member that may have any key, and of which only the id is known.
-    pub(super) fn of_unknown_member(node: NodeId) -> Self {
-        let lost = Lost { name: format!("the node with the id {node}"), life: 0, heard_at: 0 };
-        let ring = vec![ReportedMember::unknown(node)];
-        Self { rings: vec![ring], lost: [(node, lost)].into(), is_over: true, ends_in_s: LASTS.as_secs() }
-    }
-
-    /// When a member was last heard, if it is lost.
-    pub(super) fn heard_at(&self, node: NodeId) -> Option<u64> {
-        self.lost.get(&node).map(|lost| lost.heard_at)
-    }
-
-    /// Whether it is ongoing, and this member has owned keys in it.
-    pub(super) fn involves(&self, node: NodeId) -> bool {
-        !self.is_over && self.rings.iter().flatten().any(|member| member.id == node)
-    }
-
-    /// Whether it is ongoing, and values with so many copies would be missing without these members.
-    pub(super) fn depends_on(&self, is_lost: impl Fn(NodeId) -> bool, copies: u8) -> bool {
-        let has_gap_under = |ring: &Vec<ReportedMember>| {
-            let members: Vec<RingMember> = ring.iter().cloned().map(ring_member).collect();
-            has_gap(&members, &is_lost, copies)
-        };
-        !self.is_over && self.rings.iter().any(has_gap_under)
-    }
-}
-
-/// A member of a ring in a message.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct ReportedMember {
-    id: NodeId,
-    weight: u16,
-    zone: Option<String>,
-}
-
-impl ReportedMember {
-    fn of(member: &RingMember) -> Self {
-        Self { id: member.id, weight: member.weight, zone: member.zone.clone() }
-    }
-
-    /// A member of which only the id is known.
-    fn unknown(id: NodeId) -> Self {
-        Self { id, weight: 1, zone: None }
-    }
-}
-
-fn ring_member(member: ReportedMember) -> RingMember {
-    RingMember { id: member.id, weight: member.weight, zone: member.zone }
-}
-
 /// The outages that a store knows of.
 #[derive(Debug, Default)]
 pub(super) struct Gaps(Vec<Outage>);
@@ -158,25 +95,6 @@ impl Outage {
                 && ring.owners(key_hash, usize::from(copies) + 1).iter().all(|owner| self.lost.contains_key(&owner.id))
         };
         !self.lost.is_empty() && self.rings.iter().any(is_lost_under)
-    }
-
-    /// Whether a ring is the first one without some lost members. It then covers no further keys, until one of them has returned.
-    fn is_implied(&self, ring: &Ranking) -> bool {
-        // Both lists are sorted by id.
-        let mut remaining = ring.members().iter().peekable();
-        let remains_or_is_lost =
-            |member: &RingMember| remaining.next_if_eq(&member).is_some() || self.lost.contains_key(&member.id);
-        self.rings[0].members().iter().all(remains_or_is_lost) && remaining.next().is_none()
-    }
-
-    fn report<'a>(&self, now: Instant, rings: impl IntoIterator<Item = &'a Ranking>) -> OutageReport {
-        let members = |ring: &Ranking| ring.members().iter().map(ReportedMember::of).collect();
-        OutageReport {
-            rings: rings.into_iter().map(members).collect(),
-            lost: self.lost.clone(),
-            is_over: self.is_over,
-            ends_in_s: self.ends.since(now).as_secs(),
-        }
     }
 
     /// Whether it [covers](Self::covers) any key hash.
@@ -254,6 +172,10 @@ impl Gaps {
         for outage in &mut self.0 {
             outage.lost.retain(|node, lost| *node != me.node || lost.life != me.life);
         }
+    }
+
+    fn with_losses(&self) -> impl Iterator<Item = &Outage> {
+        self.0.iter().filter(|outage| !outage.lost.is_empty())
     }
 
     fn ongoing(&mut self) -> impl Iterator<Item = &mut Outage> {
@@ -338,68 +260,6 @@ impl Gaps {
             && let Some(index) = (0..self.0.len()).min_by_key(least)
         {
             self.0.remove(index);
-        }
-    }
-
-    /// What to tell other stores.
-    pub(super) fn told(&self, now: Instant) -> Vec<OutageReport> {
-        self.with_losses().map(|outage| outage.report(now, &outage.rings)).collect()
-    }
-
-    /// What to tell a process that claims keys. When a zone dies, each store sees other rings, and almost all claim from all.
-    ///
-    /// Lost members count as returned only at the barrier, whose messages carry all rings. Only a lost process itself knows it earlier.
-    pub(super) fn told_to_claimant(&self, now: Instant, claimant: Instance) -> Vec<OutageReport> {
-        if self.heard_at(claimant).is_some() {
-            return self.told(now);
-        }
-        let report = |outage: &Outage| {
-            let later = outage.rings[1..].iter().filter(|ring| !outage.is_implied(ring));
-            outage.report(now, outage.rings[..1].iter().chain(later))
-        };
-        self.with_losses().map(report).collect()
-    }
-
-    fn with_losses(&self) -> impl Iterator<Item = &Outage> {
-        self.0.iter().filter(|outage| !outage.lost.is_empty())
-    }
-
-    /// What to save. A start from the files needs the present rings as well.
-    pub(super) fn saved(&self, now: Instant) -> Vec<OutageReport> {
-        let mut outages: Vec<OutageReport> = self.0.iter().map(|outage| outage.report(now, &outage.rings)).collect();
-        // When all members leave, the last rings are small. But the files of a member keep what it has handed over.
-        for outage in outages.iter_mut().filter(|outage| !outage.is_over) {
-            let members = outage.rings[0].len();
-            outage.rings.retain(|ring| ring.len() >= members);
-        }
-        outages
-    }
-
-    /// Making a ranking takes far longer than finding it, and longest from one that lacks many of its members.
-    fn rankings_of(&self, present: &Ring, reported: Vec<Vec<ReportedMember>>) -> Vec<Ranking> {
-        let mut rankings: Vec<Ranking> = Vec::new();
-        for members in reported.into_iter().take(RINGS_MAX) {
-            let members: Vec<RingMember> = members.into_iter().take(u16::MAX.into()).map(ring_member).collect();
-            let known = self.0.iter().flat_map(|outage| &outage.rings).find(|ring| ring.members() == members);
-            let ranking = match (known, rankings.first()) {
-                (Some(known), _) => known.clone(),
-                (None, Some(first)) => first.ranking_of(members),
-                (None, None) => present.ranking_of(members),
-            };
-            rankings.push(ranking);
-        }
-        rankings
-    }
-
-    /// Learns of the outages that another store has seen. `ring` is the present one.
-    pub(super) fn hear(&mut self, now: Instant, ring: &Ring, told: Vec<OutageReport>) {
-        for OutageReport { rings, lost, is_over, ends_in_s } in told {
-            let mut rings = self.rankings_of(ring, rings);
-            rings.retain(|ring| owners(ring).next().is_some());
-            let ends = now + Duration::from_secs(ends_in_s).min(LASTS);
-            if !rings.is_empty() {
-                self.add(Outage { rings, lost, is_over, ends });
-            }
         }
     }
 }
