@@ -22,6 +22,14 @@ class Case(NamedTuple):
     load: Load
     # Runs meanwhile. Only its CPU time shows in the figures.
     background: Load | None = None
+    # Runs before, so that reads find their keys.
+    fill: Load | None = None
+
+
+def large_values(command, value_bytes):
+    load = Load(command, requests=1_000_000_000 // value_bytes, clients=20, keys=100, value_bytes=value_bytes)
+    fill = load._replace(command="set", requests=1_000) if command == "get" else None
+    return Case(load, fill=fill)
 
 
 CASES = {
@@ -31,6 +39,10 @@ CASES = {
     "get-16": Case(Load("get", requests=600_000, pipeline=16)),
     "large": Case(LARGE_WRITES),
     "beside-large": Case(Load("set", requests=200, clients=1), background=LARGE_WRITES._replace(requests=1_000_000)),
+    "set-100kB": large_values("set", 100_000),
+    "get-100kB": large_values("get", 100_000),
+    "set-1MB": large_values("set", 1_000_000),
+    "get-1MB": large_values("get", 1_000_000),
 }
 
 
@@ -52,6 +64,8 @@ def under_load(load, port):
 
 def measure(case, servers):
     port = servers.ports["a"]
+    if case.fill:
+        case.fill.run(port)
     cpu_before = cpu_seconds(servers.processes.values())
     if case.background:
         with under_load(case.background, port):
@@ -75,8 +89,10 @@ def compare(name, contenders, rounds):
     for _ in range(rounds):
         swimring.append(measure(CASES[name], contenders["swimring"]))
         redis.append(measure(CASES[name], contenders["redis"]))
-    ratio = median(ours.cpu_us / theirs.cpu_us for ours, theirs in zip(swimring, redis))
-    print(f"{name:<13}   swimring {describe(swimring)}   redis {describe(redis)}   cpu x{ratio:.2f}", flush=True)
+    cpu_ratio = median(ours.cpu_us / theirs.cpu_us for ours, theirs in zip(swimring, redis))
+    rate_ratio = median(ours.per_second / theirs.per_second for ours, theirs in zip(swimring, redis))
+    ratios = f"cpu x{cpu_ratio:.2f}   rate x{rate_ratio:.2f}"
+    print(f"{name:<13}   swimring {describe(swimring)}   redis {describe(redis)}   {ratios}", flush=True)
 
 
 def main():
