@@ -133,6 +133,19 @@ fn a_starting_node_holds_commands_until_it_has_joined() {
 }
 
 #[test]
+fn the_first_message_of_a_starting_node_reaches_the_subscribers_of_others() {
+    let testbed = Testbed::new();
+    let a = start(&testbed, "a", &[]);
+    eventually("the node serves its keys", TIMEOUT, || (talk(&a, "SET k v") == "+OK").then_some(()));
+    let mut subscriber = Client::connect(a.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
+    assert_eq!(subscriber.ask("SUBSCRIBE room").as_deref(), Some("*3"));
+    let b = start(&testbed, "b", &[&a]);
+    // The count omits a member that answers late, so only the message itself shows that it has arrived.
+    assert!(talk(&b, "PUBLISH room hello").starts_with(':'));
+    assert!(std::iter::from_fn(|| subscriber.line()).any(|line| line == "hello"));
+}
+
+#[test]
 fn a_client_that_asks_for_it_is_told_to_move_before_the_node_stops() {
     let testbed = Testbed::new();
     let mut a = start(&testbed, "a", &[]);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -179,11 +180,15 @@ async fn ask_about_keys(redis: &Redis, request: &KeysRequest<'_>) -> Result<Vec<
     responses.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
 }
 
+/// Waits until this node has joined its cluster. Until then it knows no other members.
+pub(super) async fn wait_until_joined(redis: &Redis) -> Result<Arc<View>, Reply> {
+    let joined = timeout(CALL_TIMEOUT, redis.host().wait_for(View::has_joined)).await;
+    joined.ok().flatten().ok_or_else(|| not_joined("this node has not joined its cluster"))
+}
+
 /// Asks all members. Those that have gone meanwhile, or run an earlier release, are left out.
 pub(super) async fn ask_all(redis: &Redis, service: &'static str, body: &Bytes) -> Result<Vec<Bytes>, Reply> {
-    // A node that is still joining knows no other members.
-    let joined = timeout(CALL_TIMEOUT, redis.host().wait_for(View::has_joined)).await;
-    let view = joined.ok().flatten().ok_or_else(|| not_joined("this node has not joined its cluster"))?;
+    let view = wait_until_joined(redis).await?;
     let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
     let ask = |member| ask(redis.calls(), member, service, true, body.clone());
     join_all(members.map(ask)).await.into_iter().flatten().map(result).collect()

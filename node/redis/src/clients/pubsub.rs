@@ -7,7 +7,7 @@ use swimring_membership::codec::{self, Slice};
 use swimring_values::encode;
 use tokio::task::coop::consume_budget;
 
-use super::nodes::{NAMES_AT_ONCE_MAX, ask_all};
+use super::nodes::{NAMES_AT_ONCE_MAX, ask_all, wait_until_joined};
 use super::quota::{LIMITS_IN_WORDS, Quota};
 use super::session::{no_handler, unknown_subcommand};
 use crate::channels::{Bucket, Inbox, Kind, Message, PubSubRequest, PubSubResponse, SERVICE};
@@ -94,13 +94,16 @@ impl Subscriptions {
     }
 
     /// Runs `SUBSCRIBE`, `UNSUBSCRIBE` or one of their relatives. There is an answer for each name.
-    pub(super) async fn change(&mut self, command: &str, names: &[Bytes]) -> Reply {
+    pub(super) async fn change(&mut self, command: &str, names: &[Bytes]) -> Result<Reply, Reply> {
         let kind = match command {
             "PSUBSCRIBE" | "PUNSUBSCRIBE" => Kind::Pattern,
             "SSUBSCRIBE" | "SUNSUBSCRIBE" => Kind::Shard,
             _ => Kind::Channel,
         };
         let subscribes = matches!(command, "SUBSCRIBE" | "PSUBSCRIBE" | "SSUBSCRIBE");
+        if subscribes {
+            wait_until_joined(&self.redis).await?;
+        }
         let word = command.to_ascii_lowercase();
         let all = || self.names.iter().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect();
         let names: Vec<Bytes> = if names.is_empty() { all() } else { names.to_vec() };
@@ -130,7 +133,7 @@ impl Subscriptions {
         if names.is_empty() {
             answers.push(self.answer(&word, kind, Reply::Null));
         }
-        Reply::Several(answers)
+        Ok(Reply::Several(answers))
     }
 
     /// The answer counts channels and patterns together, and shard channels by themselves.
@@ -144,17 +147,18 @@ impl Subscriptions {
 /// Runs `PUBLISH`, `SPUBLISH` or `PUBSUB`.
 pub(super) async fn run(redis: &Redis, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
     match name {
-        "PUBLISH" => Ok(publish(redis, Kind::Channel, &arguments[0], &arguments[1]).await),
-        "SPUBLISH" => Ok(publish(redis, Kind::Shard, &arguments[0], &arguments[1]).await),
+        "PUBLISH" => publish(redis, Kind::Channel, &arguments[0], &arguments[1]).await,
+        "SPUBLISH" => publish(redis, Kind::Shard, &arguments[0], &arguments[1]).await,
         "PUBSUB" => inspect(redis, arguments).await,
         _ => Err(no_handler(name)),
     }
 }
 
 /// Sends a message to the subscribers of all nodes. Returns how many there are.
-async fn publish(redis: &Redis, kind: Kind, name: &[u8], text: &[u8]) -> Reply {
+async fn publish(redis: &Redis, kind: Kind, name: &[u8], text: &[u8]) -> Result<Reply, Reply> {
+    wait_until_joined(redis).await?;
     let message = Message { kind, name: name.to_vec(), text: text.to_vec() };
-    Reply::Integer(redis.common.channels.publish(redis.calls(), message).await as i64)
+    Ok(Reply::Integer(redis.common.channels.publish(redis.calls(), message).await as i64))
 }
 
 /// Answers `PUBSUB`.

@@ -374,7 +374,7 @@ impl Session {
             Family::Transactions => self.run_transaction_command(name, arguments).await,
             Family::Scripts => Ok(scripts::manage(redis, arguments).await),
             Family::PubSub => pubsub::run(redis, name, arguments).await,
-            Family::Subscriptions => Ok(self.subscriptions.change(name, arguments).await),
+            Family::Subscriptions => self.subscriptions.change(name, arguments).await,
             Family::Generic
             | Family::Renames
             | Family::Strings
