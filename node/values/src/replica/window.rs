@@ -68,6 +68,15 @@ impl Window {
         self.measured_at = now;
     }
 
+    /// If a full window has had no answer at all, answers take at least this long. Without that, a cluster that is too overloaded
+    /// to answer in time would be asked at the highest rate, and stay overloaded.
+    fn note_silence(&mut self, now: Instant, silent_since: Instant) {
+        if !self.has_free_slot() && self.measured_at <= silent_since {
+            self.typical = self.patience();
+            self.measured_at = now;
+        }
+    }
+
     /// When so many peers would have answered one after the other, or the estimate for that expires.
     pub(super) fn end_of_round(&self, began: Instant, peers: usize) -> Instant {
         (began + self.typical * peers as u32).min(self.measured_at + ESTIMATE_LASTS)
@@ -79,11 +88,20 @@ impl Window {
 
     /// When the next slot is overdue.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        Some(self.slots.values().filter_map(|slot| slot.silent_since).min()? + self.patience())
+        Some(self.longest_silence_began()? + self.patience())
+    }
+
+    fn longest_silence_began(&self) -> Option<Instant> {
+        self.slots.values().filter_map(|slot| slot.silent_since).min()
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         let patience = self.patience();
+        let Some(silent_since) = self.longest_silence_began() else { return };
+        if now.since(silent_since) < patience {
+            return;
+        }
+        self.note_silence(now, silent_since);
         for slot in self.slots.values_mut() {
             slot.silent_since = slot.silent_since.filter(|since| now.since(*since) < patience);
         }
@@ -92,6 +110,8 @@ impl Window {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+
     use super::*;
 
     const NOW: Instant = Instant::ORIGIN;
@@ -125,5 +145,35 @@ mod tests {
         assert_eq!(window.poll_timeout(), Some(NOW + OVERDUE_MIN));
         window.handle_timeout(NOW + OVERDUE_MIN);
         assert!(window.has_free_slot());
+    }
+
+    #[test]
+    fn peers_that_all_answer_too_late_are_asked_less_than_once_a_second() {
+        let seconds = 300;
+        let mut window = Window::default();
+        let mut in_flight = VecDeque::new();
+        let mut asked = 0;
+        for now in (0..seconds).map(|second| NOW + Duration::from_secs(second)) {
+            while let Some((_, node)) = in_flight.front().copied().filter(|(fails_at, _)| *fails_at <= now) {
+                in_flight.pop_front();
+                window.note_ended(now, node);
+            }
+            window.handle_timeout(now);
+            while window.has_free_slot() {
+                asked += 1;
+                let node = NodeId::from_u128(asked.into());
+                window.note_sent(now, node);
+                in_flight.push_back((now + Duration::from_secs(10), node));
+            }
+        }
+        assert!(asked < seconds, "{asked} were asked");
+    }
+
+    #[test]
+    fn dead_peers_among_prompt_ones_do_not_narrow_the_window() {
+        let mut window = full_window(Duration::from_millis(1));
+        window.note_answer(NOW + OVERDUE_MIN / 2, Duration::from_millis(1));
+        window.handle_timeout(NOW + OVERDUE_MIN);
+        assert_eq!(window.patience(), OVERDUE_MIN);
     }
 }
