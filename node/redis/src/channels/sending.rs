@@ -5,8 +5,8 @@ use std::sync::{Arc, MutexGuard};
 
 use futures_util::future::join_all;
 use swimring_forwarder::Outcome;
-use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
+use swimring_membership::{NodeId, State};
 use swimring_runtime::calls::Calls;
 use swimring_values::encode;
 use tokio::sync::oneshot;
@@ -149,14 +149,19 @@ impl Channels {
         join_all(outdated.into_iter().map(|grant| self.revoke(calls, grant))).await;
     }
 
-    /// Returns once the publisher has dropped its summary, or the summary has expired.
+    /// Returns once the publisher has dropped its summary or has left, or the summary has expired.
     async fn revoke(&self, calls: &Arc<Calls>, grant: Grant) {
-        let request = ask(calls, grant.publisher.node, SERVICE, true, encode(&PubSubRequest::Revoke));
         tokio::select! {
             biased;
-            // A publisher that is listed as dead may be alive.
-            Some(Outcome::Ok(_)) = request => self.interest().note_revoked(grant),
+            true = ask_to_revoke(calls, grant.publisher.node) => self.interest().note_revoked(grant),
             () = calls.clock.wait_until(grant.until) => {}
         }
     }
+}
+
+/// Returns whether the publisher no longer uses its summary of this node. One that is listed as dead may be alive, and still use it.
+async fn ask_to_revoke(calls: &Arc<Calls>, publisher: NodeId) -> bool {
+    let outcome = ask(calls, publisher, SERVICE, true, encode(&PubSubRequest::Revoke)).await;
+    let has_left = calls.view().member(publisher).is_some_and(|member| member.state == State::Left);
+    has_left || matches!(outcome, Some(Outcome::Ok(_)))
 }
