@@ -139,6 +139,12 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         }
     }
 
+    /// Whether the other process is known to have had a connection open at `time`, and so not to have given up the calls that it
+    /// sent on it. If not, asks that process. Its answer settles the question.
+    pub fn verify_open_at(&mut self, now: Instant, conn: ConnId, time: Instant) -> bool {
+        self.connection_mut(conn).is_some_and(|conn| conn.verify_open_at(now, time))
+    }
+
     fn connection_mut(&mut self, id: ConnId) -> Option<&mut Connection<B>> {
         self.conns.iter_mut().find(|conn| conn.id == id)
     }
@@ -472,6 +478,9 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
                 let clock = Instant::from_nanos(clock);
                 if sent <= now {
                     self.update_timebase(now, Timebase::measured(sent, clock, now));
+                    if let Some(conn) = self.connection_mut(on) {
+                        conn.note_answer(sent);
+                    }
                 }
                 Arrival::Nothing
             }

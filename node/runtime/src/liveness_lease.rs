@@ -23,6 +23,8 @@ pub(crate) struct LivenessLease {
     until: AtomicU64,
     /// Rises whenever the lease is granted after a break.
     term: AtomicU64,
+    /// When the lease was last granted after it had expired or was revoked, in nanoseconds. 0 during the first term.
+    regained: AtomicU64,
 }
 
 impl LivenessLease {
@@ -31,7 +33,10 @@ impl LivenessLease {
     pub(crate) fn renew(&self, now: Instant, confirmed_for: Option<Duration>) {
         let until = confirmed_for.map_or(0, |duration| (now + duration).as_nanos());
         if until > 0 && !self.is_valid(now) {
-            self.term.fetch_add(1, Ordering::AcqRel);
+            let earlier_terms = self.term.fetch_add(1, Ordering::AcqRel);
+            if earlier_terms > 0 {
+                self.regained.store(now.as_nanos(), Ordering::Release);
+            }
         }
         self.until.store(until, Ordering::Release);
     }
@@ -39,6 +44,12 @@ impl LivenessLease {
     /// The number of the period for which the lease has been valid without a break. `None` if it is not valid.
     pub(crate) fn term(&self, now: Instant) -> Option<u64> {
         self.is_valid(now).then(|| self.term.load(Ordering::Acquire))
+    }
+
+    /// When the last break of the lease ended, if there was one.
+    pub(crate) fn regained_at(&self) -> Option<Instant> {
+        let nanos = self.regained.load(Ordering::Acquire);
+        (nanos > 0).then(|| Instant::from_nanos(nanos))
     }
 
     /// When the lease expires, unless it is renewed.
@@ -76,7 +87,9 @@ mod tests {
         };
         let first = renew(1_000);
         assert_eq!(renew(2_000), first);
+        assert_eq!(lease.regained_at(), None);
         assert_eq!(lease.term(Instant::from_millis(5_000)), None);
         assert!(renew(5_000) > first);
+        assert_eq!(lease.regained_at(), Some(Instant::from_millis(5_000)));
     }
 }

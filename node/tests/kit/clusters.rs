@@ -105,3 +105,27 @@ fn an_owner_that_was_removed_while_paused_does_not_serve_its_old_values() {
         }
     });
 }
+
+#[test]
+fn an_owner_that_was_removed_while_paused_runs_no_write_that_its_caller_has_given_up() {
+    test_kit::seeds(0..8).run(async |sim| {
+        sim.start(3, app).await;
+        let key = &keys_of(&sim, 1)[0];
+        let values = values(&sim, 0).timeout(Duration::from_secs(60));
+        values.put(key, &1).await.unwrap();
+        sim.pause(1);
+        // The owner reads this write, but not the end of the connection, just after another member has confirmed it.
+        let unread_for = Duration::from_secs(6);
+        sim.latency_from(0, 1, unread_for..unread_for);
+        let read_at = tokio::time::Instant::now() + unread_for;
+        assert!(values.put(key, &2).await.is_err());
+        values.put(key, &3).await.unwrap();
+        tokio::time::sleep_until(read_at - Duration::from_secs(1)).await;
+        sim.resume(1);
+        tokio::time::sleep_until(read_at).await;
+        sim.latency_from(0, 1, Duration::from_millis(1)..Duration::from_millis(1));
+        tokio::time::sleep(unread_for).await;
+        sim.settled().await;
+        assert_eq!(values.get(key).await, Ok(Some(3)));
+    });
+}

@@ -29,6 +29,10 @@ pub(super) struct Connection<B> {
     holds_calls: bool,
     /// Whether a reply was queued since something last arrived.
     replied: bool,
+    /// The other end had not closed the connection by this time, because it has answered a later request.
+    open_at: Instant,
+    /// When the other end was last asked whether it has closed the connection.
+    doubted_at: Option<Instant>,
     breaker: Breaker,
 }
 
@@ -42,6 +46,8 @@ impl<B: AsRef<[u8]>> Connection<B> {
             answer_due_since: None,
             holds_calls: false,
             replied: false,
+            open_at: now,
+            doubted_at: None,
             breaker: Breaker::default(),
         }
     }
@@ -102,6 +108,23 @@ impl<B: AsRef<[u8]>> Connection<B> {
     /// Asks what the other end's clock shows.
     pub(super) fn ask_clock(&mut self, now: Instant) {
         self.backlog.push_urgent(&Frame::Clock { sent: now.as_nanos() });
+    }
+
+    /// Notes that the other end has answered a request for its clock that was sent at `asked`.
+    pub(super) fn note_answer(&mut self, asked: Instant) {
+        self.open_at = self.open_at.max(asked);
+    }
+
+    /// Whether the other end is known to have had the connection open at `time`. If not, asks it once.
+    pub(super) fn verify_open_at(&mut self, now: Instant, time: Instant) -> bool {
+        if self.open_at >= time {
+            return true;
+        }
+        if self.doubted_at.is_none_or(|doubted| doubted < time) {
+            self.doubted_at = Some(now);
+            self.ask_clock(now);
+        }
+        false
     }
 
     /// Asks for the other end's clock, and sends no call until the answer is there.

@@ -388,6 +388,22 @@ fn a_silent_connection_is_checked_before_it_gets_a_call_that_must_not_run_twice(
 }
 
 #[test]
+fn only_the_answer_to_a_later_request_shows_that_a_connection_was_still_open() {
+    let mut link = link();
+    let resumed = NOW + TRUSTED_SILENCE;
+    let answer = |link: &mut TestLink, asked: Instant| {
+        link.handle(resumed, ConnId(1), Frame::ClockIs { sent: asked.as_nanos(), clock: 0 }, ());
+    };
+    assert!(link.verify_open_at(NOW, ConnId(1), NOW), "it was opened then");
+    assert!(!link.verify_open_at(resumed, ConnId(1), resumed));
+    answer(&mut link, NOW);
+    assert!(!link.verify_open_at(resumed, ConnId(1), resumed));
+    assert!(matches!(take_at(&mut link, resumed)[..], [Frame::Clock { .. }]), "it asks once");
+    answer(&mut link, resumed);
+    assert!(link.verify_open_at(resumed, ConnId(1), resumed));
+}
+
+#[test]
 fn an_unanswered_clock_request_is_repeated() {
     let mut link = link();
     let later = NOW + TRUSTED_SILENCE * 2;

@@ -5,10 +5,12 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::{ArcSwap, Guard};
 use swimring_membership::Instant;
+use swimring_proto::peers::ConnId;
 use swimring_proto::view::View;
 use swimring_ring::{KeyHash, KeyHasher};
 
 use super::Calls;
+use super::peer_link::PeerLink;
 use crate::gossip::Gossip;
 use crate::liveness_lease::LivenessLease;
 use crate::publisher::Behind;
@@ -63,6 +65,13 @@ impl Calls {
     /// Whether this process is confirmed as the current holder of its name, and has not been paused since.
     pub(super) fn is_confirmed(&self, view: &View, now: Instant) -> bool {
         view.is_confirmed() && self.routing.lease.is_valid(now)
+    }
+
+    /// Whether this process is confirmed for a call that came `on` a connection. During a break of the lease, the caller may have
+    /// closed that connection and gone on with another owner. Its old calls would then overwrite its newer writes.
+    pub(super) fn is_confirmed_for(&self, link: &PeerLink, on: ConnId, view: &View, now: Instant) -> bool {
+        let is_awaited = |regained| link.queue(|link| link.verify_open_at(now.max(regained), on, regained));
+        self.is_confirmed(view, now) && self.routing.lease.regained_at().is_none_or(is_awaited)
     }
 
     /// See [`LivenessLease::term`].

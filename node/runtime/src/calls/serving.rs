@@ -173,7 +173,7 @@ fn admit(
     let Lookup { service, hash, view, ownership } = lookup;
     let now = reader.as_ref().and_then(|reader| reader.now).unwrap_or_else(|| calls.clock.now());
     let incoming = Incoming { caller: session.from, header: &header, body_bytes: body.len() };
-    let confirmed = calls.is_confirmed(&view, now);
+    let confirmed = calls.is_confirmed_for(&session.link, session.conn, &view, now);
     let verdict = calls.inbound.admission().admit(now, incoming, confirmed, || ownership);
     let permit = match verdict {
         Verdict::Run(permit) => permit,
@@ -272,7 +272,7 @@ async fn run(call: Admitted, body: Body) {
     let service = service::ready(&entry).await;
     let now = calls.clock.now();
     let Lookup { view, ownership, .. } = Lookup::now(&calls, service_id, parts.hash, parts.scope);
-    let confirmed = calls.is_confirmed(&view, now);
+    let confirmed = calls.is_confirmed_for(&link, on, &view, now);
     let reads_replies = !link.lock().is_over_soft_limit();
     let begins =
         inbound_call::begin(&mut calls.inbound.admission(), (now, latest), confirmed, ownership, reads_replies);
