@@ -225,6 +225,10 @@ impl Membership {
         self.stats.refutations += 1;
         self.worsen(1);
         self.events.push_back(Event::Refuted { incarnation: self.me.incarnation, against });
+        if !self.me.confirmed {
+            // Only a peer that knows of the refutation can confirm this process.
+            self.ask_for_confirmation(now);
+        }
     }
 
     /// Handles a record with this node's own name.
@@ -309,6 +313,10 @@ impl Membership {
         self.prober.settled_at = now + period;
         // No probes ran during the stall, so the isolation timer restarts.
         self.prober.isolated_since = self.prober.isolated_since.map(|_| now);
+        self.ask_for_confirmation(now);
+    }
+
+    fn ask_for_confirmation(&mut self, now: Instant) {
         for peer in self.pick_neighbours(CONFIRMING_PEERS, None) {
             self.start_probe(now, peer, Purpose::Confirm);
         }

@@ -42,7 +42,12 @@ impl Purpose {
 
     /// Whether one probe serves both purposes.
     pub(super) fn is_equivalent(self, other: Self) -> bool {
-        self == other || matches!((self, other), (Self::Candidate { .. }, Self::Candidate { .. }))
+        match (self, other) {
+            (Self::Candidate { .. }, Self::Candidate { .. }) => true,
+            // The earlier one was sent before a refutation, so its answer confirms nothing.
+            (Self::Confirm, Self::Confirm) => false,
+            _ => self == other,
+        }
     }
 
     pub(super) fn accusation(self) -> Belief {

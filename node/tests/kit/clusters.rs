@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swimring::test_kit::{self, Sim};
-use swimring::{CallRequest, Map};
+use swimring::{CallRequest, Map, Preset, Settings};
 
 use crate::app;
 use crate::pair::echoing;
@@ -127,5 +127,21 @@ fn an_owner_that_was_removed_while_paused_runs_no_write_that_its_caller_has_give
         tokio::time::sleep(unread_for).await;
         sim.settled().await;
         assert_eq!(values.get(key).await, Ok(Some(3)));
+    });
+}
+
+#[test]
+fn a_node_that_was_suspected_while_paused_is_confirmed_without_waiting_for_its_next_probe() {
+    test_kit::seeds(0..4).run(async |sim| {
+        sim.start(3, |builder| builder.settings(Settings::preset(Preset::Wan))).await;
+        sim.pause(1);
+        sim.partition(&[1], &[0, 2]);
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        sim.heal();
+        sim.resume(1);
+        let resumed = sim.node(1);
+        resumed.wait_for(|view| !view.is_confirmed()).await;
+        let confirmed = tokio::time::timeout(Duration::from_secs(1), resumed.wait_for(|view| view.is_confirmed()));
+        assert!(confirmed.await.is_ok());
     });
 }
