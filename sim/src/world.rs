@@ -558,13 +558,16 @@ impl World {
                 }
                 let member = self.hosts[index].control.as_ref().and_then(|control| control.membership().member(*id));
                 if let Some((peer, life)) = member.map(|member| (member.record.peer(), member.record.life())) {
-                    // The last answers of a member that left may be in flight. A dead member sends nothing.
-                    let wait = if *state == State::Left { LAST_ANSWERS } else { Duration::ZERO };
                     if leaves {
                         self.dials.forget(self.now, process, Class::Gossip, peer);
                         self.check_gone(index, peer, life);
                     }
-                    let forget = calls::CallEvent::Forget(process, Box::new(peer), life);
+                    // The last answers of a member that left may be in flight. A dead member sends nothing.
+                    let (wait, forget) = if *state == State::Left {
+                        (LAST_ANSWERS, calls::CallEvent::ForgetLeft(process, Box::new(peer), life))
+                    } else {
+                        (Duration::ZERO, calls::CallEvent::Forget(process, Box::new(peer), life))
+                    };
                     self.schedule(self.now + wait, WorldEvent::Call(forget));
                 }
             }

@@ -163,6 +163,12 @@ impl View {
         was_member.then_some(State::Left)
     }
 
+    /// Whether this very process is listed as alive or suspected.
+    pub fn lists_as_present(&self, process: Instance) -> bool {
+        let member = self.member(process.node);
+        member.is_some_and(|member| member.record.instance() == process && member.state.is_present())
+    }
+
     /// Whether a process has changed its address since the view `before`, in which it was at `peer`. If so, nothing
     /// arrives on its old connections.
     pub fn has_moved(&self, before: &Self, peer: Peer, process_id: u64) -> bool {

@@ -335,6 +335,8 @@ pub(crate) enum CallEvent {
     Drop(Process, u64),
     /// A process was removed from the view, so its connections are closed.
     Forget(Process, Box<Peer>, u64),
+    /// The same for a process that was said to have left a while ago, unless it has refuted that.
+    ForgetLeft(Process, Box<Peer>, u64),
     /// A handler finishes.
     Done(Process, u64),
     /// A deadline of the connections has passed.
@@ -383,6 +385,13 @@ impl World {
             // Usually the call has ended by then.
             CallEvent::Timer(process, call) if !self.is_open(process, call) => {}
             CallEvent::Timer(process, call) => self.deliver_call(process, CallInput::Timer(call)),
+            CallEvent::ForgetLeft(process, peer, life) => {
+                let view = self.hosts[process.host].app.as_ref().and_then(|app| app.view.as_deref());
+                let has_refuted = view.is_some_and(|view| view.lists_as_present(Instance { node: peer.id, life }));
+                if !has_refuted {
+                    self.dispatch_call(CallEvent::Forget(process, peer, life));
+                }
+            }
             CallEvent::Forget(process, peer, life) => {
                 if self.hosts[process.host].process() == process {
                     self.forget_calls_to(process.host, *peer, life);

@@ -31,7 +31,10 @@ pub(super) async fn follow_departures(host: Host) {
                 let calls = Arc::clone(calls);
                 tokio::spawn(async move {
                     tokio::time::sleep(LAST_RESPONSES_TIMEOUT).await;
-                    calls.forget(peer, instance.life);
+                    // It may have refuted the news meanwhile.
+                    if !calls.view().lists_as_present(instance) {
+                        calls.forget(peer, instance.life);
+                    }
                 });
             }
         }
