@@ -192,6 +192,9 @@ pub(crate) fn run_now(
     let commands =
         commands.iter().map(|(key_hash, command)| (*key_hash, command.iter().map(|argument| &**argument).collect()));
     store.change(|replica| {
+        if calls.has_lapsed_since(now) {
+            return (Vec::new(), Copied::default());
+        }
         // `run_all` sets the key hash for each command.
         let mut database =
             Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies: store.copies(), writer: None };

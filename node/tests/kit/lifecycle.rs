@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring::server::kv::{ABSENT, Command, FOUND, Store};
+use swimring::test_kit::Sim;
 use swimring::{CallRequest, NodeId, Outcome, Request, ServiceError, Swimring, handler, test_kit};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
@@ -52,37 +53,45 @@ fn hundreds_of_idempotent_calls_are_retried_on_the_successor_of_a_dead_owner() {
     });
 }
 
+/// Starts two nodes whose service `kv` holds each call with the body `held` until `gate` has a permit. The receiver announces those calls.
+async fn start_behind_gate(sim: &Sim, held: Bytes, gate: &Arc<Semaphore>) -> (Pair, mpsc::UnboundedReceiver<()>) {
+    let (started, starts) = mpsc::unbounded_channel();
+    let stores = Arc::new(Mutex::new(Vec::new()));
+    let behind = Arc::clone(gate);
+    let made = Arc::clone(&stores);
+    let pair = Pair::start(sim, move |builder| {
+        let started = started.clone();
+        let gate = Arc::clone(&behind);
+        let held = held.clone();
+        let store = Store::default();
+        made.lock().expect("no thread panics").push(store.clone());
+        let store_behind_gate = handler(move |request: Request| {
+            let is_held = request.body == held;
+            let started = started.clone();
+            let gate = Arc::clone(&gate);
+            let store = store.clone();
+            async move {
+                if is_held {
+                    let _ = started.send(());
+                    let _permit = gate.acquire().await;
+                }
+                store.serve(request).await
+            }
+        });
+        builder.service("kv", store_behind_gate)
+    })
+    .await;
+    let stores = stores.lock().expect("no thread panics").clone();
+    sim.spawn_on(0, stores[0].clone().follow(pair.one.clone()));
+    sim.spawn_on(1, stores[1].clone().follow(pair.two.clone()));
+    (pair, starts)
+}
+
 #[test]
 fn a_read_that_was_delayed_until_its_key_had_moved_is_answered_by_the_new_owner() {
     test_kit::seeds(0..3).run(async |sim| {
-        let (started, mut starts) = mpsc::unbounded_channel();
         let gate = Arc::new(Semaphore::new(0));
-        let stores = Arc::new(Mutex::new(Vec::new()));
-        let behind = Arc::clone(&gate);
-        let made = Arc::clone(&stores);
-        let pair = Pair::start(&sim, move |builder| {
-            let started = started.clone();
-            let gate = Arc::clone(&behind);
-            let store = Store::default();
-            made.lock().expect("no thread panics").push(store.clone());
-            let store_behind_gate = handler(move |request: Request| {
-                let started = started.clone();
-                let gate = Arc::clone(&gate);
-                let store = store.clone();
-                async move {
-                    if request.body == Command::Get.encode(b"") {
-                        let _ = started.send(());
-                        let _held = gate.acquire().await;
-                    }
-                    store.serve(request).await
-                }
-            });
-            builder.service("kv", store_behind_gate)
-        })
-        .await;
-        let stores = stores.lock().expect("no thread panics").clone();
-        sim.spawn_on(0, stores[0].clone().follow(pair.one.clone()));
-        sim.spawn_on(1, stores[1].clone().follow(pair.two.clone()));
+        let (pair, mut starts) = start_behind_gate(&sim, Command::Get.encode(b""), &gate).await;
         let key = pair.key_owned_by(&pair.two);
         let put = CallRequest::new("kv", key.clone(), Command::Put { ttl_s: None }.encode(b"x"));
         assert_eq!(pair.one.call(put).await.outcome, Outcome::Ok(Bytes::from_static(&[FOUND])));
@@ -95,6 +104,32 @@ fn a_read_that_was_delayed_until_its_key_had_moved_is_answered_by_the_new_owner(
         gate.add_permits(2);
         let outcome = read.await.expect("the task does not panic");
         assert_eq!(outcome, Outcome::Ok(Bytes::from_static(&[FOUND, 1, 0, 0, 0, b'x'])));
+    });
+}
+
+#[test]
+fn a_write_that_its_owner_has_accepted_before_a_pause_does_not_replace_a_later_one() {
+    test_kit::seeds(0..3).run(async |sim| {
+        let put = |value: &[u8]| Command::Put { ttl_s: None }.encode(value);
+        let gate = Arc::new(Semaphore::new(0));
+        let (pair, mut starts) = start_behind_gate(&sim, put(b"1"), &gate).await;
+        let key = pair.key_owned_by(&pair.two);
+        let call = async |body| {
+            let request = CallRequest::new("kv", key.clone(), body).timeout(Duration::from_secs(60));
+            pair.one.call(request).await.outcome
+        };
+        let pause = async {
+            starts.recv().await;
+            sim.pause(1);
+        };
+        let (first, ()) = tokio::join!(biased; call(put(b"1")), pause);
+        assert!(matches!(first, Outcome::Unknown(_)), "{first:?}");
+        assert_eq!(call(put(b"2")).await, Outcome::Ok(Bytes::from_static(&[FOUND])));
+        sim.resume(1);
+        sim.settled().await;
+        gate.add_permits(1);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(call(Command::Get.encode(b"")).await, Outcome::Ok(Bytes::from_static(&[FOUND, 1, 0, 0, 0, b'2'])));
     });
 }
 

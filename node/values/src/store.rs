@@ -305,6 +305,9 @@ impl Store {
         request: &Request,
         idempotent: bool,
     ) -> Result<Option<Bytes>, ServiceError> {
+        if self.is_interrupted(request) {
+            return Err(Unfulfilled::NotOwner.into());
+        }
         if self.lock().is_alone {
             return Ok(None);
         }

@@ -74,6 +74,13 @@ impl Calls {
         self.is_confirmed(view, now) && self.routing.lease.regained_at().is_none_or(is_awaited)
     }
 
+    /// Whether the lease has had a break since `time`, or has one now. Other members may have served this node's keys meanwhile.
+    #[doc(hidden)]
+    pub fn has_lapsed_since(&self, time: Instant) -> bool {
+        let lease = &self.routing.lease;
+        !lease.is_valid(self.clock.now()) || lease.regained_at().is_some_and(|regained| regained > time)
+    }
+
     /// See [`LivenessLease::term`].
     pub(crate) fn lease_term(&self) -> Option<u64> {
         self.routing.lease.term(self.clock.now())

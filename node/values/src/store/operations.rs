@@ -29,14 +29,14 @@ pub enum Mode {
 pub enum Step<T> {
     /// It has run.
     Done(T),
-    /// The key belongs to another node.
+    /// The key belongs to another node, or may have since the request was accepted.
     Elsewhere,
 }
 
 /// Why an attempt has changed nothing.
 #[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
 pub enum Retry {
-    /// The key belongs to another node.
+    /// The key belongs to another node, or may have since the request was accepted.
     Elsewhere,
     /// This node does not serve the key yet, or another operation has reserved it.
     Waiting(oneshot::Receiver<()>),
@@ -156,6 +156,12 @@ impl Store {
         Ok((changed.ok_or(Retry::Changed)?, copied))
     }
 
+    /// Whether this node was paused, or has lost its majority, since it accepted a request. The caller may have gone on with
+    /// another owner, so the request must not take effect any more.
+    pub(super) fn is_interrupted(&self, request: &Request) -> bool {
+        self.calls().is_some_and(|calls| calls.has_lapsed_since(request.received))
+    }
+
     /// Runs an operation on `keys` under the lock, if this node serves the key of the request.
     #[doc(hidden)]
     pub fn attempt<T>(
@@ -170,6 +176,10 @@ impl Store {
             request.received
         });
         let mut held = self.lock();
+        // Under the lock, so that a pause from here on leaves the write with a version from before the pause.
+        if self.is_interrupted(request) {
+            return Err(Retry::Elsewhere);
+        }
         let replica = held.replica.as_mut().ok_or(Retry::Elsewhere)?;
         let attempt = match replica.access(request.hash) {
             Access::Elsewhere if mode != Mode::Anywhere => return Err(Retry::Elsewhere),
