@@ -151,6 +151,10 @@ impl Generator {
         let some = self.faults.len().max(1 + self.random.index(2));
         let count = if is_whole { self.setup.nodes } else { some };
         let down = self.order[..count].to_vec();
+        let leaves_gap_with_one_fault = !is_whole && count > 1 && self.faults.len() == 1;
+        if leaves_gap_with_one_fault {
+            self.steps.push(Step::Wait(NOTICED_AFTER));
+        }
         self.steps.push(Step::PowerCut(down.clone()));
         self.steps.extend(self.faults.iter().map(|(node, fault)| Step::Spoil(*node, *fault)));
         if !is_whole && percent(&mut self.random, 60) {
