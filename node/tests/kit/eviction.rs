@@ -61,3 +61,26 @@ fn the_volatile_policies_never_evict_values_without_expiry() {
         });
     }
 }
+
+#[test]
+fn a_cache_that_keeps_evicting_remembers_its_deletions_for_a_node_that_is_cut_off() {
+    test_kit::seeds([0]).run(async |sim| {
+        let map = start(&sim, Eviction::VolatileLru).await;
+        for number in 0..20 {
+            map.put(&format!("session{number}"), &number).await.unwrap();
+        }
+        sim.partition(&[0, 1], &[2]);
+        sim.settled().await;
+        for number in 0..20 {
+            map.delete(&format!("session{number}")).await.unwrap();
+        }
+        let expiring = map.clone().expires_after(Duration::from_secs(3_600));
+        for number in 0..400 {
+            expiring.put(&format!("page{number}"), &number).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(400)).await;
+        }
+        sim.heal();
+        sim.settled().await;
+        assert_eq!(count(&map, "session", 0..20).await, 0);
+    });
+}

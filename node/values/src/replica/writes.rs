@@ -15,6 +15,8 @@ use super::{Access, Basis, FRAME_BYTES, Replica, WriteOptions, entity};
 
 /// How long the tombstone of an evicted value is kept while tombstones take much memory. It reaches the copies far sooner.
 pub(super) const EVICTED_FOR: Duration = Duration::from_secs(5);
+/// A tombstone that expires at a lower age is one of those. All others last twice as long.
+const SURPLUS_AGE_MAX: Duration = Duration::from_secs(60);
 /// About how much memory a tombstone takes besides its key.
 const TOMBSTONE_BYTES: usize = 130;
 
@@ -286,7 +288,8 @@ impl<W> Replica<W> {
             freed.entries += 1;
             freed.bytes += victim.bytes();
             let tombstone_bytes = self.entries.deleted() * TOMBSTONE_BYTES + self.entries.tombstone_bytes();
-            let ends = if self.entries.deleted() > limits.entries_max || tombstone_bytes > limits.bytes_max / 4 {
+            // The other half is for deletions. Beyond the limit, their tombstones end even while a missing member needs them.
+            let ends = if self.entries.deleted() > limits.entries_max / 2 || tombstone_bytes > limits.bytes_max / 4 {
                 now + EVICTED_FOR
             } else {
                 entries::deletion_ends(now)
@@ -311,6 +314,10 @@ impl<W> Replica<W> {
                 !self.missing.is_empty() && written_at(tombstone.version()) > self.versions.settled();
             is_unknown_to_missing || self.gaps.cover(tombstone.place(), tombstone.copies())
         };
-        self.entries.sweep_next(now, is_needed)
+        // Only the surplus of a busy cache expires this early. If it were kept, it would displace the tombstones of deletions.
+        let time = self.time(now);
+        let lately = time.saturating_sub(SURPLUS_AGE_MAX.as_nanos() as u64)..=time;
+        let is_surplus = |tombstone: &Entry| lately.contains(&written_at(tombstone.version()));
+        self.entries.sweep_next(now, |tombstone| !is_surplus(tombstone) && is_needed(tombstone))
     }
 }
