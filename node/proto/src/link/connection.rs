@@ -115,12 +115,13 @@ impl<B: AsRef<[u8]>> Connection<B> {
         self.open_at = self.open_at.max(asked);
     }
 
-    /// Whether the other end is known to have had the connection open at `time`. If not, asks it once.
+    /// Whether the other end is known to have had the connection open at `time`. If not, asks it. The question is repeated,
+    /// because a process with too many unread replies ignores it.
     pub(super) fn verify_open_at(&mut self, now: Instant, time: Instant) -> bool {
         if self.open_at >= time {
             return true;
         }
-        if self.doubted_at.is_none_or(|doubted| doubted < time) {
+        if self.doubted_at.is_none_or(|doubted| doubted < time || now.since(doubted) >= ANSWERS_WITHIN) {
             self.doubted_at = Some(now);
             self.ask_clock(now);
         }

@@ -404,6 +404,16 @@ fn only_the_answer_to_a_later_request_shows_that_a_connection_was_still_open() {
 }
 
 #[test]
+fn the_question_whether_a_connection_is_open_is_repeated_if_it_gets_no_answer() {
+    let mut link = link();
+    let resumed = NOW + TRUSTED_SILENCE;
+    for now in [resumed, resumed + Duration::from_secs(1)] {
+        assert!(!link.verify_open_at(now, ConnId(1), resumed));
+        assert!(matches!(take_at(&mut link, now)[..], [Frame::Clock { .. }]));
+    }
+}
+
+#[test]
 fn an_unanswered_clock_request_is_repeated() {
     let mut link = link();
     let later = NOW + TRUSTED_SILENCE * 2;
