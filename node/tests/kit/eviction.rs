@@ -84,3 +84,30 @@ fn a_cache_that_keeps_evicting_remembers_its_deletions_for_a_node_that_is_cut_of
         assert_eq!(count(&map, "session", 0..20).await, 0);
     });
 }
+
+#[test]
+fn a_store_counts_the_tombstones_that_it_drops_only_while_a_member_needs_them() {
+    test_kit::seeds([0]).run(async |sim| {
+        let limits = StoreLimits { entries_max: 100, bytes_max: 1 << 20 };
+        let stores = [(); 3].map(|()| Store::with_limits(limits));
+        let given = stores.clone();
+        sim.launch(3, move |number, builder| builder.store(given[number].clone())).await;
+        sim.settled().await;
+        let map: Map<str, u64> = sim.node(0).map("sessions");
+        let delete_too_many = async || {
+            for number in 0..300 {
+                map.put(&format!("session{number}"), &number).await.unwrap();
+                map.delete(&format!("session{number}")).await.unwrap();
+            }
+            tokio::time::sleep(Duration::from_secs(130)).await;
+        };
+
+        delete_too_many().await;
+        assert_eq!(stores[0].dropped_tombstones(), 0);
+
+        sim.partition(&[0, 1], &[2]);
+        sim.settled().await;
+        delete_too_many().await;
+        assert_eq!(stores[0].dropped_tombstones(), 200);
+    });
+}

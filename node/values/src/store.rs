@@ -47,6 +47,7 @@ pub mod options;
 mod reserving;
 mod saving;
 mod time_of_day;
+mod tombstones;
 
 /// How long to wait before a call for a key that has just moved is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(5);

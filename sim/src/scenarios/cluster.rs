@@ -49,6 +49,11 @@ impl Cluster {
         lock(&self.stores).iter().map(|(_, store)| store.lost_writes()).sum()
     }
 
+    /// Whether a running node reports that it has dropped tombstones which a missing member needed.
+    pub(super) fn has_dropped_tombstones(&self) -> bool {
+        self.stores().iter().any(|store| store.dropped_tombstones() > 0)
+    }
+
     /// The running nodes that are not ready.
     pub(super) fn unready(&self) -> Vec<usize> {
         self.sim.numbers().into_iter().filter(|node| !self.sim.node(*node).is_ready()).collect()

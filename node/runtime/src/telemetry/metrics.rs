@@ -80,6 +80,8 @@ pub const AWAITED_NODES: &str = "swimring_awaited_nodes";
 pub const GAP_MEMBERS: &str = "swimring_gap_members";
 /// Acknowledged writes that have lost in a merge.
 pub const LOST_WRITES: &str = "swimring_lost_writes_total";
+/// Tombstones that a missing member needed, and that this node has dropped because it had too many.
+pub const DROPPED_TOMBSTONES: &str = "swimring_dropped_tombstones_total";
 /// Whether this node reaches a majority: 0 or 1. Only with the majority rule.
 pub const HAS_MAJORITY: &str = "swimring_has_majority";
 /// Whether this node takes keys: 0 or 1.
@@ -157,6 +159,7 @@ pub(crate) fn describe() {
     describe_gauge!(UNSAVED_SECONDS, Unit::Seconds, "for how long changes have not reached the disk");
     describe_gauge!(AWAITED_NODES, "nodes that this one waits for before it serves saved values");
     describe_counter!(LOST_WRITES, "acknowledged writes that have lost in a merge");
+    describe_counter!(DROPPED_TOMBSTONES, "tombstones that were dropped while a missing member needed them");
     describe_gauge!(HAS_MAJORITY, "whether this node reaches a majority, with the majority rule");
     describe_gauge!(GAP_MEMBERS, "lost members that may have values which no present member has");
     describe_gauge!(READY, "whether this node takes keys");
@@ -508,6 +511,12 @@ pub(crate) fn observe_majority(has_majority: bool) {
 #[doc(hidden)]
 pub fn lost_writes(count: u64) {
     counter!(LOST_WRITES).increment(count);
+}
+
+/// Notes how many tombstones the store has dropped while a missing member needed them.
+#[doc(hidden)]
+pub fn observe_dropped_tombstones(total: u64) {
+    counter!(DROPPED_TOMBSTONES).absolute(total);
 }
 
 /// Updates the gauges of the key-value store.

@@ -254,6 +254,8 @@ pub struct Entries {
     uses: Uses,
     /// The highest version of a tombstone that was dropped.
     forgotten: u64,
+    /// How many tombstones were still needed when they were dropped, because there were too many.
+    dropped_early: u64,
     /// The changes that still have to be saved.
     pub(super) log: Log,
 }
@@ -277,6 +279,7 @@ impl Entries {
             hasher,
             uses: Uses::default(),
             forgotten: 0,
+            dropped_early: 0,
             log: Log::default(),
         }
     }
@@ -467,6 +470,10 @@ impl Entries {
         self.forgotten
     }
 
+    pub(super) fn dropped_early(&self) -> u64 {
+        self.dropped_early
+    }
+
     /// Stores an entry in place of what its key has, whatever the limits say.
     pub(super) fn replace(&mut self, change: Change) {
         let Change { place: key_hash, content, version, expires, writes, copies, is_deleted } = change;
@@ -534,7 +541,7 @@ impl Entries {
 
     /// Removes the expired entries of the group that is most overdue. Returns false if no group has any.
     ///
-    /// An expired value becomes a tombstone. That is kept for a while, and longer while `keeps` says so.
+    /// An expired value becomes a tombstone. That is kept for a while, and longer while `keeps` says so and they are not too many.
     pub fn sweep_next(&mut self, now: Instant, keeps: impl Fn(&Entry) -> bool) -> bool {
         let Some(group) = self.due.first().filter(|(due, _)| *due <= now).map(|(_, group)| *group as usize) else {
             return false;
@@ -542,6 +549,7 @@ impl Entries {
         let too_many = self.deleted > self.limits.entries_max;
         let mut expired = Vec::new();
         let mut forgotten = self.forgotten;
+        let mut dropped_early = self.dropped_early;
         self.retain(group, |entry| {
             if entry.expires > now {
                 return true;
@@ -549,6 +557,9 @@ impl Entries {
             if entry.is_deleted && !too_many && keeps(entry) {
                 entry.expires = now + TOMBSTONE_LIFETIME;
                 return true;
+            }
+            if too_many && keeps(entry) {
+                dropped_early += 1;
             }
             if entry.is_deleted || too_many {
                 forgotten = forgotten.max(written_at(entry.version));
@@ -558,6 +569,7 @@ impl Entries {
             false
         });
         self.forgotten = forgotten;
+        self.dropped_early = dropped_early;
         for entry in expired {
             self.add(entry);
         }

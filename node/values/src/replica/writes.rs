@@ -55,6 +55,11 @@ impl<W> Replica<W> {
         self.evictions.count
     }
 
+    /// How many tombstones the store has dropped although a missing member needed them.
+    pub(crate) fn dropped_tombstones(&self) -> u64 {
+        self.entries.dropped_early()
+    }
+
     /// Most bytes of a key and its value together.
     pub(crate) fn entry_bytes_max(&self) -> usize {
         self.config.message_bytes_max.saturating_sub(FRAME_BYTES)

@@ -17,6 +17,7 @@ use swimring_runtime::keeper::Keeper;
 use swimring_runtime::service::{Entry, Request, handler};
 use swimring_runtime::telemetry::metrics;
 
+use super::tombstones::TombstoneWarnings;
 use super::{Held, Replica, Store};
 use crate::replica::{Outgoing, RequestOutcome};
 
@@ -83,6 +84,7 @@ impl Store {
         let mut observe_at = Instant::ORIGIN;
         let mut pause = Duration::ZERO;
         let mut lost_writes = 0;
+        let mut tombstone_warnings = TombstoneWarnings::default();
         while !ending.is_cancelled() {
             let now = clock.now();
             let Some(next) = self.handle_timeout(now) else {
@@ -100,6 +102,7 @@ impl Store {
                 observe_at = now + metrics::OBSERVE_EVERY;
                 self.observe_metrics();
                 self.report_lost_writes(&mut lost_writes);
+                self.report_dropped_tombstones(now, &mut tombstone_warnings);
             }
             tokio::select! {
                 biased;

@@ -47,6 +47,7 @@ pub(super) struct Model {
     keys: BTreeMap<String, Written>,
     has_faults: bool,
     has_wrong_clock: bool,
+    has_dropped_tombstones: bool,
 }
 
 impl Model {
@@ -78,6 +79,11 @@ impl Model {
         self.has_wrong_clock = true;
     }
 
+    /// Notes that a store has reported its limit of tombstones.
+    pub(super) fn on_dropped_tombstones(&mut self) {
+        self.has_dropped_tombstones = true;
+    }
+
     pub(super) fn on_start(&mut self, node: usize, files: &Files) {
         for written in self.keys.values_mut().filter(|written| written.holders.contains(&node)) {
             written.is_present |= written.value.as_ref().is_some_and(|value| faults::contain(files, value));
@@ -88,7 +94,7 @@ impl Model {
         let written = self.keys.get_mut(&read.key).expect("only written keys are read");
         let lacks_holders = !written.intact.iter().any(|holder| running.contains(holder));
         written.was_in_gap |= lacks_holders;
-        let may_be_refilled = written.was_in_gap && self.has_faults;
+        let may_be_refilled = self.has_faults && (written.was_in_gap || self.has_dropped_tombstones);
         let details = || format!("{read:?} after {written:?}");
         let expires = written.expires.clone().unwrap_or(Duration::MAX..Duration::MAX);
         let is_complete = !lacks_holders && (read.is_settled || !read.has_gap);

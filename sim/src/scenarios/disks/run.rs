@@ -226,6 +226,10 @@ impl Run<'_> {
     async fn read_all(&mut self, is_settled: bool) {
         let running = self.sim.numbers();
         let had_gap = !self.cluster.gap_members().is_empty();
+        if self.cluster.has_dropped_tombstones() {
+            self.report.count("rounds of reads after the limit of tombstones was reported", 1);
+            self.model.on_dropped_tombstones();
+        }
         let begun = self.sim.elapsed();
         let mut reads = Vec::new();
         for key in self.model.keys() {
