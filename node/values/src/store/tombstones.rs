@@ -20,7 +20,7 @@ pub(super) struct TombstoneWarnings {
 
 impl Store {
     /// How many tombstones this store has dropped while a missing member needed them, because it had more than
-    /// [`entries_max`](crate::StoreLimits::entries_max). The deleted values may come back with that member.
+    /// [`entries_max`](super::StoredData::entries_max). The deleted values may come back with that member.
     pub fn dropped_tombstones(&self) -> u64 {
         self.with(Replica::dropped_tombstones).unwrap_or(0)
     }
