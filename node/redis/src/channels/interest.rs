@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::Blob;
-use swimring_membership::{Instance, Instant};
+use swimring_membership::{Instance, Instant, State};
 use swimring_ring::KeyHash;
 
 use super::Kind;
@@ -60,6 +60,14 @@ struct Lease {
 pub(super) struct Grant {
     pub(super) publisher: Instance,
     pub(super) until: Instant,
+}
+
+impl Grant {
+    /// Whether the summary is out of use if the view lists a process of the publisher's node in this state. One that is listed as dead may be
+    /// alive, and one that has left may be the publisher's predecessor.
+    pub(super) fn has_ended_with(self, listed: Instance, state: State) -> bool {
+        listed == self.publisher && state == State::Left
+    }
 }
 
 /// The subscriptions of this node, and the summaries that publishers have of them.
@@ -179,6 +187,15 @@ mod tests {
         );
         assert_eq!(interest.to_revoke(NOW + VALID_FOR, &[ROOM].into()).len(), 1);
         assert!(interest.to_revoke(NOW, &[Bucket(8)].into()).is_empty());
+    }
+
+    #[test]
+    fn the_departure_of_an_earlier_process_revokes_nothing() {
+        let restarted = Instance { life: 2, ..process() };
+        let grant = Grant { publisher: restarted, until: NOW + VALID_FOR };
+        assert!(!grant.has_ended_with(process(), State::Left));
+        assert!(!grant.has_ended_with(restarted, State::Dead));
+        assert!(grant.has_ended_with(restarted, State::Left));
     }
 
     #[test]

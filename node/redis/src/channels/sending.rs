@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use swimring_forwarder::Outcome;
+use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
-use swimring_membership::{NodeId, State};
 use swimring_runtime::calls::Calls;
 use swimring_values::encode;
 use tokio::sync::oneshot;
@@ -17,6 +18,9 @@ use super::{Bucket, Channels, Kind, Outboxes, PubSubRequest, PubSubResponse, SER
 use crate::commands::outbox::{LATE_AFTER, Outbox};
 use crate::counts;
 use crate::service::ask;
+
+/// A publisher that has just joined cannot be called until gossip has told of it.
+const REVOKE_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// A message for a channel.
 #[derive(Debug)]
@@ -153,15 +157,22 @@ impl Channels {
     async fn revoke(&self, calls: &Arc<Calls>, grant: Grant) {
         tokio::select! {
             biased;
-            true = ask_to_revoke(calls, grant.publisher.node) => self.interest().note_revoked(grant),
+            () = ask_to_revoke(calls, grant) => self.interest().note_revoked(grant),
             () = calls.clock.wait_until(grant.until) => {}
         }
     }
 }
 
-/// Returns whether the publisher no longer uses its summary of this node. One that is listed as dead may be alive, and still use it.
-async fn ask_to_revoke(calls: &Arc<Calls>, publisher: NodeId) -> bool {
-    let outcome = ask(calls, publisher, SERVICE, true, encode(&PubSubRequest::Revoke)).await;
-    let has_left = calls.view().member(publisher).is_some_and(|member| member.state == State::Left);
-    has_left || matches!(outcome, Some(Outcome::Ok(_)))
+/// Returns once the publisher no longer uses its summary of this node.
+async fn ask_to_revoke(calls: &Arc<Calls>, grant: Grant) {
+    let publisher = grant.publisher.node;
+    loop {
+        let outcome = ask(calls, publisher, SERVICE, true, encode(&PubSubRequest::Revoke)).await;
+        let listed = calls.view().member(publisher).map(|member| (member.record.instance(), member.state));
+        let has_left = listed.is_some_and(|(process, state)| grant.has_ended_with(process, state));
+        if has_left || matches!(outcome, Some(Outcome::Ok(_))) {
+            return;
+        }
+        tokio::time::sleep(REVOKE_AGAIN_AFTER).await;
+    }
 }
