@@ -117,6 +117,7 @@ pub use {
         Attempt, DeclaredMap, Done, Effect, EffectError, EffectResult, Failed, FailedEffect, Key, MapOf, Queued,
     },
     swimring_values::map::{Copies, Encoding, KeyCursor, KeyPage, ListedKey, Map, MapError, Method, Turn, Watch},
+    swimring_values::replica::DroppedTombstones,
     swimring_values::replica::entries::{Eviction, StoreLimits},
     swimring_values::store::Store,
 };

@@ -103,11 +103,63 @@ fn a_store_counts_the_tombstones_that_it_drops_only_while_a_member_needs_them() 
         };
 
         delete_too_many().await;
-        assert_eq!(stores[0].dropped_tombstones(), 0);
+        assert_eq!(stores[0].dropped_tombstones().deletions, 0);
 
         sim.partition(&[0, 1], &[2]);
         sim.settled().await;
         delete_too_many().await;
-        assert_eq!(stores[0].dropped_tombstones(), 200);
+        assert_eq!(stores[0].dropped_tombstones().deletions, 200);
+    });
+}
+
+#[test]
+fn a_value_that_expires_among_too_many_tombstones_does_not_come_back_after_a_short_partition() {
+    test_kit::seeds([0]).run(async |sim| {
+        let map = start(&sim, Eviction::None).await;
+        for number in 0..20 {
+            map.put(&format!("session{number}"), &number).await.unwrap();
+        }
+        sim.partition(&[0, 1], &[2]);
+        sim.settled().await;
+        for number in 0..300 {
+            map.put(&format!("page{number}"), &number).await.unwrap();
+            map.delete(&format!("page{number}")).await.unwrap();
+        }
+        let expiring = map.clone().expires_after(Duration::from_secs(1));
+        for number in 0..20 {
+            expiring.put(&format!("session{number}"), &number).await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        sim.heal();
+        sim.settled().await;
+        assert_eq!(count(&map, "session", 0..20).await, 0);
+    });
+}
+
+#[test]
+fn a_busy_cache_counts_the_tombstones_of_evictions_that_a_missing_member_needs() {
+    test_kit::seeds([0]).run(async |sim| {
+        let limits = StoreLimits { entries_max: 100, bytes_max: 1 << 20 };
+        let stores = [(); 3].map(|()| Store::with_limits(limits).evicting(Eviction::AllKeysLru));
+        let given = stores.clone();
+        sim.launch(3, move |number, builder| builder.store(given[number].clone())).await;
+        sim.settled().await;
+        let map: Map<str, u64> = sim.node(0).map("pages");
+        let evict_many = async |name: &str| {
+            for number in 0..400 {
+                map.put(&format!("{name}{number}"), &number).await.unwrap();
+            }
+            tokio::time::sleep(Duration::from_secs(10)).await;
+        };
+
+        evict_many("early").await;
+        assert_eq!(stores[0].dropped_tombstones().evictions, 0);
+
+        sim.partition(&[0, 1], &[2]);
+        sim.settled().await;
+        evict_many("late").await;
+        let dropped = stores[0].dropped_tombstones();
+        assert!(dropped.evictions >= 300, "{dropped:?}");
+        assert_eq!(dropped.deletions, 0);
     });
 }

@@ -46,6 +46,7 @@ pub use self::requests::{Outgoing, RequestOutcome};
 use self::requests::{RETRY_AFTER, Requests, Sent};
 use self::reservations::Reservations;
 use self::saving::Saving;
+pub use self::tombstones::DroppedTombstones;
 use self::versions::Versions;
 pub use self::view::StoreView;
 use self::wakeups::Wakeups;
@@ -93,6 +94,7 @@ pub mod saving;
 mod store_tree;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod tree;
 mod versions;
 mod view;
@@ -193,6 +195,7 @@ pub struct Replica<W> {
     released: Vec<W>,
 
     evictions: Evictions,
+    dropped_tombstones: DroppedTombstones,
     saving: Saving,
     /// See [`worked`](Self::worked).
     worked: AtomicUsize,
@@ -229,6 +232,7 @@ impl<W> Replica<W> {
             agenda: Agenda::default(),
             released: Vec::new(),
             evictions: Evictions::default(),
+            dropped_tombstones: DroppedTombstones::default(),
             saving: Saving::default(),
             worked: AtomicUsize::new(0),
         }

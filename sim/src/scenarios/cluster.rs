@@ -49,9 +49,9 @@ impl Cluster {
         lock(&self.stores).iter().map(|(_, store)| store.lost_writes()).sum()
     }
 
-    /// Whether a running node reports that it has dropped tombstones which a missing member needed.
+    /// Whether a running node reports that it has dropped tombstones of deletions which a missing member needed.
     pub(super) fn has_dropped_tombstones(&self) -> bool {
-        self.stores().iter().any(|store| store.dropped_tombstones() > 0)
+        self.stores().iter().any(|store| store.dropped_tombstones().deletions > 0)
     }
 
     /// The running nodes that are not ready.

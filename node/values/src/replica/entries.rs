@@ -254,8 +254,6 @@ pub struct Entries {
     uses: Uses,
     /// The highest version of a tombstone that was dropped.
     forgotten: u64,
-    /// How many tombstones were still needed when they were dropped, because there were too many.
-    dropped_early: u64,
     /// The changes that still have to be saved.
     pub(super) log: Log,
 }
@@ -279,7 +277,6 @@ impl Entries {
             hasher,
             uses: Uses::default(),
             forgotten: 0,
-            dropped_early: 0,
             log: Log::default(),
         }
     }
@@ -407,7 +404,7 @@ impl Entries {
     /// If it does not fit, even after all expired entries were removed. Nothing changed then.
     pub fn put(&mut self, now: Instant, change: Change) -> Result<(), Full> {
         while !self.has_room_for(now, &change, 1) {
-            if !self.sweep_next(now, |_| false) {
+            if !self.sweep_next(now, |entry| !entry.is_deleted) {
                 return Err(Full);
             }
         }
@@ -468,10 +465,6 @@ impl Entries {
     /// See [`History::forgotten`](super::saving::History::forgotten).
     pub(super) fn forgotten(&self) -> u64 {
         self.forgotten
-    }
-
-    pub(super) fn dropped_early(&self) -> u64 {
-        self.dropped_early
     }
 
     /// Stores an entry in place of what its key has, whatever the limits say.
@@ -541,35 +534,29 @@ impl Entries {
 
     /// Removes the expired entries of the group that is most overdue. Returns false if no group has any.
     ///
-    /// An expired value becomes a tombstone. That is kept for a while, and longer while `keeps` says so and they are not too many.
-    pub fn sweep_next(&mut self, now: Instant, keeps: impl Fn(&Entry) -> bool) -> bool {
+    /// If `keeps` says so, an expired value leaves a tombstone, and an expired tombstone stays for another while.
+    pub fn sweep_next(&mut self, now: Instant, mut keeps: impl FnMut(&Entry) -> bool) -> bool {
         let Some(group) = self.due.first().filter(|(due, _)| *due <= now).map(|(_, group)| *group as usize) else {
             return false;
         };
-        let too_many = self.deleted > self.limits.entries_max;
         let mut expired = Vec::new();
         let mut forgotten = self.forgotten;
-        let mut dropped_early = self.dropped_early;
         self.retain(group, |entry| {
             if entry.expires > now {
                 return true;
             }
-            if entry.is_deleted && !too_many && keeps(entry) {
+            if !keeps(entry) {
+                forgotten = forgotten.max(written_at(entry.version));
+                return false;
+            }
+            if entry.is_deleted {
                 entry.expires = now + TOMBSTONE_LIFETIME;
                 return true;
             }
-            if too_many && keeps(entry) {
-                dropped_early += 1;
-            }
-            if entry.is_deleted || too_many {
-                forgotten = forgotten.max(written_at(entry.version));
-            } else {
-                expired.push(entry.to_tombstone(now));
-            }
+            expired.push(entry.to_tombstone(now));
             false
         });
         self.forgotten = forgotten;
-        self.dropped_early = dropped_early;
         for entry in expired {
             self.add(entry);
         }
@@ -672,7 +659,7 @@ mod tests {
                     }
                     Step::Wait(seconds) => now += seconds,
                     Step::Sweep => {
-                        while entries.sweep_next(at(now), |_| false) {}
+                        while entries.sweep_next(at(now), |entry| !entry.is_deleted) {}
                         model.retain(|_, (_, expires)| *expires > now);
                         prop_assert_eq!(entries.len(), model.len());
                         prop_assert_eq!(entries.bytes(), model.len() * 2);
@@ -729,7 +716,7 @@ mod tests {
     fn an_expired_value_leaves_a_tombstone_for_a_while() {
         let mut entries = entries(NO_LIMITS);
         entries.put(at(0), change(1, b"v", 5, Some(at(1)))).unwrap();
-        while entries.sweep_next(at(1), |_| false) {}
+        while entries.sweep_next(at(1), |entry| !entry.is_deleted) {}
         assert_eq!(entries.len(), 0);
         assert_eq!(entries.deleted(), 1);
         assert_eq!(
@@ -739,7 +726,7 @@ mod tests {
         );
         while entries.sweep_next(at(1_000), |_| true) {}
         assert_eq!(entries.deleted(), 1, "as long as a member is missing");
-        while entries.sweep_next(at(2_000), |_| false) {}
+        while entries.sweep_next(at(2_000), |entry| !entry.is_deleted) {}
         assert_eq!(entries.deleted(), 0);
     }
 }

@@ -9,14 +9,11 @@ use swimring_ring::KeyHash;
 use super::agenda::outbox_of;
 use super::collection::{self, Collection, ELEMENT_BYTES};
 use super::entries::{self, Change, Edited, Entry, Eviction, Full, KeyValue, PeerId, Room, Victim};
-use super::guesses::written_at;
 use super::peer::VersionRef;
 use super::{Access, Basis, FRAME_BYTES, Replica, WriteOptions, entity};
 
 /// How long the tombstone of an evicted value is kept while tombstones take much memory. It reaches the copies far sooner.
 pub(super) const EVICTED_FOR: Duration = Duration::from_secs(5);
-/// A tombstone that expires at a lower age is one of those. All others last twice as long.
-const SURPLUS_AGE_MAX: Duration = Duration::from_secs(60);
 /// About how much memory a tombstone takes besides its key.
 const TOMBSTONE_BYTES: usize = 130;
 
@@ -53,11 +50,6 @@ impl<W> Replica<W> {
     /// How many values the store has evicted.
     pub(crate) fn evicted(&self) -> u64 {
         self.evictions.count
-    }
-
-    /// How many tombstones the store has dropped although a missing member needed them.
-    pub(crate) fn dropped_tombstones(&self) -> u64 {
-        self.entries.dropped_early()
     }
 
     /// Most bytes of a key and its value together.
@@ -310,19 +302,5 @@ impl<W> Replica<W> {
             self.evictions.count += 1;
         }
         Ok(())
-    }
-
-    /// Removes some expired entries. Returns false if there are none.
-    pub(super) fn sweep(&mut self, now: Instant) -> bool {
-        let is_needed = |tombstone: &Entry| {
-            let is_unknown_to_missing =
-                !self.missing.is_empty() && written_at(tombstone.version()) > self.versions.settled();
-            is_unknown_to_missing || self.gaps.cover(tombstone.place(), tombstone.copies())
-        };
-        // Only the surplus of a busy cache expires this early. If it were kept, it would displace the tombstones of deletions.
-        let time = self.time(now);
-        let lately = time.saturating_sub(SURPLUS_AGE_MAX.as_nanos() as u64)..=time;
-        let is_surplus = |tombstone: &Entry| lately.contains(&written_at(tombstone.version()));
-        self.entries.sweep_next(now, |tombstone| !is_surplus(tombstone) && is_needed(tombstone))
     }
 }
