@@ -194,7 +194,7 @@ mod tests {
         let restarted = Instance { life: 2, ..process() };
         let grant = Grant { publisher: restarted, until: NOW + VALID_FOR };
         assert!(!grant.has_ended_with(process(), State::Left));
-        assert!(!grant.has_ended_with(restarted, State::Dead));
+        assert!(!grant.has_ended_with(restarted, State::Down));
         assert!(grant.has_ended_with(restarted, State::Left));
     }
 
