@@ -309,8 +309,11 @@ impl Builder {
         self
     }
 
-    /// Lets at most one side of a partition serve: the side with more than half of the members, or with half of them and the oldest one.
-    /// Set it at all nodes. Default: both sides serve.
+    /// Stops the minority of a partition. The side with more than half of the members serves, or that with half of them
+    /// and the oldest one. Set it at all nodes. Default: both sides serve.
+    ///
+    /// It does not make values linearizable. The minority's unacknowledged writes can take effect after the partition.
+    /// If nodes also restart, old values can return, and two sides can serve. `docs/guarantees.md` has the details.
     ///
     /// A node that has reached no majority for 4 s gives up its keys, is not [ready](Swimring::is_ready), runs no timers, and refuses
     /// calls as not executed. The other side takes over after that, so recovery from a crash takes about 2 s longer. That side refuses

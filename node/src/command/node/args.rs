@@ -53,8 +53,8 @@ pub(in crate::command) struct NodeArgs {
     /// saved values, the node waits for this many
     #[arg(long, env = "SWIMRING_EXPECT", default_value_t = 1, value_parser = whole::<usize>(0..=usize::MAX))]
     pub(super) expect: usize,
-    /// Serve only while this node reaches a majority of the members, so that at most one side of a partition serves. Set it at all
-    /// nodes. A new cluster begins once more than half of --expect are there
+    /// Serve only while this node reaches a majority of the members. That stops the minority of a partition, but does not make values
+    /// linearizable. Set it at all nodes. A new cluster begins once more than half of --expect are there
     #[arg(long, env = "SWIMRING_MAJORITY", value_parser = switch)]
     pub(super) majority: bool,
     /// Address to serve the key-value service on, over plain HTTP and without authentication; by default, none
