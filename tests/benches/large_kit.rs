@@ -1,6 +1,6 @@
 //! What a join and a crash cost each node of a large cluster: whole nodes with stores, in the virtual time of the test kit.
 //!
-//! `cargo bench -p swimring --features library-test-kit --bench large_kit -- [--nodes N]...`
+//! `cargo bench -p swimring-benches --features test-kit --bench large_kit -- [--nodes N]...`
 //!
 //! One cluster grows through all sizes. At each it is idle, takes a join, and takes a crash, after which all values are read.
 //! All nodes run on one thread, so the time that passes is their CPU time. It includes the kit's own work.

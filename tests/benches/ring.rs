@@ -1,12 +1,11 @@
 //! Compares this ring with those of other crates: lookups, builds, changes, memory, balance and movement, on the same
-//! keys in the same run. Run all with `cargo bench -p swimring-ring`, or one part with `-- lookup` (or `shares`,
-//! `changes`, `peers`).
+//! keys in the same run.
+//!
+//! `cargo bench -p swimring-benches --features peers --bench ring -- [lookup | shares | changes | peers]`
 //!
 //! Rounds are interleaved: in each round, every contender is timed once. Ratios are taken within a round, and the median
 //! of five is reported beside all of them. The shares of this ring are exact, as counted in arcs. Other crates have no
 //! arcs, so their shares are measured on sampled keys.
-
-#![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "wall time is what is measured")]
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -1,7 +1,7 @@
 //! The cost of a call whose owner is the caller's own node, compared with the bare handler and with a lookup of the key in the
 //! same run.
 //!
-//! `cargo bench -p swimring --bench local -- [--json]`. One node with an echo handler, called from one thread and then from two
+//! `cargo bench -p swimring-benches --bench local -- [--json]`. One node with an echo handler, called from one thread and then from two
 //! at once. Each round measures all of them in turn. Prints every round, and the median of the ratios.
 
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! The latency of calls during trouble: a stuck owner, a hot key, gigantic bodies, and an owner with three times the load that
 //! it can handle.
 //!
-//! `cargo bench -p swimring --bench strain -- [--json]`. All nodes are in this process, each with its own runtime, and share
+//! `cargo bench -p swimring-benches --bench strain -- [--json]`. All nodes are in this process, each with its own runtime, and share
 //! its CPUs. Rounds without and with trouble alternate. Prints every round, and the median of the ratios.
 
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! A 128-byte call forwarded on loopback, compared with other transports that carry the same bytes in the same run.
 //!
-//! `cargo bench -p swimring --bench forward -- [--json] [--only NAME]... [--in-flight N]... [--rounds N]`
+//! `cargo bench -p swimring-benches --features peers --bench forward -- [--json] [--only NAME]... [--in-flight N]... [--rounds N]`
 //!
 //! | contender | what it is |
 //! |---|---|

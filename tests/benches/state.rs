@@ -1,6 +1,6 @@
 //! Operations on values at another node, compared with a forwarded call in the same run, and how fast values move.
 //!
-//! `cargo bench -p swimring --bench state -- [--rounds N] [--in-flight N] [--mib N] [--only NAME]`
+//! `cargo bench -p swimring-benches --bench state -- [--rounds N] [--in-flight N] [--mib N] [--only NAME]`
 //!
 //! Two nodes run in this process, each with one worker thread, and all keys belong to the other node than the caller's. Each round
 //! measures everything in turn; the ratios are medians over all rounds. Redis is `redis-benchmark` without pipelining or TLS.

@@ -1,6 +1,6 @@
 //! Entities under load on five real processes, through two deploys and ten `kill -9`. Also what idle watchers cost.
 //!
-//! `cargo bench -p swimring --bench entities -- [--entities N] [--rate N] [--kills N] [--watchers N] [--json]`
+//! `cargo bench -p swimring-benches --bench entities -- [--entities N] [--rate N] [--kills N] [--watchers N] [--json]`
 //!
 //! This process is a sixth node without keys, and makes calls at a fixed rate. The first deploy changes the type of the entities, and the
 //! second one changes it back. It fails if a call fails, or an entity has not counted each of its calls once. Needs Linux.

@@ -1,7 +1,7 @@
 //! Effects under load on five real processes that save their values: through a deploy, five `kill -9`, an outage of the service that
 //! the effects call, and a stop of all nodes.
 //!
-//! `cargo bench -p swimring --bench effects -- [--values N] [--rate N] [--outage SECONDS]`
+//! `cargo bench -p swimring-benches --bench effects -- [--values N] [--rate N] [--outage SECONDS]`
 //!
 //! This process makes calls at a fixed rate, each with one effect, and is the payment service. It prints one line of JSON for each phase.
 //! It fails if a call fails, an effect is lost or has two ids, or a value has not counted each of its effects once. Needs Linux.
