@@ -13,6 +13,8 @@ use crate::pace::Pace;
 use crate::window::Window;
 use crate::wire::{CallHeader, Refusal};
 
+mod invariants;
+
 /// Limits of the calls that a node runs for other members. A call that exceeds one is refused.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
@@ -181,6 +183,8 @@ pub struct Admission {
     pace: Pace,
     leaving: bool,
     stats: AdmissionStats,
+    /// Steps since the invariants were last checked.
+    unchecked_steps: usize,
 }
 
 impl Admission {
@@ -195,6 +199,7 @@ impl Admission {
             pace: Pace::default(),
             leaving: false,
             stats: AdmissionStats::default(),
+            unchecked_steps: 0,
         }
     }
 
@@ -229,6 +234,7 @@ impl Admission {
         if let Some(held) = self.callers.get_mut(&caller) {
             held.running += 1;
         }
+        self.after_step();
         Verdict::Run(Permit { caller, seq: header.seq, bytes: body_bytes })
     }
 
@@ -320,6 +326,7 @@ impl Admission {
         if let Some(held) = self.caller_entry(caller) {
             held.window.admit(seq, 0);
         }
+        self.after_step();
     }
 
     /// The entry of a caller. `None` if it is new and no further callers can be remembered.
@@ -338,6 +345,7 @@ impl Admission {
         if let Some(held) = self.callers.get_mut(&permit.caller) {
             held.running -= 1;
         }
+        self.after_step();
     }
 
     /// The calls of other nodes that are running.
@@ -359,6 +367,7 @@ impl Admission {
                 self.by_peer.remove(&caller.node);
             }
         }
+        self.after_step();
     }
 
     /// The size of what is remembered of callers.
@@ -499,6 +508,22 @@ mod tests {
         assert!(matches!(admission.admit(NOW, from(other), true, || Ownership::Mine), Verdict::Run(_)));
         admission.complete(NOW, second);
         assert_eq!(admission.running().calls, 2);
+    }
+
+    #[test]
+    fn the_invariants_hold_after_a_call_has_ended() {
+        let mut admission = admission();
+        let Verdict::Run(permit) = admit(&mut admission, &header(1)) else { panic!("there is room") };
+        admission.complete(NOW, permit);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "each running call counts for one peer")]
+    fn a_call_of_no_peer_breaks_an_invariant() {
+        let mut admission = admission();
+        admission.running.add(0);
+        admit(&mut admission, &header(1));
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod detours;
 mod fence;
 mod health;
 mod identity;
+mod invariants;
 mod join;
 mod loss;
 mod observer_reports;
@@ -194,6 +195,8 @@ pub struct Membership {
     record_cache: RecordCache,
     stats: Stats,
     rng: Rng,
+    /// Steps since the invariants were last checked.
+    unchecked_steps: usize,
 }
 
 impl Membership {
@@ -232,6 +235,7 @@ impl Membership {
             boot_leaps: TokenBucket::new(LEAPS_AT_ONCE, LEAP_EVERY),
             record_cache: RecordCache::default(),
             stats: Stats::default(),
+            unchecked_steps: 0,
             config,
         };
         membership.start_timers(now);
@@ -457,6 +461,10 @@ impl Membership {
 
     /// Returns the next event. Every input may add events.
     pub fn poll_event(&mut self) -> Option<Event> {
+        if self.events.is_empty() {
+            // Drivers drain the events after every input.
+            self.after_step();
+        }
         self.events.pop_front()
     }
 

@@ -180,6 +180,12 @@ impl Rumours {
         self.order.first().is_some_and(|first| first.sends < limit)
     }
 
+    pub(crate) fn assert_invariants(&self) {
+        assert!(self.rumours.len() <= RUMOURS_MAX, "rumours have a limit");
+        assert_eq!(self.by_key.len(), self.rumours.len(), "each rumour has its own key");
+        assert_eq!(self.order.len(), self.rumours.len(), "each rumour is queued once");
+    }
+
     #[cfg(test)]
     fn len(&self) -> usize {
         self.rumours.len()

@@ -437,6 +437,23 @@ mod tests {
     }
 
     #[test]
+    fn a_reaped_member_whose_next_process_a_seed_lists_as_dead_is_reaped_again() {
+        let mut joiner = node("a");
+        let mut now = Instant::ORIGIN;
+        for boot in [1, 2] {
+            let incarnation = Incarnation::new(boot, 0);
+            let record = Record::mint(&cluster(), &profile("b", 2), incarnation, Phase::Ready, 1);
+            let id = record.id();
+            let row = RowBody { id, state: State::Down, incarnation, record: Some(Blob(record.bytes().to_vec())) };
+            joiner.on_listed(now, NodeId::MAX, &row);
+            assert!(joiner.member(id).is_some());
+            now = now + joiner.config.reap_after;
+            joiner.handle_timeout(now);
+            assert!(joiner.member(id).is_none(), "boot {boot}");
+        }
+    }
+
+    #[test]
     fn new_seeds_are_asked_at_once_without_counting_as_an_attempt() {
         let mut joiner = node("a");
         let now = Instant::ORIGIN;

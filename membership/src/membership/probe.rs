@@ -176,6 +176,11 @@ impl Prober {
         self.probes.values().filter(is_final).count()
     }
 
+    /// The number, target and purpose of each probe in flight.
+    pub(super) fn in_flight(&self) -> impl Iterator<Item = (u32, NodeId, Purpose)> {
+        self.probes.iter().map(|(seq, probe)| (*seq, probe.target.id, probe.purpose))
+    }
+
     fn is_probing(&self, target: Peer, same: impl Fn(Purpose) -> bool) -> bool {
         self.probes.values().any(|probe| probe.target == target && same(probe.purpose))
     }

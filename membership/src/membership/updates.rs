@@ -227,7 +227,7 @@ impl Membership {
                     self.timers.cancel(Timer::Reap(id));
                 }
                 // A joining node also learns of members that were gone before it could list them as present.
-                (_, false) if was_present || before.is_none() => {
+                (_, false) if was_present || self.timers.deadline(Timer::Reap(id)).is_none() => {
                     if was_present {
                         self.note_loss(id, suspicion.as_ref());
                         self.on_presence(now, id, false);

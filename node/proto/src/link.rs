@@ -25,6 +25,7 @@ use super::timebase::Timebase;
 mod attempts;
 mod connection;
 mod dequeue;
+mod invariants;
 mod queues;
 mod sequence_map;
 mod upkeep;
@@ -88,6 +89,8 @@ pub struct Link<T, B> {
     pending: SequenceMap<Pending<T>>,
     /// The earliest time at which a deadline passes or a connection has to be checked.
     earliest: Option<Instant>,
+    /// Steps since the invariants were last checked.
+    unchecked_steps: usize,
 }
 
 impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
@@ -111,6 +114,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             queued: Queues::default(),
             pending: SequenceMap::default(),
             earliest: None,
+            unchecked_steps: 0,
         }
     }
 
@@ -308,6 +312,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         self.next_seq += 1;
         self.earliest = Some(self.earliest.map_or(call.deadline, |earliest| earliest.min(call.deadline)));
         self.queued.push(Queued { seq, token, call });
+        self.after_step();
         Ok(seq)
     }
 
@@ -317,6 +322,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         if self.pending.remove(seq).is_some() {
             self.cancel(seq);
         }
+        self.after_step();
     }
 
     /// When to call [`expire`](Self::expire) next. Handing over an attempt can bring this forward, so while any attempt
@@ -346,6 +352,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         let (silent, due) = self.check(now);
         self.earliest =
             self.queued.deadlines().chain(self.pending.values().map(|pending| pending.deadline)).chain(due).min();
+        self.after_step();
         (over, silent)
     }
 
@@ -449,6 +456,13 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     #[inline]
     pub fn handle<'a, P>(&mut self, now: Instant, on: ConnId, frame: Frame<'a>, body: P) -> Arrival<'a, T, P> {
         self.hear(now, on);
+        let arrival = self.on_frame(now, on, frame, body);
+        self.after_step();
+        arrival
+    }
+
+    #[inline]
+    fn on_frame<'a, P>(&mut self, now: Instant, on: ConnId, frame: Frame<'a>, body: P) -> Arrival<'a, T, P> {
         let mut end = |seq: u64| self.pending.remove(seq).map(|pending| pending.token);
         match frame {
             Frame::Call(header) => Arrival::Call(header, body),
@@ -499,6 +513,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         let lost = lost.into_iter().filter_map(|seq| self.pending.remove(seq)).map(|held| held.token).collect();
         self.leaving.retain(|held| *held != conn);
         let unsent = self.remove_connection(now, conn, why);
+        self.after_step();
         CutOff { lost, unsent }
     }
 

@@ -17,6 +17,7 @@ use super::hello::{Class, Hello, Refusal};
 mod awaited;
 mod eviction;
 mod interface;
+mod invariants;
 mod moving;
 mod window;
 
@@ -121,6 +122,8 @@ pub struct Peers {
     events: VecDeque<PeersEvent>,
     closing: bool,
     rng: Rng,
+    /// Steps since the invariants were last checked.
+    unchecked_steps: usize,
 }
 
 impl Peers {
@@ -148,6 +151,7 @@ impl Peers {
             events: VecDeque::new(),
             closing: false,
             rng,
+            unchecked_steps: 0,
         }
     }
 
@@ -639,6 +643,10 @@ impl Peers {
 
     /// The next event.
     pub fn poll_event(&mut self) -> Option<PeersEvent> {
+        if self.events.is_empty() {
+            // Drivers drain the events after every input.
+            self.after_step();
+        }
         self.events.pop_front()
     }
 }

@@ -130,6 +130,17 @@ impl<T, B: AsRef<[u8]>> Queues<T, B> {
     }
 
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Instant> {
-        self.by_kind.iter().flatten().map(|queued| queued.call.deadline)
+        self.iter().map(|queued| queued.call.deadline)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Queued<T, B>> {
+        self.by_kind.iter().flatten()
+    }
+
+    pub(super) fn assert_invariants(&self) {
+        for (queue, bytes) in self.by_kind.iter().zip(self.bytes) {
+            assert!(queue.iter().is_sorted_by(|one, next| one.seq < next.seq), "queued attempts are sorted");
+            assert_eq!(queue.iter().map(Queued::body_bytes).sum::<usize>(), bytes, "only queued bodies count");
+        }
     }
 }

@@ -548,3 +548,20 @@ fn of_two_connections_calls_use_the_one_that_answers() {
     assert_eq!(link.preferred(), Some(ConnId(2)));
     assert_eq!(link.pending_count(), 1);
 }
+
+#[test]
+fn the_invariants_hold_after_a_queued_attempt_is_abandoned() {
+    let mut link = link();
+    let seq = link.enqueue(outbound(NOW), "a").unwrap();
+    link.abandon(seq);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+#[should_panic(expected = "each attempt ends by its deadline")]
+fn a_forgotten_deadline_breaks_an_invariant() {
+    let mut link = link();
+    link.enqueue(outbound(NOW), "a").unwrap();
+    link.earliest = None;
+    take(&mut link);
+}

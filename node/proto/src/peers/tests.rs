@@ -376,3 +376,23 @@ fn a_node_whose_timers_are_late_gives_its_dials_more_time() {
     run_until(&mut peers, Instant::from_millis(5_000));
     assert_eq!(peers.poll_command(), None, "no dial is given up, and none is added");
 }
+
+#[test]
+fn the_invariants_hold_after_a_dial_has_failed() {
+    let mut low = peers(1);
+    low.route(Instant::ORIGIN, target(2));
+    let dial = dialled(&mut low);
+    low.handle_dial_failed(Instant::ORIGIN, dial, "refused".into());
+    while low.poll_event().is_some() {}
+}
+
+#[test]
+#[cfg(debug_assertions)]
+#[should_panic(expected = "each dial ends")]
+fn a_dial_without_a_timeout_breaks_an_invariant() {
+    let mut low = peers(1);
+    low.route(Instant::ORIGIN, target(2));
+    let dial = dialled(&mut low);
+    low.timers.cancel(Timer::Dial(dial));
+    while low.poll_event().is_some() {}
+}

@@ -46,6 +46,14 @@ impl DialWindow {
         self.queued.len()
     }
 
+    pub(super) fn queued_targets(&self) -> impl Iterator<Item = Target> {
+        self.queued.iter().map(|(target, _)| *target)
+    }
+
+    pub(super) fn slots(&self) -> impl Iterator<Item = DialId> {
+        self.slots.iter().copied()
+    }
+
     pub(super) fn queue(&mut self, target: Target, need: Need) {
         self.queued.push_front((target, need));
     }
