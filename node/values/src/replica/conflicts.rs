@@ -81,9 +81,13 @@ impl Conflicts {
 
 impl<W> Replica<W> {
     /// The version that this node has, if it was written apart from this item, so that one of them is lost. Called before the merge.
-    pub(super) fn rival_of(&self, item: &Item<'_>, source: Source) -> Option<u64> {
+    pub(super) fn rival_of(&self, item: &Item<'_>, mut source: Source) -> Option<u64> {
         if self.barrier.is_passed() || !self.gaps.has_losses() && source.apart_since.is_none() {
             return None;
+        }
+        // Only an owner has written its version itself. A copy from that time may have come from the other side.
+        if self.access(item.key_hash()) != Access::Elsewhere {
+            source.apart_since = source.apart_since.map(|heard_at| self.trouble.unreached_since(heard_at));
         }
         let held = self.entries.find(item.key_hash(), item.key.0)?;
         let overlooks = |guess: u64, real: u64| is_guess(guess) && !is_guess(real) && real < written_at(guess);

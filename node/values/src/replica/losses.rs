@@ -1,5 +1,6 @@
 //! Which members a store has lost, and since when. The [gaps](super::gaps) and the count of [conflicts](super::conflicts) follow from that.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use swimring_membership::{Instance, Instant, NodeId};
@@ -10,6 +11,8 @@ use super::{Replica, StoreView};
 
 /// About how long after a crash or a cut the first member is suspected.
 const SUSPECTED_AFTER: Duration = Duration::from_millis(1_500);
+/// About how long after a write its copy is sent, at the latest.
+const COPIED_WITHIN: Duration = Duration::from_millis(10);
 
 /// The first sign of the present crashes and cuts.
 #[derive(Debug, Default)]
@@ -19,9 +22,19 @@ pub(super) struct Trouble {
     since: Option<u64>,
     /// When the store had last heard any peer by the first suspicion. For a lone node, that is the time of the cut.
     heard_at: u64,
+    /// The HLC time of the first suspicion, or of the oldest write whose copy had no answer by then.
+    unanswered_since: u64,
+    /// From that time to the last loss of a member. This store's writes did not reach the lost members meanwhile.
+    unanswered: Range<u64>,
 }
 
 impl Trouble {
+    /// Since when this store's writes have not reached a member that was last heard at `heard_at`. That is earlier if a
+    /// cut blocks one direction, because the member's requests still arrive.
+    pub(super) fn unreached_since(&self, heard_at: u64) -> u64 {
+        if self.unanswered.contains(&heard_at) { self.unanswered.start } else { heard_at }
+    }
+
     /// Forgets trouble that is over. The store calls this late: a node that was cut off may learn of its removal only after it has
     /// reached the others again.
     pub(super) fn end(&mut self) {
@@ -37,6 +50,8 @@ impl<W> Replica<W> {
         if has_suspects && !self.trouble.has_suspects {
             self.trouble.since = Some(self.trouble_began(now));
             self.trouble.heard_at = self.peers.values().map(|peer| peer.heard_at).max().unwrap_or(0);
+            let waited = self.requests.longest_wait_of_changes(now) + COPIED_WITHIN;
+            self.trouble.unanswered_since = self.time(now).saturating_sub(waited.as_nanos() as u64);
         }
         self.trouble.has_suspects = has_suspects;
     }
@@ -63,6 +78,9 @@ impl<W> Replica<W> {
                 let lost =
                     Lost { name: peer.name.clone(), life: peer.process.life, heard_at: peer.heard_at.max(lost_at) };
                 self.gaps.note_lost(now, node, &lost);
+                if self.trouble.has_suspects {
+                    self.trouble.unanswered = self.trouble.unanswered_since..self.time(now);
+                }
             }
         }
         let is_new = self.view.as_ref().is_none_or(|before| before.ring.digest() != view.ring.digest());

@@ -130,6 +130,12 @@ impl Requests {
         self.in_flight.values()
     }
 
+    /// For how long the oldest copy of a recent change has waited for its answer.
+    pub(super) fn longest_wait_of_changes(&self, now: Instant) -> Duration {
+        let changes = self.in_flight().filter(|sent| matches!(sent.kind, Kind::Change | Kind::LargeChange));
+        changes.map(|sent| now.since(sent.at)).max().unwrap_or_default()
+    }
+
     /// Ignores what an owner will say of entries that it was offered: meanwhile, it may hear in another way that this node has them.
     /// If this node dropped them then, the owner would count on a copy that does not exist.
     pub(super) fn void_offers(&mut self, is_void: impl Fn(&VersionRef) -> bool) {
