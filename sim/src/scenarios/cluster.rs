@@ -49,9 +49,10 @@ impl Cluster {
         lock(&self.stores).iter().map(|(_, store)| store.lost_writes()).sum()
     }
 
-    /// Whether a running node reports that it has dropped tombstones of deletions which a missing member needed.
-    pub(super) fn has_dropped_tombstones(&self) -> bool {
-        self.stores().iter().any(|store| store.dropped_tombstones().deletions > 0)
+    /// The nodes at which any process has dropped tombstones of deletions which a missing member needed.
+    pub(super) fn nodes_that_dropped_tombstones(&self) -> Vec<usize> {
+        let all = lock(&self.stores);
+        all.iter().filter(|(_, store)| store.dropped_tombstones().deletions > 0).map(|(node, _)| *node).collect()
     }
 
     /// The running nodes that are not ready.

@@ -23,7 +23,7 @@ pub(crate) enum Property {
     NoFalseLoss,
     /// With the majority rule, only the small side may call an existing value absent.
     NeverAbsent,
-    /// From 5 s after a cut, the small side acknowledges nothing, and its calls end as not executed.
+    /// From 4 s after a cut, the small side acknowledges nothing, and its calls end as not executed.
     MinorityRefuses,
     /// From then on, it runs no timer.
     MinorityRunsNoTimer,
@@ -35,6 +35,8 @@ pub(crate) enum Property {
     MajorityServes,
     /// No write that the large side has acknowledged is lost.
     MajorityKeepsWrites,
+    /// Nor is one that a small side has acknowledged, unless a second cut has followed a short one at once.
+    MinorityKeepsWrites,
     /// A saved value is neither absent nor outdated, unless the cluster reports a gap.
     GapIsReported,
     /// A value that the files or the memory of a present node had is not lost.

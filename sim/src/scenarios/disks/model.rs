@@ -7,9 +7,13 @@ use std::time::Duration;
 use super::faults::{self, Files};
 use crate::scenarios::report::{Property, Report};
 
+/// A store keeps the tombstone of a deletion for this long, however many it has.
+const TOMBSTONE_LASTS: Duration = Duration::from_secs(120);
+
 /// The last acknowledged write of a key.
 #[derive(Debug)]
 pub(super) struct Written {
+    at: Duration,
     /// `None` if the write deleted the key.
     value: Option<String>,
     /// When the value expires, at the earliest and at the latest.
@@ -22,11 +26,27 @@ pub(super) struct Written {
     is_present: bool,
     /// Whether the cluster has run without any intact holder. Old or damaged files may fill such a gap.
     was_in_gap: bool,
+    /// Whether a holder has dropped tombstones for lack of room, and that of this write was old enough to be one.
+    may_lack_tombstone: bool,
 }
 
 impl Written {
-    pub(super) fn new(value: Option<String>, expires: Option<Range<Duration>>, holders: Vec<usize>) -> Self {
-        Self { value, expires, intact: holders.clone(), holders, is_present: true, was_in_gap: false }
+    pub(super) fn new(
+        at: Duration,
+        value: Option<String>,
+        expires: Option<Range<Duration>>,
+        holders: Vec<usize>,
+    ) -> Self {
+        Self {
+            at,
+            value,
+            expires,
+            intact: holders.clone(),
+            holders,
+            is_present: true,
+            was_in_gap: false,
+            may_lack_tombstone: false,
+        }
     }
 }
 
@@ -47,7 +67,6 @@ pub(super) struct Model {
     keys: BTreeMap<String, Written>,
     has_faults: bool,
     has_wrong_clock: bool,
-    has_dropped_tombstones: bool,
 }
 
 impl Model {
@@ -79,9 +98,11 @@ impl Model {
         self.has_wrong_clock = true;
     }
 
-    /// Notes that a store has reported its limit of tombstones.
-    pub(super) fn on_dropped_tombstones(&mut self) {
-        self.has_dropped_tombstones = true;
+    /// Notes that these nodes have reported their limit of tombstones by `now`.
+    pub(super) fn on_dropped_tombstones(&mut self, now: Duration, nodes: &[usize]) {
+        for written in self.keys.values_mut().filter(|written| written.at + TOMBSTONE_LASTS <= now) {
+            written.may_lack_tombstone |= written.holders.iter().any(|holder| nodes.contains(holder));
+        }
     }
 
     pub(super) fn on_start(&mut self, node: usize, files: &Files) {
@@ -94,7 +115,7 @@ impl Model {
         let written = self.keys.get_mut(&read.key).expect("only written keys are read");
         let lacks_holders = !written.intact.iter().any(|holder| running.contains(holder));
         written.was_in_gap |= lacks_holders;
-        let may_be_refilled = self.has_faults && (written.was_in_gap || self.has_dropped_tombstones);
+        let may_be_refilled = self.has_faults && (written.was_in_gap || written.may_lack_tombstone);
         let details = || format!("{read:?} after {written:?}");
         let expires = written.expires.clone().unwrap_or(Duration::MAX..Duration::MAX);
         let is_complete = !lacks_holders && (read.is_settled || !read.has_gap);

@@ -138,7 +138,7 @@ impl Run<'_> {
         let now = self.sim.elapsed();
         let expires = ttl.map(|ttl| now + ttl - EXPIRY_MARGIN..now + ttl + EXPIRY_MARGIN);
         let holders = self.holders(node, &key);
-        self.model.on_write(key, Written::new(value, expires, holders));
+        self.model.on_write(key, Written::new(now, value, expires, holders));
     }
 
     /// The owner of a key and the node with its copy, as one node sees them.
@@ -226,9 +226,10 @@ impl Run<'_> {
     async fn read_all(&mut self, is_settled: bool) {
         let running = self.sim.numbers();
         let had_gap = !self.cluster.gap_members().is_empty();
-        if self.cluster.has_dropped_tombstones() {
+        let overfull = self.cluster.nodes_that_dropped_tombstones();
+        if !overfull.is_empty() {
             self.report.count("rounds of reads after the limit of tombstones was reported", 1);
-            self.model.on_dropped_tombstones();
+            self.model.on_dropped_tombstones(self.sim.elapsed(), &overfull);
         }
         let begun = self.sim.elapsed();
         let mut reads = Vec::new();

@@ -8,9 +8,12 @@ use super::{Shape, Side, Size, client};
 use crate::scenarios::report::{Property, Report};
 
 /// The small side has to stop within this time after a cut.
-const STOPS_WITHIN: Duration = Duration::from_secs(5);
+const STOPS_WITHIN: Duration = Duration::from_secs(4);
 /// The large side has to serve all its keys within this time after a cut.
 const SERVES_WITHIN: Duration = Duration::from_secs(15);
+/// The rule may lose a write if a cut of at most this length is followed by another within [`CUT_AGAIN_WITHIN`].
+const SHORT_CUT_MAX: Duration = Duration::from_secs(10);
+const CUT_AGAIN_WITHIN: Duration = Duration::from_millis(1_500);
 
 pub(super) fn check(history: &History, keys: &[KeyHistory<'_>], report: &mut Report) {
     for partition in &history.partitions {
@@ -31,14 +34,25 @@ pub(super) fn check(history: &History, keys: &[KeyHistory<'_>], report: &mut Rep
                 report.check(Property::MajorityKeepsWrites, holds, || format!("{} is lost: {key:?}", answer.number));
             }
         }
-        let is_cut_off = |write: &Operation| minorities.iter().any(|minority| minority.has_answered(write));
-        let of_minority = || key.writes.iter().filter(|write| is_cut_off(write));
-        report.count("acknowledged writes of small sides", of_minority().count());
-        report.count(
-            "acknowledged writes of small sides that are lost",
-            of_minority().filter(|write| key.has_lost(write)).count(),
-        );
+        for write in key.writes.iter().filter(|write| write.is_done() && is_in_minority(write)) {
+            let is_lost = key.has_lost(write);
+            report.count("acknowledged writes of small sides", 1);
+            report.count("acknowledged writes of small sides that are lost", usize::from(is_lost));
+            let holds = !is_lost || is_in_double_cut(history, write);
+            report.check(Property::MinorityKeepsWrites, holds, || format!("{} is lost: {key:?}", write.number));
+        }
     }
+}
+
+/// Whether a write was acknowledged around a short cut that another followed at once. Only a spare copy may have held
+/// it then, which is the exception in `docs/guarantees.md`.
+fn is_in_double_cut(history: &History, write: &Operation) -> bool {
+    history.partitions.windows(2).any(|pair| {
+        let first = &pair[0].time;
+        let second = &pair[1].time;
+        let is_double = first.end <= first.start + SHORT_CUT_MAX && second.start <= first.end + CUT_AGAIN_WITHIN;
+        is_double && (first.start..second.start + STOPS_WITHIN).contains(&write.time.end)
+    })
 }
 
 /// Whether the final value shows a write, or a client that could know of the write has replaced it.
@@ -72,12 +86,6 @@ impl<'a> Minority<'a> {
     fn touches(&self, operation: &Operation) -> bool {
         let cut = &self.partition.time;
         self.nodes.contains(&operation.node) && cut.start < operation.time.end && operation.time.start < cut.end
-    }
-
-    /// Whether one of these nodes has acknowledged an operation during the cut.
-    fn has_answered(&self, operation: &Operation) -> bool {
-        let is_during_cut = self.partition.time.contains(&operation.time.end);
-        operation.is_done() && is_during_cut && self.nodes.contains(&operation.node)
     }
 
     fn confines(&self, operation: &Operation) -> bool {
