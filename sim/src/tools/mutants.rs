@@ -6,6 +6,9 @@
 //! - `sweep --profile forward` or `sweep --plan sim/plans/FILE`: other plans;
 //! - `scenarios --family NAME`: a family of scenarios;
 //! - `test PACKAGE NAME`: a unit test, for bugs whose effects other code repairs before a property breaks.
+//!
+//! Sweeps run without debug assertions, because an invariant would often fail before the property that the mutant is
+//! meant to test. Unit tests run with them.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -254,7 +257,7 @@ fn attempt(trial: &Trial, mutant: &Mutant, scratch: &Path) -> Result<Option<Row>
 fn cargo(scratch: &Path, command: &str, arguments: &[&str]) -> Result<Output, MutantsError> {
     let manifest = scratch.join("sources/Cargo.toml");
     Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-        .args([command, "--quiet", "--profile", "mutant", "--manifest-path"])
+        .args([command, "--quiet", "--manifest-path"])
         .arg(&manifest)
         .arg("--target-dir")
         .arg(scratch.join("target"))
@@ -262,6 +265,7 @@ fn cargo(scratch: &Path, command: &str, arguments: &[&str]) -> Result<Output, Mu
         .env("RUSTFLAGS", "-Awarnings")
         // Optimising across codegen units would recompile most of them for each mutant.
         .env("CARGO_PROFILE_MUTANT_LTO", "off")
+        .env("CARGO_PROFILE_MUTANT_DEBUG_ASSERTIONS", "false")
         .output()
         .map_err(failed(&manifest))
 }
@@ -301,7 +305,7 @@ fn sweep(
     command: [&str; 2],
     source: OsString,
 ) -> Result<Option<Row>, MutantsError> {
-    build(mutant, scratch, "build", &["--package", "swimring-sim"])?;
+    build(mutant, scratch, "build", &["--profile", "mutant", "--package", "swimring-sim"])?;
     let program = scratch.join("target/mutant/swimring-sim");
     let answer = scratch.join("answer.json");
     let file = |path: &Path| std::fs::File::create(path).map_err(failed(path));
