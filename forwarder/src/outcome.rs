@@ -1,5 +1,6 @@
 //! The outcomes of a call, and the proof that a call did not run.
 
+use core::fmt::{self, Debug, Display, Formatter};
 use core::time::Duration;
 
 use crate::budget::Repeat;
@@ -20,10 +21,35 @@ pub enum Outcome<B> {
 }
 
 /// Proof that a call has not run and will not run, with the reason.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("not executed: {why}")]
+#[derive(Copy, Clone, Eq, thiserror::Error)]
 pub struct NotExecuted {
     why: Why,
+    cause: Option<&'static str>,
+}
+
+/// Compares only the [reasons](Self::why).
+impl PartialEq for NotExecuted {
+    fn eq(&self, other: &Self) -> bool {
+        self.why == other.why
+    }
+}
+
+impl Display for NotExecuted {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "not executed: {}", self.why)?;
+        self.cause.map_or(Ok(()), |cause| write!(f, "; {cause}"))
+    }
+}
+
+impl Debug for NotExecuted {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("NotExecuted");
+        fields.field("why", &self.why);
+        if let Some(cause) = &self.cause {
+            fields.field("cause", cause);
+        }
+        fields.finish()
+    }
 }
 
 /// Why a call did not run.
@@ -106,12 +132,18 @@ impl NeverSent {
 
 impl NotExecuted {
     pub(crate) fn never_sent(proof: NeverSent) -> Self {
-        Self { why: Why::Unsent(proof.0) }
+        Self::because(Why::Unsent(proof.0))
     }
 
     /// Asserts that no part of the call has run, and that none will.
     pub fn because(why: Why) -> Self {
-        Self { why }
+        Self { why, cause: None }
+    }
+
+    /// Adds a text for people to the message, such as why the caller's node is not ready.
+    #[must_use]
+    pub fn caused_by(self, cause: &'static str) -> Self {
+        Self { cause: Some(cause), ..self }
     }
 
     /// The reason.

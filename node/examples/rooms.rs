@@ -44,7 +44,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let node = builder.listen("127.0.0.1:0".parse()?).http_service(&rooms).start().await?;
     let router = Router::new().route("/rooms/{name}", get(listen).post(say)).with_state(Rooms::default());
     let app = rooms.wrap(&node, router);
-    node.ready().await?;
+    let ready = tokio::time::timeout(Duration::from_secs(30), node.ready()).await;
+    ready.map_err(|_| node.why_not_ready().unwrap_or_default())??;
 
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     println!("http://{} gossip {}", listener.local_addr()?, node.gossip_address());

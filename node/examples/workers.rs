@@ -29,7 +29,8 @@ async fn report(tick: Tick) {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
     let name = arguments.next().ok_or("usage: workers NAME [SEED]")?;
-    let mut builder = Builder::from_token(std::env::var("SWIMRING_TOKEN")?.parse()?)
+    let token = std::env::var("SWIMRING_TOKEN").or(Err("set SWIMRING_TOKEN to what `swimring certs token` prints"))?;
+    let mut builder = Builder::from_token(token.parse()?)
         .name(Name::new(&name)?)
         .listen("127.0.0.1:0".parse()?)
         .work(ORDERS, consume)

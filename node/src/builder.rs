@@ -45,7 +45,7 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 /// use swimring::{Builder, Preset};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let node = Builder::from_token(std::env::var("SWIMRING_TOKEN")?.parse()?)
+/// let node = Builder::from_token_file("/run/secrets/swimring")
 ///     .listen("0.0.0.0:7946".parse()?)
 ///     .seed("10.0.0.1:7946")
 ///     .preset(Preset::Lan)
@@ -134,7 +134,8 @@ impl Builder {
     /// The IP address at which other nodes reach this node. Default: the one that it listens on.
     ///
     /// If that is `0.0.0.0` or `::`, the default is this machine's address on the route to the seeds. [`start`](Self::start) then waits
-    /// for up to a minute until a seed has an address, and fails if the node has no seeds.
+    /// for up to a minute until a seed has an address, and fails if the node has no seeds. It logs why it waits, to
+    /// standard error if the program has no `tracing` subscriber.
     pub fn advertise(mut self, address: IpAddr) -> Self {
         self.host.advertise = Some(address);
         self

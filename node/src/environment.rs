@@ -173,8 +173,9 @@ impl Variables {
         if let Some(directory) = self.path("SWIMRING_IDENTITY") {
             return Ok(Builder::new(directory));
         }
-        let missing =
-            "a node needs SWIMRING_TOKEN, SWIMRING_TOKEN_FILE or SWIMRING_IDENTITY: see `swimring certs --help`";
+        let missing = "a node needs SWIMRING_TOKEN, SWIMRING_TOKEN_FILE or SWIMRING_IDENTITY: create a cluster with \
+                       `swimring certs ca --cluster NAME --out DIR`, and set SWIMRING_TOKEN to what \
+                       `swimring certs token --ca DIR` prints";
         let mut lines = vec![missing.to_owned()];
         lines.extend(unused.iter().map(ToString::to_string));
         Err(InvalidEnvironment(lines.join("\n")))

@@ -6,19 +6,17 @@
 //! - **Handle or forward:** any node accepts a request. It handles the request if it owns the key, and otherwise
 //!   forwards it to the owner.
 //!
-//! Each of your servers starts a node and registers its services:
+//! Each of your servers starts a node and registers its services. With only `SWIMRING_TOKEN`, from
+//! `swimring certs token`, it is a cluster of one. [`Builder::from_env`] lists the variables that join it to others.
 //!
 //! ```no_run
 //! use swimring::{Builder, CallRequest, Request, handler};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let node = Builder::from_token(std::env::var("SWIMRING_TOKEN")?.parse()?) // from `swimring certs token`
-//!     .listen("0.0.0.0:7946".parse()?)
-//!     .seed("web.internal:7946")
+//! let node = Builder::from_env()?
 //!     .service("greet", handler(|request: Request| async move { Ok(request.key) }))
 //!     .start()
 //!     .await?;
-//! node.ready().await?;
 //! let response = node.call(CallRequest::new("greet", "user:42", "hello")).await; // runs at the owner of user:42
 //! println!("{:?}", response.into_result());
 //! # Ok(())

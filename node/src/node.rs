@@ -49,8 +49,8 @@ impl Swimring {
     }
 
     /// Waits until this node has joined its cluster and owns keys. If no seed answers, this waits forever: wrap it in a
-    /// timeout. Calls that are made earlier wait as well, until their deadline. Then they end as
-    /// [`NoOwner`](swimring_forwarder::Why::NoOwner).
+    /// timeout, and then ask [`why_not_ready`](Self::why_not_ready). Calls that are made earlier wait as well, until
+    /// their deadline. Then they end as [`NoOwner`](swimring_forwarder::Why::NoOwner), and their message has that reason.
     ///
     /// # Errors
     /// If the node will never be ready, because it has ended or lost its name.
@@ -61,6 +61,12 @@ impl Swimring {
     /// Whether this node has joined its cluster and owns keys.
     pub fn is_ready(&self) -> bool {
         self.host.is_ready()
+    }
+
+    /// Why this node is not [ready](Self::is_ready), or why its cluster cannot serve saved values yet. The text is for
+    /// people, and its wording may change. It has no names, addresses or secrets.
+    pub fn why_not_ready(&self) -> Option<String> {
+        self.host.calls().why_not_ready().map(|reason| reason.text().into())
     }
 
     /// Gives up this node's keys (`true`) or takes keys again (`false`). Use it when the application is unhealthy but
@@ -217,6 +223,7 @@ impl Swimring {
     ///
     /// # Panics
     /// If the name is empty, longer than 64 bytes (`MAP_NAME_BYTES_MAX`), or `kv`.
+    #[track_caller]
     pub fn map<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned>(
         &self,
         name: impl Into<Cow<'static, str>>,
@@ -473,7 +480,7 @@ impl tower::Service<CallRequest> for Swimring {
 #[cfg(feature = "library-test-kit")]
 #[cfg(test)]
 mod tests {
-    use std::panic::{AssertUnwindSafe, catch_unwind};
+    use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
     use crate::{Map, Store, test_kit};
 
@@ -486,7 +493,9 @@ mod tests {
             map.put(&key, &7).await.unwrap();
 
             let store = nodes[2].values.store().unwrap();
-            assert!(catch_unwind(AssertUnwindSafe(|| store.change::<()>(|_| panic!("a bug")))).is_err());
+            // `panic!` would fail the run, because this file is Swimring's own code.
+            let change = || store.change::<()>(|_| resume_unwind(Box::new("a bug")));
+            assert!(catch_unwind(AssertUnwindSafe(change)).is_err());
             nodes[2].ended().await;
             sim.eventually("the others take over", async || nodes[0].view().ring().members().len() == 2).await;
             assert!(!nodes[2].is_ready());

@@ -43,6 +43,8 @@ use self::local::{CallerThreads, LocalStart};
 use self::long_streams::LongStreams;
 pub use self::options::CallOptions;
 use self::preparing::prepare;
+pub use self::readiness::NotReady;
+pub(crate) use self::readiness::Readiness;
 use self::refusing::refused;
 use self::retry_budget::RetryBudget;
 pub(crate) use self::routing::Routing;
@@ -76,6 +78,7 @@ mod options;
 mod peer_link;
 mod preparing;
 mod reader;
+mod readiness;
 mod refusing;
 pub mod retries;
 mod retry_budget;
@@ -170,6 +173,7 @@ pub struct Calls {
     pub long_streams: LongStreams,
     tasks: Tasks,
     routing: Routing,
+    readiness: Readiness,
     control: ControlPlane,
 
     // The way to other processes.
@@ -196,6 +200,7 @@ pub(crate) struct CallsStart {
     pub(crate) clock: Clock,
     pub(crate) log: EventLog,
     pub(crate) routing: Routing,
+    pub(crate) readiness: Readiness,
     pub(crate) majority: Option<Arc<MajorityState>>,
     pub(crate) control: mpsc::Sender<Input>,
     pub(crate) to_dial: ToDial,
@@ -220,6 +225,7 @@ impl Calls {
             tasks: Tasks::on_current_runtime(),
             threads: CallerThreads::new(start.routing.published()),
             routing: start.routing,
+            readiness: start.readiness,
             control: ControlPlane::new(start.control),
             connections: start.connections,
             load: LoadMeter::new(start.clock.now()),
@@ -272,7 +278,7 @@ impl Calls {
             }
             if self.lacks_majority_for(&options) && !Box::pin(self.regains_majority(&mut options)).await {
                 let _ends_duplex = options.duplex.map(EndOnDrop);
-                return refused(Why::NoOwner);
+                return self.explained(refused(Why::NoOwner));
             }
             if service::is_deep() {
                 return self.call_in_task(options).await;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ use crate::liveness_lease::{LivenessLease, renew_after};
 use crate::log_event;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
-use crate::transport::endpoint::{Established, Port, TransportKeys, close, close_code};
+use crate::transport::endpoint::{DialError, Established, Port, TransportKeys, close, close_code};
 use crate::transport::handshake_limiter::HandshakePermit;
 use crate::transport::quic_config::DATAGRAM_BYTES_MAX;
 use crate::transport::relay::Relay;
@@ -78,7 +78,7 @@ pub(crate) enum Input {
     /// A peer has connected. It keeps its handshake permit until it has an answer.
     Accepted(Box<Established>, NodeId, HandshakePermit),
     Dialled(DialId, Box<Established>),
-    DialFailed(DialId, String),
+    DialFailed(DialId, Box<DialError>),
     Oneself(DialId),
     Closed(ConnId),
     /// A dial of this peer's port for calls has ended. True if the peer was reached.
@@ -98,6 +98,8 @@ pub(crate) struct Gossip {
     pub(crate) losses: Arc<Losses>,
     /// Why this process has lost its name, once it has.
     pub(crate) name_lost: watch::Receiver<Option<NameLost>>,
+    /// Whether a dial has ever failed because of a certificate, or of the cluster's secret or constants.
+    pub(crate) has_met_other_cluster: Arc<AtomicBool>,
     /// When the application has cordoned the node, if it has.
     pub(crate) cordoned_since: Mutex<Option<Instant>>,
 }
@@ -140,6 +142,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         lease: Arc::clone(&lease),
         losses: Arc::clone(&losses),
         name_lost,
+        has_met_other_cluster: Arc::default(),
         cordoned_since: Mutex::default(),
     };
     let runtime = DriverRuntime::new(has_threads)?;
@@ -168,6 +171,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         is_view_outdated: false,
         unpublished_events: Vec::new(),
         lose_name,
+        has_met_other_cluster: Arc::clone(&gossip.has_met_other_cluster),
         dial_for_calls,
         relay: start.relay,
         majority: start.majority,
@@ -218,6 +222,7 @@ struct Driver {
     /// Events for the application, to be sent once the view contains them.
     unpublished_events: Vec<Event>,
     lose_name: watch::Sender<Option<NameLost>>,
+    has_met_other_cluster: Arc<AtomicBool>,
     dial_for_calls: mpsc::Sender<(Peer, SocketAddr)>,
     relay: Arc<Relay>,
     majority: Option<Arc<MajorityState>>,
@@ -320,9 +325,10 @@ impl Driver {
             }
             Input::Accepted(established, node, permit) => self.on_accepted(*established, node, permit),
             Input::Dialled(dial, established) => self.on_dialled(dial, *established),
-            Input::DialFailed(dial, why) => {
+            Input::DialFailed(dial, problem) => {
                 self.dials.remove(&dial);
-                self.control.handle_dial_failed(now, dial, why);
+                self.has_met_other_cluster.fetch_or(problem.is_other_cluster(), Ordering::Relaxed);
+                self.control.handle_dial_failed(now, dial, problem.explain());
             }
             Input::Oneself(dial) => {
                 self.dials.remove(&dial);

@@ -14,6 +14,9 @@ pub trait Keeper: Send + Sync + std::fmt::Debug {
     /// have owned this node's keys for a time.
     fn observe(&self, view: &View, retaken: bool);
 
+    /// Whether the values cannot be served yet, because nodes with saved values are missing. Takes no lock.
+    fn awaits_nodes(&self) -> bool;
+
     /// Whether a node that leaves has to wait until other members have taken over its values.
     fn has_leftovers(&self) -> bool;
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use hyper::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{HeaderMap, Response, StatusCode};
+use swimring_runtime::calls::NotReady;
 
 use super::headers::Protocol;
 
@@ -21,6 +22,7 @@ pub(crate) enum Problem {
     Loop,
     ClientLimit,
     NoInstance,
+    NotReady(NotReady),
     Busy,
     // After the following ones, the request may have run.
     BrokenBody,
@@ -75,6 +77,7 @@ impl Problem {
             Self::NoInstance => {
                 (StatusCode::SERVICE_UNAVAILABLE, "no_instance", "The application is not available at the moment.")
             }
+            Self::NotReady(reason) => (StatusCode::SERVICE_UNAVAILABLE, "no_instance", reason.text()),
             Self::Busy => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "busy",
@@ -104,15 +107,19 @@ impl Problem {
         } else {
             "Your request was not carried out."
         };
+        let detail = match self {
+            Self::NotReady(_) => format!("This instance is not ready, because {sentence}."),
+            _ => sentence.to_owned(),
+        };
         let code = status.as_u16();
         let title = status.canonical_reason().unwrap_or_default();
         let (content_type, body) = match format {
             ErrorFormat::Page => {
                 let page = include_str!("page.html").replace("{title}", &format!("{code} {title}"));
-                ("text/html; charset=utf-8", page.replace("{sentence}", sentence).replace("{advice}", advice))
+                ("text/html; charset=utf-8", page.replace("{sentence}", &detail).replace("{advice}", advice))
             }
             ErrorFormat::Json => {
-                let problem = serde_json::json!({ "status": code, "title": title, "detail": sentence, "kind": kind, "outcome": outcome });
+                let problem = serde_json::json!({ "status": code, "title": title, "detail": detail, "kind": kind, "outcome": outcome });
                 ("application/problem+json", format!("{problem}\n"))
             }
             ErrorFormat::Grpc => ("application/grpc", String::new()),

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::body::{Body as _, Incoming};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, Version};
+use swimring_runtime::calls::NotReady;
 use tokio::io::AsyncReadExt;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -112,6 +113,9 @@ impl Wrapped {
 
     /// Opens streams until an owner agrees. `is_lasting` is set for a WebSocket or an event stream.
     async fn open(&self, key: &Bytes, is_lasting: bool) -> Result<Agreed, Problem> {
+        if let Some(reason) = self.failed_join() {
+            return Err(Problem::NotReady(reason));
+        }
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
             // This node decides when its requests end. A stream also ends when one of the two nodes does.
@@ -131,10 +135,26 @@ impl Wrapped {
         Err(Problem::Busy)
     }
 
+    /// Why this node has not joined its cluster, if requests should no longer wait for that.
+    fn failed_join(&self) -> Option<NotReady> {
+        let host = &self.ownership.node.host;
+        if host.view().has_joined() {
+            return None;
+        }
+        host.calls().why_not_ready().filter(|reason| match reason {
+            NotReady::NameLost => true,
+            NotReady::SeedsUnresolved | NotReady::SeedsSilent | NotReady::OtherCluster => host.uptime() >= PATIENCE,
+            _ => false,
+        })
+    }
+
     /// Logs why no stream was opened, and returns what the client is told.
     fn on_refusal(&self, why: Why) -> Problem {
         let service = &self.ownership.service;
         tracing::debug!(service, ?why, "no owner has taken a request");
+        if let Some(reason) = self.ownership.node.host.calls().cause_of(why) {
+            return Problem::NotReady(reason);
+        }
         match why {
             Why::Refused(Refusal::NoService) => {
                 self.missing_service.call_once(|| {

@@ -4,13 +4,13 @@
 //! use axum::Router;
 //! use axum::extract::Path;
 //! use axum::routing::get;
-//! use swimring::Swimring;
+//! use swimring::Builder;
 //! use swimring::router::{AtOwner, KeyFrom};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let router = Router::new().route("/rooms/{room}", get(async |Path(room): Path<String>| format!("I own {room}")));
 //! let rooms = AtOwner::new("rooms", KeyFrom::path_segment(2));
-//! let node = Swimring::builder("a").seed("10.0.0.1:7946").http_service(&rooms).start().await?;
+//! let node = Builder::from_env()?.http_service(&rooms).start().await?;
 //! let listener = tokio::net::TcpListener::bind("0.0.0.0:8000").await?;
 //! axum::serve(listener, rooms.wrap(&node, router)).await?;
 //! # Ok(())
@@ -112,6 +112,7 @@ impl AtOwner {
     ///
     /// # Panics
     /// If it is called twice. Merge the routers first, or make an `AtOwner` for each.
+    #[track_caller]
     pub fn wrap(&self, node: &Swimring, router: Router) -> Router {
         let wrapped = Arc::new(Wrapped {
             // Without this, axum turns the handlers into services for each request.

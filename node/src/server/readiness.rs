@@ -7,7 +7,6 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
 use serde::{Deserialize, Serialize};
-use swimring_membership::Phase;
 use swimring_runtime::losses::LostMember;
 use swimring_values::store::Store;
 use tokio_util::sync::CancellationToken;
@@ -130,27 +129,13 @@ async fn readyz(State((node, departure)): State<(Swimring, Departure)>) -> (Stat
 
 /// Returns why this node should get no requests, if it should not.
 fn problem(node: &Swimring, departure: &Departure) -> Option<&'static str> {
-    let view = node.view();
     if departure.begun.is_cancelled() {
         return Some("this node leaves");
     }
-    if node.values.store().is_some_and(Store::is_awaiting_nodes) {
-        return Some("the cluster waits for nodes with saved values");
+    if let Some(reason) = node.host.calls().why_not_ready() {
+        return Some(reason.text());
     }
-    if !node.has_majority() {
-        return Some("this node reaches no majority of its cluster");
-    }
-    if node.is_ready() {
-        // Only the initial hand-over counts: later, a node stays ready while values move.
-        let is_complete = node.values.store().is_none_or(Store::was_complete);
-        return (!is_complete).then_some("the values of this node's keys still arrive");
-    }
-    Some(match view.member(view.me().node).map(|own| own.record.phase()) {
-        Some(Phase::Joining) if view.members().nth(1).is_some() => {
-            "no other member has dialled both ports of this node yet: check --advertise, the port mapping and the firewall (UDP)"
-        }
-        Some(Phase::Joining) => "no seed has let this node in yet",
-        Some(Phase::Draining) => "this node is cordoned",
-        _ => "this node does not take keys yet",
-    })
+    // Only the initial hand-over counts: later, a node stays ready while values move.
+    let is_complete = node.values.store().is_none_or(Store::was_complete);
+    (!is_complete).then_some("the values of this node's keys still arrive")
 }

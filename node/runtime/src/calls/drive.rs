@@ -140,7 +140,7 @@ impl<'a> Driver<'a> {
                         }
                     }
                 }
-                Next::Done(outcome) => return self.response(outcome),
+                Next::Done(outcome) => return calls.explained(self.response(outcome)),
             }
             state = self.state();
         }

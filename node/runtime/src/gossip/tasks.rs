@@ -67,7 +67,7 @@ pub(super) async fn dial_task(
         Err(DialError::Refused(Refusal::Oneself)) => Input::Oneself(dial),
         Err(problem) => {
             metrics::dial_failed(Class::Gossip, problem.reason());
-            Input::DialFailed(dial, problem.explain())
+            Input::DialFailed(dial, Box::new(problem))
         }
     };
     tell(&inbox, input).await;

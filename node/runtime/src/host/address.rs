@@ -1,10 +1,12 @@
 //! The address that a node advertises: it finds one on the route to its seeds, and changes it on request, or because the machine got
 //! another one (from DHCP, say).
 
+use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tracing::subscriber::NoSubscriber;
 
 use super::seeds::Seeds;
 use super::{Host, StartError};
@@ -28,8 +30,7 @@ pub(super) async fn address_towards_seeds(
     remembered: &[SocketAddr],
 ) -> Result<IpAddr, StartError> {
     let Ok(address) = tokio::time::timeout(ROUTE_TIMEOUT, wait_for_route(system, seeds, remembered)).await else {
-        let why = seeds.failure().unwrap_or_else(|| "this machine has no route to any of them".into());
-        return Err(StartError::NoRoute { why });
+        return Err(StartError::NoRoute { why: why_no_route(seeds) });
     };
     if address.is_loopback()
         && let Some(seed) = seeds.first_not_written_as_local()
@@ -41,6 +42,7 @@ pub(super) async fn address_towards_seeds(
 }
 
 async fn wait_for_route(system: &dyn System, seeds: &mut Seeds, remembered: &[SocketAddr]) -> IpAddr {
+    let mut announced = String::new();
     loop {
         seeds.begin_round();
         let mut is_over = false;
@@ -56,8 +58,34 @@ async fn wait_for_route(system: &dyn System, seeds: &mut Seeds, remembered: &[So
             if let Some(address) = choose_route(&routes, is_complete) {
                 return address;
             }
+            let why = why_no_route(seeds);
+            if why != announced {
+                announce_wait(&why);
+                announced = why;
+            }
         }
         tokio::time::sleep(ROUTE_RETRY_AFTER).await;
+    }
+}
+
+fn why_no_route(seeds: &Seeds) -> String {
+    match seeds.failure() {
+        Some(failure) => failure,
+        None if seeds.addresses().is_empty() => "their lookup has not ended".into(),
+        None => "this machine has no route to any of them".into(),
+    }
+}
+
+/// A program without a log would seem to hang: it has no node to ask yet. Failing at once would stop nodes whose
+/// DNS records appear only after they start.
+fn announce_wait(why: &str) {
+    let seconds = ROUTE_TIMEOUT.as_secs();
+    let text = format!("waiting for up to {seconds} s until the seeds show which address to advertise ({why})");
+    if tracing::dispatcher::get_default(|subscriber| subscriber.is::<NoSubscriber>()) {
+        // Unlike `eprintln!`, this does not panic if standard error is closed.
+        _ = writeln!(io::stderr(), "swimring: {text}");
+    } else {
+        tracing::info!("{text}");
     }
 }
 

@@ -49,6 +49,9 @@ pub(super) async fn discover(node: Host, mut seeds: Seeds, remembered: Vec<Socke
         while !is_over {
             is_over = seeds.advance_round().await;
             let mut found = seeds_to_ask(seeds.local(), node.gossip_address(), seeds.addresses());
+            let has_other_node = found.iter().any(|seed| *seed != node.gossip_address());
+            let is_lookup_stuck = !is_over || seeds.failure().is_some();
+            node.calls().set_seeds_unresolved(is_lookup_stuck && !has_other_node);
             if found.is_empty() && is_over {
                 found.clone_from(&remembered);
             }

@@ -8,8 +8,7 @@ use crate::gossip::ControlRequest;
 
 impl Host {
     pub fn has_majority(&self) -> bool {
-        let calls = &self.0.calls;
-        calls.majority.as_ref().is_none_or(|majority| majority.has_lease(calls.clock.now()))
+        self.0.calls.has_majority()
     }
 
     pub async fn reset_majority(&self) -> bool {

@@ -23,7 +23,7 @@ use super::renewal::{Renewal, keep_identity};
 use super::seeds::{Discover, Seeds};
 use super::{Host, Parts, StartError, report};
 use crate::calls::long_streams::{LongStreams, StreamService};
-use crate::calls::{Calls, CallsStart, Connections, Routing};
+use crate::calls::{Calls, CallsStart, Connections, Readiness, Routing};
 use crate::gossip::{self, GossipStart};
 use crate::log_event;
 use crate::service::{Entry, Services};
@@ -390,6 +390,7 @@ impl Prepared {
             clock,
             log: settings.log,
             routing: Routing::new(hasher, &gossip),
+            readiness: Readiness::new(&gossip),
             majority,
             control: gossip.inbox.clone(),
             to_dial,

@@ -1,5 +1,6 @@
 //! Why a node does not start, and what helps.
 
+use std::fmt::{self, Debug, Display, Formatter};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use crate::transport::tls::TlsError;
 use crate::work::InvalidWork;
 
 /// Why a node could not start. The cause is the configuration or the machine.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// The identity directory or the token is incomplete or invalid.
@@ -38,7 +39,7 @@ pub enum StartError {
     },
     /// Another node with the same token and the same name runs on this machine.
     #[error(
-        "a node named {name} already runs on this machine: give each node its own name with `--name` or `Builder::name`"
+        "a node named {name} already runs on this machine: give each node its own name with SWIMRING_NAME, `--name` or `Builder::name`"
     )]
     #[non_exhaustive]
     NameInUse {
@@ -133,13 +134,20 @@ pub enum StartError {
     Io(#[from] io::Error),
 }
 
+/// The message, because that is what `main` prints of an error.
+impl Debug for StartError {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        Display::fmt(self, f)
+    }
+}
+
 /// What helps if a port is taken. The operator names only one of a node's two ports, so two nodes on neighbouring
 /// ports collide.
 fn hint(source: &io::Error) -> &'static str {
     match source.kind() {
         io::ErrorKind::AddrInUse => {
             "; a node uses two UDP ports, one for gossip and the next one for calls, so leave a free port between two nodes on the \
-             same machine"
+             same machine; choose the port with SWIMRING_LISTEN, `--listen` or `Builder::listen`"
         }
         _ => "",
     }

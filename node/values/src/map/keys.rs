@@ -16,7 +16,7 @@ use swimring_runtime::calls::retries::is_transient;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_runtime::typed::CallError;
 
-use super::sending::{RawMap, not_executed};
+use super::sending::RawMap;
 use super::stored::{StoredKeys, version_of};
 use super::wire::{Action, Reply};
 use super::{Encoding, KeyFor, Map, MapError, decode, each, refusal, reply};
@@ -166,7 +166,7 @@ impl RawMap {
                 CallOptions::new(SERVICE, "keys", question, deadline.since(calls.clock.now())).idempotent(true);
             let responses =
                 join_all(owners.iter().map(|owner| calls.call(options.clone().at(*owner, Scope::Members)))).await;
-            let mut error = not_executed(if owners.is_empty() { Why::NoOwner } else { Refusal::NotOwner.into() });
+            let mut error = self.explained(if owners.is_empty() { Why::NoOwner } else { Refusal::NotOwner.into() });
             let mut listings = Vec::new();
             for response in responses {
                 match (is_transient(&response), response.into_result()) {

@@ -133,8 +133,13 @@ impl RawMap {
             biased;
             done = future => Ok(done),
             () = calls.ending().cancelled_owned() => Err(not_executed(Why::Leaving)),
-            () = calls.within(calls.clock.wait_until(deadline)) => Err(not_executed(why)),
+            () = calls.within(calls.clock.wait_until(deadline)) => Err(self.explained(why)),
         }
+    }
+
+    /// The error for this reason. It also says why this node is not ready, if that is the cause.
+    pub(super) fn explained(&self, why: Why) -> MapError {
+        MapError::Call(self.values.calls().explain(NotExecuted::because(why)).into())
     }
 
     pub(super) fn backoff(deadline: Instant) -> Backoff {

@@ -127,6 +127,10 @@ impl Keeper for Store {
         }
     }
 
+    fn awaits_nodes(&self) -> bool {
+        self.is_awaiting_nodes()
+    }
+
     fn has_leftovers(&self) -> bool {
         self.leftovers() > 0 || self.runs_effects()
     }

@@ -37,6 +37,11 @@ impl DialError {
         }
     }
 
+    /// Whether one end does not accept the other as a node of its cluster.
+    pub(crate) fn is_other_cluster(&self) -> bool {
+        matches!(self, Self::Refused(Refusal::Cluster)) || self.is_about_a_certificate()
+    }
+
     /// Explains the error to an operator. If a certificate was refused, says whose.
     pub(crate) fn explain(&self) -> String {
         if let Self::Connection(quinn::ConnectionError::TransportError(error)) = self
@@ -52,6 +57,10 @@ impl DialError {
             _ => None,
         };
         match code_of_peer {
+            Some(code) if tls_alert(code) == Some(CERTIFICATE_EXPIRED) => format!(
+                "the peer does not accept this node's certificate ({self}): it has expired or is not valid yet by the \
+                 peer's clock, so compare the clocks of both machines"
+            ),
             Some(code) if is_certificate_alert(code) => {
                 format!("the peer does not accept this node's certificate ({self})")
             }
@@ -90,6 +99,8 @@ impl DialError {
     }
 }
 
+/// The TLS alert for a certificate that has expired, and also for one that is not valid yet.
+const CERTIFICATE_EXPIRED: u64 = 45;
 /// The TLS alert of a peer that does not speak the requested protocol.
 const NO_APPLICATION_PROTOCOL: u64 = 120;
 
