@@ -14,6 +14,7 @@ pub const WORK_MAX: usize = 32;
 pub const SHARDS_MAX: u32 = 4_096;
 
 /// The most bytes that offers take in a record.
+#[allow(dead_code, reason = "Rust 1.88 overlooks its use in a compile-time assertion")]
 pub(crate) const OFFERS_BYTES_MAX: usize = 4 * SERVICES_MAX + 8 * WORK_MAX + 16;
 
 /// Stands for the name of a service or of work, which would make records too long.

@@ -95,7 +95,7 @@ const OUTSIDE: [&str; 12] = [
 ];
 
 /// Files of the node that may use the operating system, and why.
-const MAY_USE_IT: [(&str, &str); 18] = [
+const MAY_USE_IT: [(&str, &str); 19] = [
     ("options/advertise.rs", "an option of a real process"),
     ("options/seed_file.rs", "an option of a real process"),
     ("options/text_file.rs", "an option of a real process"),
@@ -107,6 +107,7 @@ const MAY_USE_IT: [(&str, &str); 18] = [
     ("transport/identity.rs", "`OperatingSystem`"),
     ("transport/identity_text.rs", "`OperatingSystem`"),
     ("transport/certs.rs", "creates identities, outside a node"),
+    ("transport/socket_directory.rs", "for the admin endpoint and the commands, outside a node"),
     ("transport/tls.rs", "checks an identity when the operating system reads it"),
     ("transport/server_certificate.rs", "for the TCP listeners of clients, outside a node"),
     ("transport/client_tls.rs", "for the TCP listeners of clients, outside a node"),

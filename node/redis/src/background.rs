@@ -1,4 +1,4 @@
-//! Threads for work that takes long and can wait. They have a low priority, so that calls are served in time meanwhile.
+//! Threads for work that takes long and can wait. On Linux they have a low priority, so that calls are served in time.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -65,7 +65,10 @@ fn next_work() -> Work {
 }
 
 fn serve() {
-    if let Err(problem) = rustix::process::setpriority_process(None, NICENESS) {
+    // Other systems would lower the priority of the whole process.
+    if cfg!(target_os = "linux")
+        && let Err(problem) = rustix::process::setpriority_process(None, NICENESS)
+    {
         tracing::debug!(%problem, "long scripts run with the priority of everything else");
     }
     loop {

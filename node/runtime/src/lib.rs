@@ -4,27 +4,50 @@
 //! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
 //! `DESIGN.md` in this package has the rules and their reasons.
 
+// Each module has `cfg(unix)`, so that this is the only error on other systems.
+#[cfg(not(unix))]
+compile_error!("A Swimring node needs Linux or macOS. On Windows, use WSL.");
+
+#[cfg(unix)]
 pub mod arcs;
+#[cfg(unix)]
 pub mod bodies;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
+#[cfg(unix)]
 pub mod calls;
+#[cfg(unix)]
 mod gossip;
 #[expect(missing_docs, reason = "`swimring::Swimring` and `swimring::Builder` document its methods and settings")]
+#[cfg(unix)]
 pub mod host;
+#[cfg(unix)]
 pub mod keeper;
+#[cfg(unix)]
 mod liveness_lease;
+#[cfg(unix)]
 pub mod losses;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
+#[cfg(unix)]
 pub mod majority;
 #[doc(hidden)]
+#[cfg(unix)]
 pub mod options;
+#[cfg(unix)]
 mod ordered_mutex;
+#[cfg(unix)]
 pub mod publisher;
+#[cfg(unix)]
 pub mod sabotage;
+#[cfg(unix)]
 pub mod service;
+#[cfg(unix)]
 mod state;
+#[cfg(unix)]
 pub mod telemetry;
+#[cfg(unix)]
 pub mod transport;
+#[cfg(unix)]
 pub mod typed;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
+#[cfg(unix)]
 pub mod work;

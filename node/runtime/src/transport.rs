@@ -8,8 +8,12 @@ pub mod client_tcp;
 #[cfg(feature = "clients")]
 pub mod client_tls;
 pub(crate) mod congestion;
+#[doc(hidden)]
+pub mod crypto;
 pub(crate) mod endpoint;
 pub(crate) mod families;
+#[doc(hidden)]
+pub mod file_limit;
 pub(crate) mod handshake_limiter;
 pub mod identity;
 pub mod identity_source;
@@ -23,6 +27,8 @@ mod save_directory;
 mod server_certificate;
 #[cfg(feature = "test-kit")]
 pub mod simulated_identity;
+#[doc(hidden)]
+pub mod socket_directory;
 mod socket_watch;
 pub mod state_directory;
 pub mod stream_limits;

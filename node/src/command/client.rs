@@ -12,6 +12,7 @@ use hyper::http::request::Builder;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use swimring::server::admin::AdminAddress;
+use swimring_runtime::transport::socket_directory;
 
 /// A response of the admin endpoint, with its whole body.
 pub(crate) struct FullResponse {
@@ -81,6 +82,7 @@ pub(crate) async fn open(
     let request = request.body(Full::new(body))?;
     match address {
         AdminAddress::Socket(path) => {
+            socket_directory::check_length(path)?;
             let connected = tokio::net::UnixStream::connect(path).await;
             send(connected.map_err(|problem| explain_socket(path, problem))?, request).await
         }

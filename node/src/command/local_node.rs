@@ -1,9 +1,11 @@
 //! Finds the admin endpoint of the node on this machine, if the user names none.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use swimring::server::admin::AdminAddress;
+use swimring_runtime::transport::socket_directory::{SocketDirectory, has_default_name};
 
 use super::{AdminArgs, Failure, WRONG_USAGE};
 
@@ -39,13 +41,25 @@ impl AdminArgs {
 /// The sockets with the names that nodes choose by themselves, and that this user may use.
 fn sockets() -> Vec<PathBuf> {
     let listed = std::fs::read_to_string(SOCKETS).unwrap_or_default();
-    let listening = listed.lines().filter_map(|line| socket_of(line).map(PathBuf::from));
-    // Other systems have no such list.
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").and_then(|path| std::fs::read_dir(path).ok());
-    let in_runtime = runtime.into_iter().flatten().flatten().map(|file| file.path());
-    let mut found: Vec<PathBuf> = listening.chain(in_runtime).filter(|path| is_node_socket(path)).collect();
+    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
+    sockets_in(&listed, runtime.as_deref(), &SocketDirectory::of_user())
+}
+
+/// `listed` is the text of [`SOCKETS`], or empty. That list is preferred: it also has the nodes of earlier releases and
+/// of services, and leaves out those in other network namespaces.
+fn sockets_in(listed: &str, runtime: Option<&Path>, private: &SocketDirectory) -> Vec<PathBuf> {
+    let mut found = if listed.is_empty() {
+        private.list()
+    } else {
+        listed.lines().filter_map(socket_of).map(PathBuf::from).collect()
+    };
+    let in_runtime = runtime.and_then(|path| std::fs::read_dir(path).ok());
+    found.extend(in_runtime.into_iter().flatten().flatten().map(|file| file.path()));
+    found.retain(|path| is_node_socket(path));
     found.sort();
-    found.dedup();
+    // Several paths can lead to one socket. A link counts by itself, because it may be another user's.
+    let mut seen = BTreeSet::new();
+    found.retain(|path| std::fs::symlink_metadata(path).is_ok_and(|file| seen.insert((file.dev(), file.ino()))));
     found
 }
 
@@ -59,10 +73,8 @@ fn socket_of(line: &str) -> Option<&str> {
 }
 
 fn is_node_socket(path: &Path) -> bool {
-    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let is_named = name.starts_with("swimring-") && name.ends_with(".sock");
     // Connecting shows whether the process lives and whether this user may ask it.
-    is_named && std::os::unix::net::UnixStream::connect(path).is_ok()
+    has_default_name(path) && std::os::unix::net::UnixStream::connect(path).is_ok()
 }
 
 /// Whether a socket was made by this user or for a service. Any other user could pretend to be a node, and root may use all sockets.
@@ -76,16 +88,38 @@ fn is_trusted(path: &Path, user: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::net::UnixListener;
+
     use super::*;
 
     #[test]
+    fn a_live_node_is_found_once_with_or_without_proc() {
+        let root = tempfile::tempdir_in("/tmp").unwrap();
+        let private = SocketDirectory::below(&[root.path().into()]);
+        let live = root.path().join("swimring-live.sock");
+        let dead = root.path().join("swimring-dead.sock");
+        let _listener = UnixListener::bind(&live).unwrap();
+        drop(UnixListener::bind(&dead).unwrap());
+        let listed = format!("0: 2 0 00010000 0001 01 48290 {}", live.display());
+        assert_eq!(sockets_in(&listed, None, &private), [live.as_path()], "a node of 0.1.3 does not register");
+
+        for socket in [&live, &dead, &live] {
+            private.register(socket).unwrap();
+        }
+        assert_eq!(sockets_in("", None, &private), [live.as_path()]);
+        let alias = root.path().join("alias");
+        std::os::unix::fs::symlink(root.path(), &alias).unwrap();
+        assert_eq!(sockets_in("", Some(&alias), &private).len(), 1);
+    }
+
+    #[test]
     fn sockets_of_other_users_are_not_trusted() {
-        let path = std::env::temp_dir().join(format!("swimring-{}.sock", std::process::id()));
-        let _listener = std::os::unix::net::UnixListener::bind(&path).expect("the socket can be made");
+        let root = tempfile::tempdir_in("/tmp").unwrap();
+        let path = root.path().join("swimring-a.sock");
+        let _listener = UnixListener::bind(&path).expect("the socket can be made");
         let own = rustix::process::geteuid().as_raw();
         assert!(is_trusted(&path, own));
         assert!(!is_trusted(&path, own + 1));
-        std::fs::remove_file(&path).expect("the socket is there");
         assert!(is_trusted(Path::new("/run/swimring/swimring-node.sock"), own + 1));
         for path in ["/run/user/1000/swimring-a-b.sock", "/tmp/swimring/swimring-a-b.sock", "/run/swimring-a-b.sock"] {
             assert!(!is_trusted(Path::new(path), own), "{path}");

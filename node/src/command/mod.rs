@@ -121,6 +121,12 @@ fn print_usage_error(problem: &clap::Error) -> ExitCode {
 /// How long a process that ends waits for a reader of its last output.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// This program. Linux knows its path only through `/proc`. Without that, the name that started it finds it again,
+/// because no command changes its working directory or `PATH`.
+fn own_program() -> io::Result<PathBuf> {
+    std::env::current_exe().or_else(|problem| std::env::args_os().next().map(PathBuf::from).ok_or(problem))
+}
+
 /// Runs `write`, which may block because nobody reads the output, and waits for it for at most [`OUTPUT_TIMEOUT`].
 fn write_with_timeout(write: impl FnOnce() + Send + 'static) {
     let (running, ended) = std::sync::mpsc::channel::<()>();

@@ -1,5 +1,6 @@
 //! `swimring node`: runs one node of a cluster, with the key-value service.
 
+mod addresses;
 mod args;
 mod credentials;
 mod front;
@@ -20,7 +21,6 @@ use std::time::{Duration, Instant};
 use ::metrics::{counter, describe_counter};
 use anyhow::Context;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use swimring::front::Front;
 use swimring::membership::State;
 use swimring::server::admin::Render;
@@ -32,6 +32,7 @@ use swimring_runtime::options::advertise::{self, Advertised};
 use swimring_runtime::options::variables::UnusedVariable;
 use swimring_runtime::options::{alone, seed_file};
 use swimring_runtime::telemetry::event_log::EventLog;
+use swimring_runtime::transport::file_limit;
 use swimring_values::node::Values;
 use swimring_values::store::options::StoreOptions;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -65,7 +66,7 @@ pub(super) fn run(args: NodeArgs, unused: &[UnusedVariable]) -> Result<ExitCode,
     }
     #[cfg(feature = "otlp")]
     let _traces = traces::export().map_err(Failure::with(REFUSED))?;
-    raise_file_limit();
+    file_limit::raise();
     let runtime = runtime().map_err(Failure::with(INTERNAL_ERROR))?;
     let ended = runtime.block_on(serve(args, passed, unused, logging));
     // Do not wait for a DNS lookup that is still running.
@@ -82,15 +83,6 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
         builder.worker_threads(std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2)));
     }
     builder.enable_all().build()
-}
-
-/// Raises the limit of open files to its maximum. Each HTTP client uses one file, and the usual limit is about a
-/// thousand.
-fn raise_file_limit() {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    if let Err(problem) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        tracing::debug!(%problem, "cannot raise the limit of open files");
-    }
 }
 
 fn start_failure(problem: StartError) -> Failure {
@@ -122,12 +114,10 @@ async fn serve(
     let render = install_metrics(logging.dropped).map_err(Failure::with(INTERNAL_ERROR))?;
     let store = store(&args);
     let builder = args.credentials.builder().map_err(Failure::with(REFUSED))?;
-    let advertised = match &args.advertise {
-        Some(host) => tokio::select! {
-            found = advertise::resolve(host, args.listen) => Some(found.map_err(Failure::with(REFUSED))?),
-            () = end_signals.received(1) => return Ok(()),
-        },
-        None => None,
+    let advertised = tokio::select! {
+        biased;
+        found = addresses::advertised(&args) => found.map_err(Failure::with(REFUSED))?,
+        () = end_signals.received(1) => return Ok(()),
     };
     let advertised =
         Advertised::new(advertised, args.advertise_calls, args.listen_calls).map_err(Failure::with(WRONG_USAGE))?;
@@ -154,7 +144,7 @@ async fn serve(
         () = end_signals.received(1) => return Ok(()),
     };
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
-    if args.seeds().next().is_none() && args.seed_file.is_none() {
+    if !args.has_seeds() {
         alone::warn_if_unintended(&EventLog::default(), args.expect, unused);
     }
     if let Some(host) = args.advertise.clone() {

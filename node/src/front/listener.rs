@@ -77,13 +77,13 @@ impl FrontListener {
             };
             let Ok(permit) = Arc::clone(permits).try_acquire_owned() else {
                 shared.counts.note_turned_away();
-                turn_away(stream, self.tls.is_some(), TOO_MANY);
+                turn_away(shared, stream, self.tls.is_some(), TOO_MANY);
                 continue;
             };
             let address = address.ip().to_canonical();
             let state = ConnectionState::new(permit);
             if !admit_client(shared, address, &state) {
-                turn_away(stream, self.tls.is_some(), TOO_MANY_OF_CLIENT);
+                turn_away(shared, stream, self.tls.is_some(), TOO_MANY_OF_CLIENT);
                 continue;
             }
             client_tcp::prepare(&stream);
@@ -126,9 +126,15 @@ fn admit_client(shared: &Shared, address: IpAddr, connection: &ConnectionState) 
     true
 }
 
-/// Closes a new connection at once. The socket's buffer has room for `response`. A TLS client could not read it, and gets none.
-fn turn_away(stream: TcpStream, has_tls: bool, response: &[u8]) {
-    if !has_tls && let Ok(mut stream) = stream.into_std() {
+/// Closes a new connection with `response`. A TLS client could not read it, and gets none.
+fn turn_away(shared: &Shared, stream: TcpStream, has_tls: bool, response: &'static [u8]) {
+    if has_tls {
+        return;
+    }
+    // In a flood, the connection is closed at once. The socket's buffer has room for the response.
+    if let Err(stream) = shared.refusals.try_send(stream, response)
+        && let Ok(mut stream) = stream.into_std()
+    {
         // An error means that the client has gone.
         _ = std::io::Write::write(&mut stream, response);
     }
@@ -161,14 +167,14 @@ async fn serve_connection(
             Ok(client) => client,
             Err(problem) => {
                 tracing::debug!(%problem, proxy = %address, "a connection does not begin with a PROXY header");
-                return turn_away(stream, tls.is_some(), NEEDS_PROXY_HEADER);
+                return turn_away(&shared, stream, tls.is_some(), NEEDS_PROXY_HEADER);
             }
         };
         // A TCP load balancer passes on the headers of its client, so they count only if that client is trusted too.
         is_trusted = client.is_some_and(|client| shared.settings.trusts(client));
         address = client.unwrap_or(address);
         if !admit_client(&shared, address, &state) {
-            return turn_away(stream, tls.is_some(), TOO_MANY_OF_CLIENT);
+            return turn_away(&shared, stream, tls.is_some(), TOO_MANY_OF_CLIENT);
         }
     }
     if !await_first_byte(&shared, &stream).await {

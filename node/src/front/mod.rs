@@ -46,6 +46,7 @@ pub use self::settings::{
 };
 use crate::proxying::{bodies, lasting_share};
 use crate::server::client_places;
+use crate::server::refusals::Refusals;
 use crate::{Builder, LONG_STREAMS_MAX, Swimring};
 
 mod affinity;
@@ -120,6 +121,7 @@ impl Front {
             lasting: client_places::open("WebSocket and event stream", lasting_share(LONG_STREAMS_MAX)),
             leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
+            refusals: Refusals::new(),
             clients: TaskTracker::new(),
             settings,
             application,
@@ -170,6 +172,7 @@ struct Shared {
     leaving: CancellationToken,
     /// Cancelled when this node accepts no more connections.
     closing: CancellationToken,
+    refusals: Refusals,
     /// The connections of clients, WebSockets included.
     clients: TaskTracker,
 }

@@ -12,6 +12,9 @@ use tokio::net::TcpStream;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The most that is read at once. Usual headers are shorter.
 const READ_BYTES: usize = 512;
+/// How a header of version 2 with the command `LOCAL` begins. The address family follows.
+const LOCAL: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x20";
+const UNSPECIFIED_FAMILY: u8 = 0;
 
 /// Takes the header off the stream, and no byte more. Returns `None` if it names no client, as in a health check.
 pub(super) async fn read_client(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
@@ -30,6 +33,7 @@ async fn read_header(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
         }
         let before = taken.len();
         taken.extend_from_slice(&buffer[..peeked]);
+        clear_family_of_local(&mut taken);
         match ProxyHeader::parse(&taken, config) {
             Ok((header, length)) => {
                 stream.read_exact(&mut buffer[..length.saturating_sub(before)]).await?;
@@ -38,5 +42,14 @@ async fn read_header(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
             Err(Error::BufferTooShort) => stream.read_exact(&mut buffer[..peeked]).await?,
             Err(problem) => return Err(io::Error::new(ErrorKind::InvalidData, problem)),
         };
+    }
+}
+
+/// The specification says to ignore the family of a `LOCAL` header, but the parser demands addresses of that family.
+fn clear_family_of_local(header: &mut [u8]) {
+    if header.starts_with(LOCAL)
+        && let Some(family) = header.get_mut(LOCAL.len())
+    {
+        *family = UNSPECIFIED_FAMILY;
     }
 }

@@ -13,6 +13,7 @@ pub mod overview;
 pub mod readiness;
 #[cfg(feature = "runtime")]
 pub mod redis;
+pub(crate) mod refusals;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub mod transfer;

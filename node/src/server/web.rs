@@ -9,25 +9,17 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
 use swimring_runtime::telemetry::{client_places, metrics};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Semaphore;
 use tokio_io_timeout::TimeoutStream;
 use tokio_util::sync::CancellationToken;
 
 use super::http_idle::Usage;
+use super::refusals::Refusals;
 
 /// Size of a connection's read buffer, and so the largest request head.
 const BUFFER_BYTES_MAX: usize = 64 * 1_024;
 /// The response to a client when too many connections are open.
 const TOO_MANY: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 1\r\n\
     content-length: 30\r\n\r\ntoo many connections are open\n";
-/// Timeout for that response. The request is read to its end first: closing the connection earlier would reset it, and
-/// the client might lose the response.
-const TURN_AWAY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most bytes read of that request: more than the largest value.
-const REQUEST_BYTES_MAX: u64 = 17 << 20;
-/// Most clients that get this response at the same time. Further connections are closed without one.
-const TURNED_AWAY_MAX: usize = 256;
 
 /// Longer timeouts count as this one. Adding them to an instant could overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
@@ -59,7 +51,7 @@ impl Default for WebLimits {
 /// Serves connections until `ending` is cancelled. Returns once all responses that were in progress are complete.
 pub async fn serve<L: Listener>(mut listener: L, router: Router, limits: WebLimits, ending: CancellationToken) {
     let permits = client_places::open("HTTP", limits.connections_max);
-    let turned_away = Arc::new(Semaphore::new(TURNED_AWAY_MAX));
+    let refusals = Refusals::new();
     let connections = GracefulShutdown::new();
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
@@ -68,12 +60,8 @@ pub async fn serve<L: Listener>(mut listener: L, router: Router, limits: WebLimi
     while let Some((io, _)) = ending.run_until_cancelled(listener.accept()).await {
         let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
             metrics::http_refused("connections");
-            if let Ok(permit) = Arc::clone(&turned_away).try_acquire_owned() {
-                tokio::spawn(async move {
-                    let _permit = permit;
-                    turn_away(io).await;
-                });
-            }
+            // In a flood, the connection is closed without a response.
+            _ = refusals.try_send(io, TOO_MANY);
             continue;
         };
         let mut io = TimeoutStream::new(io);
@@ -95,21 +83,12 @@ pub async fn serve<L: Listener>(mut listener: L, router: Router, limits: WebLimi
     connections.shutdown().await;
 }
 
-async fn turn_away(mut io: impl AsyncRead + AsyncWrite + Unpin) {
-    let responding = async {
-        io.write_all(TOO_MANY).await?;
-        io.shutdown().await?;
-        tokio::io::copy(&mut io.take(REQUEST_BYTES_MAX), &mut tokio::io::sink()).await
-    };
-    let _ = tokio::time::timeout(TURN_AWAY_TIMEOUT, responding).await;
-}
-
 #[cfg(test)]
 mod tests {
     use std::io;
 
     use axum::routing::get;
-    use tokio::io::DuplexStream;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
     use tokio::net::{TcpListener, TcpStream};
     use tokio::sync::mpsc;
 

@@ -36,7 +36,7 @@ impl Instance {
         }
         let mut command = Command::new(program("embedded"));
         command.arg("127.0.0.1:0").env_clear().envs(variables.iter().copied());
-        command.env("SWIMRING_IDENTITY", testbed.path_to(name));
+        command.env("SWIMRING_IDENTITY", testbed.path_to(name)).env("TMPDIR", &testbed.path);
         command.env("SWIMRING_LISTEN", "127.0.0.1:0").env("SWIMRING_PRESET", "local");
         let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("the process starts");
         let mut line = String::new();

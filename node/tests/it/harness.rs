@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::Value;
+use swimring_runtime::transport::file_limit;
 
 /// The `swimring` program that was built with these tests.
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_swimring");
@@ -46,12 +47,19 @@ pub(crate) fn eventually<T>(what: &str, timeout: Duration, mut check: impl FnMut
             return seen;
         }
         assert!(begun.elapsed() < timeout, "waited {timeout:?} for: {what}");
-        std::thread::park_timeout(Duration::from_millis(20));
+        // Many checks start a process or ask all nodes, so a long wait checks less often.
+        std::thread::park_timeout((begun.elapsed() / 5).clamp(Duration::from_millis(20), Duration::from_millis(200)));
     }
 }
 
 /// How long a test waits for something that normally takes a moment. Test machines can be very slow.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The temporary directory, unless it leaves too little room for the paths of sockets, as that of macOS does.
+fn short_temp_dir() -> PathBuf {
+    let usual = std::env::temp_dir();
+    if usual.as_os_str().len() <= 24 { usual } else { "/tmp".into() }
+}
 
 /// A temporary directory with a CA in `ca`, in which a test issues identities and starts nodes. Removed at the end of the test.
 pub(crate) struct Testbed {
@@ -60,9 +68,11 @@ pub(crate) struct Testbed {
 
 impl Testbed {
     pub(crate) fn new() -> Self {
+        // All tests share the limit, and some open hundreds of connections.
+        file_limit::raise();
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = std::env::temp_dir().join(format!("swimring-it-{}-{number}", std::process::id()));
+        let path = short_temp_dir().join(format!("swimring-it-{}-{number}", std::process::id()));
         std::fs::create_dir_all(&path).expect("the directory can be created");
         let testbed = Self { path };
         testbed.create_ca("ca", "test");
@@ -184,6 +194,9 @@ impl Drop for Node {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
+        // A process survives most panics of its tasks, and the test may not notice them otherwise.
+        let log = self.log();
+        assert!(std::thread::panicking() || !log.contains(" panicked at "), "a node has panicked:\n{log}");
     }
 }
 

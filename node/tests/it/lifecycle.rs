@@ -1,6 +1,6 @@
 //! A node within an application: calls from any runtime or none, and what becomes of its sockets.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
@@ -180,15 +180,26 @@ fn a_node_is_removed_from_the_cluster_when_its_runtime_ends() {
 
 #[test]
 fn a_node_is_reachable_at_a_new_address_that_it_advertises() {
+    // macOS lacks the first address, and many containers lack the second.
+    let mut addresses = vec![IpAddr::from([127, 0, 0, 2]), Ipv6Addr::LOCALHOST.into()];
+    addresses.retain(|address| UdpSocket::bind((*address, 0)).is_ok());
+    assert!(!addresses.is_empty(), "this machine has no second loopback address");
+    for address in addresses {
+        assert_reachable_after_move_to(address);
+    }
+}
+
+fn assert_reachable_after_move_to(address: IpAddr) {
+    let all = if address.is_ipv4() { IpAddr::from([0; 4]) } else { Ipv6Addr::UNSPECIFIED.into() };
     let pair = Pair::new(|builder| {
-        let listen = SocketAddr::from(([0, 0, 0, 0], 0));
+        let listen = SocketAddr::new(all, 0);
         let echo = handler(async |request: Request| Ok(request.body));
         builder.listen(listen).advertise([127, 0, 0, 1].into()).service("echo", echo)
     });
     let before = pair.two.gossip_address();
     assert!(pair.runtime.block_on(pair.two.advertise([0; 4].into())).is_err(), "an unspecified address was accepted");
-    pair.runtime.block_on(pair.two.advertise([127, 0, 0, 2].into())).expect("the address is valid");
-    assert_eq!(pair.two.gossip_address(), SocketAddr::from(([127, 0, 0, 2], before.port())));
+    pair.runtime.block_on(pair.two.advertise(address)).expect("the address is valid");
+    assert_eq!(pair.two.gossip_address(), SocketAddr::new(address, before.port()));
     let knows = |view: &View| view.member(id_of(&pair.two)).is_some_and(|two| two.record.profile().gossip != before);
     let learned = pair.one.wait_for(knows);
     pair.runtime

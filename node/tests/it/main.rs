@@ -1,5 +1,6 @@
 //! Integration tests: the `swimring` command in real processes, and the library over real QUIC.
 
+mod admin_sockets;
 mod at_owner;
 mod beginnings;
 mod blocking;
@@ -16,11 +17,13 @@ mod front;
 mod harness;
 mod hostile;
 mod identities;
+mod image;
 mod incidents;
 mod library;
 mod lifecycle;
 mod load;
 mod mistakes;
+mod readme;
 mod redis;
 mod redis_limits;
 mod redis_peer;

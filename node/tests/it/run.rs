@@ -10,10 +10,14 @@ use crate::example::program;
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, swimring, text, wait_for_agreement};
 
 /// Logs its start and its end, and holds a lock on its shard meanwhile, as do the processes that it starts. The system frees the lock
-/// however they end.
+/// however they end. macOS has no `flock` command, but it has Perl.
 const WORKER: &str = r#"
     exec 9>"$0.$SWIMRING_SHARD"
-    flock -n 9 || echo "overlap $SWIMRING_SHARD" >>"$0"
+    if command -v flock >/dev/null; then
+        flock -n 9
+    else
+        perl -MFcntl=:flock -e 'exit !flock(STDIN, LOCK_EX | LOCK_NB)' <&9
+    fi || echo "overlap $SWIMRING_SHARD" >>"$0"
     trap 'sleep 0.2; echo "stop $SWIMRING_SHARD" >>"$0"; exit' TERM
     echo "start $SWIMRING_SHARD $1 $SWIMRING_FENCE" >>"$0"
     sleep 1000 & wait"#;

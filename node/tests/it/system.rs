@@ -1,8 +1,9 @@
-//! The operating system with UDP sockets that a test wraps, to drop packets or to fail.
+//! The operating system with UDP sockets that a test wraps, to drop packets or to fail, or with a wrong clock.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quinn::{AsyncUdpSocket, Runtime, TokioRuntime};
 use swimring::system::{OperatingSystem, Socket, System};
@@ -39,5 +40,34 @@ impl System for WrappedSockets {
 
     fn seed(&self) -> u64 {
         OperatingSystem.seed()
+    }
+}
+
+/// The operating system of a machine whose time of day is wrong.
+pub(crate) struct WrongClock {
+    pub(crate) days_ahead: i64,
+}
+
+impl System for WrongClock {
+    fn bind(&self, address: SocketAddr) -> io::Result<Socket> {
+        OperatingSystem.bind(address)
+    }
+
+    fn runtime(&self) -> Arc<dyn Runtime> {
+        OperatingSystem.runtime()
+    }
+
+    fn now(&self) -> swimring::membership::Instant {
+        OperatingSystem.now()
+    }
+
+    fn seed(&self) -> u64 {
+        OperatingSystem.seed()
+    }
+
+    fn time_of_day(&self) -> Duration {
+        let right = OperatingSystem.time_of_day();
+        let error = Duration::from_secs(self.days_ahead.unsigned_abs() * 86_400);
+        if self.days_ahead < 0 { right - error } else { right + error }
     }
 }

@@ -2,7 +2,9 @@
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use rustix::process::Signal;
 use swimring::certs::Token;
@@ -10,6 +12,7 @@ use swimring::system::{OperatingSystem, System};
 use swimring::{Builder, Name, Preset, Swimring};
 
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, swimring, text, wait_for_agreement};
+use crate::system::WrongClock;
 
 /// What `swimring certs token` prints for the CA in this directory.
 pub(crate) fn token_of(testbed: &Testbed, ca: &str) -> String {
@@ -60,6 +63,12 @@ fn assert_has_no_part_of(token: &str, output: &str) {
     assert!(!output.is_empty());
     let mut parts = token.as_bytes().chunks_exact(24).map(text);
     assert!(!parts.any(|part| output.contains(&part)), "{output}");
+}
+
+/// Whether a node keeps its state in this directory or below it.
+fn has_state(directory: &Path) -> bool {
+    let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_name() == "state.json" || has_state(&entry.path()))
 }
 
 fn write_private(testbed: &Testbed, file: &str, content: &[u8]) -> String {
@@ -145,6 +154,33 @@ fn a_node_with_the_token_of_another_cluster_is_not_let_in_and_says_why() {
     assert_has_no_part_of(&foreign, &stranger.log());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_a_wrong_clock_and_its_seed_both_name_the_clock() -> Result<(), Box<dyn std::error::Error>> {
+    const ADVICE: &str = "compare the clocks";
+    for days_ahead in [2, -2, 100] {
+        let testbed = Testbed::new();
+        let token = token_of(&testbed, "ca");
+        let seed = start(&testbed, "seed", |node| node.args(["--token", &token, "--preset", "local"]));
+        let admin = testbed.path_to("wrong.sock");
+        let node = Builder::from_token(token.parse()?)
+            .name(Name::new("wrong")?)
+            .state(testbed.path.join("wrong"))
+            .preset(Preset::Local)
+            .listen("127.0.0.1:0".parse()?)
+            .seed(&seed.gossip)
+            .admin_at(admin.parse()?)
+            .system(Arc::new(WrongClock { days_ahead }))
+            .start()
+            .await?;
+        eventually(&format!("status names a clock that is {days_ahead} days ahead"), TIMEOUT, || {
+            text(&run(&["status", "--admin", &admin]).stdout).contains(ADVICE).then_some(())
+        });
+        seed.wait_for_log(ADVICE);
+        node.close().await;
+    }
+    Ok(())
+}
+
 #[test]
 fn no_output_has_the_token() {
     let testbed = Testbed::new();
@@ -203,10 +239,10 @@ fn a_node_is_named_after_its_host_and_keeps_its_state_by_that_name() {
         node.admin_get("/members").expect("the node answers")["self"].as_str().expect("it has a name").to_owned();
     let letters = |text: &str| text.chars().filter(char::is_ascii_alphanumeric).take(16).collect::<String>();
     assert_eq!(letters(&name), letters(&OperatingSystem.host_name().to_lowercase()));
-    assert!(node.admin.starts_with(testbed.path.join("swimring")), "{}", node.admin.display());
+    assert!(has_state(&testbed.path.join("swimring")), "{}", node.log());
 
     let (code, output) = outcome(&mut unnamed());
-    assert!(code == Some(3) && output.contains("its own name with `--name`"), "{code:?} {output}");
+    assert!(code == Some(3) && output.contains("its own name") && output.contains("`--name`"), "{code:?} {output}");
     node.kill();
     let boot = start_unnamed().incarnation_of(&name).expect("the node lists itself");
     assert!(boot.starts_with("2."), "{boot}");
@@ -219,7 +255,7 @@ fn a_node_that_cannot_write_to_its_home_keeps_its_state_in_a_temporary_directory
     let home = testbed.path_to("ca/ca.pem");
     let node = start(&testbed, "a", |node| node.env("SWIMRING_TOKEN", &token).env("XDG_STATE_HOME", home));
     let temporary = testbed.path.join(format!("swimring-{}", rustix::process::geteuid().as_raw()));
-    assert!(node.admin.starts_with(&temporary), "{}", node.admin.display());
+    assert!(has_state(&temporary), "{}", node.log());
 }
 
 #[test]

@@ -91,7 +91,10 @@ async fn on_stream(session: &Session, mut stream: RecvStream) -> Result<(), Malf
             _ = stream.stop(VarInt::from_u32(0));
         }
         Some(Frame::Call(header)) => on_call(session, header, Body::Streamed(stream, prefix.body_bytes), None),
-        Some(frame @ (Frame::Ok { seq, .. } | Frame::Executed { seq, .. })) if session.link.lock().is_pending(seq) => {
+        // One binding around both alternatives needs Rust 1.91.
+        Some(frame @ Frame::Ok { seq, .. } | frame @ Frame::Executed { seq, .. })
+            if session.link.lock().is_pending(seq) =>
+        {
             let Some(_claimed) = Arriving::claim(&session.link, seq) else {
                 return Err(Malformed::OutOfRange("the number of responses to one attempt"));
             };

@@ -36,10 +36,11 @@ enum Version {
 }
 
 impl Version {
-    fn limit_file(self) -> &'static str {
+    /// Above `memory.high`, the kernel throttles a process so much that its peers would declare it dead.
+    fn limit_names(self) -> &'static [&'static str] {
         match self {
-            Self::V1 => "memory.limit_in_bytes",
-            Self::V2 => "memory.max",
+            Self::V1 => &["memory.limit_in_bytes"],
+            Self::V2 => &["memory.max", "memory.high"],
         }
     }
 
@@ -87,8 +88,9 @@ impl Mount {
     fn limit_files(&self, groups: &str) -> Option<Vec<PathBuf>> {
         let group = groups.lines().find_map(|line| self.version.group_in(line))?;
         let below_top = Path::new(group).strip_prefix(&self.top_group).ok()?;
-        let file_of = |group: &Path| self.directory.join(group).join(self.version.limit_file());
-        Some(below_top.ancestors().map(file_of).collect())
+        let directories = below_top.ancestors().map(|group| self.directory.join(group));
+        let files_in = |directory: PathBuf| self.version.limit_names().iter().map(move |name| directory.join(name));
+        Some(directories.flat_map(files_in).collect())
     }
 }
 
@@ -131,6 +133,14 @@ mod tests {
             ("a/other/memory.max", "1000\n"),
         ];
         assert_eq!(limit(V2, "0::/a/b/c\n", &files), Some(2000));
+    }
+
+    #[test]
+    fn the_limit_for_throttling_counts_if_it_is_lower() {
+        for (high, expected) in [("1000\n", 1000), ("3000\n", 2000), ("max\n", 2000)] {
+            let files = [("a/memory.high", high), ("a/b/memory.max", "2000\n")];
+            assert_eq!(limit(V2, "0::/a/b\n", &files), Some(expected));
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ use rustls::{
 use swimring_membership::{Name, NodeId};
 use swimring_proto::hello::Class;
 
+use super::crypto;
 use super::endpoint::DISTRUSTED;
 use super::identity::{Identity, names};
 use super::quic_config::transport_config;
@@ -147,7 +148,7 @@ impl Tls {
 
 impl Current {
     fn new(identity: &Identity, time: &Arc<TimeOfDay>, version: u64) -> Result<Self, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crypto::provider());
         let mut roots = RootCertStore::empty();
         for ca in &identity.cas {
             roots.add(ca.clone())?;
@@ -220,7 +221,7 @@ pub(super) fn check_own_at(
 ) -> Result<(), String> {
     let (own, intermediates) = chain.split_first().ok_or("holds no certificate")?;
     check_chain_length(intermediates).map_err(|problem| explain_own_certificate(&problem))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crypto::provider());
     let algorithms = provider.signature_verification_algorithms.all;
     let mut roots = RootCertStore::empty();
     for ca in cas {
@@ -277,6 +278,10 @@ pub(crate) fn explain_peer_certificate(reason: &str) -> Option<String> {
         Some(problem.trim_end_matches(['"', ')']).to_owned())
     } else if reason.ends_with("UnknownIssuer") {
         Some("the peer's certificate is from an authority that is not in ca.pem (UnknownIssuer): it belongs to another cluster, or has another token".into())
+    } else if reason.contains("certificate not valid yet") {
+        Some(format!("compare the clocks of this machine and the peer ({reason})"))
+    } else if reason.contains("certificate expired") {
+        Some(format!("compare the clocks of this machine and the peer, or renew its certificate ({reason})"))
     } else {
         None
     }

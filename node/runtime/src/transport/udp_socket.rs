@@ -54,13 +54,21 @@ impl UdpSocket {
 
 /// Asks for a larger receive buffer, and returns its size afterwards, in bytes.
 fn enlarge(state: &UdpSocketState, socket: &std::net::UdpSocket) -> io::Result<usize> {
-    if state.recv_buffer_size(socket.into())? < RECEIVE_BUFFER_BYTES
-        && let Err(problem) = state.set_recv_buffer_size(socket.into(), RECEIVE_BUFFER_BYTES)
-    {
-        // Some systems refuse a size above their limit instead of granting the limit.
-        tracing::debug!(%problem, "cannot enlarge the UDP receive buffer");
-    }
+    let current = state.recv_buffer_size(socket.into())?;
+    request_largest(current, |bytes| state.set_recv_buffer_size(socket.into(), bytes));
     state.recv_buffer_size(socket.into())
+}
+
+/// Requests ever smaller sizes above `current` until one is accepted. Unlike Linux, macOS and the BSDs may refuse a
+/// size above their limit instead of granting the limit.
+fn request_largest(current: usize, mut request: impl FnMut(usize) -> io::Result<()>) {
+    let mut bytes = RECEIVE_BUFFER_BYTES;
+    while bytes > current
+        && let Err(problem) = request(bytes)
+    {
+        tracing::debug!(%problem, bytes, "cannot enlarge the UDP receive buffer");
+        bytes = bytes * 3 / 4;
+    }
 }
 
 /// Whether a receive with this many buffers has emptied the socket. Another one would only report that nothing is left, and
@@ -151,18 +159,32 @@ impl std::fmt::Debug for Writable {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Shutdown, TcpStream};
-    use std::os::fd::OwnedFd;
-
     use super::*;
 
+    #[test]
+    fn a_refused_buffer_is_followed_by_smaller_ones_but_never_shrinks() {
+        let before = 768 << 10;
+        for (limit, expected) in [(16 << 20, RECEIVE_BUFFER_BYTES), (7 << 20, 6 << 20), (before, before)] {
+            let mut size = before;
+            request_largest(before, |bytes| {
+                if bytes > limit {
+                    return Err(rustix::io::Errno::NOBUFS.into());
+                }
+                size = bytes;
+                Ok(())
+            });
+            assert_eq!(size, expected);
+        }
+    }
+
+    /// Other systems cannot shut down a socket that is not connected.
+    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_receive_on_a_socket_that_was_shut_down_fails_instead_of_spinning() {
         let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        // The standard library can shut down only streams. The system reports an error for a UDP socket, but does it.
-        let same = TcpStream::from(OwnedFd::from(socket.try_clone().unwrap()));
         let socket = UdpSocket::new(socket, Class::Calls).unwrap();
-        assert!(same.shutdown(Shutdown::Both).is_err());
+        // Linux reports an error, but does it.
+        assert!(rustix::net::shutdown(&socket.io, rustix::net::Shutdown::Both).is_err());
         let mut buffer = [0; 2_000];
         let mut metas = [RecvMeta::default()];
         let received =

@@ -14,12 +14,13 @@ use swimring::server::admin::{AdminAddress, Members, RingLines};
 use swimring::server::readiness::Health;
 use swimring::system::{OperatingSystem, System};
 use swimring::{Name, certs};
+use swimring_runtime::transport::socket_directory::{self, SocketDirectory};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child as Process, Command};
 
 use super::load::Entry;
 use super::report::Screen;
-use crate::command::client;
+use crate::command::{client, own_program};
 
 /// How long a process may take to print its addresses.
 const START_MAX: Duration = Duration::from_secs(10);
@@ -27,6 +28,8 @@ const START_MAX: Duration = Duration::from_secs(10);
 const LEAVE_MAX: Duration = Duration::from_secs(60);
 /// How long a process may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(20);
+/// The name of the socket in the directory of each process.
+const ADMIN_SOCKET: &str = "admin.sock";
 
 /// All processes of a demo, and the directory with their identities. Removes the directory when dropped.
 pub(super) struct Cluster {
@@ -59,7 +62,7 @@ struct Listening {
 impl Cluster {
     /// Starts `nodes` processes, and waits until they have found each other.
     pub(super) async fn start(nodes: usize, screen: &Screen) -> anyhow::Result<Self> {
-        let directory = std::env::temp_dir().join(format!("swimring-demo-{:016x}", OperatingSystem.seed()));
+        let directory = choose_directory()?;
         certs::make_authority(&Name::new("demo")?, &directory.join("ca"))?;
         let mut cluster = Self { directory, children: Vec::new(), started: 0 };
         screen.say(&format!("starting {nodes} processes with new certificates"));
@@ -149,6 +152,17 @@ impl Cluster {
     }
 }
 
+/// A path for a temporary directory that is short enough for the sockets in it.
+fn choose_directory() -> std::io::Result<PathBuf> {
+    let name = PathBuf::from(format!("swimring-demo-{:016x}", OperatingSystem.seed()));
+    let longest_socket = name.join("n99").join(ADMIN_SOCKET);
+    let temporary = std::env::temp_dir();
+    if socket_directory::fits(&temporary.join(&longest_socket)) {
+        return Ok(temporary.join(name));
+    }
+    Ok(SocketDirectory::of_user().create_for(&longest_socket)?.join(name))
+}
+
 impl Drop for Cluster {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.directory);
@@ -157,14 +171,14 @@ impl Drop for Cluster {
 
 impl Child {
     async fn start(name: String, identity: &Path, seed: Option<String>) -> anyhow::Result<Self> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(own_program()?);
         command
             .args(["node", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--preset", "local"])
             .args(["--log", "error", "--log-format", "json", "--until-stdin-closes", "--name", &name])
             .arg("--identity")
             .arg(identity)
             .arg("--admin")
-            .arg(identity.join("admin.sock"));
+            .arg(identity.join(ADMIN_SOCKET));
         if let Some(seed) = seed {
             command.args(["--seed", &seed]);
         }

@@ -18,8 +18,6 @@ use hyper_util::rt::TokioExecutor;
 use swimring::membership::Rng;
 use tokio::task::JoinHandle;
 
-/// The most workers.
-const WORKERS_MAX: u64 = 128;
 /// Keys of each worker.
 const KEYS: usize = 32;
 /// The most different error texts that are kept.
@@ -152,8 +150,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Starts the load for `span`.
-pub(super) fn start(load: &Arc<Load>, rate: u64, span: Duration) -> JoinHandle<()> {
-    let workers = rate.div_ceil(10).clamp(1, WORKERS_MAX);
+pub(super) fn start(load: &Arc<Load>, workers: u64, rate: u64, span: Duration) -> JoinHandle<()> {
     let load = Arc::clone(load);
     tokio::spawn(async move {
         let tasks: Vec<_> =

@@ -7,6 +7,7 @@ mod children;
 mod load;
 mod report;
 mod rolling;
+mod workers;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -83,6 +84,7 @@ async fn run_scenario(args: &DemoArgs) -> anyhow::Result<bool> {
 async fn run_story(args: &DemoArgs) -> anyhow::Result<Report> {
     let nodes = usize::from(args.nodes);
     let screen = Screen::new(args.json);
+    let workers = workers::make_room(args, &screen)?;
     let begun = Instant::now();
     let mut cluster = Cluster::start(nodes, &screen).await?;
     screen.say(&format!("{nodes} processes agree on one view after {} ms", begun.elapsed().as_millis()));
@@ -91,7 +93,7 @@ async fn run_story(args: &DemoArgs) -> anyhow::Result<Report> {
     screen.say(&format!("{written} values are written, each with a copy at another process"));
     let load = Arc::new(Load::new(cluster.live()));
     let span = Duration::from_secs(args.seconds);
-    let running = load::start(&load, args.rate, span);
+    let running = load::start(&load, workers, args.rate, span);
     let watching = screen.watch(&load, span);
     let mut draws = draws();
     // After a fifth of the time, one process is killed; then one leaves, and one joins.

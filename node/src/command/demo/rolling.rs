@@ -131,10 +131,11 @@ impl Report {
 pub(super) async fn run_rounds(args: &DemoArgs, rounds: u16) -> anyhow::Result<Report> {
     let nodes = usize::from(args.nodes);
     let screen = Screen::new(args.json);
+    let workers = super::workers::make_room(args, &screen)?;
     let mut cluster = Cluster::start(nodes, &screen).await?;
 
     let load = Arc::new(Load::new(cluster.live()));
-    let running = load::start(&load, args.rate, UNTIL_STOPPED);
+    let running = load::start(&load, workers, args.rate, UNTIL_STOPPED);
     let mut before = Tally::default();
     let warm_up = watch(&load, &mut before, WARM_UP).await;
     screen.say(&format!("warm-up: {}", warm_up.describe()));

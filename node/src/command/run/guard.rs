@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::process::signal;
 use super::strays;
-use crate::command::{EndSignals, Failure, client_runtime};
+use crate::command::{EndSignals, Failure, client_runtime, own_program};
 
 /// The subcommand, and the name of the process. `pkill swimring` must not hit the guard.
 const NAME: &str = "run-guard";
@@ -46,7 +46,7 @@ pub(super) struct Guard {
 
 impl Guard {
     pub(super) fn start(runner: &str) -> io::Result<Self> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(own_program()?);
         command.arg0(NAME).arg(NAME).env_clear().env(RUNNER, runner).stdin(Stdio::piped()).stdout(Stdio::null());
         // In a group of its own, it does not get the signals that end or pause this process's group.
         let pipe = command.process_group(0).spawn()?.stdin.expect("standard input is piped");

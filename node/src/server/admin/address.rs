@@ -5,13 +5,14 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use swimring_runtime::transport::socket_directory::{self, SocketDirectory};
 use tokio::net::{TcpListener, UnixListener};
 
 use crate::Swimring;
 use crate::server::local_host;
 
-/// The longest path of a Unix socket, in bytes, that all systems accept.
-const SOCKET_PATH_BYTES_MAX: usize = 100;
+/// A default socket with a longer path gets a shortened name. Scripts rely on the resulting paths.
+const FULL_PATH_BYTES_MAX: usize = 100;
 /// How many digits of the node's id a shortened socket name contains.
 const ID_DIGITS: usize = 8;
 
@@ -52,19 +53,32 @@ impl std::fmt::Display for AdminAddress {
 
 impl AdminAddress {
     /// The socket in `$XDG_RUNTIME_DIR` or the node's state directory that commands find without being told.
+    ///
+    /// If that path is too long for a socket, the socket is in a private temporary directory, which this function creates.
     pub fn default_of(node: &Swimring) -> Self {
         let file = format!("swimring-{}-{}.sock", node.cluster(), node.name());
         let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|directory| directory.is_dir());
         let directory = runtime.unwrap_or_else(|| node.state_directory().to_path_buf());
         // Commands can find an absolute path without being told.
         let absolute = std::path::absolute(&directory).map(|directory| directory.join(&file));
-        let fits = |path: &PathBuf| path.as_os_str().len() <= SOCKET_PATH_BYTES_MAX;
+        let fits = |path: &PathBuf| path.as_os_str().len() <= FULL_PATH_BYTES_MAX;
         let path = absolute.ok().filter(fits).unwrap_or_else(|| directory.join(file));
         if fits(&path) {
             return Self::Socket(path);
         }
         let id = node.view().me().node.to_string();
-        Self::Socket(path.with_file_name(format!("swimring-{}.sock", &id[..ID_DIGITS])))
+        let shortened = path.with_file_name(format!("swimring-{}.sock", &id[..ID_DIGITS]));
+        if socket_directory::fits(&shortened) {
+            return Self::Socket(shortened);
+        }
+        match SocketDirectory::of_user().short_path_for(&shortened) {
+            Ok(short) => Self::Socket(short),
+            Err(problem) => {
+                tracing::warn!(%problem, "cannot shorten the path of the admin socket");
+                // `bind` refuses it with an explanation.
+                Self::Socket(shortened)
+            }
+        }
     }
 
     /// Opens a listener for [`Admin::serve`](super::Admin::serve). Replaces a socket that a dead process left behind.
@@ -94,6 +108,7 @@ pub enum AdminListener {
 
 /// Opens a socket with mode 0600. Replaces the socket of a dead process, but not that of a live one.
 async fn unix_listener(path: &Path) -> io::Result<UnixListener> {
+    socket_directory::check_length(path)?;
     let in_use = |why| Err(io::Error::new(io::ErrorKind::AddrInUse, why));
     match std::fs::symlink_metadata(path) {
         Ok(held) if !held.file_type().is_socket() => return in_use("a file that is not a socket exists there"),
@@ -106,5 +121,10 @@ async fn unix_listener(path: &Path) -> io::Result<UnixListener> {
     }
     let listener = UnixListener::bind(path)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?;
+    if socket_directory::has_default_name(path)
+        && let Err(problem) = SocketDirectory::of_user().register(path)
+    {
+        tracing::info!(%problem, "on a system without /proc, commands may need --admin to find this node");
+    }
     Ok(listener)
 }

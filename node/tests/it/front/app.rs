@@ -2,16 +2,15 @@
 //! and adds the headers that a request has in `x-add`.
 
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
-
-use tokio::net::TcpSocket;
+use std::thread::JoinHandle;
 
 use super::wire::{Message, Wire};
-use crate::harness::TIMEOUT;
+use crate::harness::{TIMEOUT, eventually};
 
 /// The test itself answers a request with this header.
 pub(super) const HOLD: &str = "x-hold: yes";
@@ -26,6 +25,7 @@ pub(super) struct Held {
 
 struct State {
     name: &'static str,
+    is_listening: AtomicBool,
     is_healthy: AtomicBool,
     /// The heads of all requests but health checks.
     seen: Mutex<Vec<Message>>,
@@ -34,9 +34,10 @@ struct State {
 
 pub(super) struct App {
     pub(super) address: SocketAddr,
-    /// Keeps other tests off the port while the application does not listen.
-    _reserved: TcpSocket,
-    listener: Option<Arc<TcpListener>>,
+    /// Both ends of a connection, which keeps other tests off the port while the application does not listen. With a
+    /// socket that is only bound, macOS would let new connections wait instead of refusing them.
+    _reservation: [TcpStream; 2],
+    acceptor: Option<JoinHandle<()>>,
     state: Arc<State>,
     held: Receiver<Held>,
 }
@@ -49,34 +50,47 @@ impl Drop for App {
 
 impl App {
     pub(super) fn start(name: &'static str) -> Self {
-        let reserved = TcpSocket::new_v4().expect("a socket can be made");
-        reserved.set_reuseaddr(true).expect("the option exists");
-        reserved.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a port is free");
-        let address = reserved.local_addr().expect("it is bound");
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
+        let address = listener.local_addr().expect("it is bound");
+        let client = TcpStream::connect(address).expect("it listens");
+        let (server, _) = listener.accept().expect("a client waits");
         let (sender, held) = channel();
-        let state = Arc::new(State { name, is_healthy: AtomicBool::new(true), seen: Mutex::default(), held: sender });
-        let mut app = Self { address, _reserved: reserved, listener: None, state, held };
-        app.listen();
+        let state = Arc::new(State {
+            name,
+            is_listening: AtomicBool::new(false),
+            is_healthy: AtomicBool::new(true),
+            seen: Mutex::default(),
+            held: sender,
+        });
+        let mut app = Self { address, _reservation: [client, server], acceptor: None, state, held };
+        app.accept_from(listener);
         app
     }
 
     pub(super) fn listen(&mut self) {
-        let listener = Arc::new(TcpListener::bind(self.address).expect("the port is reserved"));
-        self.listener = Some(Arc::clone(&listener));
+        self.accept_from(TcpListener::bind(self.address).expect("the port is reserved"));
+    }
+
+    fn accept_from(&mut self, listener: TcpListener) {
         let state = Arc::clone(&self.state);
-        std::thread::spawn(move || {
-            for (number, stream) in listener.incoming().map_while(Result::ok).enumerate() {
+        state.is_listening.store(true, Relaxed);
+        self.acceptor = Some(std::thread::spawn(move || {
+            let accepted = listener.incoming().take_while(|_| state.is_listening.load(Relaxed));
+            // macOS reports an error for a client that has gone already.
+            for (number, stream) in accepted.flatten().enumerate() {
                 let state = Arc::clone(&state);
                 std::thread::spawn(move || state.serve(Wire::new(stream), number));
             }
-        });
+        }));
     }
 
     /// New connections are refused from now on.
     pub(super) fn stop_listening(&mut self) {
-        if let Some(listener) = self.listener.take() {
-            _ = rustix::net::shutdown(&*listener, rustix::net::Shutdown::Both);
-        }
+        let Some(acceptor) = self.acceptor.take() else { return };
+        self.state.is_listening.store(false, Relaxed);
+        // The first connection wakes the thread. Only Linux can shut down a listener.
+        eventually("the port is closed", TIMEOUT, || TcpStream::connect(self.address).err());
+        acceptor.join().expect("the thread does not panic");
     }
 
     /// Sets what `/healthz` says.

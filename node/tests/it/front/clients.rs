@@ -1,5 +1,7 @@
 //! Who a client is and what it may take: the PROXY protocol, the limits for each address, and the access log.
 
+use std::io::Read;
+
 use serde_json::Value;
 
 use super::app::{DONE, HOLD};
@@ -33,6 +35,9 @@ fn a_balancer_names_the_client_and_the_client_cannot_name_another() {
         (&version_2(1, 0), "192.0.2.7"),
         (&version_2(1, 60_000), "192.0.2.7"),
         (&version_2(0, 0), "127.0.0.1"),
+        // `LOCAL` with a family, but without addresses.
+        (b"\r\n\r\n\0\r\nQUIT\n\x20\x11\0\0", "127.0.0.1"),
+        (b"\r\n\r\n\0\r\nQUIT\n\x20\x31\0\x03\x04\0\0", "127.0.0.1"),
     ] {
         send_after(&site, preamble, &["x-forwarded-for: 198.51.100.1"]).message().instance();
         assert_eq!(site.apps[0].last_seen().all("x-forwarded-for"), [client]);
@@ -62,6 +67,19 @@ fn a_client_with_too_many_connections_gets_429_and_others_are_served() {
     drop(first);
     let is_served = || (send_after(&site, VERSION_1, &[]).message().status() == 200).then_some(());
     eventually("the client may connect again", TIMEOUT, is_served);
+}
+
+#[test]
+fn a_client_that_is_turned_away_can_finish_its_request_and_gets_no_reset() {
+    let site = Site::new(1, &[&BALANCED[..], &["--client-max-connections", "1"]].concat());
+    let mut first = send_after(&site, VERSION_1, &[]);
+    first.message().instance();
+    for (preamble, status) in [(VERSION_1, 429), (b"", 400)] {
+        let mut client = send_after(&site, preamble, &["content-length: 8000000"]);
+        client.send(vec![0; 8_000_000]);
+        assert_eq!(client.message().status(), status);
+        assert_eq!(client.stream().read(&mut [0]).expect("the connection ends gracefully"), 0);
+    }
 }
 
 #[test]

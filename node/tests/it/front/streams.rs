@@ -175,8 +175,7 @@ fn when_a_key_moves_its_streams_end_after_the_present_frame_or_event_and_others_
     };
     let streams: Vec<_> = site.nodes.iter().map(open).collect();
 
-    assert!(run(&["cordon", "--admin", &site.nodes[1].admin.to_string_lossy()]).status.success());
-    for Streams { idle_socket, idle_events, mut socket, mut events } in streams {
+    let expect_ends = |Streams { idle_socket, idle_events, mut socket, mut events }| {
         expect_restart(idle_socket);
         expect_clean_end(idle_events);
         socket.app.send(b"lf\x81\x04late");
@@ -184,7 +183,14 @@ fn when_a_key_moves_its_streams_end_after_the_present_frame_or_event_and_others_
         expect_restart(socket);
         pass_event(&mut events, "lf\n\n");
         expect_clean_end(events);
-    }
+    };
+    // A client has only two seconds to answer a close frame, so it waits neither for the command nor for the other proxy.
+    std::thread::scope(|scope| {
+        for of_proxy in streams {
+            scope.spawn(move || expect_ends(of_proxy));
+        }
+        assert!(run(&["cordon", "--admin", &site.nodes[1].admin.to_string_lossy()]).status.success());
+    });
     for proxy in &site.nodes {
         assert_eq!(ask(proxy, &line, &[]).instance(), "a");
     }
