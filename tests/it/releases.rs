@@ -48,8 +48,12 @@ fn the_surface_of_each_release_is_compiled() {
 }
 
 /// The beginning of the BLAKE3 digest of each release's surface.
-const DIGESTS: &[(&str, &str)] =
-    &[("0.1.0", "d4a35320108ca69c"), ("0.1.1", "10325af970c4637b"), ("0.1.2", "c7218a24bff86484")];
+const DIGESTS: &[(&str, &str)] = &[
+    ("0.1.0", "d4a35320108ca69c"),
+    ("0.1.1", "10325af970c4637b"),
+    ("0.1.2", "c7218a24bff86484"),
+    ("0.1.3", "6ce2cf536f72d336"),
+];
 
 /// The compiler suggests edits to these files when the product breaks them.
 #[test]

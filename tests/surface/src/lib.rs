@@ -25,3 +25,4 @@ mod assertions;
 include!("../releases/0.1.0.rs.in");
 include!("../releases/0.1.1.rs.in");
 include!("../releases/0.1.2.rs.in");
+include!("../releases/0.1.3.rs.in");

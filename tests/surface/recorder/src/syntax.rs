@@ -42,7 +42,9 @@ const PRELUDE: [&str; 29] = [
 
 /// rustdoc names a foreign item by the module that defines it, which is often private. Most are exported by the root of their
 /// crate, or by a top module of `std`. The others are exported by the longest of these modules that contains them.
-const PUBLIC_MODULES: [&str; 18] = [
+const PUBLIC_MODULES: [&str; 20] = [
+    "axum::extract",
+    "axum::http::request",
     "axum::serve",
     "rustls::server",
     "serde::de",
@@ -64,9 +66,11 @@ const PUBLIC_MODULES: [&str; 18] = [
 ];
 
 /// Crates that programs know by the crate that re-exports them.
-const FACADES: [(&str, &str); 5] = [
+const FACADES: [(&str, &str); 7] = [
     ("core", "std"),
     ("alloc", "std"),
+    ("axum_core", "axum"),
+    ("http", "axum::http"),
     ("serde_core", "serde"),
     ("tower_service", "tower"),
     ("tracing_core", "tracing"),

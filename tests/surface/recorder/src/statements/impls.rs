@@ -6,7 +6,7 @@ use rustdoc_types::{Id, Impl, ItemEnum, Path, Trait};
 
 use super::functions::{Owner, implementation};
 use super::{Stated, Subject};
-use crate::syntax::{Parameters, Unnameable, Written};
+use crate::syntax::{Unnameable, Written, angled};
 
 /// Traits that no program on stable Rust can ask for, and `Drop`, which none should.
 const UNASKED: [&str; 5] = ["Drop", "Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
@@ -86,15 +86,17 @@ impl Subject<'_> {
     }
 
     pub(super) fn state_trait(&mut self, trait_: &Trait) -> Stated {
-        let path = self.path;
-        let parameters =
-            Parameters { types: vec!["This".into()], bounds: vec![format!("This: {path}")], ..Parameters::default() };
+        let generics = self.writer().parameters(&trait_.generics)?;
+        let path = format!("{}{}", self.path, angled(&generics.names()));
+        let mut parameters = generics.clone();
+        parameters.types.push("This".into());
+        parameters.bounds.push(format!("This: {path}"));
         let supertraits = self.writer().bounds(&trait_.bounds)?;
         if !supertraits.is_empty() {
             self.state("implements", &format!("{}: {supertraits}", parameters.around("(This)")));
         }
         if trait_.is_dyn_compatible {
-            self.state("implements", &format!("(&dyn {path}) where []: Copy"));
+            self.state("implements", &format!("{}: Copy", generics.around(&format!("(&dyn {path})"))));
         }
         self.state_members(
             &format!("<This as {path}>"),
@@ -117,8 +119,10 @@ impl Subject<'_> {
             }
             all.push(method);
         }
+        // A program implements a generic trait for arguments of its choice.
+        let chosen = format!("{}{}", self.path, angled(&vec!["()".to_owned(); generics.types.len()]));
         for methods in [required, all] {
-            self.state("implementable", &format!("{path}: [{supertraits}] {{ {} }}", methods.join(" ")));
+            self.state("implementable", &format!("{chosen}: [{supertraits}] {{ {} }}", methods.join(" ")));
         }
         Ok(())
     }
