@@ -1,7 +1,8 @@
 //! Compatibility with 0.1.0: this release reads what 0.1.0 wrote, and writes what 0.1.0 can read.
 //!
 //! `golden/1/README.md` says how the files were made. They never change, and no test writes them. What a later release adds to
-//! the wire format is tested with bytes that stand in the test.
+//! the wire format is tested with bytes that stand in the test. Those of private types are in unit tests beside the types.
+//! `node/tests/it` starts nodes with the files in `golden/saved-1` and `golden/0.1.3`.
 
 mod messages;
 mod records;

@@ -22,6 +22,8 @@ pub mod detours;
 pub mod diagnosis;
 #[doc(hidden)]
 pub mod footprint;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod hello;
 #[doc(hidden)]
 pub mod inbound_call;
@@ -45,6 +47,8 @@ pub mod shutdown;
 pub mod supplement;
 #[doc(hidden)]
 pub mod survey;
+#[cfg(test)]
+mod testing;
 #[doc(hidden)]
 pub mod timebase;
 pub mod transient_owners;

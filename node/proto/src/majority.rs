@@ -15,6 +15,8 @@ use self::message::{Kind, Status};
 use self::paxos::{Proposal, Vote};
 use self::voters::{Edition, Voter, Voters};
 
+#[cfg(test)]
+mod golden;
 mod message;
 mod paxos;
 #[cfg(test)]

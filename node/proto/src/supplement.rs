@@ -202,4 +202,31 @@ mod tests {
         assert_eq!(supplements["a"].release.as_deref(), Some("0.2.0"));
         assert_eq!(supplements["b"], Supplement::default());
     }
+
+    /// A field that was renamed would be skipped, and then be missing.
+    #[test]
+    fn every_field_of_0_1_3_is_read_and_written() {
+        let supplement = json!({
+            "release": "0.1.3",
+            "gap_members": ["b"],
+            "lost_writes": { "count": 1, "ago_s": 2 },
+            "majority": { "has_majority": true, "voters": 3 },
+            "memory": { "limit_bytes": 5, "peak_bytes": 4 },
+            "load": {
+                "served": 1, "cpu_ms": 2, "recent_calls": 3, "recent_s": 4, "steady_per_s": 5, "services_digest": 6,
+                "services_only_weight": 7, "hot_keys": [{ "service": "s", "key": "k", "hash": "h", "calls": 8 }],
+            },
+            "work": [{
+                "name": "w", "shards": 9, "running": [1], "waiting": [2], "waits_for": ["b"], "waited_s": 3,
+                "stopping": [4], "overdue": [5], "failing": [6],
+            }],
+            "effects": [{ "name": "e", "waiting": 1, "failing": 2, "failed": 3, "late_s": 4, "recent_failures": 5 }],
+        });
+        let sent = json!({ "front": { "running_max": 7 }, "supplements": { "a": supplement } });
+        let received: FullReport = from_value(sent).unwrap();
+        assert_eq!(received.supplements["a"].majority, Some(MajorityReport { has_majority: true, voters: 3 }));
+        let written = to_value(received).unwrap();
+        assert_eq!(written["supplements"]["a"], supplement);
+        assert_eq!(written["front"]["running_max"], 7);
+    }
 }

@@ -21,7 +21,7 @@ use crate::commands::glob::Pattern;
 use crate::commands::outbox::Outbox;
 use crate::commands::reply::Reply;
 
-mod interest;
+pub(super) mod interest;
 mod sending;
 
 /// The service through which nodes tell each other of messages. It runs at every member.

@@ -24,14 +24,14 @@ pub(crate) const SERVICE: &str = "swimring.redis.keyspace";
 const REUSE_FACTOR: u32 = 20;
 
 /// The keys of one database.
-#[derive(Copy, Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Copy, Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct KeyCount {
     pub(super) keys: u64,
     pub(super) expiring: u64,
 }
 
 /// The keys of each database.
-#[derive(Copy, Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Copy, Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Keyspace(pub(super) [KeyCount; DATABASES as usize]);
 
 impl Keyspace {
@@ -92,4 +92,22 @@ pub(super) async fn count_own(store: &Store) -> Keyspace {
         consume_budget().await;
     }
     keyspace
+}
+
+#[cfg(test)]
+mod tests {
+    use swimring_membership::codec;
+
+    use super::*;
+
+    /// Nodes of all later releases have to read these.
+    #[test]
+    fn the_bytes_of_the_counts_stay_the_same() {
+        let mut keyspace = Keyspace::default();
+        keyspace.0[1] = KeyCount { keys: 3, expiring: 2 };
+        let bytes = [&[0, 0, 3, 2][..], &[0; 28]].concat();
+        assert_eq!(SERVICE, "swimring.redis.keyspace");
+        assert_eq!(encode(&keyspace), bytes);
+        assert_eq!(codec::decode(&bytes), Ok(keyspace));
+    }
 }

@@ -16,6 +16,8 @@ mod channels;
 pub mod clients;
 #[cfg(feature = "clients")]
 mod counts;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 #[cfg(feature = "clients")]
 mod key_listing;
 #[cfg(feature = "clients")]

@@ -263,3 +263,23 @@ impl EventStream {
         Some([Event::Lease { lease_ms }].iter().chain(&event).map(Event::encode).collect())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Clients that were written for 0.1.3 have to read these.
+    #[test]
+    fn the_text_of_each_event_stays_the_same() {
+        let run = Run { run: 1, shard: 2, shards: 3, fence: 4, due_ms: Some(5) };
+        for (event, name, data) in [
+            (Event::Start(run), "start", r#"{"due_ms":5,"event":"start","fence":4,"run":1,"shard":2,"shards":3}"#),
+            (Event::Stop { run: 1 }, "stop", r#"{"event":"stop","run":1}"#),
+            (Event::Abort { run: 1 }, "abort", r#"{"event":"abort","run":1}"#),
+            (Event::Lease { lease_ms: 6 }, "lease", r#"{"event":"lease","lease_ms":6}"#),
+        ] {
+            assert_eq!(event.encode(), format!("event: {name}\ndata: {data}\n\n"));
+            assert_eq!(serde_json::from_str::<Event>(data).unwrap(), event);
+        }
+    }
+}

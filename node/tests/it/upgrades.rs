@@ -4,11 +4,13 @@
 //! with the `swimring` program of each release, named by its number.
 
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
 use crate::harness::{Node, PROGRAM, TIMEOUT, Testbed, eventually, text, wait_for_agreement};
 use crate::saving::{admin, served, stop};
+use crate::tokens::token_of;
 use crate::values::{Cluster, NAMES};
 
 const FIRST: &str = "0.1.0";
@@ -16,6 +18,8 @@ const FIRST: &str = "0.1.0";
 const FIRST_WITH_COPIES: &str = "0.1.1";
 /// The first release with `--save`.
 const FIRST_WITH_SAVING: &str = "0.1.2";
+/// The first release with tokens and `--majority`.
+const FIRST_WITH_MAJORITY: &str = "0.1.3";
 
 struct Release {
     number: String,
@@ -55,6 +59,21 @@ impl Release {
         let b = start("b", &[&a]);
         let c = start("c", &[&a]);
         [a, b, c]
+    }
+
+    /// Starts a node that joins with a token, obeys the majority rule, and saves its values.
+    fn start_voter(&self, testbed: &Testbed, name: &str, seed: Option<&Node>) -> Node {
+        let path = |extension: &str| testbed.path_to(&format!("{name}.{extension}"));
+        let mut command = Command::new(&self.program);
+        command.env_clear().env("SWIMRING_NAME", name).env("SWIMRING_TOKEN", token_of(testbed, "ca"));
+        command.args(["node", "--majority", "--preset", "local", "--listen", "127.0.0.1:0", "--log-format", "json"]);
+        command.args(["--admin", &path("sock"), "--state", &path("state"), "--save", &path("saved")]);
+        command.stdin(Stdio::null());
+        if let Some(seed) = seed {
+            command.args(["--seed", &seed.gossip]);
+        }
+        Node::start(command, path("log").into())
+            .unwrap_or_else(|| panic!("{name} does not start: {:?}", std::fs::read_to_string(path("log"))))
     }
 }
 
@@ -155,6 +174,45 @@ fn each_release_starts_from_the_saved_files_of_the_other() {
                 assert_eq!(nodes[0].get(&key), Some(key));
             }
         }
+    }
+    for earlier in Release::since(FIRST_WITH_MAJORITY) {
+        assert_voters_can_swap_releases(&earlier, &today);
+    }
+}
+
+/// Starts a mixed cluster, and waits until all three nodes vote and serve.
+fn start_voters(testbed: &Testbed, releases: [&Release; 3]) -> [Node; 3] {
+    let a = releases[0].start_voter(testbed, "a", None);
+    let b = releases[1].start_voter(testbed, "b", Some(&a));
+    let c = releases[2].start_voter(testbed, "c", Some(&a));
+    wait_for_agreement(&[&a, &b, &c], 3);
+    let has_all_voters =
+        |member: &Value| member["majority"]["has_majority"] == true && member["majority"]["voters"] == 3;
+    eventually("each node counts three voters", TIMEOUT, || {
+        let cluster = a.admin_get("/cluster")?;
+        cluster["members"].as_array()?.iter().all(has_all_voters).then_some(())
+    });
+    assert!(admin(&a, &["check", "--wait", "20"]).status.success());
+    [a, b, c]
+}
+
+/// Stops a mixed cluster, and starts each node as the other release.
+fn assert_voters_can_swap_releases(earlier: &Release, today: &Release) {
+    println!("voters of {} and {} swap their directories", earlier.number, today.number);
+    let testbed = Testbed::new();
+    let keys = || (0..100).map(|key| key.to_string());
+    let mut nodes = start_voters(&testbed, [earlier, today, earlier]);
+    for key in keys() {
+        assert_eq!(nodes[1].put(&key, &key), 204);
+    }
+    stop(&mut nodes);
+
+    let nodes = start_voters(&testbed, [today, earlier, today]);
+    for key in keys() {
+        assert_eq!(nodes[1].get(&key), Some(key));
+    }
+    for name in ["a", "b", "c"] {
+        assert!(!testbed.path.join(format!("{name}.state/state.json.unusable")).exists());
     }
 }
 

@@ -5,6 +5,8 @@
 
 #![cfg_attr(not(feature = "kv"), allow(dead_code, reason = "parts of it serve only `store` and `kv`"))]
 
+#[cfg(test)]
+mod golden;
 #[cfg(feature = "kv")]
 pub mod kv;
 #[cfg(feature = "store")]

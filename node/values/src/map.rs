@@ -36,6 +36,10 @@ mod encoding;
 mod error;
 pub(super) mod failed;
 pub(super) mod functions;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+#[cfg(test)]
+mod golden;
 #[doc(hidden)]
 pub mod inspect;
 pub(super) mod keys;
@@ -96,6 +100,7 @@ impl<K: ?Sized, V, Handle> Debug for Map<K, V, Handle> {
 
 impl Values {
     /// See `Swimring::map`.
+    #[track_caller]
     pub fn map<K: ?Sized, V>(&self, name: Cow<'static, str>) -> Map<K, V> {
         assert!(
             declared::is_map_name(&name),

@@ -71,7 +71,11 @@ pub mod counter;
 pub mod deaths;
 pub mod entity;
 pub mod entries;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod gaps;
+#[cfg(test)]
+mod golden;
 mod group_map;
 mod group_set;
 mod guesses;

@@ -1,10 +1,13 @@
-//! What another node may send: gossip, frames of calls, and what stores say to each other.
+//! What another node may send: gossip, member records with their offers, frames of calls, votes, and claims of shards.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use swimring::proto::store::entity::Entity;
-use swimring::proto::store::message::{Request, Response, decode};
 use swimring_forwarder::wire::Frame;
+use swimring_membership::{Name, Offers, Record};
+use swimring_proto::fuzzing::{assert_round_trip, check_decoders};
+
+/// A record up to its offers.
+const RECORD: &[u8] = b"\x01a\x01\0\x01\0\0\x7f\0\0\x01\xfb\x0a\x1f\0\x7f\0\0\x01\xfb\x0b\x1f\0\x01\0\0\x3f";
 
 fuzz_target!(|input: &[u8]| {
     _ = swimring_membership::wire::Message::decode(input);
@@ -13,8 +16,12 @@ fuzz_target!(|input: &[u8]| {
         assert!(rest.len() < frames.len(), "a frame has a length");
         frames = rest;
     }
-    _ = decode::<Request<'_>>(input);
-    _ = decode::<Response<'_>>(input);
-    let notes = Entity::of(input).notes();
-    assert_eq!(Entity::of(&notes.encode()).notes(), notes);
+    let cluster = Name::new("fuzz").expect("the name is valid");
+    for bytes in [input.to_vec(), [RECORD, input].concat()] {
+        if let Ok(record) = Record::parse(&cluster, bytes.clone()) {
+            assert_eq!(record.bytes(), bytes);
+        }
+    }
+    assert_round_trip::<Offers>(input, &mut Vec::new());
+    check_decoders(input);
 });

@@ -4,6 +4,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 
 use swimring::proto::detours::packet::{Envelopes, Header as Relayed};
 use swimring::proto::hello::{Answer, Class, Hello, Refusal, VERSION};
+use swimring::proto::reach::ReachMessage;
 use swimring_forwarder::wire::{CallHeader, Frame, PREFIX_BYTES, Refusal as CallRefusal, Scope};
 use swimring_membership::codec::{Blob, Slice};
 use swimring_membership::wire::{Header, Message, Range, RowBody, Summary, Update};
@@ -184,6 +185,18 @@ fn relayed_packets_are_encoded_as_in_the_release_that_introduced_them() {
     ] {
         assert_eq!(hex(&envelopes.seal(header, b"packet")), pinned);
         assert_eq!(envelopes.open(&bytes(pinned)), Some((header, &b"packet"[..])));
+    }
+}
+
+#[test]
+fn the_messages_that_test_dialling_keep_their_bytes() {
+    for (pinned, message) in [
+        ("4001090003000a000001fb0b1f", ReachMessage::Ask { round: 3, calls: ([10, 0, 0, 1], 7_947).into() }),
+        ("4101040003010100", ReachMessage::Answer { round: 3, ports: [Some(true), None] }),
+        ("42010000", ReachMessage::DialMe),
+    ] {
+        assert_eq!(hex(&message.encode()), pinned);
+        assert_eq!(ReachMessage::decode(&bytes(pinned)), Some(Ok(message)));
     }
 }
 

@@ -98,6 +98,19 @@ fn a_record_ends_with_the_formats_that_its_node_understands() {
 }
 
 #[test]
+fn each_format_keeps_its_bit() {
+    let formats = [
+        Formats::RELAYED_PACKETS,
+        Formats::LONG_STREAMS,
+        Formats::ENTITIES,
+        Formats::COLLECTIONS,
+        Formats::MAJORITY,
+        Formats::EFFECTS,
+    ];
+    assert_eq!(codec::decode(&[1, 2, 4, 8, 16, 32]), Ok(formats));
+}
+
+#[test]
 fn offers_follow_the_formats() {
     let now = Instant::from_millis(1_000);
     let mut member = member("a", now);
@@ -107,9 +120,14 @@ fn offers_follow_the_formats() {
         offers.work = vec![WorkOffer::new(OfferId::of("foobar"), 16, true)];
     });
     let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f000100003f";
-    assert_eq!(hex(member.record().bytes()), format!("{without_offers}0101e40c292c010301bf9cf9681001"));
-
+    let pinned = format!("{without_offers}0101e40c292c010301bf9cf9681001");
+    assert_eq!(hex(member.record().bytes()), pinned);
     let cluster = Name::new("test").expect("the name is valid");
+    let record = Record::parse(&cluster, bytes(&pinned)).expect("the record is valid");
+    assert_eq!(record.offers().services, Some(vec![OfferId::of("a")]));
+    assert_eq!(record.offers().services_only_weight, Some(3));
+    assert_eq!(record.offers().work, [WorkOffer::new(OfferId::of("foobar"), 16, true)]);
+
     let without_shards = bytes(&format!("{without_offers}0101e40c292c010301bf9cf9680001"));
     let record = Record::parse(&cluster, without_shards).expect("earlier releases accept it, so this one has to");
     assert_eq!(*record.offers(), Offers::default());

@@ -126,4 +126,5 @@ fn the_bytes_of_a_proxys_counts_stay_the_same() {
     let mut bytes = Vec::new();
     codec::encode(&proxied.counts(), &mut bytes);
     assert_eq!(bytes, b"\x01\x01\x07\x04chat\x02k7\x01");
+    assert_eq!(codec::decode(&bytes), Ok(ProxiedCounts { requests: 1, keys: vec![(key(7), 1)] }));
 }

@@ -32,21 +32,27 @@ pub enum Answer {
 
 #[cfg(test)]
 mod tests {
+    use std::fmt::Debug;
+
+    use serde::de::DeserializeOwned;
     use swimring_membership::codec;
 
     use super::*;
 
-    fn encoded(message: &impl Serialize) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        codec::encode(message, &mut bytes);
-        bytes
+    #[track_caller]
+    fn assert_golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(message: T, bytes: &[u8]) {
+        let mut written = Vec::new();
+        codec::encode(&message, &mut written);
+        assert_eq!(written, bytes);
+        assert_eq!(codec::decode::<T>(bytes), Ok(message));
     }
 
     #[test]
     fn messages_have_the_same_bytes_in_every_release() {
-        assert_eq!(encoded(&Question { work: OfferId::of("a"), plan: 7, fence: 9 }), [0xe4, 0x0c, 0x29, 0x2c, 7, 9]);
-        assert_eq!(encoded(&Answer::Stopping(vec![3, 300])), [0, 2, 3, 251, 44, 1]);
-        assert_eq!(encoded(&Answer::NotYet), [1]);
-        assert_eq!(encoded(&Answer::FenceTooLow(9)), [2, 9]);
+        assert_eq!(SERVICE, "swimring.work");
+        assert_golden(Question { work: OfferId::of("a"), plan: 7, fence: 9 }, &[0xe4, 0x0c, 0x29, 0x2c, 7, 9]);
+        assert_golden(Answer::Stopping(vec![3, 300]), &[0, 2, 3, 251, 44, 1]);
+        assert_golden(Answer::NotYet, &[1]);
+        assert_golden(Answer::FenceTooLow(9), &[2, 9]);
     }
 }

@@ -34,7 +34,7 @@ impl Bucket {
 
 /// One bit for each bucket with subscribers.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Summary(Blob);
+pub(crate) struct Summary(Blob);
 
 impl Summary {
     fn has(&self, bucket: Bucket) -> bool {
@@ -162,9 +162,11 @@ impl Audiences {
 
 #[cfg(test)]
 mod tests {
-    use swimring_membership::NodeId;
+    use swimring_membership::{NodeId, codec};
+    use swimring_values::encode;
 
     use super::*;
+    use crate::channels::{PubSubRequest, PubSubResponse};
 
     const NOW: Instant = Instant::ORIGIN;
     const ROOM: Bucket = Bucket(7);
@@ -205,5 +207,20 @@ mod tests {
         audiences.revoke(process());
         audiences.note_summary(process(), Summary::default());
         assert!(audiences.may_want(NOW, process(), Kind::Channel, ROOM));
+    }
+
+    /// Nodes of all later releases have to read these.
+    #[test]
+    fn the_bytes_of_summaries_stay_the_same() {
+        let mut interest = Interest::default();
+        interest.add(Bucket::of(Kind::Pattern, KeyHash(3)));
+        interest.add(Bucket::of(Kind::Channel, KeyHash(16_383 + 9)));
+        let response = (PubSubResponse { counts: vec![5], names: Vec::new() }, Some(interest.grant(NOW, process())));
+        let bytes = [1, 5, 0, 1, 2, 0b1, 0b100];
+        assert_eq!(*encode(&response), bytes);
+        assert_eq!(codec::decode(&bytes), Ok(response));
+
+        assert_eq!(*encode(&PubSubRequest::Revoke), [4]);
+        assert_eq!(codec::decode_borrowed(&[4]), Ok(PubSubRequest::Revoke));
     }
 }

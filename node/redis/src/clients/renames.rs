@@ -29,15 +29,15 @@ use crate::commands::{database_of, tag};
 pub(crate) const SERVICE: &str = "swimring.redis.rename";
 
 /// A key of a database.
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
 struct Key {
     database: u8,
     name: Blob,
 }
 
 /// Gives one key the value of another.
-#[derive(Serialize, Deserialize)]
-struct Transfer {
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Transfer {
     source: Key,
     target: Key,
     /// Whether the target may have a value already.
@@ -199,6 +199,9 @@ mod tests {
     #[test]
     fn the_bytes_of_a_rename_stay_the_same() {
         let transfer = Transfer::parse("RENAME", 3, &["RENAME", "a", "b"].map(Bytes::from).into()).unwrap();
-        assert_eq!(&*encode(&transfer), b"\x03\x01a\x03\x01b\x01");
+        let bytes = b"\x03\x01a\x03\x01b\x01";
+        assert_eq!(SERVICE, "swimring.redis.rename");
+        assert_eq!(&*encode(&transfer), bytes);
+        assert_eq!(codec::decode(bytes), Ok(transfer));
     }
 }

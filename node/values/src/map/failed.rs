@@ -109,3 +109,26 @@ impl Values {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::golden::assert_golden;
+
+    /// Nodes of all later releases have to read these.
+    #[test]
+    fn the_bytes_of_a_list_stay_the_same() {
+        let effect = FailedEffect {
+            name: "n".into(),
+            id: "i".into(),
+            map: "m".into(),
+            key: b"k".into(),
+            attempts: 2,
+            reason: "r".into(),
+            number: EffectNumber { time: 3, index: 4 },
+            copies: 5,
+        };
+        assert_eq!(SERVICE, "swimring.effects");
+        assert_golden(vec![effect], b"\x01\x01n\x01i\x01m\x01k\x02\x01r\x03\x04\x05");
+    }
+}

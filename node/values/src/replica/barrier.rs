@@ -65,8 +65,8 @@ impl Stage {
 }
 
 /// The answer to a [`Question`].
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct StageReport {
+#[derive(PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct StageReport {
     stage: Stage,
     /// The sides of a partition may meet without claims, which would carry these.
     outages: Vec<OutageReport>,
@@ -312,28 +312,23 @@ impl<W> Replica<W> {
 
 #[cfg(test)]
 mod tests {
-    use swimring_ring::{Placement, Ring, RingMember};
-
-    use super::super::gaps::Gaps;
     use super::*;
+    use crate::golden::assert_golden;
+    use crate::replica::golden::{OUTAGES, losses};
 
     /// Nodes of all later releases have to read these.
     #[test]
     fn the_bytes_of_each_message_stay_the_same() {
         let question = message::encode(&(QUESTION, Question { members: 1, time: 2, since: 3 }));
         assert_eq!(question, [4, 1, 2, 3]);
+        assert_eq!(Question::decode(&question), Some(Question { members: 1, time: 2, since: 3 }));
         assert!(message::decode::<message::Request<'_>>(&question).is_err(), "0.1.2 answers it with an empty body");
 
-        let node = NodeId::from_u128(7);
-        let mut gaps = Gaps::default();
-        gaps.note_ring(
-            Instant::ORIGIN,
-            &Ring::build(Placement { arcs_log2: 8 }, [RingMember { id: node, weight: 2, zone: Some("z".into()) }]),
-        );
-        gaps.note_lost(Instant::ORIGIN, node, &Lost { name: "a".into(), life: 8, heard_at: 9 });
-        let coverages = vec![(node, Some(Coverage { from: 5, until: 6 }))];
-        let answer = StageReport { stage: Stage::Passed(4), outages: gaps.told(Instant::ORIGIN), coverages };
-        let outages = b"\x01\x01\x01\x07\x02\x01\x01z\x01\x07\x01a\x08\x09\x00\xfc\x80\x3a\x09\x00";
-        assert_eq!(message::encode(&answer), [&[2, 4][..], outages, &[1, 7, 1, 5, 6]].concat());
+        let coverages = vec![(NodeId::from_u128(7), Some(Coverage { from: 5, until: 6 }))];
+        let answer = StageReport { stage: Stage::Passed(4), outages: losses().outages, coverages };
+        assert_golden(answer, &[&[2, 4][..], OUTAGES, &[1, 7, 1, 5, 6]].concat());
+        assert_golden(Stage::Busy, &[0]);
+        assert_golden(Stage::Finished(4), &[1, 4]);
+        assert_golden(Stage::Absent, &[3]);
     }
 }

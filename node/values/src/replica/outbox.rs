@@ -12,7 +12,7 @@ use super::history::Write;
 use super::message::encode;
 
 /// The method of the timers that hold items.
-const ITEM: &str = "swimring.outbox";
+pub(super) const ITEM: &str = "swimring.outbox";
 /// The time of those timers.
 pub(crate) const NEVER: u64 = u64::MAX;
 pub(crate) const SECOND: u64 = 1_000_000_000;
@@ -310,6 +310,7 @@ pub(super) fn hold_same_item(one: &Timer<'_>, other: &Timer<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::golden::assert_golden;
     use crate::replica::entity::Entity;
 
     const NUMBER: EffectNumber = EffectNumber { time: 3, index: 1 };
@@ -333,15 +334,24 @@ mod tests {
 
     /// Nodes of all later releases have to read these.
     #[test]
-    fn the_bytes_of_items_stay_the_same() {
-        assert_eq!(
-            encode(&Item::Effect(effect())),
-            b"\0\x03\x01\x01e\x01\x01m\x01k\x01p\x01a\x01\x01f\0\x04\x03\x05\0\0"
-        );
+    fn the_bytes_of_an_outbox_stay_the_same() {
+        let never = b"\xfd\xff\xff\xff\xff\xff\xff\xff\xff";
+        let timer = |item: &[u8]| [&never[..], b"\x02\x03\x0fswimring.outbox", &[item.len() as u8], item].concat();
+        let timers = [
+            timer(b"\0\x03\x01\x01e\x01\x01m\x01k\x01p\x01a\x01\x01f\0\x04\x03\x05\0\0"),
+            timer(b"\x01\x01m\x01k\x03\x01\x01\x01r\x01\x09"),
+            timer(b"\x02\x07"),
+        ];
+        let bytes = [&never[..], &[125, 0, 0, 3], &timers.concat(), &[0]].concat();
         let receipt =
             Receipt { stage: ReceiptStage::Closed { until: 9 }, ..Receipt::new((2, 3), SENDER, NUMBER, Some("r")) };
-        assert_eq!(encode(&Item::Receipt(receipt)), b"\x01\x01m\x01k\x03\x01\x01\x01r\x01\x09");
-        assert_eq!(encode(&Item::Expiry(7)), b"\x02\x07");
+        let outbox = Outbox { effects: vec![effect()], receipts: vec![receipt], expiry: Some(7) };
+        assert_eq!(outbox.encode_with(Notes::default(), (2, 3)), bytes);
+        assert_eq!(Outbox::take_from(&mut Entity::of(&bytes).notes().timers), outbox);
+
+        assert_golden(Task::Then("t"), b"\x02\x01t");
+        assert_golden(Stage::Failed, &[2]);
+        assert_golden(ReceiptStage::Open { due: 4 }, &[0, 4]);
     }
 
     #[test]

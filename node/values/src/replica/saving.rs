@@ -17,6 +17,8 @@ use super::Replica;
 use super::entries::{TOMBSTONE_LIFETIME, deletion_ends};
 use super::writes::EVICTED_FOR;
 
+#[cfg(test)]
+mod golden;
 pub(crate) mod log;
 pub(crate) mod notes;
 pub mod reading;

@@ -1,0 +1,19 @@
+//! For `tests/fuzz`: decodes any bytes as the messages that nodes send for their Redis clients.
+
+use swimring_proto::fuzzing::assert_round_trip;
+
+use crate::channels::interest::Summary;
+use crate::channels::{PubSubRequest, PubSubResponse};
+use crate::clients::renames::Transfer;
+use crate::keyspace::Keyspace;
+use crate::service::Batch;
+
+/// Panics if a decoder does, or if a message changes in a round trip.
+pub fn check_decoders(input: &[u8]) {
+    let buffer = &mut Vec::new();
+    assert_round_trip::<Batch<'_>>(input, buffer);
+    assert_round_trip::<(PubSubRequest<'_>, bool)>(input, buffer);
+    assert_round_trip::<(PubSubResponse, Option<Summary>)>(input, buffer);
+    assert_round_trip::<Transfer>(input, buffer);
+    assert_round_trip::<Keyspace>(input, buffer);
+}

@@ -1,0 +1,46 @@
+//! For `tests/fuzz`: decodes any bytes as each message between stores, as an outbox, and as the notes in saved files.
+
+use swimring_membership::codec::Slice;
+use swimring_proto::fuzzing::assert_round_trip;
+
+use super::barrier::{Question, StageReport};
+use super::entity::{Entity, Notes, Timer};
+use super::message::{Edits, decode_request, decode_with_appended, encode};
+use super::outbox::{ITEM, NEVER, Outbox};
+use super::saving::notes::{Losses, Stamp};
+use super::saving::start::StartStatus;
+
+/// Panics if a decoder does, or if a message changes in a round trip.
+pub fn check_decoders(input: &[u8]) {
+    let buffer = &mut Vec::new();
+    assert_round_trip::<Edits<'_>>(input, buffer);
+    assert_round_trip::<Question>(input, buffer);
+    assert_round_trip::<StageReport>(input, buffer);
+    assert_round_trip::<Stamp>(input, buffer);
+    assert_round_trip::<Losses>(input, buffer);
+    if let Ok(request) = decode_request(input) {
+        assert_eq!(decode_request(&encode(&request)), Ok(request));
+    }
+    if let Ok(response) = decode_with_appended(input) {
+        assert_eq!(decode_with_appended(&encode(&response)), Ok(response));
+    }
+    if let Some(status) = StartStatus::decode(input) {
+        assert_eq!(StartStatus::decode(&status.encode()), Some(status));
+    }
+    check_outbox(Entity::of(input).notes());
+    // A fuzzer would take long to find the timer around an item.
+    let timer = Timer { at: NEVER, set_by: (1, 2), method: ITEM, argument: Slice(input) };
+    check_outbox(Notes { timers: vec![timer], ..Notes::default() });
+}
+
+fn check_outbox(mut notes: Notes<'_>) {
+    let outbox = Outbox::take_from(&mut notes.timers);
+    // An expiry is only stored beside other items.
+    if outbox.is_empty() {
+        return;
+    }
+    let bytes = outbox.encode_with(notes.clone(), (1, 2));
+    let mut decoded = Entity::of(&bytes).notes();
+    assert_eq!(Outbox::take_from(&mut decoded.timers), outbox);
+    assert_eq!(decoded, notes);
+}

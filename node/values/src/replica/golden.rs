@@ -1,0 +1,49 @@
+//! The bytes that 0.1.3 has added to the messages between stores. They never change.
+
+use swimring_membership::{Instance, Instant, NodeId};
+use swimring_ring::{Placement, Ring, RingMember};
+
+use super::conflicts::Replaced;
+use super::gaps::{Gaps, Lost};
+use super::message::{Appended, ClaimOptions, Request, Response, decode_request, decode_with_appended, encode};
+use super::saving::History;
+use super::saving::notes::Losses;
+
+// The bytes of the two fields of `losses`.
+pub(super) const OUTAGES: &[u8] = b"\x01\x01\x01\x07\x02\x01\x01z\x01\x07\x01a\x08\x09\x00\xfc\x80\x3a\x09\x00";
+pub(super) const MISSING: &[u8] = &[1, 7, 8, 10];
+
+/// The only member of a ring is lost.
+pub(super) fn losses() -> Losses {
+    let node = NodeId::from_u128(7);
+    let ring = Ring::build(Placement { arcs_log2: 8 }, [RingMember { id: node, weight: 2, zone: Some("z".into()) }]);
+    let mut gaps = Gaps::default();
+    gaps.note_ring(Instant::ORIGIN, &ring);
+    gaps.note_lost(Instant::ORIGIN, node, &Lost { name: "a".into(), life: 8, heard_at: 9 });
+    Losses { outages: gaps.told(Instant::ORIGIN), missing: vec![(Instance { node, life: 8 }, 10)] }
+}
+
+#[test]
+fn the_options_of_a_claim_keep_their_bytes() {
+    let claim = (Request::Claim { ring: 2, time: 3, groups: vec![(4, None)] }, ClaimOptions { takes_other_ring: true });
+    let bytes = [0, 2, 3, 1, 4, 0, 1];
+    assert_eq!(encode(&claim), bytes);
+    assert_eq!(decode_request(&bytes), Ok(claim));
+}
+
+#[test]
+fn the_fields_after_a_response_keep_their_bytes() {
+    let Losses { outages, missing } = losses();
+    let appended = Appended {
+        missing,
+        history: History { since: 3, forgotten: 4 },
+        outages,
+        conflicts: vec![Replaced { number: 5, version: 6 }],
+        has_other_ring: true,
+        is_established: Some(false),
+    };
+    let response = (Response::Have { time: 2, groups: Vec::new(), items: Vec::new() }, appended);
+    let bytes = [&[1, 2, 0, 0][..], MISSING, &[3, 4], OUTAGES, &[1, 5, 6, 1, 1, 0]].concat();
+    assert_eq!(encode(&response), bytes);
+    assert_eq!(decode_with_appended(&bytes), Ok(response));
+}
