@@ -161,7 +161,7 @@ impl Connected {
 
 /// A client that accepts any server certificate.
 fn client(identity: Option<&Path>, alpn: &[u8]) -> quinn::ClientConfig {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(swimring_runtime::transport::crypto::provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("TLS 1.3")
@@ -217,7 +217,7 @@ impl ServerCertVerifier for AcceptAnyServer {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        rustls::crypto::ring::default_provider().signature_verification_algorithms.supported_schemes()
+        swimring_runtime::transport::crypto::provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -75,7 +75,7 @@ impl Client {
     fn connect(node: &Node, trusted: &Issued, version: &'static SupportedProtocolVersion) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(trusted.der.clone()).expect("the certificate is valid");
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(swimring_runtime::transport::crypto::provider()))
             .with_protocol_versions(&[version])
             .expect("ring has this version")
             .with_root_certificates(roots)

@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::LazyConfigAcceptor;
 
+use super::crypto;
 pub use super::server_certificate::{CertificateError, ServerCertificate};
 
 /// How long a client may take for its handshake.
@@ -60,7 +61,7 @@ pub struct Acceptor {
 impl Acceptor {
     /// `alpn`: the protocols that the listener speaks, the preferred one first. If it is empty, a client's list is ignored.
     pub fn new(certificate: &ServerCertificate, alpn: &[&[u8]]) -> Self {
-        let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(crypto::provider()))
             .with_protocol_versions(&[&TLS13, &TLS12])
             .expect("ring has cipher suites for both versions")
             .with_no_client_auth()

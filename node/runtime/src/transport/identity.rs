@@ -6,13 +6,13 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use swimring_membership::{Name, NodeId};
 use swimring_ring::{Hashing, Placement};
 use x509_parser::time::ASN1Time;
 
+use super::crypto::signing_key;
 use super::identity_text::{read_certificates, read_keys, read_secret};
 use super::tls::check_own;
 use super::token::Token;
@@ -231,7 +231,7 @@ fn key_of(chain: &[CertificateDer<'static>], path: &Path) -> Result<PrivateKeyDe
 
 /// Whether a private key belongs to the first certificate.
 pub(crate) fn is_key_of(chain: &[CertificateDer<'static>], key: &PrivateKeyDer<'_>) -> bool {
-    let key = any_supported_type(key).ok();
+    let key = signing_key(key);
     key.is_some_and(|key| CertifiedKey::new(chain.to_vec(), key).keys_match().is_ok())
 }
 

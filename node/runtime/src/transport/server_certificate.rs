@@ -8,7 +8,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -16,6 +15,7 @@ use x509_parser::certificate::Validity;
 use x509_parser::parse_x509_certificate;
 use x509_parser::time::ASN1Time;
 
+use super::crypto::signing_key;
 use super::identity::hint;
 use super::identity_text::{PemKind, is_pem, parse_pem};
 
@@ -170,7 +170,7 @@ impl Files {
         });
         let public: Vec<(Vec<u8>, Validity)> = public.collect::<Result<_, CertificateError>>()?;
         let keys = keys(&contents.key).map_err(of_key)?;
-        let usable: Vec<_> = keys.iter().filter_map(|key| any_supported_type(key).ok()).collect();
+        let usable: Vec<_> = keys.iter().filter_map(signing_key).collect();
         if usable.is_empty() {
             let kinds = "RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519";
             return Err(of_key(format!("holds a key that is damaged or not supported: use {kinds}")));

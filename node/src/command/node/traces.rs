@@ -28,7 +28,7 @@ pub(super) fn export() -> anyhow::Result<Option<Traces>> {
         return Ok(None);
     }
     // The client for `https` takes the provider of the process. An error means that there is one.
-    _ = rustls::crypto::ring::default_provider().install_default();
+    _ = swimring_runtime::transport::crypto::provider().install_default();
     let exporter = Reporting { exporter: SpanExporter::builder().with_http().build()?, fails: AtomicBool::new(false) };
     let attributes = std::env::var("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
     let has_name = is_set(&"OTEL_SERVICE_NAME") || attributes.contains("service.name=");

@@ -244,7 +244,7 @@ async fn a_client_with_tls_chooses_its_version_of_http_and_one_without_is_told_s
     site.add_instance(&["--front-tls", "127.0.0.1:0", "--tls-cert", &file, "--tls-key", &file]);
     let address = site.nodes[0].front_tls.as_ref();
     let open = async |offered: &[&str]| {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(swimring_runtime::transport::crypto::provider());
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let mut config = config.with_root_certificates(roots.clone()).with_no_client_auth();
         config.alpn_protocols = offered.iter().map(|name| name.as_bytes().into()).collect();
