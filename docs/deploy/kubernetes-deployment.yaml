@@ -6,7 +6,8 @@ metadata:
 spec:
   # No `replicas`: the autoscaler below sets them.
   strategy:
-    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+    # Each pod needs a machine of its own, so an old pod makes room for the new one. With a spare machine, swap the two numbers.
+    rollingUpdate: { maxSurge: 0, maxUnavailable: 1 }
   selector:
     matchLabels: { app: swimring }
   template:
@@ -24,16 +25,17 @@ spec:
         # The group that may read the token.
         fsGroup: 10001
         seccompProfile: { type: RuntimeDefault }
+      # To try this on a cluster with one machine, delete `affinity`.
       affinity:
         podAntiAffinity:
-          # The copies of a value only help if they are on different machines. A rolling upgrade needs one machine more than pods.
+          # The copies of a value only help if they are on different machines.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: { app: swimring }
       containers:
         - name: swimring
-          image: registry.example.com/swimring:0.1.3
+          image: registry.example.com/swimring:0.1.4
           env:
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             # A file instead of a variable, so that the CA can be replaced without a restart.
@@ -65,7 +67,7 @@ spec:
             failureThreshold: 3
           resources:
             requests: { cpu: 500m, memory: 2Gi }
-            # The node fits SWIMRING_MAX_MEMORY and SWIMRING_MAX_ENTRIES into this. All values must fit into minReplicas pods.
+            # The node fits SWIMRING_MAX_MEMORY and SWIMRING_MAX_ENTRIES into this. All values must fit into one pod less than minReplicas.
             limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false

@@ -1,6 +1,8 @@
-//! Checks that the files for deployments name only metrics, options and variables that exist.
+//! Checks that the files for deployments name only metrics, options and variables that exist, and that they fit
+//! each other and this release.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 fn root() -> PathBuf {
@@ -15,6 +17,12 @@ fn read(path: &Path) -> String {
 fn files(folder: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(folder).expect("the folder can be read").flatten().map(|entry| entry.path());
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+}
+
+fn deployment_files() -> Vec<PathBuf> {
+    let mut files = files(&root().join("docs/deploy"));
+    files.push(root().join("docs/deploying.md"));
+    files
 }
 
 /// The names in a text that begin with `prefix`.
@@ -55,11 +63,9 @@ fn alerts_and_the_dashboard_use_existing_metrics() {
 fn deployments_use_existing_options_and_variables() {
     let sources: String = files(&root().join("node/src/command")).iter().map(|path| read(path)).collect();
     let exists = |variable: &str| sources.contains(&format!("env = \"{variable}\""));
-    let mut files = files(&root().join("docs/deploy"));
-    files.push(root().join("docs/deploying.md"));
     let mut variables_seen = 0;
     let mut options_seen = 0;
-    for file in files {
+    for file in deployment_files() {
         let text = read(&file);
         for variable in names(&text, "SWIMRING_") {
             assert!(exists(variable), "{} uses {variable}, which does not exist", file.display());
@@ -73,4 +79,60 @@ fn deployments_use_existing_options_and_variables() {
         }
     }
     assert!(variables_seen > 20 && options_seen > 5, "{variables_seen} variables and {options_seen} options");
+}
+
+#[test]
+fn images_and_archives_are_those_of_this_release() {
+    let mut seen = 0;
+    for file in deployment_files() {
+        let text = read(&file);
+        let after_name = text.split("swimring").filter_map(|rest| rest.strip_prefix([':', '-']));
+        let numbers =
+            after_name.filter_map(|rest| rest.split(|letter: char| !letter.is_ascii_digit() && letter != '.').next());
+        for version in numbers.filter(|number| number.split('.').count() == 3) {
+            assert_eq!(version, env!("CARGO_PKG_VERSION"), "in {}", file.display());
+            seen += 1;
+        }
+    }
+    assert!(seen > 5, "{seen} versions");
+}
+
+/// The arguments of each instruction of this kind in the Containerfile.
+fn instructions(kind: &str) -> Vec<Vec<String>> {
+    let text = read(&root().join("docs/deploy/Containerfile"));
+    let lines = text.lines().filter_map(|line| line.strip_prefix(kind));
+    lines.map(|line| line.split_whitespace().map(String::from).collect()).collect()
+}
+
+#[test]
+fn the_image_listens_on_the_ports_that_it_exposes() {
+    let variables = instructions("ENV").concat();
+    let listen = variables.iter().find_map(|variable| variable.strip_prefix("SWIMRING_DEFAULT_LISTEN="));
+    let listen: SocketAddr = listen.expect("the image sets an address").parse().unwrap();
+    assert!(listen.ip().is_unspecified());
+    let ports = [listen.port(), listen.port() + 1];
+    assert_eq!(instructions("EXPOSE").concat(), ports.map(|port| format!("{port}/udp")));
+}
+
+#[test]
+fn the_context_of_the_image_has_only_what_the_build_copies() {
+    let ignored = read(&root().join(".dockerignore"));
+    assert_eq!(ignored.lines().find(|line| !line.starts_with('#')), Some("*"));
+    let admitted: BTreeSet<&str> = ignored.lines().filter_map(|line| line.strip_prefix('!')).collect();
+    let copies = instructions("COPY");
+    let from_context = copies.iter().filter(|arguments| !arguments[0].starts_with("--from"));
+    let sources = from_context.flat_map(|arguments| &arguments[..arguments.len() - 1]);
+    assert_eq!(admitted, sources.map(String::as_str).collect());
+    for path in admitted {
+        assert!(root().join(path).exists(), "{path} does not exist");
+    }
+}
+
+#[test]
+fn the_unit_lets_scripts_lower_their_priority() {
+    let unit = read(&root().join("docs/deploy/swimring.service"));
+    // The last line that covers a system call decides.
+    let mut filters = unit.lines().filter_map(|line| line.strip_prefix("SystemCallFilter="));
+    let deciding = filters.rfind(|filter| filter.contains("@resources") || filter.contains("setpriority"));
+    assert!(deciding.is_none_or(|filter| !filter.starts_with('~')), "{deciding:?}");
 }

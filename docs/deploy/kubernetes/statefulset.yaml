@@ -27,6 +27,7 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      # To try this on a cluster with one machine, delete `affinity`.
       affinity:
         podAntiAffinity:
           # The copies of a value only help if they are on different machines.
@@ -36,7 +37,7 @@ spec:
                 matchLabels: { app: swimring }
       containers:
         - name: swimring
-          image: registry.example.com/swimring:0.1.3
+          image: registry.example.com/swimring:0.1.4
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
@@ -47,7 +48,7 @@ spec:
             - { name: SWIMRING_LISTEN, value: "$(POD_IP):7946" }
             - { name: SWIMRING_SEED, value: "swimring-0.swimring:7946,swimring-1.swimring:7946,swimring-2.swimring:7946" }
             - { name: SWIMRING_EXPECT, value: "3" }
-            # In a partition, only the side with the majority goes on. docs/guarantees.md says when to leave this out.
+            # A node stops serving without a majority. docs/guarantees.md has the limits, and says when to leave this out.
             - { name: SWIMRING_MAJORITY, value: "true" }
             # All addresses, of IPv4 and IPv6.
             - { name: SWIMRING_REDIS, value: "[::]:6379" }

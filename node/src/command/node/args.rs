@@ -13,6 +13,7 @@ use swimring_runtime::options::seed_file;
 use swimring_values::store::options;
 use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
 
+use super::addresses::default_listen;
 use super::credentials::Credentials;
 use super::front::FrontArgs;
 
@@ -27,8 +28,11 @@ pub(in crate::command) struct NodeArgs {
     #[command(flatten)]
     pub(super) credentials: Credentials,
     /// UDP address to listen on for gossip
-    #[arg(long, env = "SWIMRING_LISTEN", default_value = "127.0.0.1:7946", value_name = "IP:PORT", value_parser = address)]
+    #[arg(long, env = "SWIMRING_LISTEN", default_value = default_listen(), value_name = "IP:PORT", value_parser = address)]
     pub(super) listen: SocketAddr,
+    /// The default of --listen in the container image. Only the variable changes that default.
+    #[arg(long, hide = true, env = "SWIMRING_DEFAULT_LISTEN", value_parser = address)]
+    pub(super) default_listen: Option<SocketAddr>,
     /// UDP address to listen on for calls; by default, the gossip address with the next port
     #[arg(long, env = "SWIMRING_LISTEN_CALLS", value_name = "IP:PORT", value_parser = address)]
     pub(super) listen_calls: Option<SocketAddr>,
@@ -169,6 +173,10 @@ fn seeds(list: &str) -> Result<Seeds, String> {
 }
 
 impl NodeArgs {
+    pub(super) fn has_seeds(&self) -> bool {
+        self.seeds().next().is_some() || self.seed_file.is_some()
+    }
+
     /// All seeds that were given.
     pub(super) fn seeds(&self) -> impl Iterator<Item = &String> {
         self.seeds.iter().flat_map(|Seeds(seeds)| seeds)
