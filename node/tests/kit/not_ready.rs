@@ -122,8 +122,9 @@ fn a_seed_of_another_cluster_is_reported_rather_than_the_missing_majority() {
 fn a_name_that_is_taken_is_reported() {
     crate::seeds([0]).run(async |sim| {
         sim.use_token();
-        sim.start(2, app).await;
-        let instance = Instance::launch(&sim, |builder| builder.name(Name::new("n1").unwrap())).await;
+        // With a third node, the refused process might learn of it, and forward calls there.
+        sim.start(1, app).await;
+        let instance = Instance::launch(&sim, |builder| builder.name(Name::new("n0").unwrap())).await;
         instance.assert_says("a name of its own").await;
     });
 }
