@@ -2,9 +2,9 @@
 //!
 //! Unlike plans, they see a cluster only as an application and its operator do, and check what becomes of values.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::Once;
 use std::time::Duration;
 
 use swimring::test_kit::{self, Sim};
@@ -20,11 +20,6 @@ mod report;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MILLISECOND: Duration = Duration::from_millis(1);
-
-thread_local! {
-    /// The first panic in this thread's scenario.
-    static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
-}
 
 pub(crate) fn partitions(seed: u64) -> Report {
     let scenario = partitions::generate(seed, partitions::Mode::AllSidesServe);
@@ -42,27 +37,19 @@ pub(crate) fn disks(seed: u64) -> Report {
 }
 
 fn run(seed: u64, scenario: impl AsyncFn(Sim, &mut Report)) -> Report {
-    record_panics();
     let report = RefCell::new(Report::default());
     #[expect(clippy::await_holding_refcell_ref, reason = "nothing else uses the report until the test has ended")]
     let test = async |sim| scenario(sim, &mut report.borrow_mut()).await;
-    _ = panic::catch_unwind(AssertUnwindSafe(|| test_kit::seeds([seed]).run(test)));
+    let ended = panic::catch_unwind(AssertUnwindSafe(|| test_kit::seeds([seed]).deny_panics().run(test)));
     let mut report = report.into_inner();
-    let panic = PANIC.take();
+    let panic = ended.err().map(|payload| message_of(&*payload));
     report.check(Property::NoPanic, panic.is_none(), || panic.unwrap_or_default());
     report
 }
 
-/// Tokio catches the panics of a node's tasks, so only a hook sees them.
-fn record_panics() {
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let print = panic::take_hook();
-        panic::set_hook(Box::new(move |panic| {
-            PANIC.with_borrow_mut(|first| _ = first.get_or_insert_with(|| panic.to_string()));
-            print(panic);
-        }));
-    });
+fn message_of(panic: &dyn Any) -> String {
+    let literal = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
+    literal.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default()
 }
 
 fn percent(random: &mut Rng, share: u32) -> bool {

@@ -20,6 +20,7 @@ impl KeyFrom {
     ///
     /// # Panics
     /// If `number` is 0.
+    #[track_caller]
     pub fn path_segment(number: usize) -> Self {
         assert!(number > 0, "the segments of a path are counted from 1");
         // Empty segments count, as they do for axum's routes.
@@ -32,8 +33,9 @@ impl KeyFrom {
     ///
     /// # Panics
     /// If no header can have this name.
+    #[track_caller]
     pub fn header(name: &str) -> Self {
-        let name = name.parse().unwrap_or_else(|_| panic!("{name:?} is not the name of a header"));
+        let Ok(name) = name.parse() else { panic!("{name:?} is not the name of a header") };
         Self::source(KeySource::Header(name))
     }
 

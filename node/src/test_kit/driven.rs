@@ -2,11 +2,10 @@
 //!
 //! The simulator hands in datagrams and the time, and takes out the datagrams that the node has sent.
 
-use std::cell::Cell;
 use std::fmt;
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use tokio::runtime::Runtime;
 
 use super::host::Clock;
 use super::network::Network;
+use super::panics::{Fatal, PanicWatch};
 use super::system::SimulatedSystem;
 use crate::{Builder, StartError, Swimring};
 
@@ -24,11 +24,6 @@ pub mod values;
 
 pub use super::disk::Disk;
 pub use super::network::Datagram;
-
-thread_local! {
-    /// The message of a panic on this thread. tokio catches those of tasks.
-    static PANIC: Cell<Option<String>> = const { Cell::new(None) };
-}
 
 /// Where a process runs.
 #[derive(Debug)]
@@ -68,7 +63,6 @@ impl Process {
     /// # Errors
     /// If the node does not start.
     pub fn start(now: Duration, machine: Machine, app: impl FnOnce(Builder) -> Builder) -> Result<Self, StartError> {
-        record_panics();
         let idle = Arc::new(AtomicWaker::new());
         let parked = Arc::clone(&idle);
         let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -113,7 +107,7 @@ impl Process {
     pub fn run(&mut self, uptime: Duration) {
         let passed = uptime.saturating_sub(self.uptime);
         self.uptime += passed;
-        PANIC.set(None);
+        let panics = PanicWatch::begin(Fatal::All);
         self.runtime.block_on(async {
             tokio::time::advance(passed).await;
             let mut has_waited = false;
@@ -126,8 +120,8 @@ impl Process {
             })
             .await;
         });
-        if let Some(message) = PANIC.take() {
-            std::panic::resume_unwind(Box::new(message));
+        if let Some(panic) = panics.take_fatal() {
+            std::panic::resume_unwind(Box::new(panic.message));
         }
     }
 
@@ -140,18 +134,4 @@ impl Process {
 /// Asks all members for their reports, as `swimring status` does.
 pub async fn survey(node: &Swimring, expected: usize) -> Situation {
     node.host.survey(expected).await.situation
-}
-
-fn record_panics() {
-    static INSTALLED: Once = Once::new();
-    INSTALLED.call_once(|| {
-        let print = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |panic| {
-            let literal = panic.payload().downcast_ref::<&str>().map(|text| (*text).to_owned());
-            let message = literal.or_else(|| panic.payload().downcast_ref().cloned()).unwrap_or_default();
-            // Keep the first one: later panics often follow from it.
-            _ = PANIC.try_with(|first| first.set(first.take().or(Some(message))));
-            print(panic);
-        }));
-    });
 }

@@ -31,6 +31,7 @@ pub mod driven;
 mod epoch;
 mod host;
 mod network;
+mod panics;
 mod quic_runtime;
 mod registry;
 mod router;

@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
 use std::time::Duration;
 
+use super::panics::Fatal;
 use super::sim::Sim;
 use super::trace::Trace;
 use super::world::{Shared, World};
@@ -24,6 +25,7 @@ pub struct Seeds {
     seeds: Vec<u64>,
     time_limit: Duration,
     twice: bool,
+    fatal: Fatal,
 }
 
 /// Runs a test with each of these seeds. The same seed causes the same delays, losses and random decisions of the nodes.
@@ -39,7 +41,8 @@ pub fn seeds(seeds: impl IntoIterator<Item = u64>) -> Seeds {
         }
         Err(_) => seeds.into_iter().collect(),
     };
-    Seeds { seeds, time_limit: TIME_LIMIT, twice: std::env::var_os(TWICE).is_some_and(|value| value != "0") }
+    let twice = std::env::var_os(TWICE).is_some_and(|value| value != "0");
+    Seeds { seeds, time_limit: TIME_LIMIT, twice, fatal: Fatal::Swimring }
 }
 
 fn parse(chosen: &str) -> Option<Vec<u64>> {
@@ -65,11 +68,18 @@ impl Seeds {
         self
     }
 
+    /// Fails the test after any panic, also one in a task or a handler of the application, which tokio or the node
+    /// catches. Without this, only those in Swimring's own code fail it.
+    pub fn deny_panics(mut self) -> Self {
+        self.fatal = Fatal::All;
+        self
+    }
+
     /// Runs the test. The future needs no tokio runtime around it, so call this in a plain `#[test]`.
     ///
     /// # Panics
-    /// If the test panics, or is not over at the time limit. Standard error then names the seed, the virtual time, the faults
-    /// so far, and the command that runs the seed again.
+    /// If the test or Swimring's own code panics, or the test is not over at the time limit. Standard error then names
+    /// the seed, the virtual time, the faults so far, and the command that runs the seed again.
     pub fn run(self, test: impl AsyncFn(Sim)) {
         for seed in &self.seeds {
             let trace = self.run_once(*seed, &test);
@@ -86,7 +96,7 @@ impl Seeds {
 
     fn run_once(&self, seed: u64, test: &impl AsyncFn(Sim)) -> Trace {
         let shared = Shared::new(seed, if self.twice { Trace::complete() } else { Trace::default() });
-        let mut world = World::new(shared.clone());
+        let mut world = World::new(shared.clone(), self.fatal);
         let ended = catch_unwind(AssertUnwindSafe(|| {
             let test = pin!(test(Sim::new(shared.clone())));
             let is_over = world.run(test, self.time_limit);

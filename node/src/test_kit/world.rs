@@ -1,5 +1,6 @@
 //! The processes of a simulation, and the loop that lets them take their steps, all on one thread.
 
+use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,6 +15,7 @@ use super::disk::Disk;
 use super::epoch::Epoch;
 use super::host::{Host, QUIET_STEP, STEP, Test, TestStatus};
 use super::network::{Network, address_of};
+use super::panics::{Fatal, PanicWatch};
 use super::quic_runtime::QuicRuntime;
 use super::registry::{DiscoveryFault, list_seeds};
 use super::system::SimulatedSystem;
@@ -109,12 +111,14 @@ pub(super) struct World {
     /// Where the test runs.
     test: Host,
     nodes: Vec<Option<Host>>,
+    panics: PanicWatch,
 }
 
 impl World {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, fatal: Fatal) -> Self {
         let (epoch, runtime) = Epoch::begin();
-        Self { shared, epoch, test: Host::new(runtime, Duration::ZERO), nodes: Vec::new() }
+        let test = Host::new(runtime, Duration::ZERO);
+        Self { shared, epoch, test, nodes: Vec::new(), panics: PanicWatch::begin(fatal) }
     }
 
     /// Runs the test to its end. Returns false if that is not reached at the time `limit`.
@@ -125,7 +129,10 @@ impl World {
         while now < limit {
             let until = now + if is_quiet { QUIET_STEP } else { STEP };
             let status = self.test.step_with(until, &mut test);
+            self.fail_after_panic(format_args!("a task or a call of the test"));
             if status == TestStatus::Ended {
+                self.end_processes();
+                self.fail_after_panic(format_args!("a node, when the test ended,"));
                 return true;
             }
             let requests = std::mem::take(&mut self.shared.lock().requests);
@@ -135,13 +142,31 @@ impl World {
             for (number, node) in self.nodes.iter().enumerate() {
                 let Some(node) = node else { continue };
                 let is_paused = self.shared.lock().slots[number].is_paused;
-                if is_paused { node.skip(until) } else { node.step(until) }
+                if is_paused {
+                    node.skip(until)
+                } else {
+                    node.step(until)
+                }
+                self.fail_after_panic(format_args!("n{number}"));
             }
             now = until;
             self.shared.lock().now = now;
             is_quiet = !self.shared.network.deliver(now) && status == TestStatus::Waited;
         }
         false
+    }
+
+    /// Fails the test if there was a fatal panic in `process`, which has just run.
+    fn fail_after_panic(&self, process: fmt::Arguments<'_>) {
+        if let Some(panic) = self.panics.take_fatal() {
+            panic!("{process} {panic}");
+        }
+    }
+
+    fn end_processes(&mut self) {
+        let slots = std::mem::take(&mut self.shared.lock().slots);
+        self.nodes.clear();
+        drop(slots);
     }
 
     fn carry_out(&mut self, request: Request, now: Duration) {
@@ -152,6 +177,7 @@ impl World {
                 let running = self.shared.lock().slots[number].running.take();
                 self.nodes[number] = None;
                 drop(running);
+                self.fail_after_panic(format_args!("n{number}"));
                 _ = done.send(());
             }
         }
@@ -212,8 +238,6 @@ impl World {
 
 impl Drop for World {
     fn drop(&mut self) {
-        let slots = std::mem::take(&mut self.shared.lock().slots);
-        self.nodes.clear();
-        drop(slots);
+        self.end_processes();
     }
 }

@@ -13,7 +13,7 @@ use futures_util::{SinkExt, StreamExt, stream};
 use hyper::{Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use swimring::router::{AtOwner, KeyFrom};
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -28,7 +28,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_request_runs_at_the_owner_of_its_key_or_without_one_where_it_arrives() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 3).await;
         for entry in 0..3 {
             for owner in 0..3 {
@@ -48,7 +48,7 @@ fn a_request_runs_at_the_owner_of_its_key_or_without_one_where_it_arrives() {
 
 #[test]
 fn after_a_crash_only_requests_that_have_not_run_or_may_run_twice_go_to_the_next_owner() {
-    test_kit::seeds(0..2).run(async |sim| {
+    crate::seeds(0..2).run(async |sim| {
         let cluster = Cluster::start(&sim, 3).await;
         let key = key_of(&sim, 2);
         let running_post = cluster.ask(0, "POST", &format!("/slow/{key}?running-post"));
@@ -70,7 +70,7 @@ fn after_a_crash_only_requests_that_have_not_run_or_may_run_twice_go_to_the_next
 
 #[test]
 fn a_handler_that_panics_fails_only_its_own_forwarded_request() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 2).await;
         let key = key_of(&sim, 1);
         assert_eq!(cluster.ask(0, "POST", &format!("/panic/{key}")).await.outcome(), (502, "unknown"));
@@ -80,7 +80,7 @@ fn a_handler_that_panics_fails_only_its_own_forwarded_request() {
 
 #[test]
 fn each_request_runs_once_in_a_rolling_deploy_on_a_lossy_network() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 3).await;
         sim.lose(0.01);
         let is_over = AtomicBool::new(false);
@@ -112,7 +112,7 @@ fn each_request_runs_once_in_a_rolling_deploy_on_a_lossy_network() {
 
 #[test]
 fn a_node_that_leaves_finishes_what_it_has_forwarded_and_takes_no_more() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 2).await;
         let path = format!("/slow/{}?post", key_of(&sim, 1));
         let running = cluster.ask(0, "POST", &path);
@@ -139,13 +139,13 @@ async fn ask_before_wrap(sim: Sim, delay: Duration) -> u16 {
 
 #[test]
 fn a_request_waits_ten_seconds_for_an_owner_that_has_not_wrapped_its_router() {
-    test_kit::seeds([0]).run(async |sim| assert_eq!(ask_before_wrap(sim, 9 * SECOND).await, 200));
-    test_kit::seeds([0]).run(async |sim| assert_eq!(ask_before_wrap(sim, 11 * SECOND).await, 503));
+    crate::seeds([0]).run(async |sim| assert_eq!(ask_before_wrap(sim, 9 * SECOND).await, 200));
+    crate::seeds([0]).run(async |sim| assert_eq!(ask_before_wrap(sim, 11 * SECOND).await, 503));
 }
 
 #[test]
 fn a_paused_owner_serves_nothing_under_its_old_fence() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 3).await;
         let path = format!("/fence/{}", key_of(&sim, 2));
         let fence_at = async |entry| cluster.ask(entry, "POST", &path).await.text().parse::<u64>().unwrap();
@@ -165,7 +165,7 @@ fn a_paused_owner_serves_nothing_under_its_old_fence() {
 
 #[test]
 fn the_minority_of_a_partition_runs_no_request_with_a_key() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start_with(&sim, 3, |builder| builder.majority(3)).await;
         let path = format!("/name/{}", key_of(&sim, 2));
         sim.partition(&[0, 1], &[2]);
@@ -178,7 +178,7 @@ fn the_minority_of_a_partition_runs_no_request_with_a_key() {
 
 #[test]
 fn a_client_that_goes_away_cancels_its_handler() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 2).await;
         let key = key_of(&sim, 1);
         for version in [Version::HTTP_11, Version::HTTP_2] {
@@ -200,7 +200,7 @@ fn a_client_that_goes_away_cancels_its_handler() {
 
 #[test]
 fn a_handler_learns_that_its_key_has_moved() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 2).await;
         let path = format!("/moved/{}", key_of(&sim, 1));
         let answers = [cluster.ask(0, "POST", &path), cluster.ask(1, "POST", &path)];
@@ -215,7 +215,7 @@ fn a_handler_learns_that_its_key_has_moved() {
 
 #[test]
 fn a_quiet_websocket_stays_open_and_an_upload_outlasts_the_move_of_its_key() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 2).await;
         let key = key_of(&sim, 1);
         let mut socket = cluster.websocket(0, &key).await;
@@ -235,7 +235,7 @@ fn a_quiet_websocket_stays_open_and_an_upload_outlasts_the_move_of_its_key() {
 
 #[test]
 fn an_upload_that_breaks_off_never_looks_complete() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 2).await;
         let pieces = stream::iter([Ok("piece"), Err("the client has gone")]).then(async |piece| {
             sleep(SECOND).await;
@@ -250,7 +250,7 @@ fn an_upload_that_breaks_off_never_looks_complete() {
 
 #[test]
 fn a_slow_client_gets_the_last_messages_and_the_close_code_of_the_handler() {
-    test_kit::seeds([0]).twice().run(async |sim| {
+    crate::seeds([0]).twice().run(async |sim| {
         let cluster = Cluster::start(&sim, 2).await;
         for entry in [0, 1] {
             let mut socket = cluster.websocket(entry, &key_of(&sim, 1)).await;
@@ -266,7 +266,7 @@ fn a_slow_client_gets_the_last_messages_and_the_close_code_of_the_handler() {
 
 #[test]
 fn a_websocket_of_http2_reaches_the_owner_and_closes_when_its_key_moves() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 2).await;
         let io = TokioIo::new(cluster.connect(0));
         let (mut client, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.unwrap();
@@ -287,7 +287,7 @@ fn a_websocket_of_http2_reaches_the_owner_and_closes_when_its_key_moves() {
 
 #[test]
 fn event_streams_end_between_two_events_when_their_key_moves_or_their_server_stops() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 3).await;
         let mut answers = Vec::new();
         // Local and forwarded, for each of the two reasons.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// Checks that a task of the node reads the clock of the test, and wakes at an instant of the test.
@@ -24,7 +24,7 @@ async fn assert_same_clock(sim: &Sim, number: usize) {
 
 #[test]
 fn nodes_that_start_restart_or_resume_later_have_the_clock_of_the_test() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(2, |builder| builder).await;
         assert_same_clock(&sim, 0).await;
         sleep(Duration::from_secs(10)).await;
@@ -43,7 +43,7 @@ fn nodes_that_start_restart_or_resume_later_have_the_clock_of_the_test() {
 
 #[test]
 fn a_node_that_starts_after_much_computing_has_the_clock_of_the_test() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         // Real time gets ahead of virtual time.
         std::thread::sleep(Duration::from_millis(50));
         sim.start(1, |builder| builder).await;
@@ -53,7 +53,7 @@ fn a_node_that_starts_after_much_computing_has_the_clock_of_the_test() {
 
 #[test]
 fn instants_of_one_millisecond_are_in_the_order_in_which_their_processes_started() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.launch(6, |_, builder| builder).await;
         let deadline = Instant::now() + Duration::from_millis(10);
         let read_clock = async move || {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{CallRequest, Map, Preset, Settings};
 
 use crate::app;
@@ -18,7 +18,7 @@ fn keys_of(sim: &Sim, owner: usize) -> Vec<String> {
 
 #[test]
 fn three_nodes_share_their_keys_and_two_take_over_when_one_is_killed() {
-    test_kit::seeds(0..2).run(async |sim| {
+    crate::seeds(0..2).run(async |sim| {
         sim.start(3, app).await;
         let keys = keys_of(&sim, 2);
         for key in &keys {
@@ -37,7 +37,7 @@ fn three_nodes_share_their_keys_and_two_take_over_when_one_is_killed() {
 
 #[test]
 fn a_node_that_restarts_under_its_old_name_is_accepted_at_once() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let nodes = sim.start(2, echoing).await;
         let again = sim.restart(1).await.view().me();
         let accepted =
@@ -50,7 +50,7 @@ fn a_node_that_restarts_under_its_old_name_is_accepted_at_once() {
 
 #[test]
 fn nodes_that_all_restart_at_once_form_one_cluster_again() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         sim.start(3, echoing).await;
         tokio::join!(sim.restart(0), sim.restart(1), sim.restart(2));
         tokio::time::timeout(Duration::from_secs(20), sim.settled()).await.expect("they agree");
@@ -59,7 +59,7 @@ fn nodes_that_all_restart_at_once_form_one_cluster_again() {
 
 #[test]
 fn no_call_fails_while_a_node_restarts_gracefully() {
-    test_kit::seeds(0..2).run(async |sim| {
+    crate::seeds(0..2).run(async |sim| {
         let nodes = sim.start(2, echoing).await;
         let calling = async {
             for number in 0.. {
@@ -84,7 +84,7 @@ fn no_call_fails_while_a_node_restarts_gracefully() {
 
 #[test]
 fn an_owner_that_was_removed_while_paused_does_not_serve_its_old_values() {
-    test_kit::seeds(0..2).run(async |sim| {
+    crate::seeds(0..2).run(async |sim| {
         sim.start(2, app).await;
         let keys = keys_of(&sim, 1);
         let values = values(&sim, 0);
@@ -108,7 +108,7 @@ fn an_owner_that_was_removed_while_paused_does_not_serve_its_old_values() {
 
 #[test]
 fn an_owner_that_was_removed_while_paused_runs_no_write_that_its_caller_has_given_up() {
-    test_kit::seeds(0..8).run(async |sim| {
+    crate::seeds(0..8).run(async |sim| {
         sim.start(3, app).await;
         let key = &keys_of(&sim, 1)[0];
         let values = values(&sim, 0).timeout(Duration::from_secs(60));
@@ -132,7 +132,7 @@ fn an_owner_that_was_removed_while_paused_runs_no_write_that_its_caller_has_give
 
 #[test]
 fn a_node_that_was_suspected_while_paused_is_confirmed_without_waiting_for_its_next_probe() {
-    test_kit::seeds(0..4).run(async |sim| {
+    crate::seeds(0..4).run(async |sim| {
         sim.start(3, |builder| builder.settings(Settings::preset(Preset::Wan))).await;
         sim.pause(1);
         sim.partition(&[1], &[0, 2]);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use swimring::membership::codec::{self, Slice};
 use swimring::proto::redis::reply::Reply;
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{CallRequest, Swimring};
 
 use crate::saving::saving;
@@ -71,7 +71,7 @@ impl Model {
 #[test]
 #[ignore = "slow"]
 fn edits_survive_crashes_of_owners_and_of_copies_lost_packets_and_a_power_cut() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(4, saving).await;
         let mut model = Model::default();
         for round in 0..6 {

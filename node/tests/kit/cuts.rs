@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Builder, Copies, Event, Map, Swimring};
 
 use super::app;
@@ -23,7 +23,7 @@ fn values(node: &Swimring) -> Map<str, String> {
 #[test]
 #[ignore = "slow"]
 fn both_halves_of_a_partition_serve_and_merge_without_removing_a_healthy_member() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(6, impatient).await;
         sim.partition(&[0, 1, 2], &[3, 4, 5]);
         sim.settled().await;
@@ -88,7 +88,7 @@ fn nodes_that_cannot_reach_each_other_call_each_other_through_a_third_one() {
     let relayed = || count(&recorder, r#"swimring_packets_relayed_total{outcome="passed_on"}"#);
     // All nodes run on this thread.
     metrics::with_local_recorder(&recorder, || {
-        test_kit::seeds(0..2).run(async |sim| call_around_a_cut(sim, relayed).await);
+        crate::seeds(0..2).run(async |sim| call_around_a_cut(sim, relayed).await);
     });
 }
 
@@ -118,7 +118,7 @@ fn a_silent_connection_is_closed_and_calls_succeed_on_a_new_one_after_the_cut() 
         sim.eventually("a new connection carries calls", async || put("after").await.is_ok()).await;
         assert_eq!(values(&pair.two).get(&key).await.unwrap().as_deref(), Some("after"));
     };
-    metrics::with_local_recorder(&recorder, || test_kit::seeds(0..2).run(test));
+    metrics::with_local_recorder(&recorder, || crate::seeds(0..2).run(test));
 }
 
 /// The sum of a counter over all nodes.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring::streaming::{BodyReader, BodyWriter, Cut};
-use swimring::{CallRequest, DUPLEX_MAX, Outcome, Request, ServiceError, Swimring, Unknown, Why, handler, test_kit};
+use swimring::{CallRequest, DUPLEX_MAX, Outcome, Request, ServiceError, Swimring, Unknown, Why, handler};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::pair::Pair;
@@ -40,7 +40,7 @@ fn duplex(service: &'static str, key: String) -> (CallRequest, BodyWriter, BodyR
 
 #[test]
 fn long_bodies_stream_in_both_directions_at_once() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let pair = Pair::start(&sim, |builder| builder.service("echo", handler(echo))).await;
         let long: Bytes = (0..20 << 20).map(|at: u32| (at % 251) as u8).collect();
         for owner in [&pair.one, &pair.two] {
@@ -60,7 +60,7 @@ fn long_bodies_stream_in_both_directions_at_once() {
 
 #[test]
 fn caller_and_handler_can_take_turns() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let pair = Pair::start(&sim, |builder| builder.service("echo", handler(echo))).await;
         for owner in [&pair.one, &pair.two] {
             let (request, mut writer, mut reader) = duplex("echo", pair.key_owned_by(owner));
@@ -89,7 +89,7 @@ async fn answer_and_keep_writing(request: Request) -> Result<Bytes, ServiceError
 
 #[test]
 fn the_answer_arrives_although_the_response_stream_never_ends() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let pair = Pair::start(&sim, |builder| builder.service("endless", handler(answer_and_keep_writing))).await;
         for owner in [&pair.one, &pair.two] {
             let (request, _writer, mut reader) = duplex("endless", pair.key_owned_by(owner));
@@ -116,7 +116,7 @@ async fn write_until_blocked(writer: &mut BodyWriter) -> usize {
 
 #[test]
 fn a_reader_that_falls_behind_blocks_only_its_own_writer() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let gate = Arc::new(Semaphore::new(0));
         let permits = Arc::clone(&gate);
         let begun = Arc::new(AtomicUsize::new(0));
@@ -209,7 +209,7 @@ async fn end_as_told(request: Request, events: mpsc::UnboundedSender<&'static st
 
 #[test]
 fn each_side_notices_when_the_other_drops_its_stream_or_the_call() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let (events, mut received) = mpsc::unbounded_channel();
         let serve = handler(move |request: Request| end_as_told(request, events.clone()));
         let pair = Pair::start(&sim, move |builder| builder.service("serve", serve.clone())).await;
@@ -267,7 +267,7 @@ fn each_side_notices_when_the_other_drops_its_stream_or_the_call() {
 
 #[test]
 fn an_idempotent_duplex_call_is_not_retried_once_it_has_begun() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let (events, mut begun) = mpsc::unbounded_channel();
         let serve = handler(move |request: Request| {
             let events = events.clone();
@@ -297,7 +297,7 @@ fn an_idempotent_duplex_call_is_not_retried_once_it_has_begun() {
 
 #[test]
 fn a_handler_is_dropped_when_the_connection_to_its_caller_ends() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let (events, mut received) = mpsc::unbounded_channel();
         let serve = handler(move |request: Request| {
             let events = events.clone();
@@ -321,7 +321,7 @@ fn a_handler_is_dropped_when_the_connection_to_its_caller_ends() {
 
 #[test]
 fn plain_calls_are_answered_while_a_duplex_body_is_streaming() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let pair = Pair::start(&sim, |builder| {
             builder.service("echo", handler(echo)).service("quick", handler(async |request: Request| Ok(request.body)))
         })

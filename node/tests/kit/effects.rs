@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Builder, DeclaredMap, Effect, Failed, MapError, MapOf, Method};
 use tokio::time::sleep;
 

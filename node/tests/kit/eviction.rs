@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Eviction, Map, Store, StoreLimits};
 
 /// Each of three nodes has room for 100 values, so the cluster has room for about 150 with their copies.
@@ -21,7 +21,7 @@ async fn count(map: &Map<str, u64>, prefix: &str, numbers: std::ops::Range<u64>)
 
 #[test]
 fn values_that_are_in_use_stay_and_evicted_ones_do_not_return_after_a_crash() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let map = start(&sim, Eviction::AllKeysLru).await;
         for number in 0..600 {
             map.put(&format!("k{number}"), &number).await.unwrap();
@@ -39,7 +39,7 @@ fn values_that_are_in_use_stay_and_evicted_ones_do_not_return_after_a_crash() {
 #[test]
 fn the_volatile_policies_never_evict_values_without_expiry() {
     for policy in [Eviction::VolatileLru, Eviction::VolatileTtl] {
-        test_kit::seeds([1]).run(async |sim| {
+        crate::seeds([1]).run(async |sim| {
             let map = start(&sim, policy).await;
             let expiring = |seconds| map.clone().expires_after(Duration::from_secs(seconds));
             for number in 0..20 {
@@ -64,7 +64,7 @@ fn the_volatile_policies_never_evict_values_without_expiry() {
 
 #[test]
 fn a_cache_that_keeps_evicting_remembers_its_deletions_for_a_node_that_is_cut_off() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let map = start(&sim, Eviction::VolatileLru).await;
         for number in 0..20 {
             map.put(&format!("session{number}"), &number).await.unwrap();
@@ -87,7 +87,7 @@ fn a_cache_that_keeps_evicting_remembers_its_deletions_for_a_node_that_is_cut_of
 
 #[test]
 fn a_store_counts_the_tombstones_that_it_drops_only_while_a_member_needs_them() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let limits = StoreLimits { entries_max: 100, bytes_max: 1 << 20 };
         let stores = [(); 3].map(|()| Store::with_limits(limits));
         let given = stores.clone();
@@ -114,7 +114,7 @@ fn a_store_counts_the_tombstones_that_it_drops_only_while_a_member_needs_them() 
 
 #[test]
 fn a_value_that_expires_among_too_many_tombstones_does_not_come_back_after_a_short_partition() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let map = start(&sim, Eviction::None).await;
         for number in 0..20 {
             map.put(&format!("session{number}"), &number).await.unwrap();
@@ -138,7 +138,7 @@ fn a_value_that_expires_among_too_many_tombstones_does_not_come_back_after_a_sho
 
 #[test]
 fn a_busy_cache_counts_the_tombstones_of_evictions_that_a_missing_member_needs() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let limits = StoreLimits { entries_max: 100, bytes_max: 1 << 20 };
         let stores = [(); 3].map(|()| Store::with_limits(limits).evicting(Eviction::AllKeysLru));
         let given = stores.clone();

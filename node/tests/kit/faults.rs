@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use swimring::test_kit::{self, Runs, Sim};
+use swimring::test_kit::{Runs, Sim};
 use swimring::{CallRequest, Outcome, Request, Swimring, handler};
 
 use super::app;
@@ -25,7 +25,7 @@ async fn call(sim: &Sim, caller: &Swimring, owner: usize) -> Outcome<Bytes> {
 
 #[test]
 fn the_tasks_of_an_application_end_with_its_node_and_begin_again_with_it() {
-    test_kit::seeds([1]).run(async |sim| {
+    crate::seeds([1]).run(async |sim| {
         let ticks = Runs::default();
         let counted = ticks.clone();
         let start = move |builder| {
@@ -56,7 +56,7 @@ fn the_tasks_of_an_application_end_with_its_node_and_begin_again_with_it() {
 
 #[test]
 fn a_paused_node_is_removed_and_comes_back() {
-    test_kit::seeds([1]).run(async |sim| {
+    crate::seeds([1]).run(async |sim| {
         let nodes = echoing(&sim, 3).await;
         sim.pause(2);
         sim.eventually("n2 is removed", async || present(&nodes[0]) == 2).await;
@@ -71,7 +71,7 @@ fn a_paused_node_is_removed_and_comes_back() {
 
 #[test]
 fn a_node_that_leaves_is_gone_at_once_and_can_return() {
-    test_kit::seeds([1]).run(async |sim| {
+    crate::seeds([1]).run(async |sim| {
         let nodes = echoing(&sim, 3).await;
         sim.leave(1).await;
         assert_eq!(present(&nodes[0]), 2);
@@ -84,7 +84,7 @@ fn a_node_that_leaves_is_gone_at_once_and_can_return() {
 
 #[test]
 fn calls_find_a_way_around_a_cut_but_not_out_of_a_partition() {
-    test_kit::seeds([1]).run(async |sim| {
+    crate::seeds([1]).run(async |sim| {
         let nodes = echoing(&sim, 3).await;
         sim.cut(0, 1);
         tokio::time::sleep(Duration::from_secs(10)).await;
@@ -101,7 +101,7 @@ fn calls_find_a_way_around_a_cut_but_not_out_of_a_partition() {
 
 #[test]
 fn a_node_whose_clock_is_wrong_by_centuries_finds_all_certificates_expired() {
-    test_kit::seeds([1]).run(async |sim| {
+    crate::seeds([1]).run(async |sim| {
         let nodes = echoing(&sim, 3).await;
         sim.set_clock_ahead(2, 200 * 365 * 86_400_000);
         sim.restart(2).await;
@@ -115,5 +115,5 @@ fn a_node_whose_clock_is_wrong_by_centuries_finds_all_certificates_expired() {
 #[test]
 #[should_panic(expected = "the test is not over after 60 s of virtual time")]
 fn a_test_that_waits_for_ever_fails() {
-    test_kit::seeds([1]).time_limit(Duration::from_secs(60)).run(async |_| std::future::pending().await);
+    crate::seeds([1]).time_limit(Duration::from_secs(60)).run(async |_| std::future::pending().await);
 }

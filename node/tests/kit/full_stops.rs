@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Copies, Map, Store, StoreLimits};
 use tokio::time::sleep;
 
@@ -78,7 +78,7 @@ impl Writers {
 
 #[test]
 fn killing_all_nodes_under_load_loses_at_most_the_last_second() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let writers = Writers::start(&sim).await;
         let killed_at = sim.elapsed();
         kill_all(&sim).await;
@@ -89,7 +89,7 @@ fn killing_all_nodes_under_load_loses_at_most_the_last_second() {
 
 #[test]
 fn nodes_that_leave_at_once_under_load_lose_no_acknowledged_write() {
-    test_kit::seeds([1]).run(async |sim| {
+    crate::seeds([1]).run(async |sim| {
         let writers = Writers::start(&sim).await;
         join_all((0..NODES).map(|node| sim.leave(node))).await;
         restart(&sim, 0..NODES).await;
@@ -99,7 +99,7 @@ fn nodes_that_leave_at_once_under_load_lose_no_acknowledged_write() {
 
 #[test]
 fn nodes_that_leave_one_by_one_under_load_lose_no_acknowledged_write() {
-    test_kit::seeds([2]).run(async |sim| {
+    crate::seeds([2]).run(async |sim| {
         let writers = Writers::start(&sim).await;
         for node in 0..NODES {
             sim.leave(node).await;
@@ -152,7 +152,7 @@ async fn continue_with(sim: &Sim, count: usize, copies: u8) {
 #[test]
 #[ignore = "slow"]
 fn four_of_five_killed_nodes_have_all_values_and_the_fifth_brings_nothing_old_back() {
-    test_kit::seeds([3]).run(async |sim| {
+    crate::seeds([3]).run(async |sim| {
         sim.start(NODES, saving).await;
         write_and_kill(&sim, 1, 1).await;
         continue_with(&sim, 4, 1).await;
@@ -161,7 +161,7 @@ fn four_of_five_killed_nodes_have_all_values_and_the_fifth_brings_nothing_old_ba
 
 #[test]
 fn three_of_five_nodes_have_all_values_with_two_copies() {
-    test_kit::seeds([4]).run(async |sim| {
+    crate::seeds([4]).run(async |sim| {
         let copies = 2;
         let store = move || Store::new(StoreLimits::default(), copies).saved_in("/values");
         sim.start(NODES, move |builder| builder.store(store())).await;
@@ -172,7 +172,7 @@ fn three_of_five_nodes_have_all_values_with_two_copies() {
 
 #[test]
 fn three_of_five_nodes_have_all_values_with_the_files_of_the_other_two() {
-    test_kit::seeds([5]).run(async |sim| {
+    crate::seeds([5]).run(async |sim| {
         sim.start(NODES, saving).await;
         write_and_kill(&sim, 1, 1).await;
         for (removed, remaining) in [(3, 0), (4, 1)] {
@@ -186,7 +186,7 @@ fn three_of_five_nodes_have_all_values_with_the_files_of_the_other_two() {
 
 #[test]
 fn values_survive_if_the_nodes_start_with_other_weights() {
-    test_kit::seeds([6]).run(async |sim| {
+    crate::seeds([6]).run(async |sim| {
         // The first processes get the weights 1 to 5, and those after the restart 6 to 10.
         let next_weight = AtomicU16::new(1);
         sim.start(NODES, move |builder| saving(builder).weight(next_weight.fetch_add(1, Ordering::Relaxed))).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use swimring::proto::redis::reply::Reply;
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Builder, Map, MapError, Method, Store, Swimring};
 
 use super::Stores;
@@ -57,7 +57,7 @@ async fn heal(sim: &Sim) {
 
 #[test]
 fn a_booking_on_either_side_of_any_partition_erases_no_balance() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let mut random = sim.random();
         let mut numbers: Vec<usize> = (0..3 + random.index(5)).collect();
         let nodes = sim.start(numbers.len(), app).await;
@@ -76,7 +76,7 @@ fn a_booking_on_either_side_of_any_partition_erases_no_balance() {
 
 #[test]
 fn a_node_that_joins_the_small_side_erases_no_balance() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(4, app).await;
         add_to_all(&nodes[0], "wallets", BALANCE).await;
         cut(&sim, &[0, 1], &[2, 3]).await;
@@ -95,7 +95,7 @@ fn a_node_that_joins_the_small_side_erases_no_balance() {
 
 #[test]
 fn a_member_that_returns_empty_closes_no_gap_while_another_has_the_values() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(4, app).await;
         add_to_all(&nodes[0], "wallets", BALANCE).await;
         sim.kill(2).await;
@@ -113,7 +113,7 @@ fn a_member_that_returns_empty_closes_no_gap_while_another_has_the_values() {
 
 #[test]
 fn what_a_lone_node_begins_stays_if_nothing_contradicts_it_and_is_real_in_the_next_partition() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(3, app).await;
         // The others keep tombstones for these keys, which the lone node partly lacks.
         add_to_all(&nodes[0], "used", 1).await;
@@ -148,7 +148,7 @@ async fn after_commands_at_a_lone_node(sim: Sim, commands: &[&[&str]], check: &[
 
 #[test]
 fn a_list_that_a_lone_node_fills_and_empties_again_keeps_its_backlog() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let commands: [&[&str]; 2] = [&["LPUSH", "KEY", "new"], &["LPOP", "KEY"]];
         let lengths = after_commands_at_a_lone_node(sim, &commands, &["LLEN", "KEY"]).await;
         assert_eq!(lengths, vec![Reply::Integer(2); KEYS]);
@@ -157,7 +157,7 @@ fn a_list_that_a_lone_node_fills_and_empties_again_keeps_its_backlog() {
 
 #[test]
 fn what_a_lone_node_deletes_without_having_it_stays_deleted() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let found = after_commands_at_a_lone_node(sim, &[&["DEL", "KEY"]], &["EXISTS", "KEY"]).await;
         assert_eq!(found, vec![Reply::Integer(0); KEYS]);
     });
@@ -165,7 +165,7 @@ fn what_a_lone_node_deletes_without_having_it_stays_deleted() {
 
 #[test]
 fn a_list_that_one_side_deletes_and_another_begins_anew_does_not_return_from_a_third() {
-    test_kit::seeds(0..4).run(async |sim| {
+    crate::seeds(0..4).run(async |sim| {
         let nodes = sim.start(3, app).await;
         run_on_all(&nodes[0], &["RPUSH", "KEY", "old", "older"]).await;
         sim.partition(&[1], &[2]);
@@ -186,7 +186,7 @@ fn a_list_that_one_side_deletes_and_another_begins_anew_does_not_return_from_a_t
 
 #[test]
 fn what_a_lone_node_sets_replaces_the_earlier_value() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let values = after_commands_at_a_lone_node(sim, &[&["SET", "KEY", "new"]], &["GET", "KEY"]).await;
         assert_eq!(values, vec![Reply::text("new"); KEYS]);
     });
@@ -194,7 +194,7 @@ fn what_a_lone_node_sets_replaces_the_earlier_value() {
 
 #[test]
 fn a_map_that_refuses_in_gaps_never_calls_a_value_absent_and_refuses_nothing_after_single_crashes() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(5, app).await;
         add_to_all(&nodes[0], "wallets", BALANCE).await;
         let strict = |name| nodes[0].map::<str, u64>(name).refusing_in_gaps().timeout(Duration::from_secs(30));
@@ -220,7 +220,7 @@ fn a_map_that_refuses_in_gaps_never_calls_a_value_absent_and_refuses_nothing_aft
 
 #[test]
 fn each_key_that_both_sides_have_written_counts_as_one_lost_write() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let stores = Stores::start(&sim, 4, Store::default).await;
         run_on_all(&sim.node(0), &["SET", "KEY", "before"]).await;
         cut(&sim, &[0, 1], &[2, 3]).await;
@@ -235,8 +235,42 @@ fn each_key_that_both_sides_have_written_counts_as_one_lost_write() {
 }
 
 #[test]
+fn a_lost_write_counts_although_its_owner_still_heard_the_other_side_of_a_one_way_cut() {
+    crate::seeds([0]).run(async |sim| {
+        let stores = Stores::start(&sim, 3, Store::default).await;
+        let contested = key_held_by(&sim, [0, 2]);
+        let of_lone_node = key_held_by(&sim, [2, 0]);
+        let map = |number| sim.node(number).map::<str, u64>("values");
+        map(0).put(&contested, &1).await.unwrap();
+        map(2).put(&of_lone_node, &1).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+
+        sim.cut_one_way(0, 2);
+        sim.cut_one_way(1, 2);
+        map(0).put(&contested, &2).await.expect("n1 takes a spare copy");
+        // The copy of this write reaches n0, whatever its caller hears.
+        _ = map(2).put(&of_lone_node, &2).await;
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        map(2).put(&contested, &3).await.expect("n2 has taken all keys");
+        heal(&sim).await;
+
+        assert_eq!(map(0).get(&contested).await, Ok(Some(3)));
+        assert_eq!((0..3).map(|number| stores.of(number).lost_writes()).sum::<u64>(), 1);
+    });
+}
+
+/// A key with this owner and this node for its copy.
+fn key_held_by(sim: &Sim, numbers: [usize; 2]) -> String {
+    let node = sim.node(0);
+    let view = node.view();
+    let ids = numbers.map(|number| sim.node(number).id());
+    let is_held = |key: &String| view.ring().owners(node.hash(key.as_bytes()), 2).iter().map(|owner| owner.id).eq(ids);
+    (0..1_000).map(|number| format!("k{number}")).find(is_held).expect("each pair of nodes holds some keys")
+}
+
+#[test]
 fn the_last_owner_leaves_a_gap_behind() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let stores = Stores::start(&sim, 2, Store::default).await;
         run_on_all(&sim.node(0), &["SET", "KEY", "1"]).await;
         sim.node(1).cordon(true).await;
@@ -251,7 +285,7 @@ fn the_last_owner_leaves_a_gap_behind() {
 
 #[test]
 fn a_transaction_that_builds_on_a_missing_value_gives_way_as_a_whole() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let node = &sim.start(3, app).await[0];
         let pairs = || keys().map(|key| [format!("{{{key}}}string"), format!("{{{key}}}hash")]);
         let write_pairs = async |value: &str| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use swimring::server::kv::{ABSENT, Command, FOUND, Store};
 use swimring::test_kit::Sim;
-use swimring::{CallRequest, NodeId, Outcome, Request, ServiceError, Swimring, handler, test_kit};
+use swimring::{CallRequest, NodeId, Outcome, Request, ServiceError, Swimring, handler};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ fn id_of(node: &Swimring) -> NodeId {
 
 #[test]
 fn hundreds_of_idempotent_calls_are_retried_on_the_successor_of_a_dead_owner() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         const CALLS: usize = 300;
         let (started, mut starts) = mpsc::unbounded_channel();
         let pair = Pair::start(&sim, move |builder| {
@@ -89,7 +89,7 @@ async fn start_behind_gate(sim: &Sim, held: Bytes, gate: &Arc<Semaphore>) -> (Pa
 
 #[test]
 fn a_read_that_was_delayed_until_its_key_had_moved_is_answered_by_the_new_owner() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let gate = Arc::new(Semaphore::new(0));
         let (pair, mut starts) = start_behind_gate(&sim, Command::Get.encode(b""), &gate).await;
         let key = pair.key_owned_by(&pair.two);
@@ -109,7 +109,7 @@ fn a_read_that_was_delayed_until_its_key_had_moved_is_answered_by_the_new_owner(
 
 #[test]
 fn a_write_that_its_owner_has_accepted_before_a_pause_does_not_replace_a_later_one() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let put = |value: &[u8]| Command::Put { ttl_s: None }.encode(value);
         let gate = Arc::new(Semaphore::new(0));
         let (pair, mut starts) = start_behind_gate(&sim, put(b"1"), &gate).await;
@@ -135,7 +135,7 @@ fn a_write_that_its_owner_has_accepted_before_a_pause_does_not_replace_a_later_o
 
 #[test]
 fn a_second_store_of_a_node_drops_the_values_whose_keys_move_away() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let stores = Arc::new(Mutex::new(Vec::new()));
         let made = Arc::clone(&stores);
         let pair = Pair::start(&sim, move |mut builder| {
@@ -173,7 +173,7 @@ fn a_second_store_of_a_node_drops_the_values_whose_keys_move_away() {
 
 #[test]
 fn a_paused_member_does_not_delay_a_node_that_leaves() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let pair = Pair::start(&sim, echoing).await;
         let response = pair.one.call(CallRequest::new("echo", pair.key_owned_by(&pair.two), "x")).await;
         assert_eq!(response.outcome, Outcome::Ok("x".into()));
@@ -185,7 +185,7 @@ fn a_paused_member_does_not_delay_a_node_that_leaves() {
 
 #[test]
 fn handlers_can_still_make_calls_while_their_node_leaves() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let (started, mut starts) = mpsc::unbounded_channel();
         let leaver = Arc::new(OnceLock::<(Swimring, String)>::new());
         let held = Arc::clone(&leaver);
@@ -224,7 +224,7 @@ fn handlers_can_still_make_calls_while_their_node_leaves() {
 
 #[test]
 fn calls_fail_at_once_when_their_node_closes_while_dialling() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let pair = Pair::start(&sim, echoing).await;
         let key = pair.key_owned_by(&pair.two);
         let one = pair.one.clone();
@@ -260,7 +260,7 @@ impl tower::Service<Request> for NeverReadyService {
 
 #[test]
 fn a_call_that_waits_for_a_busy_service_is_not_executed_when_the_node_closes() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let (polled, mut polls) = mpsc::unbounded_channel();
         let pair = Pair::start(&sim, move |builder| builder.service("full", NeverReadyService(polled.clone()))).await;
         let request = CallRequest::new("full", pair.key_owned_by(&pair.one), "x").timeout(Duration::from_secs(300));
@@ -275,7 +275,7 @@ fn a_call_that_waits_for_a_busy_service_is_not_executed_when_the_node_closes() {
 
 #[test]
 fn no_call_fails_while_a_node_leaves_under_load() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let pair = Pair::start(&sim, echoing).await;
         let left = pair.two.clone();
         let leaving = sim.spawn_on(1, async move { left.leave(Duration::from_secs(5)).await });

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use swimring::test_kit::{self, Sim, driven};
+use swimring::test_kit::{Sim, driven};
 use swimring::{Builder, CallRequest, Limits, Map, Outcome, Request, ServiceError, Swimring, handler};
 use swimring_proto::diagnosis::{Problem, Survey};
 use swimring_proto::report::SERVICE;
@@ -51,7 +51,7 @@ async fn problems(node: &Swimring) -> Vec<Problem> {
 /// Sends 4,000 calls for keys of n1 at 200 a second, in turn from n0 and from n1 itself. About one in twenty has the same key, and all
 /// others are distinct. Checks that this key alone is listed.
 fn lists_a_key_with_a_twentieth(service: &str, send: impl AsyncFn(&Swimring, &str)) {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;
         sim.settled().await;
         let mut random = sim.random();
@@ -96,7 +96,7 @@ fn a_key_with_a_twentieth_of_the_requests_of_proxies_is_listed() {
 
 #[test]
 fn a_key_is_listed_although_its_redis_commands_share_calls_with_other_keys() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;
         sim.settled().await;
         let keys: Vec<String> = keys_of(&sim, 1).take(3_801).collect();
@@ -123,7 +123,7 @@ fn large_and_refused_calls_count_once() {
         });
         app(builder).service("slow", slow).limits(Limits { calls_of_peer_max: 8, ..Limits::default() })
     };
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;
         sim.settled().await;
         let key = keys_of(&sim, 1).next().unwrap();
@@ -158,7 +158,7 @@ async fn keep_calling(sim: &Sim, seconds: u64, key_of: impl Fn(u64) -> String) {
 #[test]
 #[ignore = "slow"]
 fn a_member_is_noted_only_while_it_stays_busy_and_restarts_may_go_on() {
-    test_kit::seeds([0]).twice().run(async |sim| {
+    crate::seeds([0]).twice().run(async |sim| {
         let nodes = sim.start(3, app).await;
         sim.settled().await;
         let even = |number| format!("user:{number}");
@@ -182,7 +182,7 @@ fn a_member_is_noted_only_while_it_stays_busy_and_restarts_may_go_on() {
 
 #[test]
 fn local_calls_count_once_if_they_are_nested_or_have_to_wait_for_a_layer() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let own: Arc<OnceLock<Swimring>> = Arc::default();
         let node = Arc::clone(&own);
         let outer = handler(move |_: Request| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use swimring::forwarder::wire::Refusal;
 use swimring::streaming::Cut;
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Builder, CallRequest, LONG_STREAMS_MAX, LongStream, Request, StreamRequest, Why, handler};
 use tokio::time::{sleep, timeout};
 
@@ -32,7 +32,7 @@ async fn echoes(stream: &mut LongStream) -> bool {
 
 #[test]
 fn a_stream_lasts_while_it_is_used_and_is_cut_off_when_idle() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;
         let (key, request) = to(&sim, 1);
         let mut stream = nodes[0].open_stream(request.idle_timeout(40 * SECOND)).await.unwrap();
@@ -88,27 +88,27 @@ async fn end_gracefully(sim: Sim, change: Change) {
 
 #[test]
 fn a_local_stream_ends_gracefully_when_its_key_moves() {
-    test_kit::seeds([0]).run(async |sim| end_gracefully(sim, Change::LocalKeyMoves).await);
+    crate::seeds([0]).run(async |sim| end_gracefully(sim, Change::LocalKeyMoves).await);
 }
 
 #[test]
 fn a_remote_stream_ends_gracefully_when_its_key_moves() {
-    test_kit::seeds([0]).run(async |sim| end_gracefully(sim, Change::RemoteKeyMoves).await);
+    crate::seeds([0]).run(async |sim| end_gracefully(sim, Change::RemoteKeyMoves).await);
 }
 
 #[test]
 fn a_stream_ends_gracefully_when_its_caller_leaves() {
-    test_kit::seeds([0]).run(async |sim| end_gracefully(sim, Change::CallerLeaves).await);
+    crate::seeds([0]).run(async |sim| end_gracefully(sim, Change::CallerLeaves).await);
 }
 
 #[test]
 fn a_stream_ends_gracefully_when_its_owner_leaves() {
-    test_kit::seeds([0]).run(async |sim| end_gracefully(sim, Change::OwnerLeaves).await);
+    crate::seeds([0]).run(async |sim| end_gracefully(sim, Change::OwnerLeaves).await);
 }
 
 #[test]
 fn a_stream_is_cut_off_if_it_does_not_end_in_time_or_its_node_dies() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(3, app).await;
         let mut moved = nodes[0].open_stream(to(&sim, 1).1.drain(SECOND)).await.unwrap();
         let request = to(&sim, 2).1;
@@ -125,7 +125,7 @@ fn a_stream_is_cut_off_if_it_does_not_end_in_time_or_its_node_dies() {
 
 #[test]
 fn thousands_of_streams_open_at_once_and_those_that_are_not_read_leave_the_others_alone() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;
         let request = to(&sim, 1).1;
         let mut streams = try_join_all((0..2_000).map(|_| nodes[0].open_stream(request.clone()))).await.unwrap();
@@ -138,7 +138,7 @@ fn thousands_of_streams_open_at_once_and_those_that_are_not_read_leave_the_other
 #[test]
 #[ignore = "slow"]
 fn streams_have_a_limit_that_leaves_calls_alone() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;
         let (key, request) = to(&sim, 1);
         let mut streams = Vec::new();

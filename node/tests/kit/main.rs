@@ -19,8 +19,10 @@ mod load;
 mod long_streams;
 mod majority;
 mod maps;
+mod not_ready;
 mod old_copies;
 mod pair;
+mod panics;
 mod random_faults;
 mod repetition;
 mod roles;
@@ -37,8 +39,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::{self, Seeds, Sim};
 use swimring::{Builder, Copies, Map, Store};
+
+/// Denies all panics, because a bug of a node can also panic in `std` or in a library. A handler that panics on purpose
+/// calls `resume_unwind`, which the kit does not see.
+fn seeds(seeds: impl IntoIterator<Item = u64>) -> Seeds {
+    test_kit::seeds(seeds).deny_panics()
+}
 
 fn app(builder: Builder) -> Builder {
     builder.store(Store::default())
@@ -89,11 +97,11 @@ async fn sessions(sim: Sim, copies: Copies) {
 
 #[test]
 fn sessions_survive_a_crash_a_partition_and_a_restart() {
-    test_kit::seeds([0]).run(async |sim| sessions(sim, Copies::Before(1)).await);
+    seeds([0]).run(async |sim| sessions(sim, Copies::Before(1)).await);
 }
 
 #[test]
 #[ignore = "it fails: `repetition` runs it in a process of its own"]
 fn sessions_without_copies() {
-    test_kit::seeds(3..5).run(async |sim| sessions(sim, Copies::None).await);
+    seeds(3..5).run(async |sim| sessions(sim, Copies::None).await);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use swimring::proto::redis::reply::Reply;
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Builder, Map, MapError, Store, Swimring};
 use tokio::time::sleep;
 
@@ -43,7 +43,7 @@ async fn assert_all_there(node: &Swimring) {
 
 #[test]
 fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_absent() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = start(&sim, 5).await;
         let (small, large) = nodes.split_at(2);
         sim.partition(&[0, 1], &[2, 3, 4]);
@@ -78,7 +78,7 @@ fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_
 
 #[test]
 fn a_write_that_the_small_side_acknowledges_just_after_the_cut_is_never_overlooked() {
-    test_kit::seeds([1]).run(async |sim| {
+    crate::seeds([1]).run(async |sim| {
         let nodes = start(&sim, 5).await;
         sim.partition(&[0, 1], &[2, 3, 4]);
         let written = write_all(&nodes[0], 2).await;
@@ -91,7 +91,7 @@ fn a_write_that_the_small_side_acknowledges_just_after_the_cut_is_never_overlook
 
 #[test]
 fn a_node_that_has_its_majority_again_serves_nothing_from_before_the_cut() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = start(&sim, 4).await;
         sim.partition(&[0], &[1, 2, 3]);
         sleep(8 * SECOND + SECOND * sim.random().index(14_000) as u32 / 1_000).await;
@@ -105,7 +105,7 @@ fn a_node_that_has_its_majority_again_serves_nothing_from_before_the_cut() {
 
 #[test]
 fn of_two_equal_sides_one_goes_on() {
-    test_kit::seeds([2]).run(async |sim| {
+    crate::seeds([2]).run(async |sim| {
         let nodes = start(&sim, 4).await;
         sim.partition(&[0, 1], &[2, 3]);
         sim.settled().await;
@@ -116,7 +116,7 @@ fn of_two_equal_sides_one_goes_on() {
 
 #[test]
 fn a_cluster_shrinks_to_one_node_even_if_most_leave_at_once() {
-    test_kit::seeds([3]).run(async |sim| {
+    crate::seeds([3]).run(async |sim| {
         let nodes = start(&sim, 6).await;
         join_all([0, 1, 2, 3].map(|number| sim.leave(number))).await;
         sim.leave(4).await;
@@ -127,7 +127,7 @@ fn a_cluster_shrinks_to_one_node_even_if_most_leave_at_once() {
 
 #[test]
 fn three_nodes_survive_a_crash_right_after_two_others_have_left() {
-    test_kit::seeds([7]).run(async |sim| {
+    crate::seeds([7]).run(async |sim| {
         let nodes = start(&sim, 5).await;
         sim.leave(4).await;
         sim.leave(3).await;
@@ -139,7 +139,7 @@ fn three_nodes_survive_a_crash_right_after_two_others_have_left() {
 
 #[test]
 fn members_without_a_weight_do_not_count() {
-    test_kit::seeds([8]).run(async |sim| {
+    crate::seeds([8]).run(async |sim| {
         let nodes = start(&sim, 3).await;
         sim.start(4, |builder| app(builder).weight(0)).await;
         sleep(2 * SECOND).await;
@@ -151,7 +151,7 @@ fn members_without_a_weight_do_not_count() {
 
 #[test]
 fn all_machines_can_be_replaced_one_after_the_other() {
-    test_kit::seeds([4]).run(async |sim| {
+    crate::seeds([4]).run(async |sim| {
         start(&sim, 3).await;
         sim.restart_without_state(1).await;
         sim.settled().await;
@@ -168,7 +168,7 @@ fn all_machines_can_be_replaced_one_after_the_other() {
 
 #[test]
 fn a_node_that_restarts_on_the_small_side_remembers_the_voters() {
-    test_kit::seeds([5]).run(async |sim| {
+    crate::seeds([5]).run(async |sim| {
         start(&sim, 5).await;
         sim.partition(&[0, 1], &[2, 3, 4]);
         let restarted = join_all([0, 1].map(|number| sim.restart(number))).await;
@@ -179,7 +179,7 @@ fn a_node_that_restarts_on_the_small_side_remembers_the_voters() {
 
 #[test]
 fn an_operator_lets_the_last_node_go_on_and_it_knows_what_it_lacks() {
-    test_kit::seeds([6]).run(async |sim| {
+    crate::seeds([6]).run(async |sim| {
         let nodes = start(&sim, 3).await;
         assert!(!nodes[0].reset_majority().await);
         join_all([1, 2].map(|number| sim.kill(number))).await;
@@ -195,7 +195,7 @@ fn an_operator_lets_the_last_node_go_on_and_it_knows_what_it_lacks() {
 
 #[test]
 fn a_majority_that_has_restarted_calls_nothing_absent_that_the_third_node_may_have() {
-    test_kit::seeds([9]).run(async |sim| {
+    crate::seeds([9]).run(async |sim| {
         start(&sim, 3).await;
         sim.partition(&[0], &[1, 2]);
         join_all([1, 2].map(|number| sim.restart(number))).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Builder, Copies, Map, MapError, Store, StoreLimits, Swimring};
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ async fn start(sim: &Sim, limits: StoreLimits) -> [Swimring; 2] {
 
 #[test]
 fn values_are_stored_replaced_by_version_updated_and_deleted() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let nodes = start(&sim, StoreLimits::default()).await;
         let [here, there] = nodes.each_ref().map(|node| node.map::<str, Cart>("carts"));
         for key in ["a", "b", "c", "d"] {
@@ -56,7 +56,7 @@ fn values_are_stored_replaced_by_version_updated_and_deleted() {
 
 #[test]
 fn updates_of_one_key_from_all_sides_count_once_while_the_key_moves() {
-    test_kit::seeds(0..5).run(async |sim| {
+    crate::seeds(0..5).run(async |sim| {
         let nodes = start(&sim, StoreLimits::default()).await;
         let counts = nodes.each_ref().map(|node| node.map::<str, u64>("counts"));
         let run = |number: usize| {
@@ -79,7 +79,7 @@ fn updates_of_one_key_from_all_sides_count_once_while_the_key_moves() {
 
 #[test]
 fn a_value_that_cannot_be_kept_as_asked_is_refused() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let [one, _] = start(&sim, StoreLimits { entries_max: 2, bytes_max: 1_000 }).await;
         let map: Map<str, String> = one.map("texts");
         let long = "x".repeat(1_000);
@@ -94,7 +94,7 @@ fn a_value_that_cannot_be_kept_as_asked_is_refused() {
 
 #[test]
 fn a_value_expires_after_its_last_write() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         const HOUR: Duration = Duration::from_secs(3_600);
         let [one, two] = start(&sim, StoreLimits::default()).await;
         let map = one.map::<str, u8>("short").expires_after(Duration::from_secs(20));
@@ -112,7 +112,7 @@ fn a_value_expires_after_its_last_write() {
 
 #[test]
 fn the_values_of_a_node_that_leaves_are_at_the_other() {
-    test_kit::seeds(0..5).run(async |sim| {
+    crate::seeds(0..5).run(async |sim| {
         let [one, two] = start(&sim, StoreLimits::default()).await;
         let map: Map<str, usize> = one.map::<str, usize>("numbers").copies(Copies::None);
         for key in 0..100 {
@@ -127,7 +127,7 @@ fn the_values_of_a_node_that_leaves_are_at_the_other() {
 
 #[test]
 fn the_copy_of_a_small_value_does_not_wait_behind_large_ones() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let [node, _] = start(&sim, StoreLimits::default()).await;
         let own_keys = (0..1_000).map(|key| key.to_string()).filter(|key| sim.owner(key) == 0);
         let put = |(key, length): (String, usize)| {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Map, Store};
 use tokio::time::sleep;
 
@@ -42,7 +42,7 @@ async fn kill_all(sim: &Sim) {
 
 #[test]
 fn a_cluster_waits_for_volumes_that_are_not_mounted_and_they_close_the_gap_later() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let stores = start(&sim, 3).await;
         put_all(map(&sim)).await;
         kill_all(&sim).await;
@@ -72,7 +72,7 @@ fn a_cluster_waits_for_volumes_that_are_not_mounted_and_they_close_the_gap_later
 
 #[test]
 fn a_node_writes_its_values_anew_if_its_files_are_removed_and_ignores_them_if_they_return() {
-    test_kit::seeds([1]).run(async |sim| {
+    crate::seeds([1]).run(async |sim| {
         start(&sim, 1).await;
         put_all(map(&sim)).await;
         let removed = sim.saved_files(0);
@@ -89,7 +89,7 @@ fn a_node_writes_its_values_anew_if_its_files_are_removed_and_ignores_them_if_th
 
 #[test]
 fn restarts_write_no_value_again() {
-    test_kit::seeds([2]).run(async |sim| {
+    crate::seeds([2]).run(async |sim| {
         start(&sim, 1).await;
         sim.node(0).map::<str, Vec<u8>>("pages").put("page", &vec![1; 100_000]).await.unwrap();
         sleep(SECOND).await;
@@ -105,7 +105,7 @@ fn restarts_write_no_value_again() {
 
 #[test]
 fn a_machine_whose_clock_is_ahead_ends_no_session_at_any_start() {
-    test_kit::seeds([3]).run(async |sim| {
+    crate::seeds([3]).run(async |sim| {
         start(&sim, 3).await;
         put_all(map(&sim).expires_after(3_600 * SECOND)).await;
         sim.set_clock_ahead(2, 2 * HOUR_MS);
@@ -123,7 +123,7 @@ fn a_machine_whose_clock_is_ahead_ends_no_session_at_any_start() {
 
 #[test]
 fn the_downtime_counts_once_the_clock_is_set() {
-    test_kit::seeds([4]).run(async |sim| {
+    crate::seeds([4]).run(async |sim| {
         start(&sim, 1).await;
         put_all(map(&sim).expires_after(60 * SECOND)).await;
         kill_all(&sim).await;

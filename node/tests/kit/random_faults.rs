@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swimring::test_kit::{self, Faults, Sim};
+use swimring::test_kit::{Faults, Sim};
 use swimring::{Builder, Map, Method, Swimring};
 use tokio::time::sleep;
 
@@ -55,7 +55,7 @@ async fn append_under(sim: &Sim, faults: Faults, duration: Duration) {
 
 #[test]
 fn one_copy_survives_crashes_deploys_and_pauses() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(3, appending).await;
         append_under(&sim, Faults::none().crashes().deploys().pauses(), 40 * SECOND).await;
     });
@@ -63,7 +63,7 @@ fn one_copy_survives_crashes_deploys_and_pauses() {
 
 #[test]
 fn with_the_majority_rule_it_survives_all_faults_and_each_run_is_the_same() {
-    test_kit::seeds([0]).twice().run(async |sim| {
+    crate::seeds([0]).twice().run(async |sim| {
         sim.start(3, |builder| appending(builder).majority(3)).await;
         append_under(&sim, Faults::all(), 30 * SECOND).await;
     });
@@ -86,7 +86,7 @@ fn present(node: &Swimring) -> usize {
 
 /// Watches three nodes until the faults have caused the `expected` symptoms, and no others.
 fn assert_symptoms(faults: Faults, expected: &Symptoms) {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(3, app).await;
         let mut seen = Symptoms::default();
         while seen != *expected {
@@ -138,7 +138,7 @@ fn partitions_last_long_enough_for_nodes_to_be_removed() {
 
 #[test]
 fn without_kinds_only_the_time_passes() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(1, app).await;
         let begun = sim.elapsed();
         sim.random_faults(Faults::none(), 5 * SECOND).await;
@@ -149,7 +149,7 @@ fn without_kinds_only_the_time_passes() {
 #[test]
 #[should_panic(expected = "random faults need two nodes")]
 fn a_single_node_is_refused() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(1, app).await;
         sim.random_faults(Faults::all(), 5 * SECOND).await;
     });
@@ -157,7 +157,7 @@ fn a_single_node_is_refused() {
 
 #[test]
 fn a_request_waits_for_its_paused_node_and_ends_with_a_killed_one() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(1, app).await;
         let is_resumed = Cell::new(false);
         let request = async || {
@@ -178,7 +178,7 @@ fn a_request_waits_for_its_paused_node_and_ends_with_a_killed_one() {
 #[test]
 #[should_panic(expected = "the balance is negative")]
 fn a_request_that_panics_fails_the_test() {
-    test_kit::seeds([0]).run(async |sim| {
+    swimring::test_kit::seeds([0]).run(async |sim| {
         sim.start(1, app).await;
         sim.on_any_node(async |_| panic!("the balance is negative")).await;
     });

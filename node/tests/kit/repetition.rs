@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
 use std::time::Duration;
 
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{CallRequest, Map, Request, handler};
 
 use super::app;
@@ -38,7 +38,7 @@ fn a_failure_names_its_seed_and_fails_again_in_the_same_way() {
 
 #[test]
 fn the_same_seed_sends_the_same_packets_under_all_kinds_of_faults() {
-    test_kit::seeds([7]).twice().run(async |sim| {
+    crate::seeds([7]).twice().run(async |sim| {
         let nodes = sim.start(4, app).await;
         sim.lose(0.05);
         sim.latency(Duration::from_millis(2)..Duration::from_millis(9));
@@ -82,7 +82,7 @@ fn an_application_with_random_numbers_of_its_own_is_found() {
             _ = nodes[0].call(CallRequest::new("random", format!("{key}"), "")).await;
         }
     };
-    let panic = catch_unwind(AssertUnwindSafe(|| test_kit::seeds([1]).twice().run(test))).expect_err("the runs differ");
+    let panic = catch_unwind(AssertUnwindSafe(|| crate::seeds([1]).twice().run(test))).expect_err("the runs differ");
     let message = panic.downcast_ref::<String>().expect("the panic has a message");
     assert!(message.starts_with(&format!("two runs with seed {} differ: after ", seed.get())), "{message}");
 }

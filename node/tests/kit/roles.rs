@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use swimring::forwarder::wire::Refusal;
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Builder, CallRequest, LongStream, Map, Outcome, Request, Store, StreamRequest, Swimring, Why, handler};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -50,7 +50,7 @@ fn keep_calling(sim: &Sim, number: usize, service: &'static str, is_over: &Arc<A
 
 #[test]
 fn members_run_different_programs() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let app = |number, builder| with_service(builder, if number < 2 { "render" } else { "mail" }, number);
         let nodes = sim.launch(4, app).await;
         sim.settled().await;
@@ -80,7 +80,7 @@ fn members_run_different_programs() {
 
 #[test]
 fn a_deploy_that_adds_a_service_fails_no_call() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let is_new_build = Arc::new(AtomicBool::new(false));
         let build = Arc::clone(&is_new_build);
         let app = move |number, builder| {
@@ -110,7 +110,7 @@ fn a_deploy_that_adds_a_service_fails_no_call() {
 
 #[test]
 fn calls_wait_while_the_only_member_of_a_service_restarts() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.launch(3, |number, builder| if number == 2 { with_service(builder, "render", 2) } else { builder }).await;
         sim.settled().await;
         let is_over = Arc::default();
@@ -126,7 +126,7 @@ fn calls_wait_while_the_only_member_of_a_service_restarts() {
 
 #[test]
 fn a_member_for_services_only_takes_calls_under_a_new_fence_and_no_values() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes =
             sim.launch(2, |number, builder| with_service(builder.store(Store::default()), "render", number)).await;
         sim.settled().await;
@@ -156,7 +156,7 @@ fn a_member_for_services_only_takes_calls_under_a_new_fence_and_no_values() {
 
 #[test]
 fn a_stream_goes_to_a_member_with_its_service_and_ends_when_its_key_moves() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let holds = |builder: Builder| {
             builder.stream_service("hold", async |stream: LongStream| stream.ending.cancelled().await)
         };
@@ -177,7 +177,7 @@ fn a_stream_goes_to_a_member_with_its_service_and_ends_when_its_key_moves() {
 
 #[test]
 fn a_member_that_does_not_list_its_services_keeps_its_keys_of_the_ring() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         // With so many services, a member looks like one of 0.1.2.
         let unlisted =
             |builder| (0..200).fold(builder, |builder, other| with_service(builder, &format!("s{other}"), 0));

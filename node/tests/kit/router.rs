@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{CallRequest, Outcome, Preset, Settings, Swimring};
 
 use crate::pair::{Pair, echoing};
@@ -30,7 +30,7 @@ async fn call(pair: &Pair, from: &Swimring, to: &Swimring) -> bool {
 
 #[test]
 fn connections_through_a_router_survive_a_quiet_period() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let pair = start(&sim, MAPPING_LIFETIME).await;
         tokio::time::sleep(MAPPING_LIFETIME * 2).await;
         assert!(call(&pair, &pair.two, &pair.one).await && call(&pair, &pair.one, &pair.two).await);
@@ -40,7 +40,7 @@ fn connections_through_a_router_survive_a_quiet_period() {
 /// Shows that the calls of the other tests depend on a mapping.
 #[test]
 fn a_router_that_forgets_between_two_keep_alive_packets_loses_a_call() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let pair = start(&sim, Duration::from_secs(2)).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert!(!call(&pair, &pair.two, &pair.one).await);
@@ -49,7 +49,7 @@ fn a_router_that_forgets_between_two_keep_alive_packets_loses_a_call() {
 
 #[test]
 fn calls_succeed_after_a_router_restart_changes_the_source_port() {
-    test_kit::seeds(0..3).run(async |sim| {
+    crate::seeds(0..3).run(async |sim| {
         let pair = start(&sim, MAPPING_LIFETIME).await;
         sim.behind_router(0, MAPPING_LIFETIME);
         assert!(call(&pair, &pair.one, &pair.two).await, "the peer did not accept the node's new port");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use swimring::test_kit::{self, DiskFault, Sim};
+use swimring::test_kit::{DiskFault, Sim};
 use swimring::{Builder, Map, Store};
 use tokio::time::sleep;
 
@@ -95,7 +95,7 @@ impl Cluster {
 
 #[test]
 fn values_survive_a_power_cut_and_a_graceful_stop_of_all_nodes_at_once() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
         cluster.power_cut().await;
         cluster.restart(&ALL).await;
@@ -128,18 +128,18 @@ async fn stop_one_by_one_and_start(sim: Sim, order: StartOrder) {
 
 #[test]
 fn values_survive_if_nodes_leave_one_by_one_and_start_in_the_same_order() {
-    test_kit::seeds([0]).run(async |sim| stop_one_by_one_and_start(sim, StartOrder::FirstToLeaveFirst).await);
+    crate::seeds([0]).run(async |sim| stop_one_by_one_and_start(sim, StartOrder::FirstToLeaveFirst).await);
 }
 
 #[test]
 fn values_survive_if_nodes_leave_one_by_one_and_start_in_reverse_order() {
-    test_kit::seeds([0]).run(async |sim| stop_one_by_one_and_start(sim, StartOrder::LastToLeaveFirst).await);
+    crate::seeds([0]).run(async |sim| stop_one_by_one_and_start(sim, StartOrder::LastToLeaveFirst).await);
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_node_that_starts_long_before_the_others_says_not_yet_and_what_expires_meanwhile_is_gone() {
-    test_kit::seeds([1]).run(async |sim| {
+    crate::seeds([1]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
         for (key, seconds, left) in [("k1", 60, None), ("k3", 3_600, Some(7))] {
             cluster.map(0).expires_after(seconds * SECOND).put(key, &7).await.unwrap();
@@ -159,7 +159,7 @@ fn a_node_that_starts_long_before_the_others_says_not_yet_and_what_expires_meanw
 #[test]
 #[ignore = "slow"]
 fn one_lost_disk_costs_nothing_even_if_its_node_starts_first_or_never() {
-    test_kit::seeds([2]).run(async |sim| {
+    crate::seeds([2]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
         cluster.power_cut().await;
         sim.restart_without_state(0).await;
@@ -185,7 +185,7 @@ fn one_lost_disk_costs_nothing_even_if_its_node_starts_first_or_never() {
 #[test]
 #[ignore = "slow"]
 fn an_operator_can_go_on_without_nodes_whose_values_come_back_with_them() {
-    test_kit::seeds([3]).run(async |sim| {
+    crate::seeds([3]).run(async |sim| {
         let stores = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
         let made = std::sync::Arc::clone(&stores);
         sim.start(5, move |builder| {
@@ -224,7 +224,7 @@ fn an_operator_can_go_on_without_nodes_whose_values_come_back_with_them() {
 #[test]
 #[ignore = "slow"]
 fn a_node_that_comes_back_into_a_living_cluster_brings_nothing_old_back() {
-    test_kit::seeds([4]).run(async |sim| {
+    crate::seeds([4]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
         // Tombstones are kept for two minutes after a leave, and for an hour after a crash.
         for (round, crashes, away_s) in [(3, true, 5), (4, false, 5), (5, false, 300), (6, true, 300)] {
@@ -245,7 +245,7 @@ fn a_node_that_comes_back_into_a_living_cluster_brings_nothing_old_back() {
 
 #[test]
 fn a_node_that_left_long_before_a_power_cut_brings_nothing_old_back() {
-    test_kit::seeds([5]).run(async |sim| {
+    crate::seeds([5]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
         sim.leave(1).await;
         cluster.change(0, 3).await;
@@ -258,7 +258,7 @@ fn a_node_that_left_long_before_a_power_cut_brings_nothing_old_back() {
 
 #[test]
 fn two_nodes_that_crash_together_bring_back_what_only_they_had() {
-    test_kit::seeds([6]).run(async |sim| {
+    crate::seeds([6]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
         sleep(SECOND).await;
         join_all([3, 4].map(|node| sim.kill(node))).await;
@@ -274,7 +274,7 @@ fn two_nodes_that_crash_together_bring_back_what_only_they_had() {
 #[test]
 #[ignore = "slow"]
 fn nodes_serve_on_while_their_disks_fail_and_save_everything_afterwards() {
-    test_kit::seeds([7]).run(async |sim| {
+    crate::seeds([7]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
         for (round, fault) in [(3, DiskFault::Full), (4, DiskFault::ReadOnly)] {
             for node in &ALL {
@@ -296,7 +296,7 @@ fn nodes_serve_on_while_their_disks_fail_and_save_everything_afterwards() {
 
 #[test]
 fn the_copies_replace_what_a_torn_or_damaged_file_has_lost() {
-    test_kit::seeds([8]).run(async |sim| {
+    crate::seeds([8]).run(async |sim| {
         let cluster = Cluster::start(&sim).await;
         for round in 3..6 {
             cluster.power_cut().await;
@@ -320,7 +320,7 @@ fn the_copies_replace_what_a_torn_or_damaged_file_has_lost() {
 
 #[test]
 fn a_single_node_that_stops_right_after_its_disk_was_repaired_keeps_its_values() {
-    test_kit::seeds([9]).run(async |sim| {
+    crate::seeds([9]).run(async |sim| {
         sim.start(1, saving).await;
         let cluster = Cluster { sim: sim.clone(), model: RefCell::default() };
         cluster.change(0, 1).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring::membership::codec::{self, Slice};
 use swimring::proto::redis::reply::Reply;
-use swimring::{CallRequest, Outcome, Swimring, test_kit};
+use swimring::{CallRequest, Outcome, Swimring};
 
 /// Sends one command for each client to the owner of the first key, as the node of Redis clients does. `None`: there is no answer in time.
 pub(super) async fn ask(node: &Swimring, commands: &[&[&str]]) -> Option<Vec<Option<Reply>>> {
@@ -29,7 +29,7 @@ async fn send(node: &Swimring, commands: &[&[&str]], further_clients: Vec<usize>
 
 #[test]
 fn clients_that_read_much_from_one_key_ask_again_instead_of_failing() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let node = &sim.start(1, crate::app).await[0];
         sim.settled().await;
         let large = "x".repeat(100_000);
@@ -47,7 +47,7 @@ fn clients_that_read_much_from_one_key_ask_again_instead_of_failing() {
 
 #[test]
 fn a_shared_call_leaves_out_a_key_whose_value_has_not_arrived() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(3, crate::app).await;
         sim.settled().await;
         let key = (0..).map(|number| format!("k{number}")).find(|key| sim.owner(key) == 2).unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimring::{Builder, LongStream, StreamRequest, test_kit};
+use swimring::{Builder, LongStream, StreamRequest};
 use tokio::time::sleep;
 
 fn echo(builder: Builder) -> Builder {
@@ -15,7 +15,7 @@ fn echo(builder: Builder) -> Builder {
 
 #[test]
 fn a_stream_without_an_idle_timeout_answers_after_six_minutes_of_silence() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, echo).await;
         let request = StreamRequest::new("echo", "any").at(nodes[1].id()).idle_timeout(Duration::MAX);
         let mut stream = nodes[0].open_stream(request).await.expect("it opens");

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use swimring::{CallRequest, Outcome, Request, handler, test_kit};
+use swimring::{CallRequest, Outcome, Request, handler};
 
 use super::app;
 
@@ -19,7 +19,7 @@ async fn measure(what: &str, nodes: usize) {
 #[ignore = "it only measures"]
 fn speed() {
     for count in [5, 15, 30] {
-        test_kit::seeds([1]).run(async |sim| {
+        crate::seeds([1]).run(async |sim| {
             let begun = Instant::now();
             let echo = |builder| app(builder).service("echo", handler(async |request: Request| Ok(request.body)));
             let nodes = sim.start(count, echo).await;

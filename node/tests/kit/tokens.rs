@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use swimring::test_kit::{self, DiscoveryFault, Sim};
+use swimring::test_kit::{DiscoveryFault, Sim};
 use swimring::{Map, Swimring};
 use tokio::time::sleep;
 
@@ -30,7 +30,7 @@ async fn go_to_day(sim: &Sim, day: i64) {
 #[test]
 #[ignore = "slow"]
 fn all_machines_of_a_cluster_are_replaced_by_others_with_a_token_and_no_value_is_lost() {
-    test_kit::seeds([0]).twice().run(async |sim| {
+    crate::seeds([0]).twice().run(async |sim| {
         let nodes = sim.start(3, app).await;
         let sessions: Map<str, u64> = nodes[0].map("sessions");
         for n in 0..30 {
@@ -58,7 +58,7 @@ fn all_machines_of_a_cluster_are_replaced_by_others_with_a_token_and_no_value_is
 
 #[test]
 fn nodes_accept_new_connections_after_their_first_certificates_have_expired() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.use_token();
         let nodes = sim.start(3, app).await;
         go_to_day(&sim, 29).await;
@@ -75,7 +75,7 @@ fn nodes_accept_new_connections_after_their_first_certificates_have_expired() {
 #[test]
 fn a_node_waits_while_discovery_fails_and_joins_when_it_works() {
     for fault in FAULTS {
-        test_kit::seeds([0]).run(async |sim| {
+        crate::seeds([0]).run(async |sim| {
             sim.use_discovery();
             sim.start(2, app).await;
             sim.fail_discovery(Some(fault.clone()));
@@ -93,7 +93,7 @@ fn a_node_waits_while_discovery_fails_and_joins_when_it_works() {
 #[test]
 fn the_last_seeds_stay_in_use_while_discovery_fails() {
     for fault in FAULTS {
-        test_kit::seeds([0]).run(async |sim| {
+        crate::seeds([0]).run(async |sim| {
             sim.use_discovery();
             sim.start(2, app).await;
             sim.partition(&[0, 1], &[2]);
@@ -110,7 +110,7 @@ fn the_last_seeds_stay_in_use_while_discovery_fails() {
 
 #[test]
 fn a_node_follows_a_list_that_changes() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.use_discovery();
         sim.start(3, app).await;
         sim.kill(0).await;
@@ -125,7 +125,7 @@ fn a_node_follows_a_list_that_changes() {
 
 #[test]
 fn a_node_that_restarts_while_discovery_fails_finds_the_members_that_it_remembers() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.use_token();
         sim.use_discovery();
         sim.start(3, app).await;
@@ -141,14 +141,16 @@ fn a_node_that_restarts_while_discovery_fails_finds_the_members_that_it_remember
 
 #[test]
 fn a_function_that_panics_or_lists_nonsense_is_asked_again() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(1, app).await;
         sim.use_discovery();
         let calls = Arc::new(AtomicU32::new(0));
         let counted = Arc::clone(&calls);
         let list = move || {
             let call = counted.fetch_add(1, Ordering::Relaxed);
-            assert!(call > 0, "this panic is a part of the test");
+            if call == 0 {
+                std::panic::resume_unwind(Box::new("a bug"));
+            }
             let seeds = if call == 1 { vec!["n0:7946", "no port"] } else { vec!["n0:7946"] };
             std::future::ready(std::io::Result::Ok(seeds))
         };

@@ -4,14 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Copies, Map};
 
 use super::app;
 
 #[test]
 fn a_write_that_needs_a_copy_does_not_succeed_because_the_node_for_it_was_removed() {
-    test_kit::seeds([1]).run(async |sim| {
+    crate::seeds([1]).run(async |sim| {
         let nodes = sim.start(2, app).await;
         let key = (0..).map(|n| format!("k{n}")).find(|key| sim.owner(key) == 0).unwrap();
         sim.cut(0, 1);
@@ -103,7 +103,7 @@ impl Clients {
 
 #[test]
 fn planned_changes_lose_no_value_and_fail_no_call() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let clients = Clients::start(&sim).await;
         let changes = async {
             for number in 0..3 {
@@ -131,7 +131,7 @@ fn planned_changes_lose_no_value_and_fail_no_call() {
 
 #[test]
 fn a_crash_loses_nothing_that_was_acknowledged() {
-    test_kit::seeds(0..2).run(async |sim| {
+    crate::seeds(0..2).run(async |sim| {
         let clients = Clients::start(&sim).await;
         let crashes = async {
             for number in [1, 0] {

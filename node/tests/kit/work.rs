@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use swimring::test_kit::{self, Runs, Sim};
+use swimring::test_kit::{Runs, Sim};
 use swimring::{Builder, InvalidWork, Map, Shard, Shards, StartError, Store};
 use tokio::time::sleep;
 
@@ -29,7 +29,7 @@ async fn start(sim: &Sim, nodes: usize, shards: &Shards, count: u32, stop_time: 
 
 #[test]
 fn shards_are_spread_evenly_and_wait_for_their_last_owner() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let ledger = start(&sim, 5, &Shards::new("orders", 16), 16, SECOND).await;
         assert_eq!(ledger.loads(), [3, 3, 3, 3, 4]);
         sim.leave(4).await;
@@ -45,7 +45,7 @@ fn shards_are_spread_evenly_and_wait_for_their_last_owner() {
 
 #[test]
 fn a_task_that_does_not_stop_is_dropped_at_its_time_limit() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let singleton = Shards::new("leader", 1).stop_within(3 * SECOND);
         let ledger = start(&sim, 2, &singleton, 1, 1_000 * SECOND).await;
         let first = ledger.node_of(0);
@@ -61,7 +61,7 @@ fn a_task_that_does_not_stop_is_dropped_at_its_time_limit() {
 
 #[test]
 fn a_task_does_not_go_on_after_a_pause_in_which_it_was_replaced() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let ledger = start(&sim, 3, &Shards::new("leader", 1), 1, SECOND).await;
         let first = ledger.node_of(0);
         ledger.pause(first);
@@ -76,7 +76,7 @@ fn a_task_does_not_go_on_after_a_pause_in_which_it_was_replaced() {
 
 #[test]
 fn both_sides_of_a_partition_run_a_shard_and_afterwards_one_does_under_a_higher_fence() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let ledger = Ledger::new(&sim, Overlap::WhileApart);
         sim.launch(3, ledger.app(Shards::new("leader", 1), Duration::ZERO)).await;
         sleep(5 * SECOND).await;
@@ -94,7 +94,7 @@ fn both_sides_of_a_partition_run_a_shard_and_afterwards_one_does_under_a_higher_
 
 #[test]
 fn a_deploy_that_changes_the_number_of_shards_never_runs_both_numbers() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let ledger = Ledger::new(&sim, Overlap::Never);
         let count = Arc::new(AtomicU32::new(4));
         let app = {
@@ -120,7 +120,8 @@ fn a_deploy_that_changes_the_number_of_shards_never_runs_both_numbers() {
 
 #[test]
 fn a_task_that_fails_starts_again_after_growing_pauses() {
-    test_kit::seeds([0]).run(async |sim| {
+    // The application panics on purpose.
+    swimring::test_kit::seeds([0]).run(async |sim| {
         let runs = Runs::default();
         let noted = runs.clone();
         let fails = move |_: Shard| {
@@ -139,7 +140,7 @@ fn a_task_that_fails_starts_again_after_growing_pauses() {
 
 #[test]
 fn the_task_of_the_last_node_saves_its_position_when_the_node_leaves() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let saves = async |shard: Shard| {
             shard.stopping().cancelled().await;
             shard.node().map("positions").put("orders", &7_u64).await.map(drop)
@@ -182,7 +183,7 @@ async fn invalid_work_is_refused_before_the_node_starts() {
 #[test]
 #[ignore = "fifty whole nodes take a while"]
 fn five_hundred_shards_on_fifty_members_are_ten_or_eleven_each() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let ledger = start(&sim, 50, &Shards::new("orders", 512), 512, Duration::ZERO).await;
         let loads = ledger.loads();
         assert_eq!([loads.len(), loads[0], loads[49]], [50, 10, 11]);

@@ -8,7 +8,7 @@ use super::*;
 
 #[test]
 fn a_plain_handle_cannot_remove_the_expiry_of_a_declared_map() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         Service::start(&sim, 2).await;
         let plain: Map<str, Log> = sim.node(0).map("brief");
         plain.call(HEAR, "7", &1).await.unwrap();
@@ -20,7 +20,7 @@ fn a_plain_handle_cannot_remove_the_expiry_of_a_declared_map() {
 
 #[test]
 fn a_method_needs_its_value_and_its_error_changes_nothing() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::start(&sim, 2).await;
         let logs = logs(&sim, 0);
         assert_eq!(logs.call(HEAR_EVEN, &1, &2).await, Err(MapError::NoValue));
@@ -40,7 +40,7 @@ fn tuples_are_keys_and_a_get_names_the_field_that_it_misses() {
     struct Later {
         colour: String,
     }
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         Service::start(&sim, 2).await;
         let pairs = sim.node(0).open(PAIRS);
         let key = (-3, "a".to_string());
@@ -54,7 +54,7 @@ fn tuples_are_keys_and_a_get_names_the_field_that_it_misses() {
 #[test]
 fn a_declared_map_refuses_a_key_that_the_store_may_lack() {
     const GUESSED: MapOf<u32, Log> = MapOf::new("guessed").guessing();
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         Service::start(&sim, 3).await;
         sim.partition(&[0], &[1, 2]);
         sim.settled().await;
@@ -68,7 +68,7 @@ fn a_declared_map_refuses_a_key_that_the_store_may_lack() {
 fn a_timer_can_be_set_for_a_time_of_day() {
     const NOW: Method<Log, (), u64> = Method::new("now");
     const HEAR_AT: Method<Log, u64, ()> = Method::new("hear_at");
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let app = |builder| {
             methods(builder)
                 .method(NOW, |_, (), turn| turn.time_of_day().duration_since(UNIX_EPOCH).unwrap().as_secs())

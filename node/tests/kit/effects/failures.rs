@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn an_effect_is_repeated_under_its_id_and_keeps_its_value_from_expiring() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::start(&sim, 2).await;
         service.state().is_down = true;
         let logs = sim.node(0).open(BRIEF_LOGS);
@@ -23,7 +23,7 @@ fn an_effect_is_repeated_under_its_id_and_keeps_its_value_from_expiring() {
 
 #[test]
 fn an_effect_that_fails_for_good_calls_a_method_or_waits_for_an_operator() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::start(&sim, 3).await;
         service.state().declines = true;
         let logs = logs(&sim, 0);
@@ -52,7 +52,7 @@ fn an_effect_that_fails_for_good_calls_a_method_or_waits_for_an_operator() {
 
 #[test]
 fn a_method_that_exceeds_the_limit_changes_nothing_and_effects_outlast_their_value() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::start(&sim, 2).await;
         let logs = logs(&sim, 0);
         let too_many: Vec<Act> = (0..1_025).map(Act::Report).collect();
@@ -68,7 +68,7 @@ fn a_method_that_exceeds_the_limit_changes_nothing_and_effects_outlast_their_val
 #[test]
 fn a_service_that_is_down_gets_few_attempts_and_no_flood_afterwards() {
     const VALUES: u32 = 300;
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::start(&sim, 2).await;
         service.state().is_down = true;
         service.state().takes = 10 * MILLISECOND;
@@ -92,7 +92,7 @@ fn a_service_that_is_down_gets_few_attempts_and_no_flood_afterwards() {
 
 #[test]
 fn a_full_store_evicts_no_effect_and_runs_them_all() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::default();
         service.state().is_down = true;
         let app = service.app();
@@ -116,7 +116,7 @@ fn a_full_store_evicts_no_effect_and_runs_them_all() {
 
 #[test]
 fn a_store_that_is_full_of_messages_delivers_them() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let limits = StoreLimits { entries_max: 1_000, bytes_max: 6_000 };
         sim.start(1, move |builder| methods(builder.store(Store::with_limits(limits)))).await;
         let logs = logs(&sim, 0);
@@ -132,7 +132,7 @@ fn a_store_that_is_full_of_messages_delivers_them() {
 
 #[test]
 fn the_effect_of_a_removed_value_leaves_the_next_value_of_its_key_alone() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::start(&sim, 2).await;
         service.state().takes = SECOND;
         let logs = logs(&sim, 0);
@@ -147,7 +147,7 @@ fn the_effect_of_a_removed_value_leaves_the_next_value_of_its_key_alone() {
 #[test]
 fn an_effect_whose_result_is_too_large_stays_as_failed_and_calls_no_method() {
     const KEEP: Method<Log, String, ()> = Method::new("keep");
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let app = |builder| {
             let builder = methods(builder).method(KEEP, |_, _, _| {});
             builder.effect(REPORT, async |effect, _| effect.then(KEEP, "x".repeat(17 << 20)))

@@ -41,20 +41,20 @@ async fn messages_arrive_once_and_in_order(sim: Sim, faults: Faults, settings: f
 #[test]
 fn messages_arrive_once_and_in_order_through_crashes_deploys_and_pauses() {
     let faults = || Faults::none().crashes().deploys().pauses();
-    test_kit::seeds([0]).run(async |sim| messages_arrive_once_and_in_order(sim, faults(), |builder| builder).await);
+    crate::seeds([0]).run(async |sim| messages_arrive_once_and_in_order(sim, faults(), |builder| builder).await);
 }
 
 #[test]
 #[ignore = "slow"]
 fn with_the_majority_rule_messages_arrive_once_in_partitions_too() {
-    test_kit::seeds([0])
+    crate::seeds([0])
         .run(async |sim| messages_arrive_once_and_in_order(sim, Faults::all(), |builder| builder.majority(4)).await);
 }
 
 /// The sender's owner dies between the delivery and its note of that. Its value is then away for minutes.
 #[test]
 fn a_message_that_is_repeated_much_later_takes_effect_once() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let app = Service::default().app();
         sim.start(4, move |builder| app(builder.store(swimring::Store::default().saved_in("values")))).await;
         let holder_of =
@@ -81,7 +81,7 @@ fn a_message_that_is_repeated_much_later_takes_effect_once() {
 
 #[test]
 fn a_rejected_message_fails_for_good_and_lets_later_ones_pass() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         Service::start(&sim, 2).await;
         let logs = logs(&sim, 0);
         let to = 2;
@@ -102,7 +102,7 @@ fn a_rejected_message_fails_for_good_and_lets_later_ones_pass() {
 
 #[test]
 fn a_receiver_forgets_its_senders() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let store = swimring::Store::default();
         let kept = store.clone();
         let app = Service::default().app();

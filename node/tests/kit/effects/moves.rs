@@ -29,7 +29,7 @@ async fn each_has_ended_once(sim: &Sim, keys: &[u32]) {
 
 #[test]
 fn a_planned_move_repeats_no_effect() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::start(&sim, 3).await;
         let keys = start_slow_effects(&sim, &service).await;
         sim.node(2).cordon(true).await;
@@ -42,7 +42,7 @@ fn a_planned_move_repeats_no_effect() {
 
 #[test]
 fn a_crash_repeats_an_effect_under_its_id_also_with_the_majority_rule() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::default();
         let app = service.app();
         sim.start(3, move |builder| app(builder.majority(3))).await;
@@ -58,7 +58,7 @@ fn a_crash_repeats_an_effect_under_its_id_also_with_the_majority_rule() {
 
 #[test]
 fn an_effect_does_not_start_before_its_change_has_a_copy() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::start(&sim, 2).await;
         let key = key_of(&sim, 1);
         sim.latency_from(1, 0, 200 * MILLISECOND..201 * MILLISECOND);
@@ -73,7 +73,7 @@ fn an_effect_does_not_start_before_its_change_has_a_copy() {
 
 #[test]
 fn waiting_effects_survive_a_stop_of_all_nodes() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::default();
         service.state().is_down = true;
         let app = service.app();
@@ -94,7 +94,7 @@ fn waiting_effects_survive_a_stop_of_all_nodes() {
 
 #[test]
 fn the_retries_of_a_node_that_is_cut_off_erase_nothing() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let service = Service::start(&sim, 3).await;
         service.state().is_down = true;
         let key = key_of(&sim, 2);

@@ -1,13 +1,13 @@
 //! Many keys at once, and the smaller operations of maps.
 
-use swimring::{KeyCursor, test_kit};
+use swimring::KeyCursor;
 use tokio::time::sleep;
 
 use super::*;
 
 #[test]
 fn each_key_is_listed_once_while_keys_move() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(3, app).await;
         let numbers: Map<str, u64> = nodes[0].map("numbers");
         let values: Vec<(String, u64)> = (0..2_500).map(|number| (format!("{number:04}"), number)).collect();
@@ -34,7 +34,7 @@ fn each_key_is_listed_once_while_keys_move() {
 
 #[test]
 fn touch_extends_an_expiry_and_remove_returns_the_value_once() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;
         let numbers: Map<str, u8> = nodes[0].map("numbers").expires_after(3 * SECOND);
         numbers.put_many([("touched", &1), ("idle", &2)]).await;

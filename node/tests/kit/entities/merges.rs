@@ -1,12 +1,12 @@
 //! Merge functions get only the versions that were written on different sides of a partition.
 
-use swimring::{Copies, test_kit};
+use swimring::Copies;
 
 use super::*;
 
 #[test]
 fn what_both_sides_have_written_is_merged_once_and_the_same_everywhere() {
-    test_kit::seeds(0..2).run(async |sim| {
+    crate::seeds(0..2).run(async |sim| {
         sim.start(4, app).await;
         // Each side has every value.
         let one = map(&sim, 0, "merged").copies(Copies::Before(2));

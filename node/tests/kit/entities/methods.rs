@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
-use swimring::{Copies, MapError, Store, StoreLimits, test_kit};
+use swimring::{Copies, MapError, Store, StoreLimits};
 
 use super::*;
 
 #[test]
 fn a_method_that_only_reads_writes_nothing() {
     const LENGTH: Method<HashMap<u8, u8>, (), usize> = Method::new("length");
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, |builder| builder.method(LENGTH, |table, (), _| table.len())).await;
         let tables: Map<str, _> = nodes[0].map("tables");
         assert_eq!(tables.call(LENGTH, "k", &()).await, Ok(0));
@@ -22,7 +22,7 @@ fn a_method_that_only_reads_writes_nothing() {
 
 #[test]
 fn a_change_that_cannot_be_stored_leaves_the_old_value() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let limits = StoreLimits { entries_max: 10, bytes_max: 100 };
         sim.start(2, move |builder| app(builder).store(Store::with_limits(limits))).await;
         let tallies = map(&sim, 0, "plain");
@@ -49,7 +49,7 @@ fn a_change_that_cannot_be_stored_leaves_the_old_value() {
 
 #[test]
 fn a_value_that_a_method_has_removed_is_absent_for_all_operations() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(2, app).await;
         let tallies = map(&sim, 0, "plain");
         assert_eq!(tallies.call(NOTE, "k", &1).await, Ok(1));
@@ -65,5 +65,5 @@ fn a_value_that_a_method_has_removed_is_absent_for_all_operations() {
 #[test]
 #[should_panic(expected = "registered twice")]
 fn two_methods_with_one_name_are_refused() {
-    test_kit::seeds([0]).run(async |sim| _ = sim.start(1, |builder| app(app(builder))).await);
+    crate::seeds([0]).run(async |sim| _ = sim.start(1, |builder| app(app(builder))).await);
 }

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 
 use futures_util::future::join_all;
-use swimring::test_kit;
 use tokio::time::sleep;
 
 use super::*;
@@ -47,7 +46,7 @@ async fn deploy(sim: &Sim, node: usize) {
 
 #[test]
 fn in_a_rolling_restart_no_call_fails_waits_long_or_counts_twice() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(3, app).await;
         let restarts = async {
             deploy(&sim, 1).await;
@@ -85,17 +84,17 @@ async fn crash_during_a_move(sim: Sim, victim: Victim) {
 
 #[test]
 fn no_call_is_lost_if_the_old_owner_dies_in_the_middle_of_a_move() {
-    test_kit::seeds([0]).run(async |sim| crash_during_a_move(sim, Victim::OldOwner).await);
+    crate::seeds([0]).run(async |sim| crash_during_a_move(sim, Victim::OldOwner).await);
 }
 
 #[test]
 fn no_call_is_lost_if_a_new_owner_dies_in_the_middle_of_a_move() {
-    test_kit::seeds([0]).run(async |sim| crash_during_a_move(sim, Victim::NewOwner).await);
+    crate::seeds([0]).run(async |sim| crash_during_a_move(sim, Victim::NewOwner).await);
 }
 
 #[test]
 fn a_call_whose_owner_dies_between_storing_and_answering_gets_its_first_answer() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(2, app).await;
         sim.start(1, |builder| app(builder).weight(0)).await;
         let key = key_of(&sim, 1);
@@ -121,7 +120,7 @@ fn a_call_whose_owner_dies_between_storing_and_answering_gets_its_first_answer()
 
 #[test]
 fn more_calls_than_a_connection_carries_all_succeed_right_after_a_restart() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(2, app).await;
         sim.start(1, |builder| app(builder).weight(0)).await;
         let tallies = map(&sim, 2, "plain");
@@ -180,12 +179,12 @@ async fn calls_under_faults(sim: Sim, map_name: &'static str, faults: &[Fault]) 
 #[test]
 fn each_call_counts_once_through_deploys_and_crashes() {
     let faults = [Fault::Deploy, Fault::Crash, Fault::Crash];
-    test_kit::seeds([0]).run(async |sim| calls_under_faults(sim, "plain", &faults).await);
+    crate::seeds([0]).run(async |sim| calls_under_faults(sim, "plain", &faults).await);
 }
 
 #[test]
 #[ignore = "slow"]
 fn with_a_merge_function_each_call_counts_once_through_partitions_as_well() {
     let faults = [Fault::Deploy, Fault::Crash, Fault::Partition, Fault::Partition];
-    test_kit::seeds([0]).run(async |sim| calls_under_faults(sim, "merged", &faults).await);
+    crate::seeds([0]).run(async |sim| calls_under_faults(sim, "merged", &faults).await);
 }

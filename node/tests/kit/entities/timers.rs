@@ -1,13 +1,12 @@
 //! Methods that run at a set time.
 
-use swimring::test_kit;
 use tokio::time::sleep;
 
 use super::*;
 
 #[test]
 fn timers_run_on_time_until_they_are_cancelled_or_their_value_ends() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(2, app).await;
         let tallies = map(&sim, 0, "plain");
         for key in ["stopped", "deleted", "replaced"] {
@@ -66,22 +65,22 @@ async fn timers_outlast_their_owner(sim: Sim, owner: Owner) {
 
 #[test]
 fn a_timer_runs_once_and_without_a_flood_if_its_owner_dies() {
-    test_kit::seeds([0]).run(async |sim| timers_outlast_their_owner(sim, Owner::Dies).await);
+    crate::seeds([0]).run(async |sim| timers_outlast_their_owner(sim, Owner::Dies).await);
 }
 
 #[test]
 fn a_timer_runs_once_and_without_a_flood_if_its_owner_leaves() {
-    test_kit::seeds([0]).run(async |sim| timers_outlast_their_owner(sim, Owner::Leaves).await);
+    crate::seeds([0]).run(async |sim| timers_outlast_their_owner(sim, Owner::Leaves).await);
 }
 
 #[test]
 fn a_timer_runs_once_and_without_a_flood_if_its_owner_pauses() {
-    test_kit::seeds([0]).run(async |sim| timers_outlast_their_owner(sim, Owner::Pauses).await);
+    crate::seeds([0]).run(async |sim| timers_outlast_their_owner(sim, Owner::Pauses).await);
 }
 
 #[test]
 fn in_a_partition_a_timer_runs_once_on_each_side_and_does_not_double_afterwards() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(4, app).await;
         let sides = [0, 2].map(|node| map(&sim, node, "merged").copies(swimring::Copies::Before(2)));
         sides[0].call(NOTE_AFTER, "k", &(SECOND, 1)).await.unwrap();
@@ -102,7 +101,7 @@ fn in_a_partition_a_timer_runs_once_on_each_side_and_does_not_double_afterwards(
 
 #[test]
 fn after_a_pause_a_call_does_not_overtake_timers_that_were_due_before() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(3, app).await;
         let tallies = map(&sim, 0, "plain");
         let key = key_of(&sim, 2);

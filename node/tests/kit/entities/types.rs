@@ -1,6 +1,6 @@
 //! Types that change between builds, and values of 0.1.1.
 
-use swimring::{Encoding, test_kit};
+use swimring::Encoding;
 use tokio::time::sleep;
 
 use super::*;
@@ -25,7 +25,7 @@ const PAY: Method<Before, u64, ()> = Method::new("pay");
 
 #[test]
 fn two_builds_whose_type_gained_lost_and_reordered_fields_share_their_values() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         sim.start(1, |builder| builder.method(PAY, |cart, by, _| cart.credit += by)).await;
         sim.start(1, |builder| builder.method(Method::new("pay"), |cart: &mut After, by: u64, _| cart.credit += by))
             .await;
@@ -49,7 +49,7 @@ fn two_builds_whose_type_gained_lost_and_reordered_fields_share_their_values() {
 
 #[test]
 fn values_without_field_names_get_them_by_a_write_or_a_rewrite() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, |builder| builder.method(PAY, |cart, by, _| cart.credit += by)).await;
         let named = nodes[0].map::<str, Before>("carts");
         let new = nodes[0].map::<str, After>("carts");

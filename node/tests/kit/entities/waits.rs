@@ -1,7 +1,6 @@
 //! Waiting for values to change.
 
 use futures_util::future::join_all;
-use swimring::test_kit;
 use tokio::time::sleep;
 
 use super::*;
@@ -41,27 +40,27 @@ async fn wait_for_a_second_write(sim: Sim, owner: Owner) {
 
 #[test]
 fn a_wait_ends_as_soon_as_its_condition_holds() {
-    test_kit::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::Stays).await);
+    crate::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::Stays).await);
 }
 
 #[test]
 fn a_wait_goes_on_when_its_key_moves() {
-    test_kit::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::IsCordoned).await);
+    crate::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::IsCordoned).await);
 }
 
 #[test]
 fn a_wait_goes_on_when_its_owner_dies() {
-    test_kit::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::Dies).await);
+    crate::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::Dies).await);
 }
 
 #[test]
 fn a_wait_goes_on_when_its_owner_pauses() {
-    test_kit::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::Pauses).await);
+    crate::seeds([0]).run(async |sim| wait_for_a_second_write(sim, Owner::Pauses).await);
 }
 
 #[test]
 fn a_watch_has_the_latest_value_and_its_end() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, app).await;
         let numbers: Map<str, u8> = nodes[0].map("numbers").expires_after(2 * SECOND);
         for key in [key_of(&sim, 0), key_of(&sim, 1)] {
@@ -79,7 +78,7 @@ fn a_watch_has_the_latest_value_and_its_end() {
 
 #[test]
 fn equal_waits_share_their_calls_and_idle_ones_make_none() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let runs = std::sync::Arc::new(std::sync::atomic::AtomicU64::new(0));
         let counted = std::sync::Arc::clone(&runs);
         const IS_SET: Method<bool, (), Option<()>> = Method::new("is_set");
@@ -102,7 +101,7 @@ fn equal_waits_share_their_calls_and_idle_ones_make_none() {
 
 #[test]
 fn thousands_of_waits_and_a_reader_that_has_stopped_delay_no_leave() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(3, app).await;
         let tallies = map(&sim, 0, "plain");
         let wait = |key: u64| {
@@ -129,7 +128,7 @@ fn thousands_of_waits_and_a_reader_that_has_stopped_delay_no_leave() {
 
 #[test]
 fn a_test_with_waits_runs_the_same_way_each_time() {
-    test_kit::seeds([0]).twice().run(async |sim| {
+    crate::seeds([0]).twice().run(async |sim| {
         let nodes = sim.start(3, app).await;
         let tallies = map(&sim, 0, "plain");
         let wait = |number: u32| {

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
-use swimring::test_kit;
 use swimring::{Builder, Tick};
 use tokio::time::sleep;
 
@@ -42,7 +41,7 @@ impl Began {
 
 #[test]
 fn a_rolling_deploy_neither_repeats_nor_skips_a_period() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let began = Began::default();
         sim.start(3, began.app(SECOND, SECOND * 3 / 4)).await;
         sim.eventually("it runs", async || began.count() > 0).await;
@@ -61,7 +60,7 @@ fn a_rolling_deploy_neither_repeats_nor_skips_a_period() {
 
 #[test]
 fn a_crash_repeats_only_the_run_that_it_has_cut_off() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let began = Began::default();
         sim.start(3, began.app(SECOND, SECOND / 2)).await;
         for number in 0..3 {
@@ -83,7 +82,7 @@ fn a_crash_repeats_only_the_run_that_it_has_cut_off() {
 
 #[test]
 fn a_long_run_finishes_before_the_job_moves() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let began = Began::default();
         let nodes = sim.start(2, began.app(20 * SECOND, 15 * SECOND)).await;
         for node in &nodes {
@@ -100,7 +99,7 @@ fn a_long_run_finishes_before_the_job_moves() {
 
 #[test]
 fn a_clock_that_was_far_ahead_does_not_stop_the_job() {
-    test_kit::seeds([0]).run(async |sim| {
+    crate::seeds([0]).run(async |sim| {
         let began = Began::default();
         sim.start(1, began.app(SECOND, Duration::ZERO)).await;
         sim.set_clock_ahead(0, 3_600_000);

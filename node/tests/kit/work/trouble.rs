@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swimring::membership::Rng;
-use swimring::test_kit::{self, Sim};
+use swimring::test_kit::Sim;
 use swimring::{Builder, Shards};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -177,10 +177,10 @@ async fn run(sim: Sim, has_majority_rule: bool) {
 
 #[test]
 fn no_shard_runs_at_two_members_that_consider_each_other_present() {
-    test_kit::seeds([0]).run(async |sim| run(sim, false).await);
+    crate::seeds([0]).run(async |sim| run(sim, false).await);
 }
 
 #[test]
 fn with_the_majority_rule_no_shard_runs_twice_even_in_partitions() {
-    test_kit::seeds([0]).run(async |sim| run(sim, true).await);
+    crate::seeds([0]).run(async |sim| run(sim, true).await);
 }

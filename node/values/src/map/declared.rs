@@ -29,6 +29,7 @@ impl<K: ?Sized, V> MapOf<K, V> {
     ///
     /// # Panics
     /// If the name is empty, longer than 64 bytes, or `kv`. In a constant, that is an error of the build.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
         assert!(is_map_name(name), "the name of a map needs 1 to 64 bytes, and `kv` is taken");
         Self { name, policy: Policy { in_gap: InGap::Refuse, ..Policy::DEFAULT }, types: PhantomData }

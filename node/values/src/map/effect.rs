@@ -48,6 +48,7 @@ impl<V, A> Effect<V, A> {
     /// # Panics
     /// If it is 0.
     #[must_use]
+    #[track_caller]
     pub const fn at_once(mut self, limit: usize) -> Self {
         assert!(limit > 0, "no effect would ever run");
         self.limits.at_once = limit;
