@@ -1,12 +1,12 @@
 //! Runs the example of the documentation as a reader would: instances that share their sessions.
 
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::harness::{Response, TIMEOUT, Testbed, eventually, http_request, text};
+use crate::harness::{PROGRAM, Response, TIMEOUT, Testbed, eventually, http_request, text};
 
 struct Instance {
     process: Child,
@@ -52,16 +52,23 @@ impl Instance {
     }
 }
 
+/// The Cargo profile with which these tests were built.
+pub(crate) fn profile() -> &'static str {
+    match PROGRAM.rsplit('/').nth(1).expect("programs are in target/PROFILE") {
+        "debug" => "test",
+        other => other,
+    }
+}
+
 /// The path of an example's binary. Cargo builds examples together with all tests, but not for a single test target; then this
 /// builds it.
 pub(crate) fn program(name: &str) -> PathBuf {
-    let own = std::env::current_exe().expect("the test binary has a path");
-    let directory = own.ancestors().nth(2).expect("tests are in target/PROFILE/deps");
+    let directory = Path::new(PROGRAM).parent().expect("programs are in target/PROFILE");
     let program = directory.join("examples").join(name);
     if !program.exists() {
-        let release = directory.ends_with("release").then_some("--release");
         let mut build = Command::new(env!("CARGO"));
-        build.args(["build", "--locked", "--example", name]).args(release);
+        build.args(["build", "--locked", "--example", name, "--profile", profile()]);
+        build.arg("--target-dir").arg(directory.join(".."));
         let built = build.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("cargo runs");
         assert!(built.status.success(), "{}", text(&built.stderr));
     }

@@ -12,10 +12,13 @@ use crate::harness::{Node, Response, Testbed, http_request, text, wait_for_agree
 use crate::tokens::{ask, start, token_of};
 
 const CHECK_PASSES_WITHIN: Duration = Duration::from_secs(15);
-/// Without optimisation, the handshakes and rings of nine new nodes are too much for two cores.
-const JOIN_AT_ONCE: usize = if cfg!(debug_assertions) { 1 } else { 9 };
 /// The pause of the client between two writes, so that it leaves the CPUs to the nodes.
 const CLIENT_PAUSE: Duration = Duration::from_millis(10);
+
+/// Without optimisation, the handshakes and rings of nine new nodes are too much for two cores.
+fn join_at_once() -> usize {
+    if crate::example::profile() == "test" { 1 } else { 9 }
+}
 
 fn random_below(count: usize) -> usize {
     OperatingSystem.seed() as usize % count
@@ -145,7 +148,7 @@ fn a_group_grows_from_three_nodes_to_twelve_and_shrinks_again_without_losing_a_v
         let stopping = Stopping(&client);
         let threads = [(); 2].map(|()| scope.spawn(|| client.run()));
         while group.nodes.len() < 12 {
-            group.step("grow", &client, |group| group.grow_to(group.nodes.len() + JOIN_AT_ONCE));
+            group.step("grow", &client, |group| group.grow_to(group.nodes.len() + join_at_once()));
         }
         // Values have one copy, so only one node at a time may crash.
         group.step("kill -9", &client, Group::kill_any);

@@ -262,6 +262,7 @@ fn cargo(scratch: &Path, command: &str, arguments: &[&str]) -> Result<Output, Mu
         .arg("--target-dir")
         .arg(scratch.join("target"))
         .args(arguments)
+        .env("CARGO_INCREMENTAL", "1")
         .env("RUSTFLAGS", "-Awarnings")
         // Optimising across codegen units would recompile most of them for each mutant.
         .env("CARGO_PROFILE_MUTANT_LTO", "off")

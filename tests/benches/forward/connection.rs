@@ -12,7 +12,7 @@ pub(crate) fn connect(client: &Runtime, server: &Runtime) -> (Connection, Connec
     let made = rcgen::generate_simple_self_signed(vec!["bench".into()]).expect("the certificate can be created");
     let certificate = made.cert.der().clone();
     let key = rustls::pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("the key is valid");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(swimring_runtime::transport::crypto::provider());
     let tls = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("TLS 1.3")

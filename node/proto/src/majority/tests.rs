@@ -222,7 +222,7 @@ fn at_most_one_side_has_a_majority_and_all_nodes_have_one_after_healing() {
 #[test]
 #[ignore = "it takes minutes"]
 fn at_most_one_side_has_a_majority_in_five_thousand_schedules() {
-    for seed in 0..5_000 {
+    for seed in crate::testing::new_seeds(5_000) {
         run_schedule(seed);
     }
 }

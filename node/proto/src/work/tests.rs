@@ -236,7 +236,7 @@ fn no_shard_runs_twice_and_fences_rise_however_views_differ() {
 #[test]
 #[ignore = "it takes a minute"]
 fn the_same_holds_in_thousands_of_schedules() {
-    for seed in 100..20_000 {
+    for seed in crate::testing::new_seeds(20_000) {
         run_schedule(seed);
     }
 }

@@ -614,5 +614,7 @@ fn acknowledged_writes_survive_as_many_failures_as_there_are_copies() {
 #[test]
 #[ignore = "takes minutes"]
 fn acknowledged_writes_survive_in_thousands_of_schedules() {
-    run_all(1_000, 5_000);
+    // `.ci/long` builds this test with a new seed each time.
+    let first = option_env!("FIRST_SEED").map_or(1_000, |seed| seed.parse().expect("FIRST_SEED is a number"));
+    run_all(first, 5_000);
 }

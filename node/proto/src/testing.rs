@@ -1,0 +1,9 @@
+//! What the tests of several modules share.
+
+use std::ops::Range;
+
+/// The seeds of a long test. `.ci/long` builds it with a new `FIRST_SEED` each time.
+pub(crate) fn new_seeds(count: u64) -> Range<u64> {
+    let first = option_env!("FIRST_SEED").map_or(0, |seed| seed.parse().expect("FIRST_SEED is a number"));
+    first..first + count
+}
