@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::Mode;
 use super::history::{Action, History, KeyHistory, Operation, Partition};
 use crate::scenarios::report::{Property, Report};
 
@@ -56,12 +57,13 @@ fn stays_deleted(key: &KeyHistory<'_>, deletion: &Operation) -> bool {
 
 /// Checks that the stores have `counted` a lost write for each key that has certainly lost one.
 pub(super) fn check_losses_are_counted(
+    mode: Mode,
     history: &History,
     keys: &[KeyHistory<'_>],
     counted: usize,
     report: &mut Report,
 ) {
-    let losers: Vec<&KeyHistory<'_>> = keys.iter().filter(|key| has_conflict(history, key)).collect();
+    let losers: Vec<&KeyHistory<'_>> = keys.iter().filter(|key| has_conflict(mode, history, key)).collect();
     report.count("keys that have certainly lost a write", losers.len());
     report.count("lost writes that the stores have counted", counted);
     if let Some(first) = losers.first() {
@@ -79,14 +81,15 @@ pub(super) fn check_no_false_loss(history: &History, keys: &[KeyHistory<'_>], co
 }
 
 /// Whether an acknowledged write has certainly lost in a merge.
-fn has_conflict(history: &History, key: &KeyHistory<'_>) -> bool {
+fn has_conflict(mode: Mode, history: &History, key: &KeyHistory<'_>) -> bool {
     let is_put_on_two_sides = |partition: &Partition| {
         let puts = key.writes_of(Action::Put).filter(|put| put.is_done());
         let sides: BTreeSet<usize> = puts.filter_map(|put| partition.side_of(put)).collect();
         let is_last = |write: &&Operation| write.action != Action::Delete && write.time.end < partition.time.end;
         sides.len() > 1 && key.writes.iter().all(is_last)
     };
-    let puts_conflict = history.partitions.iter().any(is_put_on_two_sides);
+    // With the majority rule, the sides serve one after the other. So the later `put` is an ordinary overwrite.
+    let puts_conflict = mode == Mode::AllSidesServe && history.partitions.iter().any(is_put_on_two_sides);
     puts_conflict || key.writes_of(Action::Append).any(|append| key.has_lost(append))
 }
 

@@ -181,12 +181,12 @@ impl Run<'_> {
             Some(KeyHistory { key, before: self.before.get(&key)?, after: after.get(&key)?, writes: writes.collect() })
         };
         let keys: Vec<KeyHistory<'_>> = Key::all().filter_map(of_key).collect();
+        if self.setup.mode == Mode::Majority {
+            majority::check(&history, &keys, self.report);
+        }
         checks::check_values(&history, &keys, self.report);
         let counted = (self.cluster.lost_writes() - self.lost_before) as usize;
-        match self.setup.mode {
-            Mode::AllSidesServe => checks::check_losses_are_counted(&history, &keys, counted, self.report),
-            Mode::Majority => majority::check(&history, &keys, self.report),
-        }
+        checks::check_losses_are_counted(self.setup.mode, &history, &keys, counted, self.report);
         if !self.setup.has_timers {
             checks::check_no_false_loss(&history, &keys, counted, self.report);
         }
