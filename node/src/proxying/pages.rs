@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use hyper::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{HeaderMap, Response, StatusCode};
-use swimring_runtime::calls::NotReady;
 
 use super::headers::Protocol;
 
@@ -22,7 +21,8 @@ pub(crate) enum Problem {
     Loop,
     ClientLimit,
     NoInstance,
-    NotReady(NotReady),
+    /// With the reason.
+    NotReady(&'static str),
     Busy,
     // After the following ones, the request may have run.
     BrokenBody,
@@ -77,7 +77,7 @@ impl Problem {
             Self::NoInstance => {
                 (StatusCode::SERVICE_UNAVAILABLE, "no_instance", "The application is not available at the moment.")
             }
-            Self::NotReady(reason) => (StatusCode::SERVICE_UNAVAILABLE, "no_instance", reason.text()),
+            Self::NotReady(reason) => (StatusCode::SERVICE_UNAVAILABLE, "no_instance", reason),
             Self::Busy => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "busy",

@@ -114,7 +114,7 @@ impl Wrapped {
     /// Opens streams until an owner agrees. `is_lasting` is set for a WebSocket or an event stream.
     async fn open(&self, key: &Bytes, is_lasting: bool) -> Result<Agreed, Problem> {
         if let Some(reason) = self.failed_join() {
-            return Err(Problem::NotReady(reason));
+            return Err(Problem::NotReady(reason.text()));
         }
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
@@ -153,7 +153,7 @@ impl Wrapped {
         let service = &self.ownership.service;
         tracing::debug!(service, ?why, "no owner has taken a request");
         if let Some(reason) = self.ownership.node.host.calls().cause_of(why) {
-            return Problem::NotReady(reason);
+            return Problem::NotReady(reason.text());
         }
         match why {
             Why::Refused(Refusal::NoService) => {

@@ -8,16 +8,18 @@ use crate::tokens::{start, token_of};
 const CONTAINERFILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/deploy/Containerfile");
 
 fn in_image(command: &mut Command) -> &mut Command {
-    let file = std::fs::read_to_string(CONTAINERFILE).unwrap();
+    let file = std::fs::read_to_string(CONTAINERFILE).expect("the file exists");
     let settings = file.lines().filter_map(|line| line.strip_prefix("ENV ")).flat_map(str::split_whitespace);
-    command.env_remove("SWIMRING_LISTEN").envs(settings.map(|setting| setting.split_once('=').unwrap()))
+    command
+        .env_remove("SWIMRING_LISTEN")
+        .envs(settings.map(|setting| setting.split_once('=').expect("a variable has a value")))
 }
 
 /// The address that a node with this environment would listen on.
 fn listen_address(command: &mut Command) -> String {
-    let shown = text(&command.args(["config", "show"]).output().unwrap().stdout);
+    let shown = text(&command.args(["config", "show"]).output().expect("the command runs").stdout);
     let line = shown.lines().find_map(|line| line.strip_prefix("listen ")).expect("the option is shown");
-    line.split_whitespace().next().unwrap().into()
+    line.split_whitespace().next().expect("the option has a value").into()
 }
 
 #[test]
