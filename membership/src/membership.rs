@@ -528,6 +528,11 @@ impl Membership {
         self.me.confirmed && !self.me.stopped
     }
 
+    /// Whether this node has stopped before it joined, for example because its name is taken.
+    pub fn has_given_up_joining(&self) -> bool {
+        self.me.stopped && !self.joiner.joined
+    }
+
     /// The local health score. 0 is healthy; each point makes this node wait longer before it suspects a member.
     pub fn health(&self) -> u32 {
         self.health

@@ -26,6 +26,8 @@ pub struct View {
     digest: u128,
     me: Instance,
     confirmed: bool,
+    /// Such a process knows only the members that it happened to meet, and sends them no calls.
+    has_given_up_joining: bool,
     fence: u64,
     members: Members,
     owners: Arc<Owners>,
@@ -55,6 +57,7 @@ impl View {
             digest: membership.roster().digest(),
             me: membership.record().instance(),
             confirmed: membership.is_confirmed(),
+            has_given_up_joining: membership.has_given_up_joining(),
             fence: membership.fence(),
             members: membership.roster().members().clone(),
             owners: same.unwrap_or_else(owners),
@@ -181,6 +184,9 @@ impl View {
 
     /// Whether this node has joined its cluster, or at least knows who owns keys there.
     pub fn has_joined(&self) -> bool {
+        if self.has_given_up_joining {
+            return false;
+        }
         let is_joining = self.member(self.me.node).is_none_or(|own| own.record.phase() == Phase::Joining);
         !is_joining || !self.ring_members().is_empty()
     }
@@ -231,6 +237,9 @@ impl View {
     fn instance(&self, id: NodeId) -> Resolution {
         if id == self.me.node {
             return Resolution::Here;
+        }
+        if self.has_given_up_joining {
+            return Resolution::Nobody;
         }
         let present = self.member(id).filter(|member| member.state.is_present());
         present.map_or(Resolution::Nobody, |member| Resolution::There(member.record.instance()))

@@ -120,10 +120,10 @@ fn a_seed_of_another_cluster_is_reported_rather_than_the_missing_majority() {
 
 #[test]
 fn a_name_that_is_taken_is_reported() {
-    crate::seeds([0]).run(async |sim| {
+    // With the last two seeds, the refused process has learned of the other member.
+    crate::seeds([0, 6, 7]).run(async |sim| {
         sim.use_token();
-        // With a third node, the refused process might learn of it, and forward calls there.
-        sim.start(1, app).await;
+        sim.start(2, app).await;
         let instance = Instance::launch(&sim, |builder| builder.name(Name::new("n0").unwrap())).await;
         instance.assert_says("a name of its own").await;
     });
