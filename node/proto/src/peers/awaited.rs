@@ -47,7 +47,10 @@ impl Peers {
     /// a dial is in progress. If there will be no connection, [`poll_unreached`](Self::poll_unreached) reports it.
     pub fn connect(&mut self, now: Instant, peer: Peer, address: SocketAddr, to: Instance) {
         match self.route_to_process(now, peer, address, to.life) {
-            Route::Dialling => _ = self.awaited.by_peer.entry(peer).or_default().insert(to),
+            Route::Dialling => {
+                self.awaited.by_peer.entry(peer).or_default().insert(to);
+                self.dial_lone_target(now);
+            }
             route => self.awaited.unreached.push_back((to, self.why_unreached(peer, route))),
         }
     }

@@ -370,6 +370,21 @@ fn a_node_whose_handshakes_are_slow_makes_one_at_a_time() {
 }
 
 #[test]
+fn a_call_does_not_wait_for_the_dial_of_a_distant_member() {
+    let mut peers = peers(1);
+    peers.route(Instant::ORIGIN, target(2));
+    let slow = dialled(&mut peers);
+    let now = Instant::from_millis(900);
+    peers.handle_dialled(now, slow, ConnId(2), &hello(2, 2));
+    let mut call = |number| {
+        let to = peer(number);
+        peers.connect(now, to, to.address, swimring_membership::Instance { node: to.id, life: 1 });
+        begun(&mut peers).len()
+    };
+    assert_eq!([3, 4, 5, 6, 7, 8].map(&mut call), [1, 1, 1, 1, 0, 0]);
+}
+
+#[test]
 fn a_node_whose_timers_are_late_gives_its_dials_more_time() {
     let (mut peers, _) = dialling_many();
     peers.handle_timeout(Instant::from_millis(530));

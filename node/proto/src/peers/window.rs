@@ -14,6 +14,8 @@ use super::{Need, Peers};
 /// How many dials have a slot at once: at most, and while it is not known how long they take.
 const SLOTS_MAX: u128 = 64;
 const SLOTS_AT_FIRST: u128 = 12;
+/// The fewest slots for the dials that calls wait for, while no other targets are queued.
+const SLOTS_FOR_CALLS: usize = 4;
 /// There are only as many slots as dials would fit into this time, one after the other. With round trips of 80 ms that connects 40
 /// members a second. On an overloaded machine it leaves one.
 const SLOTS_SPAN: Duration = Duration::from_secs(1);
@@ -123,12 +125,23 @@ impl Peers {
 
     /// Dials queued targets while there are free slots.
     pub(super) fn dial_queued(&mut self, now: Instant) {
-        while !self.window.is_full()
-            && let Some((target, need)) = self.window.queued.pop_front()
-        {
-            if need == Need::NewConnection || self.connection_to(target).is_none() {
-                self.dial(now, target);
-            }
+        while !self.window.is_full() && self.window.queued() > 0 {
+            self.dial_next(now);
+        }
+    }
+
+    /// Lets a call pass a few slow dials. Without a backlog, these are slow because of their targets, and not because this node is
+    /// overloaded.
+    pub(super) fn dial_lone_target(&mut self, now: Instant) {
+        if self.window.queued() == 1 && self.window.slots.len() < SLOTS_FOR_CALLS {
+            self.dial_next(now);
+        }
+    }
+
+    fn dial_next(&mut self, now: Instant) {
+        let Some((target, need)) = self.window.queued.pop_front() else { return };
+        if need == Need::NewConnection || self.connection_to(target).is_none() {
+            self.dial(now, target);
         }
     }
 }
