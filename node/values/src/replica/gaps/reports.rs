@@ -33,6 +33,14 @@ impl OutageReport {
         Self { rings: vec![ring], lost: [(node, lost)].into(), is_over: true, ends_in_s: LASTS.as_secs() }
     }
 
+    /// Adds a member to an outage that is not over.
+    pub(in crate::replica) fn note_lost(&mut self, node: NodeId, lost: &Lost) {
+        if !self.is_over {
+            self.lost.entry(node).and_modify(|known| known.add(lost.clone())).or_insert_with(|| lost.clone());
+            self.ends_in_s = LASTS.as_secs();
+        }
+    }
+
     /// When a member was last heard, if it is lost.
     pub(in crate::replica) fn heard_at(&self, node: NodeId) -> Option<u64> {
         self.lost.get(&node).map(|lost| lost.heard_at)

@@ -12,7 +12,7 @@ use swimring_membership::{Instant, Name, NodeId, codec};
 use super::log::Checkpoint;
 use super::notes::{Losses, Moment};
 use super::{Coverage, History};
-use crate::replica::gaps::OutageReport;
+use crate::replica::gaps::{Lost, OutageReport};
 
 /// How long to wait for members whose values all have copies at those that are there. They may have later ones.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -142,6 +142,26 @@ impl Resumption {
         saved.facts.is_damaged || self.is_outdated(&saved.checkpoint)
     }
 
+    /// Adds the lacking members to the saved outages. They are not lost under the rings that the starting nodes have formed since.
+    pub(super) fn losses_with_lacking(&self) -> Losses {
+        let mut losses = self.losses.clone();
+        let has_owned_keys = |node: NodeId| self.losses.outages.iter().any(|outage| outage.involves(node));
+        for (node, name) in self.lacking.iter().filter(|(node, _)| has_owned_keys(**node)) {
+            let lost = Lost { name: name.clone(), life: 0, heard_at: self.served_until };
+            for outage in &mut losses.outages {
+                outage.note_lost(*node, &lost);
+            }
+        }
+        losses
+    }
+
+    /// What the node's directory has when it goes on at this HLC time.
+    pub(super) fn coverage_at(&self, time: u64) -> Coverage {
+        // If the machines' clocks are behind, no time has passed since the cluster served. An empty directory still lacks its values.
+        let begins = if self.lacking.is_empty() { time } else { time.max(self.served_until + 1) };
+        self.coverage.unwrap_or(Coverage::begun_at(begins))
+    }
+
     /// Whether these files have their node's changes for as long as the cluster has served.
     fn is_current(&self, saved: &Saved) -> bool {
         !self.is_outdated(&saved.checkpoint) && !saved.facts.coverage.ends_before(self.served_until)
@@ -199,6 +219,13 @@ impl<'a> Round<'a> {
         self.files()
             .filter(move |saved| saved.facts.losses.is_some() && has_served(&saved.checkpoint))
             .chain(self.latest())
+    }
+
+    /// Whether a witness is damaged, and a whole one tells of the same side. The damaged one may have lost its last notes, and
+    /// report rings under which no value has been for long.
+    fn has_better_witness_than(&self, saved: &Saved) -> bool {
+        let is_better = |other: &Saved| !other.facts.is_damaged && other.checkpoint.members == saved.checkpoint.members;
+        saved.facts.is_damaged && self.witnesses().any(is_better)
     }
 
     /// Whether a member serves the values that the files belong to.
@@ -311,7 +338,8 @@ impl Start {
     /// The outages that the witnesses have saved. The files of 0.1.2 do not say which member had which keys.
     fn saved_outages(&self, round: &Round<'_>, lacking: &BTreeMap<NodeId, String>) -> Vec<OutageReport> {
         if round.latest().is_some_and(|saved| saved.facts.losses.is_some()) {
-            let losses = round.witnesses().filter_map(|saved| saved.facts.losses.as_ref());
+            let witnesses = round.witnesses().filter(|saved| !round.has_better_witness_than(saved));
+            let losses = witnesses.filter_map(|saved| saved.facts.losses.as_ref());
             return losses.flat_map(|losses| &losses.outages).cloned().collect();
         }
         let has_gap = lacking.len() > usize::from(self.copies).min(round.needed().len().saturating_sub(1));
@@ -414,6 +442,28 @@ mod tests {
             awaits("c"),
             "a had handed over to c"
         );
+    }
+
+    #[test]
+    fn an_empty_directory_lacks_its_values_even_if_no_time_seems_to_have_passed() {
+        let of = |node| starting(saved(node, 100, "abc", 1));
+        let [resumption, _] = decide(&[], &[of("b"), of("c")]);
+        assert!(!resumption.unwrap().coverage_at(100).has(100));
+    }
+
+    #[test]
+    fn the_outages_in_damaged_files_count_only_if_no_whole_files_tell_of_the_same_members() {
+        let outages_with = |members| {
+            let mut whole = saved("a", 100, "ab", 1);
+            whole.facts.losses = Some(Losses::default());
+            let mut damaged = saved("b", 99, members, 1);
+            damaged.facts.is_damaged = true;
+            let outages = vec![OutageReport::of_unknown_ring([NodeId::MAX].into_iter())];
+            damaged.facts.losses = Some(Losses { outages, ..Losses::default() });
+            let [resumption, _] = decide(&[whole], &[starting(damaged)]);
+            resumption.unwrap().losses.outages.len()
+        };
+        assert_eq!(["ab", "b"].map(outages_with), [0, 1]);
     }
 
     #[test]

@@ -6,13 +6,11 @@ use swimring_membership::codec::Slice;
 use swimring_membership::{Instance, Instant};
 use swimring_proto::footprint::log_bytes_max;
 
-use super::Coverage;
 use super::notes::Moment;
 use super::reading::Reader;
 use super::start::{Resumption, Saved};
 use crate::replica::Replica;
 use crate::replica::entries::{Change, deletion_ends};
-use crate::replica::gaps::Lost;
 use crate::replica::guesses::{EARLIEST_TIME, written_at};
 use crate::replica::message::Item;
 use crate::replica::peer::VersionRef;
@@ -60,23 +58,16 @@ impl<W> Replica<W> {
         self.clock.hear(now, resumption.time_of_files);
         self.saving.history.hear(resumption.history);
         self.saving.complete_until = resumption.complete_until;
-        self.saving.coverage = resumption.coverage.or(Some(Coverage::begun_at(self.time(now))));
+        self.saving.coverage = Some(resumption.coverage_at(self.time(now)));
         self.saving.logged_until = self.time(now);
         self.saving.is_exact = self.entries.is_empty() && self.entries.deleted() == 0;
 
-        let losses = resumption.losses.clone();
+        let losses = resumption.losses_with_lacking();
         self.missing.hear(now, losses.missing, |node| node == self.config.me || self.peers.contains(&node));
         if let Some(view) = &self.view {
             self.gaps.hear(now, &view.ring, losses.outages);
         }
-        for (node, name) in &resumption.lacking {
-            if resumption.losses.outages.iter().any(|outage| outage.involves(*node)) {
-                self.gaps.note_lost(
-                    now,
-                    *node,
-                    &Lost { name: name.clone(), life: 0, heard_at: resumption.served_until },
-                );
-            }
+        for node in resumption.lacking.keys() {
             if *node != self.config.me && !self.peers.contains(node) {
                 self.missing.note_down(now, Instance { node: *node, life: 0 });
             }
