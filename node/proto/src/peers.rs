@@ -318,7 +318,9 @@ impl Peers {
     pub fn handle_dialled(&mut self, now: Instant, dial: DialId, conn: ConnId, hello: &Hello) {
         match self.end_dial(dial) {
             Some(Dial { target, began }) => {
-                self.window.note_success(now, now.since(began));
+                if !self.may_have_met_outage(target) {
+                    self.window.note_success(now, now.since(began));
+                }
                 self.on_dialled(now, target, conn, hello);
             }
             None => self.commands.push_back(Command::Close { conn, why: Goodbye::Late }),

@@ -378,10 +378,25 @@ fn a_call_does_not_wait_for_the_dial_of_a_distant_member() {
     peers.handle_dialled(now, slow, ConnId(2), &hello(2, 2));
     let mut call = |number| {
         let to = peer(number);
-        peers.connect(now, to, to.address, swimring_membership::Instance { node: to.id, life: 1 });
+        peers.connect(now, to, to.address, Instance { node: to.id, life: 1 });
         begun(&mut peers).len()
     };
     assert_eq!([3, 4, 5, 6, 7, 8].map(&mut call), [1, 1, 1, 1, 0, 0]);
+}
+
+#[test]
+fn a_dial_that_has_waited_for_the_end_of_a_partition_does_not_delay_the_next_detection() {
+    let mut peers = peers(1);
+    peers.route(Instant::ORIGIN, target(2));
+    let across = dialled(&mut peers);
+    peers.handle_accepted(Instant::from_millis(1_000), ConnId(1), &hello(2, 2));
+    let now = Instant::from_millis(1_900);
+    run_until(&mut peers, now);
+    peers.handle_dialled(now, across, ConnId(2), &hello(2, 2));
+
+    peers.route(now, target(3));
+    run_until(&mut peers, now + Duration::from_millis(100));
+    assert!(!peers.is_dial_pending(target(3)), "its silence counts");
 }
 
 #[test]

@@ -106,6 +106,12 @@ impl Peers {
         has_slot || self.window.queued.iter().any(|(queued, _)| *queued == target)
     }
 
+    /// Whether a dial that has succeeded may have waited for the end of a partition, and so says nothing about load. That is likely
+    /// if the dial before it has failed, or if one of the other end has overtaken it.
+    pub(super) fn may_have_met_outage(&self, target: Target) -> bool {
+        self.failures.contains_key(&target) || self.connection_to(target).is_some()
+    }
+
     /// Whether any target waits for its first dial.
     #[doc(hidden)]
     pub fn has_dials_queued(&self) -> bool {
