@@ -11,7 +11,7 @@ fn root() -> PathBuf {
 /// The names of `package` and of all its normal dependencies, direct and indirect.
 fn dependencies(package: &str, more: &[&str]) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "-p", package, "-e", "normal", "--prefix", "none", "--locked", "--offline"])
+        .args(["tree", "-p", package, "-e", "normal", "--prefix", "none", "--locked"])
         .args(more)
         .current_dir(root())
         .output()
