@@ -46,8 +46,9 @@ fn of_two_clients_that_rename_one_key_only_one_gets_the_value() {
         assert!(answers.contains(&"+OK $3 new".into()), "{answers:?}");
         assert!(answers.contains(&"-ERR no such key $3 old".into()), "{answers:?}");
 
-        race(&nodes, [format!("RENAME mine{key} yours{key}"), format!("RENAME yours{key} mine{key}")]);
-        assert_ne!(talk(&nodes[0], &format!("EXISTS mine{key} yours{key}")), ":0");
+        let crossed = [format!("RENAME mine{key} yours{key}"), format!("RENAME yours{key} mine{key}")];
+        assert_eq!(race(&nodes, crossed), ["+OK"; 2]);
+        assert_eq!(talk(&nodes[0], &format!("EXISTS mine{key} yours{key}")), ":1");
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::slice::from_ref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,7 @@ use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
 use swimring_values::store::{Step, Store};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::keyed::{Target, ask, other_release, result};
 use crate::commands::renames::{DUMP, RESTORE, no_such_key};
@@ -27,6 +28,9 @@ use crate::commands::{database_of, tag};
 
 /// The service that runs a [`Transfer`] at the owner of its source. Since 0.1.3.
 pub(crate) const SERVICE: &str = "swimring.redis.rename";
+
+/// About the time of one attempt to rename a key.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
 
 /// A key of a database.
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
@@ -129,7 +133,13 @@ impl Transfer {
     /// Deletes the source once the target has its latest version. Despite the reservation, the source can change: by another rename, after
     /// it has moved to another owner, or at an owner with 0.1.2.
     async fn remove_source(&self, calls: &Arc<Calls>, mut version: u64) -> Result<(), Reply> {
+        let mut pause = FIRST_PAUSE;
         while !self.source.delete_unless_changed(calls, version).await? {
+            // Two renames in opposite directions would change each other's source for ever. One lets the other finish.
+            if self.source.name.0 > self.target.name.0 {
+                sleep(pause).await;
+                pause *= 2;
+            }
             let replaces = true;
             let Copying::Done(later) = self.copy(calls, replaces).await? else { return Err(no_such_key()) };
             version = later;
