@@ -264,10 +264,7 @@ impl<'a> StreamHeader<'a> {
 
     /// The whole frame.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = alloc::vec![0; PREFIX_BYTES];
-        codec::encode(self, &mut out);
-        write_prefix(Self::KIND, 0, 0, &mut out);
-        out
+        encode_opening(Self::KIND, self)
     }
 
     /// Decodes the header of a frame. `None` if the frame has another kind.
@@ -277,6 +274,51 @@ impl<'a> StreamHeader<'a> {
     pub fn decode(prefix: &Prefix, header: &'a [u8]) -> Result<Option<Self>, Malformed> {
         (prefix.kind == Self::KIND).then(|| codec::decode_known_borrowed(header)).transpose()
     }
+}
+
+/// The first frame of an exchange, which is a stream for one request without a deadline. Only for members with
+/// [`EXCHANGES`](swimring_membership::Formats::EXCHANGES): earlier releases close the connection.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ExchangeHeader<'a> {
+    /// The name of the service.
+    pub service: &'a str,
+    /// The key.
+    #[serde(borrow)]
+    pub key: Slice<'a>,
+    /// Whether the request follows only once the other end has shown that it is alive.
+    pub asks_first: bool,
+}
+
+impl<'a> ExchangeHeader<'a> {
+    const KIND: u8 = 12;
+
+    /// The header of an exchange with the owner of `key`.
+    pub fn new(service: &'a str, key: &'a [u8], asks_first: bool) -> Self {
+        Self { service, key: Slice(key), asks_first }
+    }
+
+    /// The whole frame.
+    pub fn encode(&self) -> Vec<u8> {
+        encode_opening(Self::KIND, self)
+    }
+
+    /// Decodes the header of a frame. `None` if the frame has another kind.
+    ///
+    /// # Errors
+    /// If the header is malformed. The peer is at fault.
+    pub fn decode(prefix: &Prefix, header: &'a [u8]) -> Result<Option<Self>, Malformed> {
+        (prefix.kind == Self::KIND).then(|| codec::decode_known_borrowed(header)).transpose()
+    }
+}
+
+/// The first frame of a stream, which has no body.
+fn encode_opening(kind: u8, header: &impl Serialize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(usual_frame_bytes(0));
+    out.resize(PREFIX_BYTES, 0);
+    codec::encode(header, &mut out);
+    write_prefix(kind, 0, 0, &mut out);
+    out
 }
 
 /// What precedes the header of a frame: lengths, kind and version.

@@ -25,6 +25,8 @@ impl Formats {
     pub const MAJORITY: Self = Self(16);
     /// Effects: the node runs the effects of the values that it owns, and accepts messages from other values.
     pub const EFFECTS: Self = Self(32);
+    /// Exchanges: the node accepts them for its routers, and reads the context of a request that comes on a long stream.
+    pub const EXCHANGES: Self = Self(64);
     /// All formats that this release understands.
     pub const OWN: Self = Self(
         Self::RELAYED_PACKETS.0
@@ -32,7 +34,8 @@ impl Formats {
             | Self::ENTITIES.0
             | Self::COLLECTIONS.0
             | Self::MAJORITY.0
-            | Self::EFFECTS.0,
+            | Self::EFFECTS.0
+            | Self::EXCHANGES.0,
     );
 
     /// Whether all formats in `others` are among these.

@@ -633,7 +633,7 @@ impl Builder {
         self.add_stream_service(name, StreamService::new(true, handler))
     }
 
-    fn add_stream_service(mut self, name: &str, service: StreamService) -> Self {
+    pub(crate) fn add_stream_service(mut self, name: &str, service: StreamService) -> Self {
         let replaced = self.host.stream_services.insert(name.into(), service);
         self.check_service_name(name, replaced.is_some())
     }

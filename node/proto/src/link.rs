@@ -33,6 +33,9 @@ mod upkeep;
 /// After this much silence on a connection, the other end is asked for its clock before it gets a call that must not run
 /// twice: it may have closed the connection, and the notice may have been lost.
 const TRUSTED_SILENCE: Duration = Duration::from_secs(3);
+/// The same for the request of an exchange that must not run twice. If it were sent to a process that has just crashed, its
+/// outcome would be unknown. A longer time fails more requests in a crash, and a shorter one costs more round trips.
+const TRUSTED_SILENCE_OF_EXCHANGES: Duration = Duration::from_millis(5);
 /// After this time the clocks are compared again before any call. By then they may have drifted 0.2 s apart.
 const CLOCK_TRUSTED_FOR: Duration = Duration::from_secs(200);
 
@@ -206,6 +209,13 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     /// The connection that calls use.
     pub fn preferred(&self) -> Option<ConnId> {
         self.conns.first().map(|conn| conn.id)
+    }
+
+    /// Whether the other process has to show that it is alive before it gets the request of an exchange.
+    #[doc(hidden)]
+    pub fn must_ask_first(&self, now: Instant, may_run_twice: bool) -> bool {
+        let trusted = if may_run_twice { TRUSTED_SILENCE } else { TRUSTED_SILENCE_OF_EXCHANGES };
+        self.conns.first().is_none_or(|conn| conn.is_quiet(now, trusted))
     }
 
     /// Whether something waits for [`take`](Self::take).

@@ -2,7 +2,7 @@
 //! `proto`.
 //!
 //! The caller's own task drives a call with an [`OutboundCall`](outbound_call::OutboundCall). One
-//! [`Link`](swimring_proto::link::Link) carries everything between two processes, over four kinds of QUIC streams:
+//! [`Link`](swimring_proto::link::Link) carries everything between two processes, over five kinds of QUIC streams:
 //!
 //! | module | one QUIC stream carries |
 //! |---|---|
@@ -10,6 +10,7 @@
 //! | `large_bodies` | one request or response above 64 KiB |
 //! | `duplex` | one call whose bodies are written and read in chunks |
 //! | `long_streams` | bytes in both directions, without a call or a deadline |
+//! | `long_streams::exchanges` | one request and its response, as messages, without a deadline |
 //!
 //! Mutexes are locked in the order of `rank` and never held across an await. No application code runs under a lock,
 //! except under a caller thread's own cache (`local.rs`).

@@ -212,7 +212,7 @@ async fn forward(
 fn connection_kind(request: &Request<Upload>, protocol: Protocol) -> ConnectionKind {
     match protocol {
         Protocol::Grpc => ConnectionKind::Http2,
-        Protocol::Http if !asks_for_events(request) => ConnectionKind::Any,
+        Protocol::Http if !asks_for_events(request.method(), request.headers()) => ConnectionKind::Any,
         Protocol::Http | Protocol::WebSocket => ConnectionKind::Lasting,
     }
 }

@@ -2,7 +2,7 @@
 
 use hyper::header::{self, ACCEPT, CONNECTION, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE};
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Method, Request, Version};
+use hyper::{HeaderMap, Method, Version};
 use smallvec::SmallVec;
 
 use super::pages::Problem;
@@ -89,8 +89,8 @@ impl Protocol {
 }
 
 /// Whether the client of a request expects an event stream.
-pub(crate) fn asks_for_events<B>(request: &Request<B>) -> bool {
-    request.method() == Method::GET && has_element(request.headers(), &ACCEPT, "text/event-stream")
+pub(crate) fn asks_for_events(method: &Method, headers: &HeaderMap) -> bool {
+    method == Method::GET && has_element(headers, &ACCEPT, "text/event-stream")
 }
 
 /// Removes the hop-by-hop headers, and those for which `is_unwanted` holds.

@@ -6,7 +6,7 @@ use hyper::{HeaderMap, Response, StatusCode};
 
 use super::headers::Protocol;
 
-const OUTCOME: HeaderName = HeaderName::from_static("x-swimring-outcome");
+pub(crate) const OUTCOME: HeaderName = HeaderName::from_static("x-swimring-outcome");
 
 /// Why the proxy sends an error of its own.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

@@ -1,4 +1,4 @@
-//! A request at the node that has accepted it: runs it here or forwards it, and ends its response when its key moves.
+//! A request at the node that has accepted it: a layer on each route finds its key, and runs it here or forwards it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -6,50 +6,91 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
+use axum::routing::Route;
+use axum::{Extension, Router};
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::future::Either;
+use futures_util::{FutureExt, TryFutureExt};
+use hyper::Method;
 use hyper::body::Body as _;
-use hyper::header::CONTENT_LENGTH;
 use hyper::http::request::Parts;
-use hyper::http::response;
-use hyper::upgrade::OnUpgrade;
-use hyper::{Method, StatusCode, Version};
-use hyper_util::rt::TokioIo;
-use tower::ServiceExt;
+use tower::layer::layer_fn;
+use tower::{Service, service_fn};
 
 use super::Wrapped;
-use super::forwarding::{Connection, Forwarded};
-use super::heads::{self, ClientSocket};
-use crate::NodeId;
-use crate::proxying::bodies::{Carrier, Download};
-use crate::proxying::endings::{Content, Ending};
-use crate::proxying::headers::{Protocol, clean_response};
+use super::context::{RequestContext, is_untouched};
+use super::responses::{Answered, Asked};
+use super::tunnel::ClientSocket;
+use crate::proxying::headers::{Protocol, is_reserved, remove_where};
 use crate::proxying::pages::{ErrorFormat, Problem};
-use crate::proxying::websocket;
 use crate::ring::KEY_BYTES_MAX;
 
-/// What the response to a request with a key depends on.
-struct Exchange {
-    key: Bytes,
-    protocol: Protocol,
-    is_get: bool,
+/// A request on its way to the owner of its key, without its body.
+pub(super) struct KeyedRequest {
+    pub(super) key: Bytes,
+    pub(super) protocol: Protocol,
+    /// Without extensions.
+    pub(super) head: Parts,
+    pub(super) context: RequestContext,
+}
+
+/// Marks a request that has matched a route, and not a fallback.
+#[derive(Copy, Clone)]
+struct Routed;
+
+/// One route or fallback of the application.
+struct Endpoint {
+    route: Route,
+    wrapped: Arc<Wrapped>,
+}
+
+/// Returns a router with the same routes and fallbacks, which run at the owners of keys.
+pub(super) fn intercept(router: Router, wrapped: Arc<Wrapped>) -> Router {
+    let router = router.layer(layer_fn(move |route| {
+        let endpoint = Arc::new(Endpoint { route, wrapped: Arc::clone(&wrapped) });
+        service_fn(move |request| endpoint.answer(request))
+    }));
+    if router.has_routes() { router.route_layer(Extension(Routed)) } else { router }
+}
+
+impl Endpoint {
+    /// No async function, so that the future of a local request stays small.
+    fn answer(&self, request: Request) -> impl Future<Output = Result<Response, Infallible>> + use<> {
+        let wrapped = Arc::clone(&self.wrapped);
+        let (mut head, body) = request.into_parts();
+        let is_for_fallback = head.extensions.remove::<Routed>().is_none();
+        let key = wrapped.key_from.find(&head);
+        if let Some(key) = &key {
+            remove_where(&mut head.headers, is_reserved);
+            let may_go_on = is_untouched(&head) && check(key, &head).is_ok();
+            let Some(owned) = may_go_on.then(|| wrapped.ownership.claim(key)).flatten() else {
+                return Either::Right(wrapped.reroute(key.clone(), head, body, is_for_fallback).map(Ok).boxed());
+            };
+            head.extensions.insert(owned);
+        }
+        let asked = Asked::new(key, &head);
+        let running = self.route.clone().call(Request::from_parts(head, body));
+        Either::Left(running.map_ok(move |response| {
+            let owner = wrapped.ownership.node.id();
+            wrapped.relay(asked, Answered { owner, response })
+        }))
+    }
+}
+
+fn check(key: &[u8], head: &Parts) -> Result<(), Problem> {
+    if key.len() > KEY_BYTES_MAX {
+        return Err(Problem::LongKey);
+    }
+    if head.method == Method::CONNECT {
+        return Err(Problem::Method);
+    }
+    Ok(())
 }
 
 impl Wrapped {
-    /// Answers a request of a client.
-    pub(super) async fn answer(&self, request: Request) -> Response {
-        let is_head = request.method() == Method::HEAD;
-        let mut response = self.handle_or_forward(request).await;
-        if is_head && response.body().is_end_stream() {
-            // axum would take an empty body for the length of a response that has none.
-            *response.body_mut() = Body::from_stream(stream::empty::<Result<Bytes, Infallible>>());
-        }
-        response
-    }
-
-    async fn handle_or_forward(&self, request: Request) -> Response {
-        let (mut head, body) = request.into_parts();
-        let Some(key) = self.key_from.find(&head) else { return self.run_without_key(head, body).await };
+    /// Takes a request off its route, and gives it to the router at the owner of its key. That can be this node, if the request
+    /// has something that would not reach another one.
+    async fn reroute(self: Arc<Self>, key: Bytes, mut head: Parts, body: Body, is_for_fallback: bool) -> Response {
         let has_body = !body.is_end_stream();
         let socket = ClientSocket::take(&mut head, has_body);
         let protocol = match Protocol::of(&head, has_body) {
@@ -59,116 +100,23 @@ impl Wrapped {
             other => other,
         };
         let format = ErrorFormat::of(protocol, &head.headers);
-        let exchange = Exchange { key, protocol, is_get: head.method == Method::GET };
-        self.run_at_owner(&exchange, head, body, socket).await.unwrap_or_else(|problem| problem.response(format))
-    }
-
-    /// Passes a request to the router at this node.
-    pub(super) async fn run(&self, head: Parts, body: Body) -> Response {
-        let Ok(response) = self.router.clone().oneshot(Request::from_parts(head, body)).await;
-        response
-    }
-
-    /// Such a request runs unchanged. But a response without a length has to end when the server does, which would wait for it forever.
-    async fn run_without_key(&self, head: Parts, body: Body) -> Response {
-        let is_get = head.method == Method::GET;
-        let (head, body) = self.run(head, body).await.into_parts();
-        if has_length(&head, &body) {
-            return Response::from_parts(head, body);
+        if let Err(problem) = check(&key, &head) {
+            return problem.response(format);
         }
-        let ending = Ending::new(self.closing.clone().cancelled_owned(), self.drain, Content::of(&head, is_get));
-        Response::from_parts(head, Body::new(Download::new(body, (), Some(ending))))
-    }
-
-    async fn run_at_owner(
-        &self,
-        exchange: &Exchange,
-        mut head: Parts,
-        body: Body,
-        socket: Option<ClientSocket>,
-    ) -> Result<Response, Problem> {
-        if exchange.key.len() > KEY_BYTES_MAX {
-            return Err(Problem::LongKey);
-        }
-        heads::prepare(&mut head, exchange.protocol, !body.is_end_stream())?;
-        // A WebSocket takes a stream even to this node, so that the relay can close it between two frames.
-        if socket.is_none()
-            && let Some(owned) = self.ownership.claim(&exchange.key)
-        {
-            head.extensions.insert(owned);
-            let (head, body) = self.run(head, body).await.into_parts();
-            return self.relay_body(exchange, self.ownership.node.id(), head, body, ());
-        }
-        // Boxed, so that local requests do not pay for the size of this future.
-        let forwarding = Box::pin(self.forward(&exchange.key, exchange.protocol, head, body));
-        let Forwarded { response, connection } = forwarding.await?;
-        let (head, body) = response.into_parts();
-        if head.status == StatusCode::SWITCHING_PROTOCOLS {
-            return self.relay_websocket(exchange, head, socket.ok_or(Problem::NoAnswer)?, connection);
-        }
-        if let Some(socket) = socket {
-            socket.check_refusal(&head)?;
-        }
-        self.relay_body(exchange, connection.owner, head, Body::new(body), connection)
-    }
-
-    fn relay_body(
-        &self,
-        exchange: &Exchange,
-        owner: NodeId,
-        mut head: response::Parts,
-        body: Body,
-        carrier: impl Carrier + Send + Unpin + 'static,
-    ) -> Result<Response, Problem> {
-        clean_response(&mut head.headers)?;
-        // A handler at this node sets no version.
-        head.version = if exchange.protocol == Protocol::Grpc { Version::HTTP_2 } else { Version::HTTP_11 };
-        let content = (!has_length(&head, &body)).then(|| Content::of(&head, exchange.is_get));
-        let ending = content.map(|content| Ending::new(self.ending(&exchange.key, owner), self.drain, content));
-        Ok(Response::from_parts(head, Body::new(Download::new(body, carrier, ending))))
-    }
-
-    fn relay_websocket(
-        &self,
-        exchange: &Exchange,
-        mut head: response::Parts,
-        client: ClientSocket,
-        connection: Connection,
-    ) -> Result<Response, Problem> {
-        let handler = head.extensions.remove::<OnUpgrade>().ok_or(Problem::NoAnswer)?;
-        clean_response(&mut head.headers)?;
-        client.accept(&mut head);
-        let ending = self.ending(&exchange.key, connection.owner);
-        let drain = self.drain;
-        tokio::spawn(async move {
-            let _open = connection;
-            if let (Ok(client), Ok(handler)) = tokio::join!(client.upgrade, handler) {
-                websocket::relay(TokioIo::new(client), TokioIo::new(handler), ending, drain).await;
-            }
-        });
-        Ok(Response::from_parts(head, Body::empty()))
-    }
-
-    /// Waits until a stream has to end: its key has moved, this node leaves, or its server shuts down.
-    ///
-    /// [`LongStream::ending`](crate::LongStream::ending) would not do. It also fires when the handler has finished, and a slow client would
-    /// then lose the last messages.
-    fn ending(&self, key: &Bytes, owner: NodeId) -> impl Future<Output = ()> + Send + Sync + use<> {
-        let key = key.clone();
-        let ownership = Arc::clone(&self.ownership);
-        let closing = self.closing.clone();
-        async move {
-            let leaving = &ownership.node.host.calls().long_streams.leaving;
-            tokio::select! {
-                biased;
-                () = closing.cancelled() => {}
-                () = leaving.cancelled() => {}
-                () = ownership.moved(&key, owner) => {}
-            }
+        let asked = Asked::new(Some(key.clone()), &head);
+        let context = RequestContext::take(&mut head, is_for_fallback);
+        let request = KeyedRequest { key, protocol, head, context };
+        let answered = if let Some(socket) = socket {
+            // Even to this node, so that the relay can close it between two frames.
+            Box::pin(self.tunnel_websocket(request, socket)).await
+        } else if let Some(owned) = self.ownership.claim(&request.key) {
+            Ok(self.run_here(request, body, owned).await)
+        } else {
+            self.forward(request, body).await
+        };
+        match answered {
+            Ok(answered) => self.relay(asked, answered),
+            Err(problem) => problem.response(format),
         }
     }
-}
-
-fn has_length(head: &response::Parts, body: &Body) -> bool {
-    body.size_hint().exact().is_some() || head.headers.contains_key(CONTENT_LENGTH)
 }

@@ -1,155 +1,149 @@
-//! Sends a request to the owner of its key, on a long stream of its own. No byte of it is sent before the owner has agreed.
+//! Gets a request to the owner of its key, in an exchange. Tries again for as long as the request has not run.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use bytes::Bytes;
-use hyper::body::{Body as _, Incoming};
-use hyper::http::request::Parts;
-use hyper::{Request, Response, Version};
+use axum::extract::Request;
+use hyper::body::Body as _;
+use hyper::header::EXPECT;
 use swimring_runtime::calls::NotReady;
-use tokio::io::AsyncReadExt;
+use swimring_runtime::calls::long_streams::exchanges::{Exchange, NotOpened};
+use swimring_runtime::calls::long_streams::messages::{Encoded, MessageWriter, NoMessage};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::serving::{CROWDED, READY};
-use super::{Wrapped, heads};
+use super::application::resume_panic;
+use super::bodies::{Incoming, Outgoing};
+use super::entry::KeyedRequest;
+use super::responses::Answered;
+use super::wire::{Head, Part, RequestHead};
+use super::{Owned, Wrapped};
+use crate::Why;
 use crate::forwarder::wire::Refusal;
-use crate::proxying::bodies::{Carrier, Upload};
-use crate::proxying::early_answers::ReadToEnd;
+use crate::proxying::bodies::{Carrier, Download};
 use crate::proxying::headers::{Protocol, asks_for_events};
 use crate::proxying::pages::Problem;
-use crate::proxying::sender::Sender;
-use crate::streaming::StreamIo;
-use crate::{NodeId, StreamRequest, Why};
 
 /// How long a request waits for an owner that takes it. That is enough to detect that a node has died.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// The pause after an owner has accepted a stream, and then not taken its request.
-const RETRY_AFTER: Duration = Duration::from_millis(20);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+/// The pause after the first attempt. It doubles with each further one.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// The response of an owner, with the connection that carries its body.
-pub(super) struct Forwarded {
-    pub(super) response: Response<Incoming>,
-    pub(super) connection: Connection,
-}
-
-/// The HTTP connection of one request. Dropping it cancels the request.
-pub(super) struct Connection {
-    pub(super) owner: NodeId,
-    /// `None` once the response is complete.
-    sender: Option<Sender<Body>>,
-    _lasting_permit: Option<OwnedSemaphorePermit>,
-}
-
-impl Carrier for Connection {
-    /// hyper closes the connection once it has sent the rest of the request.
-    fn give_back(mut self) {
-        self.sender = None;
-    }
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        if let Some(sender) = self.sender.take() {
-            sender.abort();
-        }
-    }
-}
-
-/// A stream whose owner waits for the request.
-struct Agreed {
-    owner: NodeId,
-    io: StreamIo,
+/// Where a request has ended up.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+enum Delivery {
+    /// Another node has taken it.
+    Taken(Exchange),
+    /// It was sent, and its owner was lost. It may have run.
+    Lost,
+    /// Its key has moved to this node.
+    Here(Owned),
+    /// Its owner needs a tunnel.
+    EarlierRelease,
 }
 
 impl Wrapped {
-    /// Sends a request to the owner of `key`. If that fails without a response, a request that may run twice goes to the next owner.
-    pub(super) async fn forward(
-        &self,
-        key: &Bytes,
-        protocol: Protocol,
-        mut head: Parts,
-        body: Body,
-    ) -> Result<Forwarded, Problem> {
-        heads::pack_client(&mut head);
-        let mut request = Request::from_parts(head, Upload::default());
-        // As at this node, only the application's layers limit how long a body may pause. They may also have replaced the body, so it
-        // is not checked like one of HTTP/2.
-        let uploaded = (!body.is_end_stream()).then(|| Upload::attach(&mut request, body, true, false));
-        let spare = Upload::spare(&request, protocol);
-        let is_lasting = protocol == Protocol::WebSocket || asks_for_events(&request);
-        let problem = match self.send(key, request, is_lasting).await {
-            Ok(forwarded) => return Ok(forwarded),
-            Err(problem) => problem,
+    /// If the owner is lost without a response, a request that may run twice goes to the next owner.
+    pub(super) async fn forward(&self, request: KeyedRequest, body: Body) -> Result<Answered, Problem> {
+        let head = &request.head;
+        let mut may_run_twice =
+            body.is_end_stream() && head.method.is_idempotent() && request.protocol != Protocol::Grpc;
+        let permit = asks_for_events(&head.method, &head.headers).then(|| self.lasting_permit()).transpose()?;
+        let mut body = Outgoing::new(body);
+        // Reading the body would make the server send `100 Continue`, which is up to the handler.
+        if !head.headers.contains_key(EXPECT) {
+            body.gather_from_server().await;
+        }
+        let mut delivery = self.deliver(&request, &mut body, may_run_twice).await?;
+        let is_repeated = may_run_twice && matches!(delivery, Delivery::Lost);
+        if is_repeated {
+            may_run_twice = false;
+            delivery = self.deliver(&request, &mut body, may_run_twice).await.unwrap_or(Delivery::Lost);
+        }
+        let mut answered = match delivery {
+            Delivery::Taken(exchange) => receive(exchange, body).await?,
+            Delivery::Lost => return Err(Problem::NoAnswer),
+            Delivery::Here(owned) => return Ok(self.run_here(request, Body::new(body), owned).await),
+            Delivery::EarlierRelease => {
+                let tunnelled = Box::pin(self.tunnel(request, Body::new(body), may_run_twice)).await;
+                tunnelled.map_err(|problem| if is_repeated { Problem::NoAnswer } else { problem })?
+            }
         };
-        if problem.may_have_run()
-            && let Some(spare) = spare
-        {
-            return self.send(key, spare, is_lasting).await.map_err(|_| problem);
+        if let Some(permit) = permit {
+            answered.response = answered.response.map(|body| Body::new(Download::new(body, permit, None)));
         }
-        let body_problem = uploaded.and_then(|uploaded| uploaded.problem.get().copied());
-        Err(body_problem.unwrap_or(problem))
+        Ok(answered)
     }
 
-    async fn send(&self, key: &Bytes, request: Request<Upload<Body>>, is_lasting: bool) -> Result<Forwarded, Problem> {
-        let lasting_permit = is_lasting.then(|| Arc::clone(&self.lasting).try_acquire_owned());
-        let lasting_permit = lasting_permit.transpose().map_err(|_| Problem::Busy)?;
-        let Agreed { owner, io } = self.open(key, is_lasting).await?;
-        let is_http2 = request.version() == Version::HTTP_2;
-        let sender = Sender::handshake(ReadToEnd::new(io), is_http2).await.map_err(|_| Problem::Busy)?;
-        let mut connection = Connection { owner, sender: None, _lasting_permit: lasting_permit };
-        let sent = connection.sender.insert(sender).send(request).await;
-        match sent {
-            Ok(response) => Ok(Forwarded { response, connection }),
-            Err(failed) if failed.message().is_some() => Err(Problem::Busy),
-            Err(failed) => {
-                tracing::debug!(problem = %failed.error(), %owner, "the owner of a key has not answered a request");
-                Err(Problem::NoAnswer)
-            }
-        }
+    /// Runs a request at this node in the same way as one of another node.
+    pub(super) async fn run_here(&self, request: KeyedRequest, body: Body, owned: Owned) -> Answered {
+        let response = self.application.run(Request::from_parts(request.head, body), &request.context, owned).await;
+        Answered { owner: self.ownership.node.id(), response }
     }
 
-    /// Opens streams until an owner agrees. `is_lasting` is set for a WebSocket or an event stream.
-    async fn open(&self, key: &Bytes, is_lasting: bool) -> Result<Agreed, Problem> {
-        if let Some(reason) = self.failed_join() {
-            return Err(Problem::NotReady(reason.text()));
-        }
+    pub(super) fn lasting_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        Arc::clone(&self.lasting).try_acquire_owned().map_err(|_| Problem::Busy)
+    }
+
+    /// Makes attempts while keys move or connections are made.
+    async fn deliver(
+        &self,
+        request: &KeyedRequest,
+        body: &mut Outgoing,
+        may_run_twice: bool,
+    ) -> Result<Delivery, Problem> {
+        let calls = self.ownership.node.host.calls();
         let deadline = Instant::now() + PATIENCE;
-        while Instant::now() < deadline {
-            // This node decides when its requests end. A stream also ends when one of the two nodes does.
-            let request = StreamRequest::new(self.ownership.service.clone(), key.clone())
-                .timeout(deadline - Instant::now())
-                .idle_timeout(Duration::MAX)
-                .drain(Duration::MAX);
-            let stream = self.ownership.node.open_stream(request).await.map_err(|why| self.on_refusal(why))?;
-            let owner = stream.peer;
-            let mut io = stream.into_io();
-            match timeout_at(deadline, io.read_u8()).await {
-                Ok(Ok(CROWDED)) if is_lasting => break,
-                Ok(Ok(READY | CROWDED)) => return Ok(Agreed { owner, io }),
-                _ => sleep(RETRY_AFTER).await,
+        let mut pause = RETRY_PAUSE_MIN;
+        loop {
+            let opened =
+                timeout_at(deadline, calls.open_exchange(&self.ownership.service, &request.key, may_run_twice));
+            let why = match opened.await.unwrap_or(Err(NotOpened::Failed(Why::Deadline))) {
+                Ok(opened) => match opened.begin(first_message(request, body), body.is_last()).await {
+                    Ok(exchange) => return Ok(Delivery::Taken(exchange)),
+                    Err(NoMessage::Refused(why)) => why.into(),
+                    Err(NoMessage::Lost) => return Ok(Delivery::Lost),
+                    Err(NoMessage::Malformed) => return Err(Problem::NoAnswer),
+                },
+                Err(NotOpened::Here) => match self.ownership.claim(&request.key) {
+                    Some(owned) => return Ok(Delivery::Here(owned)),
+                    None => Refusal::Unconfirmed.into(),
+                },
+                Err(NotOpened::EarlierRelease) => return Ok(Delivery::EarlierRelease),
+                Err(NotOpened::Failed(why)) => why,
+            };
+            self.check_joined()?;
+            let retry_at = Instant::now() + pause;
+            if !is_transient(why) {
+                return Err(self.on_refusal(why));
             }
+            sleep_until(retry_at.min(deadline)).await;
+            if retry_at >= deadline {
+                return Err(self.on_refusal(why));
+            }
+            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
-        Err(Problem::Busy)
     }
 
-    /// Why this node has not joined its cluster, if requests should no longer wait for that.
-    fn failed_join(&self) -> Option<NotReady> {
+    /// Fails if this node has not joined its cluster, and requests should no longer wait for that.
+    pub(super) fn check_joined(&self) -> Result<(), Problem> {
         let host = &self.ownership.node.host;
         if host.view().has_joined() {
-            return None;
+            return Ok(());
         }
-        host.calls().why_not_ready().filter(|reason| match reason {
+        let reason = host.calls().why_not_ready().filter(|reason| match reason {
             NotReady::NameLost => true,
             NotReady::SeedsUnresolved | NotReady::SeedsSilent | NotReady::OtherCluster => host.uptime() >= PATIENCE,
             _ => false,
-        })
+        });
+        reason.map_or(Ok(()), |reason| Err(Problem::NotReady(reason.text())))
     }
 
-    /// Logs why no stream was opened, and returns what the client is told.
-    fn on_refusal(&self, why: Why) -> Problem {
+    /// Logs why no owner has taken a request, and returns what the client is told.
+    pub(super) fn on_refusal(&self, why: Why) -> Problem {
         let service = &self.ownership.service;
         tracing::debug!(service, ?why, "no owner has taken a request");
         if let Some(reason) = self.ownership.node.host.calls().cause_of(why) {
@@ -165,8 +159,50 @@ impl Wrapped {
                 });
                 Problem::NoInstance
             }
+            Why::Refused(Refusal::Invalid) => Problem::LongHead,
             Why::NoOwner | Why::Leaving => Problem::NoInstance,
             _ => Problem::Busy,
         }
     }
+}
+
+fn first_message(request: &KeyedRequest, body: &Outgoing) -> Encoded {
+    body.message(Part::Request(RequestHead::of(&request.head, body.length(), &request.context)))
+}
+
+fn is_transient(why: Why) -> bool {
+    matches!(why, Why::NoOwner | Why::Unsent(_) | Why::Refused(Refusal::NotOwner | Refusal::Unconfirmed))
+}
+
+/// Waits for the response. Sends the rest of the request's `body` if the owner asks for it.
+async fn receive(exchange: Exchange, body: Outgoing) -> Result<Answered, Problem> {
+    let Exchange { peer, first: mut message, mut reader, writer, .. } = exchange;
+    if !body.is_last() && matches!(Head::decode(&message.head), Some((Part::Continue, _))) {
+        // The upload may outlast the response.
+        tokio::spawn(upload(body, writer));
+        message = reader.read().await.map_err(|_| Problem::NoAnswer)?;
+    }
+    match Head::decode(&message.head) {
+        Some((Part::Response(head), end)) => {
+            let body = Body::new(Incoming::new(message.data, end, head.length, reader));
+            let response = head.to_response(&message.head, body).ok_or(Problem::NoAnswer)?;
+            Ok(Answered { owner: peer, response })
+        }
+        Some((Part::Panicked(message), _)) => Err(resume_panic(message)),
+        _ => Err(Problem::NoAnswer),
+    }
+}
+
+/// Ends once the body has arrived, or its handler has dropped it.
+async fn upload(mut body: Outgoing, mut writer: MessageWriter) {
+    let mut over = pin!(writer.over());
+    tokio::select! {
+        biased;
+        () = &mut over => {}
+        _ = body.send_rest(&mut writer) => over.await,
+    }
+}
+
+impl Carrier for OwnedSemaphorePermit {
+    fn give_back(self) {}
 }

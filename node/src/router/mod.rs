@@ -20,31 +20,39 @@
 //! Bodies are streamed, and WebSockets and gRPC work. Requests travel on the node's own connections, so the application needs no second
 //! port. `docs/router.md` is the manual.
 
-use std::convert::Infallible;
 use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 
 use axum::Router;
+use axum::routing::any_service;
+use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::telemetry::client_places;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use self::application::Application;
 pub use self::key_from::KeyFrom;
 pub use self::ownership::Owned;
 use self::ownership::Ownership;
 use crate::proxying::lasting_share;
 use crate::{Builder, LONG_STREAMS_MAX, Swimring};
 
+mod application;
+mod bodies;
+mod context;
 mod entry;
 mod forwarding;
-mod heads;
 mod key_from;
 mod ownership;
+mod responses;
 mod serving;
 #[cfg(feature = "library-test-kit")]
 #[cfg(test)]
 mod tests;
+mod tunnel;
+mod wire;
 
 /// The default of [`AtOwner::drain`], which the front door has too.
 const DRAIN: Duration = Duration::from_secs(30);
@@ -73,11 +81,13 @@ struct Slot {
     wrapped: OnceLock<Weak<Wrapped>>,
     /// Cancelled once `wrapped` is set.
     filled: CancellationToken,
+    /// Not set at a gateway.
+    is_registered: AtomicBool,
 }
 
 /// A router at one node, with the state that all its requests share.
 struct Wrapped {
-    router: Router,
+    application: Application,
     ownership: Arc<Ownership>,
     key_from: KeyFrom,
     drain: Duration,
@@ -98,7 +108,8 @@ impl AtOwner {
         Self { name: name.into(), key_from, drain: DRAIN, slot: Arc::default(), closing: CancellationToken::new() }
     }
 
-    /// How long a response without a length, such as that of a streaming gRPC call, may go on after its key has moved. Default: 30 s.
+    /// How long a streaming gRPC call may go on after its key has moved, and any response without a length after
+    /// [`end_streams`](Self::end_streams). Default: 30 s.
     #[must_use]
     pub fn drain(self, drain: Duration) -> Self {
         Self { drain: drain.min(DRAIN_MAX), ..self }
@@ -107,16 +118,20 @@ impl AtOwner {
     /// Returns a router that passes each request to `router` at the owner of its key. A request without a key runs at the node that
     /// accepts it. From now on, this node also serves the requests of other nodes, until it ends.
     ///
-    /// Layers of `router` run at the owner, and layers of the result at the node that accepts the request. A request with a key loses its
-    /// extensions in between, also if that is the same node. It keeps `ConnectInfo<SocketAddr>`, and gains [`Owned`].
+    /// The result has the routes of `router`, so it can be merged, nested and layered like that one. Layers of `router` run at the
+    /// owner, and layers of the result at the node that accepts the request. In between, a request with a key and its response lose the
+    /// application's own extensions, also if that is the same node. The request gains [`Owned`].
+    ///
+    /// A node that has not registered the service is a gateway. If its `router` has no routes, the result has the route `/{*path}`.
     ///
     /// # Panics
     /// If it is called twice. Merge the routers first, or make an `AtOwner` for each.
     #[track_caller]
     pub fn wrap(&self, node: &Swimring, router: Router) -> Router {
+        // Builds the handlers and their layers once, so that local and forwarded requests share them.
+        let mut router = router.with_state(());
         let wrapped = Arc::new(Wrapped {
-            // Without this, axum turns the handlers into services for each request.
-            router: router.with_state(()),
+            application: Application::new(router.clone()),
             ownership: Arc::new(Ownership { node: node.clone(), service: self.name.clone() }),
             key_from: self.key_from.clone(),
             drain: self.drain,
@@ -134,10 +149,11 @@ impl AtOwner {
             let _until_the_node_ends = held;
             pending().await
         });
-        Router::new().fallback_service(tower::service_fn(move |request| {
-            let wrapped = Arc::clone(&wrapped);
-            async move { Ok::<_, Infallible>(wrapped.answer(request).await) }
-        }))
+        if !router.has_routes() && !self.slot.is_registered.load(Ordering::Relaxed) {
+            // A fallback would not do, because `Router::route_layer` skips it.
+            router = router.clone().route("/{*path}", any_service(router));
+        }
+        entry::intercept(router, wrapped)
     }
 
     /// Ends the WebSockets, event streams and other endless responses of this node's clients, as if their keys had moved. That includes
@@ -151,8 +167,12 @@ impl AtOwner {
 impl Builder {
     /// Registers a service for the HTTP requests whose keys this node owns. They wait until the router is [wrapped](AtOwner::wrap).
     pub fn http_service(self, service: &AtOwner) -> Self {
-        let slot = Arc::clone(&service.slot);
-        self.stream_service(&service.name, move |stream| serving::serve(Arc::clone(&slot), stream))
+        service.slot.is_registered.store(true, Ordering::Relaxed);
+        let of_tunnels = Arc::clone(&service.slot);
+        let of_exchanges = Arc::clone(&service.slot);
+        let streams = StreamService::new(false, move |stream| tunnel::serve(Arc::clone(&of_tunnels), stream))
+            .with_exchanges(move |key, exchange| serving::serve(of_exchanges.current(), key, exchange));
+        self.add_stream_service(&service.name, streams)
     }
 }
 
@@ -160,6 +180,11 @@ impl Slot {
     /// Waits for the router. `None` if its node has ended.
     async fn wrapped(&self) -> Option<Arc<Wrapped>> {
         self.filled.cancelled().await;
+        self.current()
+    }
+
+    /// The router, if it is wrapped already.
+    fn current(&self) -> Option<Arc<Wrapped>> {
         self.wrapped.get()?.upgrade()
     }
 }

@@ -1,59 +1,113 @@
-//! A forwarded request at the owner of its key: serves its long stream as an HTTP connection to the router.
-//!
-//! The owner first sends one byte, once it has a router and has checked that it still owns the key. If it drops the stream instead, the
-//! other node asks again.
+//! A forwarded request at the owner of its key: runs it, and sends its response back in the same exchange.
 
-use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use axum::body::Body;
-use hyper::Request;
-use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto;
+use axum::extract::Request;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use hyper::Method;
+use swimring_runtime::bodies::Cut;
+use swimring_runtime::calls::long_streams::exchanges::{CROWDED, Exchange};
+use swimring_runtime::calls::long_streams::messages::{Encoded, Message, MessageReader, MessageWriter};
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
-use super::{Owned, Slot, Wrapped, heads};
-use crate::LongStream;
-use crate::streaming::StreamIo;
+use super::application::{panic_message, traced};
+use super::bodies::{Incoming, Outgoing, Withheld};
+use super::context::RequestContext;
+use super::wire::{Head, Part, ResponseHead};
+use super::{Owned, Wrapped};
+use crate::forwarder::wire::Refusal;
+use crate::proxying::headers::asks_for_events;
 
-/// The first byte: the owner takes the request. Later releases may add values, which count as a refusal.
-pub(super) const READY: u8 = 0;
-/// The owner takes the request unless it is for a WebSocket or an event stream.
-pub(super) const CROWDED: u8 = 1;
-
-/// The limits of a request head. They are above those of usual servers, because the server at the other node has applied its own.
-const HEAD_BYTES_MAX: usize = 1 << 20;
-const HEADERS_MAX: usize = 256;
-
-pub(super) async fn serve(slot: Arc<Slot>, mut stream: LongStream) {
-    let ending = stream.ending.clone();
-    let Some(wrapped) = ending.run_until_cancelled(slot.wrapped()).await.flatten() else { return };
-    // The fence has to come from a view in which this node owns the key, and the view may have changed since it accepted the stream.
-    let Some(owned) = wrapped.ownership.claim(&stream.key) else { return };
-    let permit = Arc::clone(&wrapped.served).try_acquire_owned();
-    let verdict = if permit.is_ok() { READY } else { CROWDED };
-    if stream.writer.write(vec![verdict]).await.is_err() {
-        return;
-    }
-    serve_http(wrapped, owned, stream.into_io()).await;
-    // After an upgrade, the handler has the stream, which counts until it ends.
-    ending.cancelled().await;
+struct Arrived {
+    request: Request,
+    context: RequestContext,
+    /// See [`Incoming::watch_demand`].
+    demand: Option<oneshot::Receiver<()>>,
 }
 
-async fn serve_http(wrapped: Arc<Wrapped>, owned: Owned, io: StreamIo) {
-    let service = service_fn(move |request: Request<Incoming>| {
-        let (mut head, body) = request.into_parts();
-        heads::unpack_client(&mut head);
-        head.extensions.insert(owned.clone());
-        let wrapped = Arc::clone(&wrapped);
-        async move { Ok::<_, Infallible>(wrapped.run(head, Body::new(body)).await) }
-    });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX);
-    builder.http2().max_header_list_size(HEAD_BYTES_MAX as u32);
-    // The other node sees the error too, and tells its client.
-    if let Err(problem) = builder.serve_connection_with_upgrades(TokioIo::new(io), service).await {
-        tracing::debug!(%problem, "a forwarded request has broken off");
+impl Arrived {
+    fn decode(message: Message, reader: MessageReader) -> Option<Self> {
+        let (Part::Request(head), end) = Head::decode(&message.head)? else { return None };
+        let mut body = Incoming::new(message.data, end, head.length, reader);
+        let demand = body.watch_demand();
+        let request = head.to_request(&message.head, Body::new(body))?;
+        Some(Self { request, context: head.context.into_owned(), demand })
     }
+}
+
+/// `wrapped` is `None` until the application has wrapped its router. The other node then asks again.
+pub(super) async fn serve(wrapped: Option<Arc<Wrapped>>, key: Bytes, exchange: Exchange) {
+    let Exchange { peer, first, reader, mut writer, .. } = exchange;
+    let Some(wrapped) = wrapped else { return writer.refuse(Refusal::NotOwner).await };
+    let Some(owned) = wrapped.ownership.claim(&key) else { return writer.refuse(Refusal::NotOwner).await };
+    let Some(Arrived { request, context, demand }) = Arrived::decode(first, reader) else {
+        return writer.refuse(Refusal::Invalid).await;
+    };
+    let permit = wrapped.served.try_acquire();
+    if permit.is_err() && asks_for_events(request.method(), request.headers()) {
+        return writer.refuse(CROWDED).await;
+    }
+    let handler = pin!(AssertUnwindSafe(run(&wrapped, request, &context, owned)).catch_unwind());
+    let responding = pin!(respond(handler, demand, &mut writer));
+    // This fails only if the other node no longer wants the response.
+    _ = traced(&context, peer, responding).await;
+}
+
+/// Returns the first message of the response, and its body.
+async fn run(wrapped: &Wrapped, request: Request, context: &RequestContext, owned: Owned) -> (Encoded, Outgoing) {
+    let is_head = request.method() == Method::HEAD;
+    let (head, mut body) = wrapped.application.run(request, context, owned).await.into_parts();
+    if is_head {
+        body = Body::new(Withheld::of(&body));
+    }
+    let mut body = Outgoing::new(body);
+    body.gather().await;
+    (body.message(Part::Response(ResponseHead::of(&head, body.length()))), body)
+}
+
+async fn respond(
+    handler: Pin<&mut impl Future<Output = std::thread::Result<(Encoded, Outgoing)>>>,
+    demand: Option<oneshot::Receiver<()>>,
+    writer: &mut MessageWriter,
+) -> Result<(), Cut> {
+    let outcome = match demand {
+        Some(demand) => Box::pin(fetch_body_for(handler, demand, writer)).await?,
+        None => handler.await,
+    };
+    match outcome {
+        Ok((first, mut body)) => {
+            writer.write(first).await?;
+            body.send_rest(writer).await
+        }
+        Err(panic) => writer.write(notice(Part::Panicked(panic_message(&*panic)))).await,
+    }
+}
+
+/// Runs the handler, and asks for the rest of the request's body if the handler reads it, or keeps it beyond its response.
+async fn fetch_body_for<F: Future>(
+    mut handler: Pin<&mut F>,
+    mut demand: oneshot::Receiver<()>,
+    writer: &mut MessageWriter,
+) -> Result<F::Output, Cut> {
+    let (outcome, is_wanted) = tokio::select! {
+        biased;
+        outcome = &mut handler => (Some(outcome), demand.try_recv() != Err(TryRecvError::Closed)),
+        demanded = &mut demand => (None, demanded.is_ok()),
+    };
+    if is_wanted {
+        writer.write(notice(Part::Continue)).await?;
+    }
+    match outcome {
+        Some(outcome) => Ok(outcome),
+        None => Ok(handler.await),
+    }
+}
+
+fn notice(part: Part<'_>) -> Encoded {
+    Encoded::new(&Head::new(part, None), [])
 }

@@ -1,12 +1,9 @@
-//! The limits of WebSockets and event streams, which are too high to reach through the API in a short test,
-//! and the bytes between two nodes.
+//! The limits of WebSockets and event streams, which are too high to reach through the API in a short test.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use axum::body::Body;
-use axum::extract::ConnectInfo;
 use axum::routing::get;
 use bytes::Bytes;
 use hyper::{Request, StatusCode};
@@ -75,19 +72,4 @@ fn the_streams_that_a_node_forwards_leave_room_for_requests() {
 #[test]
 fn the_streams_that_an_owner_serves_leave_room_for_requests() {
     assert_room_for_requests(|_, owner| Arc::clone(&owner.served));
-}
-
-/// Nodes of all later releases have to read these.
-#[test]
-fn what_nodes_add_to_a_forwarded_request_stays_the_same() {
-    assert_eq!([serving::READY, serving::CROWDED], [0, 1]);
-
-    let client = SocketAddr::from(([10, 0, 0, 1], 4_000));
-    let (mut head, ()) = Request::new(()).into_parts();
-    head.extensions.insert(ConnectInfo(client));
-    heads::pack_client(&mut head);
-    assert_eq!(head.headers["x-swimring-client"], "10.0.0.1:4000");
-    assert!(head.extensions.is_empty());
-    heads::unpack_client(&mut head);
-    assert_eq!(head.extensions.get::<ConnectInfo<SocketAddr>>().unwrap().0, client);
 }

@@ -28,7 +28,7 @@ use self::client::{close_code, in_time, send, send_on, text_of, websocket};
 use crate::harness::Testbed;
 
 mod client;
-mod rooms;
+pub(crate) mod rooms;
 
 /// An extension that a layer around the wrapped router adds.
 #[derive(Clone)]
@@ -128,6 +128,7 @@ async fn a_handler_sees_the_same_request_from_every_node_and_nothing_that_a_clie
             "key": pair.key,
             "target": "/a%20b?c=d",
             "headers": [
+                r#"connection: "x-swimring-client, x-user""#,
                 r#"content-length: "5""#,
                 r#"host: "app.test""#,
                 r#"x-forwarded-for: "192.0.2.2""#,

@@ -1,13 +1,15 @@
 //! Nodes of the earlier releases beside today's: mixed clusters, upgrades and rollbacks.
 //!
 //! `.ci/long releases` builds the releases that CHANGELOG.md names, and runs these tests. `SWIMRING_TEST_RELEASES` is a directory
-//! with the `swimring` program of each release, named by its number.
+//! with the `swimring` program of each release, named by its number. `SWIMRING_TEST_ROOMS` has their example `rooms` likewise.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use crate::at_owner::rooms::deploy_under_load;
+use crate::example;
 use crate::harness::{Node, PROGRAM, TIMEOUT, Testbed, eventually, text, wait_for_agreement};
 use crate::saving::{admin, served, stop};
 use crate::tokens::token_of;
@@ -20,6 +22,7 @@ const FIRST_WITH_COPIES: &str = "0.1.1";
 const FIRST_WITH_SAVING: &str = "0.1.2";
 /// The first release with tokens and `--majority`.
 const FIRST_WITH_MAJORITY: &str = "0.1.3";
+const FIRST_WITH_ROUTER: &str = "0.1.3";
 
 struct Release {
     number: String,
@@ -238,4 +241,17 @@ fn status_names_the_release_of_each_member_and_notes_the_mix() {
     }
     let problems = status["problems"].as_array().expect("the status lists problems");
     assert!(problems.iter().any(|problem| problem["kind"] == "releases"), "{problems:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs the programs of earlier releases"]
+async fn no_request_of_a_router_fails_in_an_upgrade_or_a_rollback() {
+    let directory =
+        PathBuf::from(std::env::var_os("SWIMRING_TEST_ROOMS").expect("SWIMRING_TEST_ROOMS names a directory"));
+    let today = example::program("rooms");
+    for release in Release::since(FIRST_WITH_ROUTER) {
+        let earlier = directory.join(release.number);
+        deploy_under_load(&earlier, &today).await;
+        deploy_under_load(&today, &earlier).await;
+    }
 }

@@ -1,5 +1,6 @@
 //! An axum router whose requests run at the owners of their keys, while nodes crash, pause, leave and are cut off.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,7 +10,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::routing::any;
 use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt, stream};
+use futures_util::{FutureExt, SinkExt, StreamExt, stream};
 use hyper::{Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use swimring::router::{AtOwner, KeyFrom};
@@ -23,6 +24,7 @@ use tower::ServiceExt;
 use self::app::{Cluster, FLOOD_MESSAGES, close_code, key_of, request};
 
 mod app;
+mod transparency;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -69,11 +71,19 @@ fn after_a_crash_only_requests_that_have_not_run_or_may_run_twice_go_to_the_next
 }
 
 #[test]
-fn a_handler_that_panics_fails_only_its_own_forwarded_request() {
+fn a_handler_that_panics_runs_once_and_its_panic_reaches_the_outer_layers() {
     crate::seeds([0]).run(async |sim| {
         let cluster = Cluster::start(&sim, 2).await;
         let key = key_of(&sim, 1);
-        assert_eq!(cluster.ask(0, "POST", &format!("/panic/{key}")).await.outcome(), (502, "unknown"));
+        for entry in [0, 1] {
+            let running = cluster.app(entry).oneshot(request("DELETE", &format!("/panic/{key}?{entry}")));
+            let panic = AssertUnwindSafe(running).catch_unwind().await.unwrap_err();
+            assert_eq!(panic.downcast_ref::<String>().unwrap(), "a bug");
+            assert_eq!(cluster.runs_of(&entry.to_string()), ["n1"]);
+        }
+        let socket = tokio_tungstenite::client_async(format!("ws://app.test/panic/{key}?socket"), cluster.connect(0));
+        assert!(socket.await.is_err());
+        assert_eq!(cluster.runs_of("socket"), ["n1"]);
         assert_eq!(cluster.ask(0, "POST", &format!("/name/{key}")).await.text(), "n1");
     });
 }
@@ -119,9 +129,77 @@ fn a_node_that_leaves_finishes_what_it_has_forwarded_and_takes_no_more() {
         sim.eventually("the handler runs", async || cluster.runs().len() == 1).await;
         let node = sim.node(0);
         let leaving = sim.spawn_on(0, async move { node.leave(30 * SECOND).await });
+        sleep(SECOND * 3 / 4).await;
         assert_eq!(cluster.ask(0, "POST", &path).await.outcome(), (503, "not_executed"));
         assert_eq!(running.await.text(), "n1");
         assert!(leaving.await.unwrap().is_over());
+    });
+}
+
+#[test]
+fn a_node_that_leaves_forwards_requests_for_as_long_as_it_serves_some() {
+    crate::seeds([0]).run(async |sim| {
+        let cluster = Cluster::start(&sim, 2).await;
+        let elsewhere = format!("/name/{}", key_of(&sim, 1));
+        let served = cluster.ask(1, "GET", &format!("/download/{}", key_of(&sim, 0)));
+        sleep(SECOND).await;
+        let node = sim.node(0);
+        sim.spawn_on(0, async move { node.leave(60 * SECOND).await });
+        sleep(5 * SECOND).await;
+        assert_eq!(cluster.ask(0, "POST", &elsewhere).await.text(), "n1");
+        assert_eq!(served.await.text(), "begun, ended");
+    });
+}
+
+#[test]
+fn a_download_outlasts_the_move_of_its_key() {
+    crate::seeds([0]).run(async |sim| {
+        let cluster = Cluster::start(&sim, 2).await;
+        let path = format!("/download/{}", key_of(&sim, 1));
+        let downloads = [0, 1].map(|entry| cluster.ask(entry, "GET", &path));
+        sleep(SECOND).await;
+        sim.node(1).cordon(true).await;
+        for download in downloads {
+            assert_eq!(download.await.text(), "begun, ended");
+        }
+    });
+}
+
+#[test]
+fn a_request_takes_one_round_trip_unless_it_must_not_run_twice_and_its_owner_has_been_silent() {
+    crate::seeds([0]).run(async |sim| {
+        const ONE_WAY: Duration = Duration::from_millis(20);
+        let cluster = Cluster::start(&sim, 2).await;
+        sim.latency(ONE_WAY..ONE_WAY + Duration::from_millis(1));
+        let path = format!("/name/{}", key_of(&sim, 1));
+        let round_trips = async |method| {
+            let began = sim.elapsed();
+            cluster.ask(0, method, &path).await.text();
+            (sim.elapsed() - began).as_millis() / (2 * ONE_WAY).as_millis()
+        };
+        round_trips("GET").await;
+        assert_eq!(round_trips("POST").await, 1);
+        sleep(SECOND).await;
+        assert_eq!(round_trips("GET").await, 1);
+        sleep(SECOND).await;
+        assert_eq!(round_trips("POST").await, 2);
+    });
+}
+
+#[test]
+fn a_gateway_forwards_all_paths_or_those_of_its_routes_and_none_passes_by_its_route_layers() {
+    crate::seeds([0]).run(async |sim| {
+        let _cluster = Cluster::start(&sim, 1).await;
+        let node = sim.start(1, |builder| builder.services_only()).await.remove(0);
+        let gateway = |router| AtOwner::new("app", KeyFrom::path_segment(2)).wrap(&node, router);
+        let status = async |app: Router, path| app.oneshot(request("GET", path)).await.unwrap().status();
+        let login = axum::middleware::from_fn(transparency::login);
+
+        assert_eq!(status(gateway(Router::new()), "/name/k").await, 200);
+        assert_eq!(status(gateway(Router::new()).route_layer(login.clone()), "/name/k").await, 401);
+        let with_routes = gateway(Router::new().route("/name/{key}", any(())));
+        assert_eq!(status(with_routes.clone(), "/name/k").await, 200);
+        assert_eq!(status(with_routes.route_layer(login), "/fence/k").await, 404, "only the owner has that route");
     });
 }
 
@@ -242,7 +320,7 @@ fn an_upload_that_breaks_off_never_looks_complete() {
             piece
         });
         let upload = Request::put(format!("/echo/{}", key_of(&sim, 1))).body(Body::from_stream(pieces)).unwrap();
-        assert_eq!(cluster.send(0, upload).await.outcome(), (400, "unknown"));
+        assert_eq!(cluster.send(0, upload).await.status, 400);
         sleep(SECOND).await;
         assert!(cluster.runs().is_empty());
     });

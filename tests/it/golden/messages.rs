@@ -277,3 +277,13 @@ fn the_header_of_a_long_stream_keeps_its_bytes() {
     let (prefix, bytes, _) = Prefix::split(golden).expect("it is one frame");
     assert_eq!(StreamHeader::decode(&prefix, bytes), Ok(Some(header)));
 }
+
+#[test]
+fn the_header_of_an_exchange_keeps_its_bytes() {
+    use swimring_forwarder::wire::{ExchangeHeader, Prefix};
+    let header = ExchangeHeader::new("s", b"k", true);
+    let golden = b"\x09\0\0\0\x0c\x01\x05\0\x01s\x01k\x01";
+    assert_eq!(header.encode(), golden);
+    let (prefix, bytes, _) = Prefix::split(golden).expect("it is one frame");
+    assert_eq!(ExchangeHeader::decode(&prefix, bytes), Ok(Some(header)));
+}

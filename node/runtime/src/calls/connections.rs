@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use dashmap::DashMap;
 use quinn::Connection;
@@ -126,6 +127,9 @@ impl Connections {
     /// Closes the connections of a link on which the peer expects nothing more. The close tells the peer that everything
     /// has arrived.
     pub(super) fn close_finished(&self, link: &PeerLink) {
+        if link.unanswered_exchanges.load(Ordering::SeqCst) > 0 {
+            return;
+        }
         let finished: Vec<ConnId> = link.lock().over().collect();
         for conn in finished {
             self.close(conn, Goodbye::Gone);

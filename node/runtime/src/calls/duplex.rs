@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream, VarInt};
-use swimring_forwarder::wire::{Frame, LANE_BODY_BYTES_MAX, PREFIX_BYTES, Prefix, StreamHeader};
+use swimring_forwarder::wire::{ExchangeHeader, Frame, LANE_BODY_BYTES_MAX, PREFIX_BYTES, Prefix, StreamHeader};
 use swimring_membership::codec::Malformed;
 use swimring_proto::link::{Arrival, Opening};
 use tokio::sync::Semaphore;
@@ -18,6 +18,7 @@ use super::connections::Session;
 use super::lanes::{close_malformed, on_arrival};
 use super::large_bodies::{LARGE_TIMEOUT, read_body, read_response};
 use super::links::Unacknowledged;
+use super::long_streams::exchanges::on_exchange;
 use super::long_streams::on_long_stream;
 use super::serving::{Body, CallSlot, on_call, turn_away};
 use crate::bodies::{BodyReader, BodyWriter, Duplex, DuplexCall, body};
@@ -233,6 +234,10 @@ pub(super) async fn receive_duplex(session: Session) {
 async fn on_stream(session: &Session, send: SendStream, mut recv: RecvStream) -> Result<(), Malformed> {
     // Without a timeout: the peer keeps a stream for its next duplex call, and this end sees that one once a later stream is used.
     let Some((prefix, header)) = read_head(&mut recv, LANE_BODY_BYTES_MAX).await? else { return Ok(()) };
+    if let Some(header) = ExchangeHeader::decode(&prefix, &header)? {
+        on_exchange(session, header, send, recv).await;
+        return Ok(());
+    }
     if let Some(header) = StreamHeader::decode(&prefix, &header)? {
         on_long_stream(session, header, send, recv).await;
         return Ok(());

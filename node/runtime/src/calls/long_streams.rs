@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quinn::{Connection, RecvStream, SendStream};
+use quinn::{RecvStream, SendStream};
 use swimring_forwarder::wire::{Refusal, Scope, StreamHeader};
 use swimring_forwarder::{Ownership, Resolution, Unsent, Why};
 use swimring_membership::{Formats, Instance, NodeId};
@@ -20,14 +20,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
+use self::exchanges::Exchange;
 use self::pump::{Pump, Transport};
 use super::Calls;
 use super::connections::Session;
+use super::peer_link::PeerLink;
 use crate::bodies::{LongStream, body};
 use crate::publisher::Published;
 use crate::telemetry::metrics;
 use crate::transport::stream_limits::{ConnectionLimits, LONG_STREAMS_MAX};
 
+pub mod exchanges;
+pub mod messages;
 mod pump;
 
 /// Most long streams that a node has opened, and most that it has accepted.
@@ -50,16 +54,28 @@ const TOO_MANY: u8 = 3;
 #[derive(Clone)]
 pub struct StreamService {
     run: Arc<dyn Fn(LongStream) -> BoxFuture<'static, ()> + Send + Sync>,
+    on_exchange: Option<Arc<OnExchange>>,
     /// Whether it also runs at members that do not own the key.
     everywhere: bool,
 }
+
+type OnExchange = dyn Fn(Bytes, Exchange) -> BoxFuture<'static, ()> + Send + Sync;
 
 impl StreamService {
     pub fn new<F>(everywhere: bool, run: impl Fn(LongStream) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        Self { run: Arc::new(move |stream| Box::pin(run(stream))), everywhere }
+        Self { run: Arc::new(move |stream| Box::pin(run(stream))), on_exchange: None, everywhere }
+    }
+
+    /// Also serves exchanges. `serve` gets their keys, and has to refuse those that this node does not own. It is dropped when the
+    /// other end stops reading.
+    pub fn with_exchanges<F>(self, serve: impl Fn(Bytes, Exchange) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        Self { on_exchange: Some(Arc::new(move |key, exchange| Box::pin(serve(key, exchange)))), ..self }
     }
 }
 
@@ -68,14 +84,12 @@ pub(super) struct StreamPermits {
     opened: Arc<Semaphore>,
     accepted: Arc<Semaphore>,
     max: usize,
-    /// The most streams that were open in one direction.
-    peak: AtomicUsize,
 }
 
 impl StreamPermits {
     pub(super) fn new(max: usize) -> Self {
         let permits = || Arc::new(Semaphore::new(max));
-        Self { opened: permits(), accepted: permits(), max, peak: AtomicUsize::new(0) }
+        Self { opened: permits(), accepted: permits(), max }
     }
 
     /// How many open streams this node has opened.
@@ -92,28 +106,34 @@ impl StreamPermits {
     pub(super) fn most_in_use(&self) -> usize {
         self.opened().max(self.accepted())
     }
+}
 
-    /// Raises the limits of a connection of this link to at least twice its streams. quinn keeps memory for each allowed stream, and most
-    /// connections need few or none.
-    fn raise_limits(&self, connection: &Connection) {
-        let in_use = self.most_in_use();
-        let peak = self.peak.fetch_max(in_use, Ordering::Relaxed).max(in_use);
-        let allowed = (2 * peak).next_power_of_two().clamp(ALLOWED_MIN, LONG_STREAMS_MAX);
-        let limits = ConnectionLimits::with_long_streams(allowed);
-        connection.set_max_concurrent_bi_streams(limits.bidirectional_streams.into());
-        connection.set_receive_window(limits.receive_window());
-        connection.set_send_window(limits.send_window);
+/// Raises the limits of a connection to at least twice the streams of its link. quinn keeps memory for each allowed stream, and most
+/// connections need few or none.
+fn raise_limits(session: &Session) {
+    let in_use = session.link.long_streams.most_in_use();
+    let needed = (2 * in_use).next_power_of_two().clamp(ALLOWED_MIN, LONG_STREAMS_MAX);
+    let mut allowed = session.writers.long_streams_allowed.lock();
+    if needed <= *allowed {
+        return;
     }
+    *allowed = needed;
+    let limits = ConnectionLimits::with_long_streams(needed);
+    session.connection.set_max_concurrent_bi_streams(limits.bidirectional_streams.into());
+    session.connection.set_receive_window(limits.receive_window());
+    session.connection.set_send_window(limits.send_window);
+}
+
+/// What one end of a stream holds while it is open.
+struct Permits {
+    _of_link: Option<OwnedSemaphorePermit>,
+    _of_node: OwnedSemaphorePermit,
 }
 
 /// Takes a permit of the node, and one of the link if the other end is another process.
-fn take_permits(of_node: &Arc<Semaphore>, of_link: Option<&Arc<Semaphore>>) -> Option<Vec<OwnedSemaphorePermit>> {
-    let taken: Option<_> =
-        of_link.into_iter().chain([of_node]).map(|of| Arc::clone(of).try_acquire_owned().ok()).collect();
-    if taken.is_none() {
-        metrics::dropped("stream");
-    }
-    taken
+fn take_permits(of_node: &Arc<Semaphore>, of_link: Option<&Arc<Semaphore>>) -> Option<Permits> {
+    let take = |of: &Arc<Semaphore>| Arc::clone(of).try_acquire_owned().inspect_err(|_| metrics::dropped("stream"));
+    Some(Permits { _of_link: of_link.map(take).transpose().ok()?, _of_node: take(of_node).ok()? })
 }
 
 /// The long streams of a node.
@@ -205,23 +225,28 @@ impl Calls {
 
     /// Begins a stream to another process. Without a connection, starts a dial and returns `None`.
     async fn send_header(self: &Arc<Self>, header: StreamHeader<'_>, to: Instance) -> Option<Transport> {
-        let link = self.links.to(to);
+        let session = self.session_for_stream(to, self.links.to(to))?;
+        let (mut send, recv) = session.connection.open_bi().await.ok()?;
+        send.write_all(&header.encode()).await.ok()?;
+        Some(Transport::new(send, recv))
+    }
+
+    /// The connection that takes a new stream to a process. Without one, starts a dial and returns `None`.
+    fn session_for_stream(self: &Arc<Self>, to: Instance, link: Arc<PeerLink>) -> Option<Session> {
         let preferred = link.lock().preferred();
         let Some(conn) = preferred else {
             self.connect(to);
             return None;
         };
+        let (_, writers) = link.writers.lock().iter().find(|(id, _)| *id == conn)?.clone();
         // The peer takes the first streams for lanes.
-        let has_lanes =
-            link.writers.lock().iter().any(|(id, writers)| *id == conn && writers.has_lanes.load(Ordering::Acquire));
-        if !has_lanes {
+        if !writers.has_lanes.load(Ordering::Acquire) {
             return None;
         }
         let connection = self.connections.find(conn)?;
-        let (mut send, recv) = connection.open_bi().await.ok()?;
-        send.write_all(&header.encode()).await.ok()?;
-        link.long_streams.raise_limits(&connection);
-        Some(Transport::new(send, recv))
+        let session = Session { calls: Arc::clone(self), link, conn, from: to, writers, connection };
+        raise_limits(&session);
+        Some(session)
     }
 
     /// Answers the header of a stream, and starts its handler.
@@ -238,11 +263,7 @@ impl Calls {
         }
     }
 
-    fn admit_stream(
-        &self,
-        header: StreamHeader<'_>,
-        from: Instance,
-    ) -> Result<(StreamService, Vec<OwnedSemaphorePermit>), u8> {
+    fn admit_stream(&self, header: StreamHeader<'_>, from: Instance) -> Result<(StreamService, Permits), u8> {
         let streams = &self.long_streams;
         let view = self.view();
         let is_owner = view.routes(header.service).ownership(self.hash(header.key.0), header.scope) == Ownership::Mine;
@@ -262,7 +283,7 @@ impl Calls {
         peer: NodeId,
         server: NodeId,
         transport: Transport,
-        permits: Vec<OwnedSemaphorePermit>,
+        permits: Permits,
     ) -> LongStream {
         let (to_app, reader) = body();
         let (writer, from_app) = body();
@@ -300,6 +321,6 @@ impl Calls {
 
 /// Accepts a long stream of the peer.
 pub(super) async fn on_long_stream(session: &Session, header: StreamHeader<'_>, send: SendStream, recv: RecvStream) {
-    session.link.long_streams.raise_limits(&session.connection);
+    raise_limits(session);
     session.calls.accept_stream(header, session.from, Transport::new(send, recv)).await;
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use bytes::Bytes;
 use swimring_membership::Instant;
@@ -35,18 +35,22 @@ pub(super) struct PeerLink {
     /// Duplex attempts that wait for their stream, with the bodies that follow.
     pub(super) duplex: LinkPart<HashMap<u64, Arc<DuplexCall>>>,
     pub(super) long_streams: StreamPermits,
+    /// Exchanges of this node that the process has neither answered nor refused yet.
+    pub(super) unanswered_exchanges: AtomicUsize,
     /// Whether the next check of the [deadlines](super::deadlines) includes this link.
     pub(super) is_watched: AtomicBool,
 }
 
 /// Wakes the writing tasks of one connection.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Writers {
     pub(super) lanes: Notify,
     pub(super) large: Notify,
     pub(super) duplex: Notify,
     /// Whether all lanes are open, so that other streams may follow.
     pub(super) has_lanes: AtomicBool,
+    /// For how many long streams the limits of the connection were raised.
+    pub(super) long_streams_allowed: LinkPart<usize>,
     /// Whether the next responses respect a [`Cork`](super::Cork): handlers on this connection wait, most of them for copies.
     pub(super) expects_calls: AtomicBool,
 }
@@ -131,6 +135,7 @@ impl PeerLink {
             duplex: OrderedMutex::default(),
             is_watched: AtomicBool::new(false),
             long_streams: StreamPermits::new(LONG_STREAMS_MAX),
+            unanswered_exchanges: AtomicUsize::new(0),
         }
     }
 

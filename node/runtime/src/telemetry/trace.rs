@@ -4,17 +4,13 @@
 use bytes::Bytes;
 
 #[cfg(feature = "otlp")]
-use self::spans::current_context;
-#[cfg(feature = "otlp")]
 pub(crate) use self::spans::of_owner;
 #[cfg(feature = "otlp")]
-pub use self::spans::{CallSpan, of_caller};
-#[cfg(not(feature = "otlp"))]
-use self::without::current_context;
+pub use self::spans::{CallSpan, current_context, of_caller, within};
 #[cfg(not(feature = "otlp"))]
 pub(crate) use self::without::of_owner;
 #[cfg(not(feature = "otlp"))]
-pub use self::without::{CallSpan, of_caller};
+pub use self::without::{CallSpan, current_context, of_caller, within};
 
 /// The span of one call of a method, named after it. It is a child of its caller's span, and exists only if that does.
 #[doc(hidden)]
@@ -62,8 +58,14 @@ mod without {
         CallSpan
     }
 
-    pub(super) fn current_context() -> Bytes {
+    #[doc(hidden)]
+    pub fn current_context() -> Bytes {
         Bytes::new()
+    }
+
+    #[doc(hidden)]
+    pub fn within<F: Future>(_context: &[u8], task: F) -> impl Future<Output = F::Output> + use<F> {
+        task
     }
 
     pub(crate) fn of_owner(_service: &str, _context: &[u8]) -> CallSpan {
@@ -75,7 +77,9 @@ mod without {
 mod spans {
     use bytes::Bytes;
     use opentelemetry::global::{self, BoxedSpan};
-    use opentelemetry::trace::{Span, SpanContext, SpanId, SpanKind, TraceContextExt, TraceFlags, TraceId, Tracer};
+    use opentelemetry::trace::{
+        FutureExt, Span, SpanContext, SpanId, SpanKind, TraceContextExt, TraceFlags, TraceId, Tracer,
+    };
     use opentelemetry::{Context, KeyValue};
 
     /// The span of a call that belongs to a trace. It ends when it is dropped.
@@ -101,11 +105,19 @@ mod spans {
     }
 
     /// The context of the span that the application is in. It is empty outside of one.
-    pub(super) fn current_context() -> Bytes {
+    #[doc(hidden)]
+    pub fn current_context() -> Bytes {
         Context::map_current(|current| {
             let span = current.span();
             if span.span_context().is_valid() { traceparent(span.span_context()) } else { Bytes::new() }
         })
+    }
+
+    /// Runs `task` in a context that [`current_context`] has returned at another node.
+    #[doc(hidden)]
+    pub fn within<F: Future>(context: &[u8], task: F) -> impl Future<Output = F::Output> + use<F> {
+        let remote = parse(context).map(|parent| Context::new().with_remote_span_context(parent));
+        task.with_context(remote.unwrap_or_default())
     }
 
     fn traceparent(span: &SpanContext) -> Bytes {

@@ -1,6 +1,7 @@
 //! The example `rooms` in real processes, through a rolling deploy and a crash.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -31,10 +32,14 @@ struct Instance {
 
 impl Instance {
     async fn start(testbed: &Testbed, name: &str, seed: Option<&Self>) -> Self {
+        Self::start_program(&program("rooms"), testbed, name, seed).await
+    }
+
+    async fn start_program(program: &Path, testbed: &Testbed, name: &str, seed: Option<&Self>) -> Self {
         if !testbed.path.join(name).exists() {
             testbed.issue("ca", name, name, "2");
         }
-        let mut command = Command::new(program("rooms"));
+        let mut command = Command::new(program);
         command.arg(testbed.path_to(name)).args(seed.map(|seed| &seed.gossip));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut process = command.spawn().expect("the process starts");
@@ -123,14 +128,19 @@ async fn talk(balancer: Arc<Balancer>, is_over: Arc<AtomicBool>) -> usize {
 #[tokio::test]
 #[ignore = "slow"]
 async fn no_request_fails_in_a_rolling_deploy_beside_600_websockets() {
+    deploy_under_load(&program("rooms"), &program("rooms")).await;
+}
+
+/// Replaces three instances of the program `from` by the program `to`. No request may fail.
+pub(crate) async fn deploy_under_load(from: &Path, to: &Path) {
     // The usual limit of 1,024 files would leave too few for the other tests.
     let maximum = getrlimit(Resource::Nofile).maximum;
     _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let testbed = Testbed::new();
     let names = ["a", "b", "c"];
-    let a = Instance::start(&testbed, names[0], None).await;
-    let b = Instance::start(&testbed, names[1], Some(&a)).await;
-    let c = Instance::start(&testbed, names[2], Some(&a)).await;
+    let a = Instance::start_program(from, &testbed, names[0], None).await;
+    let b = Instance::start_program(from, &testbed, names[1], Some(&a)).await;
+    let c = Instance::start_program(from, &testbed, names[2], Some(&a)).await;
     let mut instances = [a, b, c];
     let backends = instances.each_ref().map(|instance| RwLock::new(instance.http));
     let balancer = Arc::new(Balancer { backends, turn: AtomicUsize::new(0) });
@@ -147,8 +157,12 @@ async fn no_request_fails_in_a_rolling_deploy_beside_600_websockets() {
     for (number, name) in names.into_iter().enumerate() {
         let mut backend = balancer.backends[number].write().await;
         instances[number].stop().await;
-        instances[number] = Instance::start(&testbed, name, Some(&instances[(number + 1) % 3])).await;
+        instances[number] = Instance::start_program(to, &testbed, name, Some(&instances[(number + 1) % 3])).await;
         *backend = instances[number].http;
+        drop(backend);
+        for room in 0..30 {
+            say(instances[room % 3].http, &format!("r{room}"), "in between").await;
+        }
     }
     is_over.store(true, Relaxed);
     let requests: usize = talkers.join_all().await.into_iter().sum();

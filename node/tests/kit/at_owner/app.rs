@@ -65,6 +65,7 @@ fn router(app: App) -> Router {
         .route("/slow/{key}", any(slow))
         .route("/echo/{key}", any(echo))
         .route("/panic/{key}", any(panic))
+        .route("/download/{key}", any(download))
         .route("/moved/{key}", any(moved))
         .route("/events/{key}", any(events))
         .route("/socket/{key}", any(socket))
@@ -83,8 +84,17 @@ async fn echo(State(app): State<App>, body: String) -> String {
     body
 }
 
-async fn panic() {
-    std::panic::resume_unwind(Box::new("a bug"));
+async fn panic(State(app): State<App>, RawQuery(label): RawQuery) {
+    app.note_run(label.unwrap_or_default());
+    std::panic::resume_unwind(Box::new("a bug".to_owned()));
+}
+
+/// A body without a length, which takes longer than `AtOwner::drain`.
+async fn download() -> Body {
+    Body::from_stream(stream::iter([(0, "begun, "), (35, "ended")]).then(async |(pause, text)| {
+        tokio::time::sleep(pause * SECOND).await;
+        Ok::<_, Infallible>(text)
+    }))
 }
 
 async fn moved(State(app): State<App>, owned: Owned) -> &'static str {
@@ -197,22 +207,26 @@ impl Cluster {
         async { task.await.expect("the node runs") }
     }
 
-    /// A connection in memory to a server at a node.
     pub(super) fn connect(&self, entry: usize) -> DuplexStream {
-        let (near, far) = tokio::io::duplex(4 << 10);
-        let service = TowerToHyperService::new(self.app(entry));
-        self.sim.spawn_on(entry, async move {
-            let mut server = auto::Builder::new(TokioExecutor::new());
-            server.http2().enable_connect_protocol();
-            _ = server.serve_connection_with_upgrades(TokioIo::new(far), service).await;
-        });
-        near
+        connect(&self.sim, entry, self.app(entry))
     }
 
     pub(super) async fn websocket(&self, entry: usize, key: &str) -> WebSocketStream<DuplexStream> {
         let opened = tokio_tungstenite::client_async(format!("ws://app.test/socket/{key}"), self.connect(entry)).await;
         opened.expect("the WebSocket opens").0
     }
+}
+
+/// A connection in memory to a server at a node.
+pub(super) fn connect(sim: &Sim, node: usize, app: Router) -> DuplexStream {
+    let (near, far) = tokio::io::duplex(4 << 10);
+    sim.spawn_on(node, async move {
+        let mut server = auto::Builder::new(TokioExecutor::new());
+        server.http1().auto_date_header(false);
+        server.http2().auto_date_header(false).enable_connect_protocol();
+        _ = server.serve_connection_with_upgrades(TokioIo::new(far), TowerToHyperService::new(app)).await;
+    });
+    near
 }
 
 pub(super) struct Answer {
