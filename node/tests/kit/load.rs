@@ -138,6 +138,8 @@ fn large_and_refused_calls_count_once() {
 
         let slow = CallRequest::new("slow", key, "").timeout(Duration::from_secs(1));
         nodes[0].call_each(vec![slow; 20]).await;
+        // Until these calls have ended at their owner too, it would refuse the question about its load.
+        sleep(Duration::from_millis(100)).await;
         let refused = nodes[1].admission_stats().overloaded;
         assert!(refused >= 12);
         assert_eq!(load_of(&sim, 1).await.served, 10 + 8 + refused);

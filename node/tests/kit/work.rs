@@ -49,12 +49,14 @@ fn a_task_that_does_not_stop_is_dropped_at_its_time_limit() {
         let singleton = Shards::new("leader", 1).stop_within(3 * SECOND);
         let ledger = start(&sim, 2, &singleton, 1, 1_000 * SECOND).await;
         let first = ledger.node_of(0);
+        // The shard may have moved when the second node joined.
+        let dropped_before = ledger.dropped();
         sim.node(first).cordon(true).await;
         sleep(2 * SECOND).await;
         assert_eq!(ledger.node_of(0), first);
         sleep(2 * SECOND).await;
         assert_eq!(ledger.node_of(0), 1 - first);
-        assert_eq!(ledger.dropped(), 1);
+        assert_eq!(ledger.dropped(), dropped_before + 1);
         ledger.assert_clean();
     });
 }
