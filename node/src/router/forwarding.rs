@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
+use futures_util::FutureExt;
 use hyper::body::Body as _;
 use hyper::header::EXPECT;
 use swimring_runtime::calls::NotReady;
@@ -33,7 +34,6 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Where a request has ended up.
-#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum Delivery {
     /// Another node has taken it.
     Taken(Exchange),
@@ -47,7 +47,10 @@ enum Delivery {
 
 impl Wrapped {
     /// If the owner is lost without a response, a request that may run twice goes to the next owner.
-    pub(super) async fn forward(&self, request: KeyedRequest, body: Body) -> Result<Answered, Problem> {
+    pub(super) async fn forward(&self, request: Box<KeyedRequest>, body: Body) -> Result<Answered, Problem> {
+        if let Some(owned) = self.ownership.claim(&request.key) {
+            return Ok(self.run_here(*request, body, owned).await);
+        }
         let head = &request.head;
         let mut may_run_twice =
             body.is_end_stream() && head.method.is_idempotent() && request.protocol != Protocol::Grpc;
@@ -66,9 +69,9 @@ impl Wrapped {
         let mut answered = match delivery {
             Delivery::Taken(exchange) => receive(exchange, body).await?,
             Delivery::Lost => return Err(Problem::NoAnswer),
-            Delivery::Here(owned) => return Ok(self.run_here(request, Body::new(body), owned).await),
+            Delivery::Here(owned) => return Ok(self.run_here(*request, Body::new(body), owned).await),
             Delivery::EarlierRelease => {
-                let tunnelled = Box::pin(self.tunnel(request, Body::new(body), may_run_twice)).await;
+                let tunnelled = Box::pin(self.tunnel(*request, Body::new(body), may_run_twice)).await;
                 tunnelled.map_err(|problem| if is_repeated { Problem::NoAnswer } else { problem })?
             }
         };
@@ -79,9 +82,10 @@ impl Wrapped {
     }
 
     /// Runs a request at this node in the same way as one of another node.
-    pub(super) async fn run_here(&self, request: KeyedRequest, body: Body, owned: Owned) -> Answered {
-        let response = self.application.run(Request::from_parts(request.head, body), &request.context, owned).await;
-        Answered { owner: self.ownership.node.id(), response }
+    fn run_here(&self, request: KeyedRequest, body: Body, owned: Owned) -> impl Future<Output = Answered> + use<> {
+        let owner = self.ownership.node.id();
+        let running = self.application.run(Request::from_parts(request.head, body), &request.context, owned);
+        running.map(move |response| Answered { owner, response })
     }
 
     pub(super) fn lasting_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {

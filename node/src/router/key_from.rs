@@ -1,5 +1,6 @@
 //! How an application says where its requests have their keys.
 
+use std::borrow::Cow;
 use std::fmt::{self, Debug, Formatter};
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ impl KeyFrom {
         assert!(number > 0, "the segments of a path are counted from 1");
         // Empty segments count, as they do for axum's routes.
         Self::function(move |head| {
-            Some(percent_decode_str(head.uri.path().split('/').nth(number)?).collect::<Vec<u8>>())
+            let segment = head.uri.path().split('/').nth(number)?;
+            Some(Cow::from(percent_decode_str(segment)).into_owned())
         })
     }
 

@@ -1,13 +1,15 @@
 //! A forwarded request at the owner of its key: runs it, and sends its response back in the same exchange.
 
 use std::panic::AssertUnwindSafe;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
+use axum::response::Response;
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use hyper::Method;
 use swimring_runtime::bodies::Cut;
 use swimring_runtime::calls::long_streams::exchanges::{CROWDED, Exchange};
@@ -15,11 +17,11 @@ use swimring_runtime::calls::long_streams::messages::{Encoded, Message, MessageR
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
+use super::Wrapped;
 use super::application::{panic_message, traced};
 use super::bodies::{Incoming, Outgoing, Withheld};
 use super::context::RequestContext;
 use super::wire::{Head, Part, ResponseHead};
-use super::{Owned, Wrapped};
 use crate::forwarder::wire::Refusal;
 use crate::proxying::headers::asks_for_events;
 
@@ -41,27 +43,34 @@ impl Arrived {
 }
 
 /// `wrapped` is `None` until the application has wrapped its router. The other node then asks again.
-pub(super) async fn serve(wrapped: Option<Arc<Wrapped>>, key: Bytes, exchange: Exchange) {
+///
+/// No async function, whose future would keep several copies of the request.
+pub(super) fn serve(wrapped: Option<Arc<Wrapped>>, key: Bytes, exchange: Exchange) -> BoxFuture<'static, ()> {
     let Exchange { peer, first, reader, mut writer, .. } = exchange;
-    let Some(wrapped) = wrapped else { return writer.refuse(Refusal::NotOwner).await };
-    let Some(owned) = wrapped.ownership.claim(&key) else { return writer.refuse(Refusal::NotOwner).await };
+    let Some(wrapped) = wrapped else { return writer.refuse(Refusal::NotOwner).boxed() };
+    let Some(owned) = wrapped.ownership.claim(&key) else { return writer.refuse(Refusal::NotOwner).boxed() };
     let Some(Arrived { request, context, demand }) = Arrived::decode(first, reader) else {
-        return writer.refuse(Refusal::Invalid).await;
+        return writer.refuse(Refusal::Invalid).boxed();
     };
-    let permit = wrapped.served.try_acquire();
+    let permit = Arc::clone(&wrapped.served).try_acquire_owned();
     if permit.is_err() && asks_for_events(request.method(), request.headers()) {
-        return writer.refuse(CROWDED).await;
+        return writer.refuse(CROWDED).boxed();
     }
-    let handler = pin!(AssertUnwindSafe(run(&wrapped, request, &context, owned)).catch_unwind());
-    let responding = pin!(respond(handler, demand, &mut writer));
-    // This fails only if the other node no longer wants the response.
-    _ = traced(&context, peer, responding).await;
+    let is_head = request.method() == Method::HEAD;
+    let running = wrapped.application.run(request, &context, owned);
+    let mut handler =
+        Box::pin(AssertUnwindSafe(running.then(move |response| begin_response(response, is_head))).catch_unwind());
+    let responding = Box::pin(async move {
+        let _permit = permit;
+        // This fails only if the other node no longer wants the response.
+        _ = respond(handler.as_mut(), demand, &mut writer).await;
+    });
+    traced(&context, peer, responding).boxed()
 }
 
 /// Returns the first message of the response, and its body.
-async fn run(wrapped: &Wrapped, request: Request, context: &RequestContext, owned: Owned) -> (Encoded, Outgoing) {
-    let is_head = request.method() == Method::HEAD;
-    let (head, mut body) = wrapped.application.run(request, context, owned).await.into_parts();
+async fn begin_response(response: Response, is_head: bool) -> (Encoded, Outgoing) {
+    let (head, mut body) = response.into_parts();
     if is_head {
         body = Body::new(Withheld::of(&body));
     }

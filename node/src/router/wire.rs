@@ -30,7 +30,6 @@ pub(super) struct Head<'a> {
 }
 
 #[derive(Serialize, Deserialize)]
-#[expect(clippy::large_enum_variant, reason = "it exists only while a message is encoded or decoded")]
 pub(super) enum Part<'a> {
     Request(#[serde(borrow)] RequestHead<'a>),
     Response(#[serde(borrow)] ResponseHead<'a>),

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use swimring_forwarder::wire::Frame;
+use swimring_forwarder::wire::{ExchangeHeader, Frame, Prefix, StreamHeader};
 use swimring_membership::{Name, Offers, Record};
 use swimring_proto::fuzzing::{assert_round_trip, check_decoders};
 
@@ -15,6 +15,10 @@ fuzz_target!(|input: &[u8]| {
     while let Ok(Some((_, rest))) = Frame::decode(frames) {
         assert!(rest.len() < frames.len(), "a frame has a length");
         frames = rest;
+    }
+    if let Ok((prefix, header, _)) = Prefix::split(input) {
+        _ = StreamHeader::decode(&prefix, header);
+        _ = ExchangeHeader::decode(&prefix, header);
     }
     let cluster = Name::new("fuzz").expect("the name is valid");
     for bytes in [input.to_vec(), [RECORD, input].concat()] {

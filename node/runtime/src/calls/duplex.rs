@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::connections::Session;
-use super::lanes::{close_malformed, on_arrival};
+use super::lanes::{close_malformed, on_arrival, yield_once};
 use super::large_bodies::{LARGE_TIMEOUT, read_body, read_response};
 use super::links::Unacknowledged;
 use super::long_streams::exchanges::on_exchange;
@@ -26,6 +26,9 @@ use crate::transport::stream_limits::{DUPLEX_BYTES, DUPLEX_MAX};
 
 /// The stream error code for a body that was cut off.
 const CUT_OFF: VarInt = VarInt::from_u32(1);
+
+/// Streams that arrive together are served in groups of this size, so that both ends work at the same time.
+const GROUP_STREAMS: u64 = 16;
 
 /// The sending half of a stream. Its drop resets the stream, so that data for an abandoned call is not sent.
 pub(super) struct Sending(SendStream);
@@ -220,14 +223,22 @@ async fn pump_out_until(mut reader: BodyReader, send: &mut Sending, ended: &Canc
 
 /// Accepts the duplex calls and long streams of the peer.
 pub(super) async fn receive_duplex(session: Session) {
+    let session = Arc::new(session);
+    let mut accepted: u64 = 0;
     while let Ok((send, recv)) = session.connection.accept_bi().await {
-        let calls = Arc::clone(&session.calls);
-        let session = session.clone();
-        calls.spawn(async move {
-            if let Err(problem) = on_stream(&session, send, recv).await {
-                close_malformed(&session, problem);
+        let shared = Arc::clone(&session);
+        // Boxed, because spawning copies a future several times.
+        session.calls.spawn(Box::pin(async move {
+            if let Err(problem) = on_stream(&shared, send, recv).await {
+                close_malformed(&shared, problem);
             }
-        });
+        }));
+        accepted += 1;
+        if accepted.is_multiple_of(GROUP_STREAMS) {
+            // One turn for the handlers, and one for quinn's driver, which sends their responses.
+            yield_once().await;
+            yield_once().await;
+        }
     }
 }
 
@@ -239,7 +250,7 @@ async fn on_stream(session: &Session, send: SendStream, mut recv: RecvStream) ->
         return Ok(());
     }
     if let Some(header) = StreamHeader::decode(&prefix, &header)? {
-        on_long_stream(session, header, send, recv).await;
+        Box::pin(on_long_stream(session, header, send, recv)).await;
         return Ok(());
     }
     let send = Sending(send);

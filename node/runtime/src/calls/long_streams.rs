@@ -71,11 +71,11 @@ impl StreamService {
 
     /// Also serves exchanges. `serve` gets their keys, and has to refuse those that this node does not own. It is dropped when the
     /// other end stops reading.
-    pub fn with_exchanges<F>(self, serve: impl Fn(Bytes, Exchange) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        Self { on_exchange: Some(Arc::new(move |key, exchange| Box::pin(serve(key, exchange)))), ..self }
+    pub fn with_exchanges(
+        self,
+        serve: impl Fn(Bytes, Exchange) -> BoxFuture<'static, ()> + Send + Sync + 'static,
+    ) -> Self {
+        Self { on_exchange: Some(Arc::new(serve)), ..self }
     }
 }
 

@@ -48,8 +48,8 @@ const UNREACHABLE: NotOpened = NotOpened::Failed(Why::Unsent(Unsent::Unreachable
 /// An exchange that is ready for its request.
 pub struct Opened {
     unanswered: Unanswered,
-    /// `None` if it was sent already.
-    header: Option<Bytes>,
+    /// Empty once it is sent.
+    header: Vec<u8>,
     reader: MessageReader,
     writer: MessageWriter,
 }
@@ -67,8 +67,10 @@ impl Unanswered {
 impl Drop for Unanswered {
     fn drop(&mut self) {
         let Session { calls, link, .. } = &self.0;
-        link.unanswered_exchanges.fetch_sub(1, Ordering::SeqCst);
-        calls.connections.close_finished(link);
+        let was_last = link.unanswered_exchanges.fetch_sub(1, Ordering::SeqCst) == 1;
+        if was_last {
+            calls.connections.close_finished(link);
+        }
     }
 }
 
@@ -90,10 +92,10 @@ impl Calls {
 
         let unanswered = Unanswered::count(session);
         let asks_first = unanswered.0.link.lock().must_ask_first(self.clock.now(), may_run_twice);
-        let header = ExchangeHeader::new(service, key, asks_first).encode().into();
-        let mut opened = Opened { unanswered, header: Some(header), reader, writer };
+        let header = ExchangeHeader::new(service, key, asks_first).encode();
+        let mut opened = Opened { unanswered, header, reader, writer };
         if asks_first {
-            opened.ask().await?;
+            Box::pin(opened.ask()).await?;
         }
         Ok(opened)
     }
@@ -135,9 +137,7 @@ impl Opened {
     }
 
     async fn send(&mut self, mut message: Encoded) {
-        if let Some(header) = self.header.take() {
-            message.prepend(header);
-        }
+        message.prepend(std::mem::take(&mut self.header));
         // An owner that refuses stops reading. Its answer, or the lack of one, says what has happened.
         _ = self.writer.write(message).await;
     }

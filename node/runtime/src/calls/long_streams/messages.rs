@@ -3,6 +3,7 @@
 //! A message is its kind (1 byte), the lengths of its head and of its data (4 bytes each, little endian), the head and the data.
 
 use std::future::poll_fn;
+use std::mem::MaybeUninit;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -10,10 +11,9 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes, BytesMut};
 use quinn::{RecvStream, SendStream};
 use serde::Serialize;
-use smallvec::SmallVec;
 use swimring_forwarder::wire::Refusal;
 use swimring_membership::codec;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, ReadBuf};
 
 use super::Permits;
 use crate::bodies::Cut;
@@ -28,8 +28,8 @@ const PREFIX_BYTES: usize = 9;
 /// the client acknowledges without a delay.
 pub const DATA_BYTES_MAX: usize = 128 << 10;
 const HEAD_BYTES_MAX: usize = 1 << 20;
-/// Enough for most short messages. glibc's allocator is slow for larger blocks.
-const BUFFER_BYTES: usize = 1_000;
+/// Copying so many bytes costs less than giving them a buffer of their own.
+const SHORT_BYTES: usize = 1_000;
 
 /// A message that has arrived.
 #[derive(PartialEq, Eq, Debug)]
@@ -53,30 +53,41 @@ pub enum NoMessage {
 
 /// A message that is ready to be written.
 #[derive(Default)]
-pub struct Encoded(SmallVec<[Bytes; 3]>);
+pub struct Encoded {
+    /// The prefix and the head, and the data if that is short.
+    start: Vec<u8>,
+    rest: Vec<Bytes>,
+}
 
 impl Encoded {
-    /// `data` has at most [`DATA_BYTES_MAX`] bytes, which are not copied.
+    /// `data` has at most [`DATA_BYTES_MAX`] bytes.
     pub fn new(head: &impl Serialize, data: impl IntoIterator<Item = Bytes>) -> Self {
         Self::of_kind(OF_SERVICE, head, data)
     }
 
     fn of_kind(kind: u8, head: &impl Serialize, data: impl IntoIterator<Item = Bytes>) -> Self {
-        let mut message = Self(data.into_iter().filter(|chunk| !chunk.is_empty()).collect());
-        let data_bytes: usize = message.0.iter().map(Bytes::len).sum();
-        debug_assert!(data_bytes <= DATA_BYTES_MAX);
-        let mut start = Vec::with_capacity(BUFFER_BYTES / 4);
+        let mut start = Vec::with_capacity(SHORT_BYTES);
         start.resize(PREFIX_BYTES, kind);
         codec::encode(head, &mut start);
         let head_bytes = u32::try_from(start.len() - PREFIX_BYTES).unwrap_or(u32::MAX);
+        let mut data_bytes = 0;
+        let mut rest = Vec::new();
+        for chunk in data.into_iter().filter(|chunk| !chunk.is_empty()) {
+            data_bytes += chunk.len();
+            if data_bytes <= SHORT_BYTES {
+                start.extend_from_slice(&chunk);
+            } else {
+                rest.push(chunk);
+            }
+        }
+        debug_assert!(data_bytes <= DATA_BYTES_MAX);
         start[1..5].copy_from_slice(&head_bytes.to_le_bytes());
         start[5..9].copy_from_slice(&(data_bytes as u32).to_le_bytes());
-        message.prepend(start.into());
-        message
+        Self { start, rest }
     }
 
-    pub(super) fn prepend(&mut self, bytes: Bytes) {
-        self.0.insert(0, bytes);
+    pub(super) fn prepend(&mut self, bytes: Vec<u8>) {
+        self.start.splice(..0, bytes);
     }
 }
 
@@ -99,7 +110,8 @@ pub struct MessageWriter {
 impl MessageWriter {
     /// Waits while the reader is behind. Fails if the reader is gone.
     pub async fn write(&mut self, mut message: Encoded) -> Result<(), Cut> {
-        self.send.write_all_chunks(&mut message.0).await.map_err(|_| Cut)
+        self.send.write_all(&message.start).await.map_err(|_| Cut)?;
+        self.send.write_all_chunks(&mut message.rest).await.map_err(|_| Cut)
     }
 
     /// Says that the request has not run, and will not.
@@ -137,22 +149,31 @@ impl MessageReader {
             if let Some(message) = take_message(&mut self.buffer)? {
                 return Poll::Ready(Ok(message));
             }
-            let read = ready!(pin!(self.recv.read_buf(&mut self.buffer)).poll(context));
-            if !read.is_ok_and(|bytes| bytes > 0) {
+            if ready!(self.poll_fill(context)).is_none_or(|bytes| bytes == 0) {
                 return Poll::Ready(Err(NoMessage::Lost));
             }
         }
+    }
+
+    /// Returns how many bytes it has added to the buffer. `None` if the connection is lost.
+    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<Option<usize>> {
+        if self.buffer.len() >= PREFIX_BYTES {
+            return pin!(self.recv.read_buf(&mut self.buffer)).poll(context).map(Result::ok);
+        }
+        // The length of the next message is not known yet. A quiet stream keeps no memory, neither for that one nor of the last one.
+        let mut room = [MaybeUninit::uninit(); SHORT_BYTES];
+        let mut begun = ReadBuf::uninit(&mut room);
+        begun.put_slice(&self.buffer);
+        let read = self.recv.poll_read_buf(context, &mut begun);
+        let added = begun.filled().len() - self.buffer.len();
+        self.buffer = begun.filled().into();
+        read.map(|read| read.is_ok().then_some(added))
     }
 }
 
 /// Removes the first message. If that is not complete, makes room for the rest.
 fn take_message(buffer: &mut BytesMut) -> Result<Option<Message>, NoMessage> {
     let Some(mut prefix) = buffer.get(..PREFIX_BYTES) else {
-        // A new buffer, so that a quiet stream does not keep the memory of a large message.
-        if buffer.capacity() <= PREFIX_BYTES {
-            let begun = std::mem::replace(buffer, BytesMut::with_capacity(BUFFER_BYTES));
-            buffer.extend_from_slice(&begun);
-        }
         return Ok(None);
     };
     let kind = prefix.get_u8();
@@ -171,8 +192,8 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<Message>, NoMessage> {
         return Ok(None);
     }
     buffer.advance(PREFIX_BYTES);
-    let head = buffer.split_to(head_bytes).freeze();
-    let data = buffer.split_to(data_bytes).freeze();
+    let mut data = buffer.split_to(head_bytes + data_bytes).freeze();
+    let head = data.split_to(head_bytes);
     match kind {
         OF_SERVICE => Ok(Some(Message { head, data })),
         REFUSAL => Err(codec::decode_known(&head).map_or(NoMessage::Malformed, NoMessage::Refused)),
@@ -187,14 +208,15 @@ mod tests {
     /// Nodes of all later releases have to read these.
     #[test]
     fn the_bytes_of_a_message_stay_the_same() {
-        assert_eq!(Encoded::new(&7_u8, ["a".into(), "b".into()]).0.concat(), b"\0\x01\0\0\0\x02\0\0\0\x07ab");
-        assert_eq!(Encoded::of_kind(REFUSAL, &Refusal::NotOwner, []).0.concat(), b"\x01\x01\0\0\0\0\0\0\0\x02");
+        assert_eq!(Encoded::new(&7_u8, ["a".into(), "b".into()]).start, b"\0\x01\0\0\0\x02\0\0\0\x07ab");
+        assert_eq!(Encoded::of_kind(REFUSAL, &Refusal::NotOwner, []).start, b"\x01\x01\0\0\0\0\0\0\0\x02");
     }
 
     #[test]
     fn messages_are_read_whole_however_their_bytes_arrive() {
         let sent = [0, 1, 980, 990, 5_000, 0].map(|bytes| Bytes::from(vec![b'x'; bytes]));
-        let stream = sent.iter().flat_map(|data| Encoded::new(&7_u8, [data.clone()]).0).collect::<Vec<_>>().concat();
+        let encoded = sent.iter().map(|data| Encoded::new(&7_u8, [data.clone()]));
+        let stream: Vec<u8> = encoded.flat_map(|message| [message.start, message.rest.concat()].concat()).collect();
         for read_max in [1, 7, usize::MAX] {
             let mut unread = &stream[..];
             let mut buffer = BytesMut::new();
@@ -204,7 +226,7 @@ mod tests {
                     received.push(message.data);
                     continue;
                 }
-                let count = unread.len().min(read_max).min(buffer.capacity() - buffer.len());
+                let count = unread.len().min(read_max);
                 assert!(count > 0);
                 buffer.extend_from_slice(&unread.copy_to_bytes(count));
             }
