@@ -14,6 +14,7 @@ use axum::extract::{
 };
 use axum::{RequestExt, Router};
 use futures_util::FutureExt;
+use hyper::Uri;
 use hyper::body::Body as _;
 use hyper::http::Extensions;
 use hyper::http::request::Parts;
@@ -62,6 +63,14 @@ pub(super) fn is_untouched(head: &Parts) -> bool {
         + usize::from(extensions.get::<MatchedPath>().is_some())
         + usize::from(extensions.get::<ConnectInfo<SocketAddr>>().is_some());
     extensions.len() == expected && changed_uri(head).is_none()
+}
+
+/// Whether `Router::nest` has removed an empty segment along with its prefix. It turns `/api//secret` into `/secret`, so the owner
+/// would choose another route than the one that the outer layers have seen.
+pub(super) fn has_lost_empty_segment(head: &Parts) -> bool {
+    let count = |uri: &Uri| uri.path().as_bytes().windows(2).filter(|pair| pair == b"//").count();
+    head.extensions.get::<NestedPath>().is_some()
+        && changed_uri(head).is_some_and(|original| count(&original.0) > count(&head.uri))
 }
 
 fn changed_uri(head: &Parts) -> Option<&OriginalUri> {

@@ -7,19 +7,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::Route;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Either};
 use futures_util::{FutureExt, TryFutureExt};
-use hyper::Method;
 use hyper::body::Body as _;
 use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
 use tower::layer::layer_fn;
 use tower::{Service, service_fn};
 
 use super::Wrapped;
-use super::context::{RequestContext, is_untouched};
+use super::context::{RequestContext, has_lost_empty_segment, is_untouched};
 use super::responses::{Answered, Asked};
 use super::tunnel::ClientSocket;
 use crate::proxying::headers::{Protocol, is_reserved, remove_where};
@@ -115,6 +115,9 @@ impl Wrapped {
     /// Takes a request off its route, and gives it to the router at the owner of its key. That can be this node, if the request
     /// has something that would not reach another one.
     fn reroute(self: Arc<Self>, key: Bytes, mut head: Parts, body: Body, is_for_fallback: bool) -> Responding {
+        if has_lost_empty_segment(&head) {
+            return respond_with(StatusCode::NOT_FOUND.into_response());
+        }
         let has_body = !body.is_end_stream();
         let socket = ClientSocket::take(&mut head, has_body);
         let protocol = match Protocol::of(&head, has_body) {

@@ -164,8 +164,8 @@ impl<'a> Headers<'a> {
     }
 
     fn to_map(&self, encoded: &Bytes) -> Option<HeaderMap> {
-        // With room for the length, which axum adds.
-        let mut map = HeaderMap::try_with_capacity(self.0.len() + 1).ok()?;
+        // With room for the length, which axum adds. A map takes more repeated headers than it can reserve.
+        let mut map = HeaderMap::try_with_capacity(self.0.len() + 1).unwrap_or_default();
         for header in &self.0 {
             let mut value = HeaderValue::from_maybe_shared(encoded.slice_ref(header.value.0)).ok()?;
             value.set_sensitive(header.is_sensitive);

@@ -64,6 +64,7 @@ fn routes() -> Router {
     let bytes = async |Path(path): Path<BTreeMap<String, usize>>| numbers(path["count"]);
     Router::new()
         .route("/show/{name}", any(show))
+        .route("/{language}/show/{name}", get("public"))
         .route("/only-get", get(show))
         .nest("/inner/{id}", Router::new().route("/{*rest}", get(show)))
         .nest_service("/service", any(show))
@@ -292,6 +293,7 @@ fn what_differs_from_plain_axum_shows_with_one_node() {
             (observed, "HEAD /bytes/1000 HTTP/1.1", "content-length: 10"),
             (rewriting, "GET /show/a HTTP/1.1", "200 OK"),
             (AS_IT_IS, "GET /show/a HTTP/1.1\r\nx-swimring-a: 1", "x-swimring-a"),
+            (|routes, _| Router::new().nest("/api", routes), "GET /api//show/a HTTP/1.1", "200 OK"),
             (AS_IT_IS, "CONNECT /status/404 HTTP/1.1", "404"),
         ];
         for (compose, head, text) in only_plain {
