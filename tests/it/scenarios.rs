@@ -90,7 +90,6 @@ fn high_boot_numbers_cause_no_extra_handshakes_when_a_cluster_starts() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn a_draining_node_tells_all_members_at_once() {
     // Until all members know, two of them answer for one key. Rumours alone would take 300 to 400 ms.
     for seed in 0..5 {
