@@ -24,6 +24,8 @@ const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a round without success. Grows by this much with each round, up to [`ROUND_PAUSE_MAX`].
 const ROUND_PAUSE_STEP: Duration = Duration::from_secs(3);
 const ROUND_PAUSE_MAX: Duration = Duration::from_secs(15);
+/// The shortest time from one round to the next after a complaint. When a partition heals, many old complaints arrive.
+const RETEST_AFTER: Duration = Duration::from_secs(1);
 /// After this many rounds without any answer, the members are assumed not to know the question.
 const SILENT_ROUNDS: u32 = 2;
 /// How many members are asked in each round after the first, which asks one.
@@ -95,6 +97,8 @@ pub struct Reach {
     asked: BTreeMap<NodeId, Option<Ports>>,
     /// When the round is evaluated, or the next one begins.
     due: Option<Instant>,
+    /// A complaint begins no round before this time.
+    retest_from: Instant,
     silent_rounds: u32,
     /// When overload has first postponed a test, since the ports were last reached.
     postponed_since: Option<Instant>,
@@ -126,6 +130,7 @@ impl Reach {
             earlier_rounds: 0,
             asked: BTreeMap::new(),
             due: None,
+            retest_from: now,
             silent_rounds: 0,
             postponed_since: None,
             tested: BTreeMap::new(),
@@ -156,7 +161,7 @@ impl Reach {
     /// A member could not dial this node for a call.
     pub fn complain(&mut self, now: Instant) {
         if self.standing == Standing::Reached && self.due.is_none() {
-            self.due = Some(now);
+            self.due = Some(now.max(self.retest_from));
         }
     }
 
@@ -201,6 +206,7 @@ impl Reach {
     /// Begins a round in which these members are asked. Returns the round's number.
     pub fn ask(&mut self, now: Instant, members: impl IntoIterator<Item = NodeId>) -> u32 {
         self.round += 1;
+        self.retest_from = now + RETEST_AFTER;
         self.asked = members.into_iter().map(|id| (id, None)).collect();
         self.due = Some(now + if self.asked.is_empty() { ROUND_PAUSE_STEP } else { CONFIRM_TIMEOUT });
         self.round

@@ -126,3 +126,15 @@ fn messages_round_trip_and_other_kinds_are_ignored() {
         assert_eq!(ReachMessage::decode(&bytes), None);
     }
 }
+
+#[test]
+fn complaints_cause_at_most_one_round_a_second() {
+    let now = Instant::ORIGIN;
+    let mut reach = Reach::new(now);
+    reach.trust();
+    let round = reach.ask(now, [NodeId::MAX]);
+    reach.handle_answer(now, NodeId::MAX, round, [Some(true); 2], &mut Vec::new());
+    reach.handle_timeout(now, ClusterState { has_others: true, is_owned: true }, &mut Vec::new());
+    reach.complain(now);
+    assert_eq!(reach.poll_timeout(), Some(now + RETEST_AFTER));
+}
