@@ -44,10 +44,7 @@ fn options(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn alerts_and_the_dashboard_use_existing_metrics() {
-    let source = ["node/runtime/src/telemetry/metrics.rs", "node/src/front/counts.rs"]
-        .map(|file| read(&root().join(file)))
-        .concat();
-    let exists = |metric: &str| source.contains(&format!("\"{metric}\""));
+    let exists = |name: &str| swimring::metrics::METRICS.iter().any(|metric| metric.name == name);
     for file in ["docs/deploy/alerts.yml", "docs/deploy/grafana.json"] {
         let text = read(&root().join(file));
         let metrics = names(&text, "swimring_");

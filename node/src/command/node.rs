@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ::metrics::{counter, describe_counter};
+use ::metrics::counter;
 use anyhow::Context;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
 use swimring::front::Front;
@@ -47,7 +47,6 @@ use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_U
 
 /// How often the metrics recorder aggregates its samples.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
-const LOG_LINES_DROPPED: &str = "swimring_log_lines_dropped_total";
 /// How long each step of a shutdown may take: clients disconnect, the node leaves the cluster, the last responses are read.
 const GRACE: Duration = Duration::from_secs(5);
 /// How often a leaving node checks whether other nodes have its values.
@@ -332,7 +331,6 @@ fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
     let times = Matcher::Full(metrics::CALL_SECONDS.into());
     let builder = PrometheusBuilder::new().set_buckets_for_metric(times, &CALL_SECONDS_BUCKETS)?;
     let handle = builder.install_recorder()?;
-    describe_counter!(LOG_LINES_DROPPED, "log lines that were dropped because nobody read them in time");
     let upkeep = handle.clone();
     tokio::spawn(async move {
         // Aggregate the samples even if nobody reads the metrics, or they use more and more memory.
@@ -343,7 +341,7 @@ fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
         }
     });
     Ok(Arc::new(move || {
-        counter!(LOG_LINES_DROPPED).absolute(dropped.dropped_lines() as u64);
+        counter!(metrics::LOG_LINES_DROPPED).absolute(dropped.dropped_lines() as u64);
         handle.run_upkeep();
         handle.render()
     }))

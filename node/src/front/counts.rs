@@ -4,19 +4,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use hyper::http::request::Parts;
-use metrics::{Counter, counter, describe_counter, describe_gauge, gauge};
+use metrics::{Counter, counter, gauge};
 
 use super::Shared;
 use super::application::Health;
 use super::routing::Affinity;
+use crate::metrics::{APP_HEALTHY, FRONT_REQUESTS, FRONT_RETRIES, FRONT_ROUTED, FRONT_TURNED_AWAY};
 use crate::proto::report::{FrontReport, Question, Report};
 use crate::proxying::pages::Problem;
-
-const REQUESTS: &str = "swimring_front_requests_total";
-const ROUTED: &str = "swimring_front_routed_total";
-const RETRIES: &str = "swimring_front_retries_total";
-const TURNED_AWAY: &str = "swimring_front_connections_refused_total";
-const APP_WELL: &str = "swimring_app_well";
 
 /// The requests with one outcome. A metric cannot be read back, so the report has a count of its own.
 struct OutcomeCount {
@@ -26,7 +21,7 @@ struct OutcomeCount {
 
 impl OutcomeCount {
     fn new(outcome: &'static str) -> Self {
-        Self { metric: counter!(REQUESTS, "outcome" => outcome), total: AtomicU64::new(0) }
+        Self { metric: counter!(FRONT_REQUESTS, "outcome" => outcome), total: AtomicU64::new(0) }
     }
 
     fn increment(&self) {
@@ -52,26 +47,15 @@ pub(super) struct Counts {
 
 impl Counts {
     pub(super) fn new() -> Self {
-        describe_counter!(
-            REQUESTS,
-            "requests of clients at the front door, by outcome; `refused`: the request was at fault"
-        );
-        describe_counter!(
-            ROUTED,
-            "answered requests, by whether their instance is beside this node (`near`) or another (`far`)"
-        );
-        describe_counter!(RETRIES, "requests that were sent again because their connection to an instance had failed");
-        describe_counter!(TURNED_AWAY, "connections that the front door has refused because too many were open");
-        describe_gauge!(APP_WELL, "whether the application beside this node takes requests");
         Self {
             answered: OutcomeCount::new("answered"),
             refused: OutcomeCount::new("refused"),
             not_executed: OutcomeCount::new("not_executed"),
             unknown: OutcomeCount::new("unknown"),
-            routed_far: counter!(ROUTED, "route" => "far"),
-            routed_near: counter!(ROUTED, "route" => "near"),
-            retries: counter!(RETRIES),
-            turned_away: counter!(TURNED_AWAY),
+            routed_far: counter!(FRONT_ROUTED, "route" => "far"),
+            routed_near: counter!(FRONT_ROUTED, "route" => "near"),
+            retries: counter!(FRONT_RETRIES),
+            turned_away: counter!(FRONT_TURNED_AWAY),
         }
     }
 
@@ -100,7 +84,7 @@ impl Counts {
 }
 
 pub(super) fn note_health(health: Health) {
-    gauge!(APP_WELL).set(u8::from(health == Health::Healthy));
+    gauge!(APP_HEALTHY).set(u8::from(health == Health::Healthy));
 }
 
 impl Shared {

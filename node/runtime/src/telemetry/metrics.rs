@@ -2,11 +2,13 @@
 //!
 //! Labels never contain names of nodes or keys, because their number has no bound.
 
+mod table;
+
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
-use metrics::{Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+use metrics::{Histogram, counter, gauge, histogram};
 use swimring_forwarder::wire::Refusal as CallRefusal;
 use swimring_forwarder::{AdmissionStats, Outcome, Remembered, Running, Unsent, Why};
 use swimring_membership::{Roster, State, Stats};
@@ -14,169 +16,18 @@ use swimring_proto::hello::{Class, Refusal};
 use swimring_proto::report::DataCounts;
 use swimring_proto::supplement::EffectReport;
 
+pub use self::table::*;
 use super::labels::{LABEL_VALUES_MAX, LabelValues};
 
 /// How often the gauges are updated.
 #[doc(hidden)]
 pub const OBSERVE_EVERY: Duration = Duration::from_secs(1);
 
-/// UDP datagrams received, by class.
-pub const DATAGRAMS: &str = "swimring_datagrams_total";
-/// Datagrams that belong to no connection, by class and reason.
-pub const DATAGRAMS_REFUSED: &str = "swimring_datagrams_refused_total";
-/// Packets for calls that this node was asked to pass on to members that others cannot reach, by outcome.
-pub const RELAYED: &str = "swimring_packets_relayed_total";
-/// UDP sockets that failed permanently and were replaced, by class.
-pub const SOCKETS_FAILED: &str = "swimring_sockets_failed_total";
-/// Inbound connections that were refused, by class and reason.
-pub const HANDSHAKES_REFUSED: &str = "swimring_handshakes_refused_total";
-/// Outbound connections that failed, by class and reason.
-pub const DIALS_FAILED: &str = "swimring_dials_failed_total";
-/// Connections closed because the peer sent invalid data, by class.
-pub const CONNECTIONS_MALFORMED: &str = "swimring_connections_malformed_total";
-/// Connections for calls that were closed because the peer did not answer for too long.
-pub const CONNECTIONS_SILENT: &str = "swimring_connections_silent_total";
-/// Open connections, by class.
-pub const CONNECTIONS: &str = "swimring_connections";
-/// How many retries of calls this node may still make: a tenth of its calls, of which at most ten can be saved up.
-pub const REPEATS_LEFT: &str = "swimring_repeats_left";
-/// Processes that do not answer, and get no calls until they do.
-pub const BREAKERS_OPEN: &str = "swimring_breakers_open";
-/// Gossip messages that wait for a connection.
-pub const WAITING: &str = "swimring_gossip_waiting";
-/// Inbound calls that are running, and bytes of their bodies, by kind. [`INBOUND_CALLS`] and [`INBOUND_BODIES`] report
-/// the same as two gauges.
-pub const RUNNING: &str = "swimring_calls_running";
-/// Remembered callers, and ranges of their call numbers, by kind. [`CALLERS`] and [`CALL_RANGES`] report the same as
-/// two gauges.
-pub const REMEMBERED: &str = "swimring_callers_remembered";
-/// Inbound calls that are running.
-pub const INBOUND_CALLS: &str = "swimring_inbound_calls";
-/// Bytes of the bodies of inbound calls that are running.
-pub const INBOUND_BODIES: &str = "swimring_inbound_calls_body_bytes";
-/// Processes whose calls are remembered, so that no call runs twice.
-pub const CALLERS: &str = "swimring_remembered_callers";
-/// Ranges of call numbers that are remembered for these processes.
-pub const CALL_RANGES: &str = "swimring_remembered_call_ranges";
-/// Values in the key-value store of this node.
-pub const ENTRIES: &str = "swimring_entries";
-/// What of the store still has to be claimed, copied or handed over, by what.
-pub const ENTRIES_PENDING: &str = "swimring_entries_pending";
-/// Bytes of their keys and values.
-pub const ENTRY_BYTES: &str = "swimring_entry_bytes";
-/// Most values that this node keeps.
-pub const ENTRIES_LIMIT: &str = "swimring_entries_limit";
-/// Most bytes of keys and values that this node keeps.
-pub const ENTRY_BYTES_LIMIT: &str = "swimring_entry_bytes_limit";
-/// Values that this node has evicted to make room.
-pub const EVICTED: &str = "swimring_entries_evicted_total";
-/// Bytes of the files in which this node saves its values.
-pub const SAVED_BYTES: &str = "swimring_saved_bytes";
-/// For how many seconds changes have not reached the disk.
-pub const UNSAVED_SECONDS: &str = "swimring_unsaved_seconds";
-/// Nodes that this one waits for before it serves saved values.
-pub const AWAITED_NODES: &str = "swimring_awaited_nodes";
-/// Lost members that may have values which no present member has. 0: there is no gap.
-pub const GAP_MEMBERS: &str = "swimring_gap_members";
-/// Acknowledged writes that have lost in a merge.
-pub const LOST_WRITES: &str = "swimring_lost_writes_total";
-/// Tombstones that a missing member needed, and that this node has dropped because it had too many.
-pub const DROPPED_TOMBSTONES: &str = "swimring_dropped_tombstones_total";
-/// Whether this node reaches a majority: 0 or 1. Only with the majority rule.
-pub const HAS_MAJORITY: &str = "swimring_has_majority";
-/// Whether this node takes keys: 0 or 1.
-pub const READY: &str = "swimring_ready";
-/// Members, by state.
-pub const MEMBERS: &str = "swimring_members";
-/// Actions and refusals of the membership protocol, by kind.
-pub const MEMBERSHIP: &str = "swimring_membership_total";
-/// Outbound calls, by outcome and reason.
-pub const CALLS: &str = "swimring_calls_total";
-/// Seconds that calls to other nodes took, by service. One in sixteen calls is timed.
-pub const CALL_SECONDS: &str = "swimring_call_seconds";
-/// Calls that succeeded, by the number of hops to their owner.
-pub const CALL_HOPS: &str = "swimring_call_hops_total";
-/// Inbound calls, by verdict.
-pub const ADMISSIONS: &str = "swimring_admissions_total";
-/// Seconds from reading a call to having written its refusal.
-pub const REFUSAL: &str = "swimring_refusal_seconds";
-/// When the node's certificate expires, in seconds of Unix time.
-pub const CERTIFICATE_EXPIRES: &str = "swimring_certificate_expiration_timestamp_seconds";
-/// Problems that an operator should know about, by kind.
-pub const FINDINGS: &str = "swimring_findings_total";
-/// Frames of other processes that were dropped, by reason.
-pub const DROPPED: &str = "swimring_frames_dropped_total";
-/// HTTP requests refused before a call was made, by reason.
-pub const HTTP_REFUSED: &str = "swimring_http_refused_total";
-
-/// Seconds from the call of a method to its answer, by method.
-pub const METHOD_SECONDS: &str = "swimring_method_seconds";
-/// Effects and messages of the values that this node owns, by name and state.
-pub const EFFECTS: &str = "swimring_effects";
-/// Attempts of effects and messages, by name and outcome.
-pub const EFFECT_ATTEMPTS: &str = "swimring_effect_attempts_total";
-
-/// Commands that Redis clients have sent.
-pub const REDIS_COMMANDS: &str = "swimring_redis_commands_total";
-/// Commands of Redis clients that do not exist here, by name.
-pub const REDIS_REFUSED: &str = "swimring_redis_refused_total";
-/// Logins of Redis clients with a wrong name or password.
-pub const REDIS_LOGINS_FAILED: &str = "swimring_redis_logins_failed_total";
-/// Redis clients that were not served, because too many are connected.
-pub const REDIS_CLIENTS_REFUSED: &str = "swimring_redis_clients_refused_total";
-/// Commands of Redis clients that were refused because the store is full.
-pub const REDIS_FULL: &str = "swimring_redis_full_total";
-/// Messages of channels that did not reach a member, because too many others wait for it.
-pub const REDIS_MESSAGES_DROPPED: &str = "swimring_redis_messages_dropped_total";
-
 /// Describes each metric to the recorder, and creates the series that alerts use.
 pub(crate) fn describe() {
-    describe_counter!(DATAGRAMS, "UDP datagrams received");
-    describe_counter!(DATAGRAMS_REFUSED, "datagrams that belong to no connection");
-    describe_counter!(RELAYED, "packets for calls between members that cannot reach each other");
-    describe_counter!(SOCKETS_FAILED, "UDP sockets that failed permanently and were replaced");
-    describe_counter!(HANDSHAKES_REFUSED, "inbound connections that were refused");
-    describe_counter!(DIALS_FAILED, "outbound connections that failed");
-    describe_counter!(CONNECTIONS_MALFORMED, "connections closed because the peer sent invalid data");
-    describe_counter!(CONNECTIONS_SILENT, "connections for calls closed because the peer did not answer for too long");
-    describe_gauge!(CONNECTIONS, "open connections");
-    describe_gauge!(REPEATS_LEFT, "retries of calls that may still be made");
-    describe_gauge!(BREAKERS_OPEN, "processes that do not answer, and get no calls until they do");
-    describe_gauge!(WAITING, "gossip messages that wait for a connection");
-    describe_gauge!(RUNNING, "inbound calls that are running, and bytes of their bodies");
-    describe_gauge!(REMEMBERED, "callers remembered so that no call runs twice, and ranges of their call numbers");
-    describe_gauge!(INBOUND_CALLS, "inbound calls that are running");
-    describe_gauge!(INBOUND_BODIES, Unit::Bytes, "bytes of the bodies of inbound calls that are running");
-    describe_gauge!(CALLERS, "processes whose calls are remembered so that no call runs twice");
-    describe_gauge!(CALL_RANGES, "ranges of call numbers that are remembered so that no call runs twice");
-    describe_gauge!(ENTRIES, "values in the key-value store of this node");
-    describe_gauge!(ENTRIES_PENDING, "groups of keys that still have to be claimed, copied or handed over");
-    describe_gauge!(ENTRY_BYTES, Unit::Bytes, "bytes of these values and their keys");
-    describe_gauge!(ENTRIES_LIMIT, "most values that this node keeps");
-    describe_gauge!(ENTRY_BYTES_LIMIT, Unit::Bytes, "most bytes of keys and values that this node keeps");
-    describe_counter!(EVICTED, "values that this node has evicted to make room");
-    describe_gauge!(SAVED_BYTES, Unit::Bytes, "bytes of the files in which this node saves its values");
-    describe_gauge!(UNSAVED_SECONDS, Unit::Seconds, "for how long changes have not reached the disk");
-    describe_gauge!(AWAITED_NODES, "nodes that this one waits for before it serves saved values");
-    describe_counter!(LOST_WRITES, "acknowledged writes that have lost in a merge");
-    describe_counter!(DROPPED_TOMBSTONES, "tombstones that were dropped while a missing member needed them");
-    describe_gauge!(HAS_MAJORITY, "whether this node reaches a majority, with the majority rule");
-    describe_gauge!(GAP_MEMBERS, "lost members that may have values which no present member has");
-    describe_gauge!(READY, "whether this node takes keys");
-    describe_gauge!(MEMBERS, "members by state");
-    describe_counter!(MEMBERSHIP, "actions and refusals of the membership protocol");
-    describe_counter!(CALLS, "outbound calls by outcome");
-    describe_histogram!(CALL_SECONDS, Unit::Seconds, "time that calls to other nodes took, of one call in sixteen");
-    describe_counter!(CALL_HOPS, "successful calls by the number of hops to their owner");
-    describe_counter!(ADMISSIONS, "inbound calls by verdict");
-    describe_histogram!(REFUSAL, Unit::Seconds, "time from reading a call to having written its refusal");
-    describe_gauge!(CERTIFICATE_EXPIRES, "when the node's certificate expires");
-    describe_counter!(FINDINGS, "problems that an operator should know about");
-    describe_counter!(DROPPED, "frames of other processes that were dropped, by reason");
-    describe_counter!(HTTP_REFUSED, "HTTP requests refused before a call was made");
-    describe_histogram!(METHOD_SECONDS, Unit::Seconds, "time from the call of a method to its answer");
-    describe_gauge!(EFFECTS, "effects and messages of the values that this node owns");
-    describe_counter!(EFFECT_ATTEMPTS, "attempts of effects and messages by outcome");
+    for metric in METRICS {
+        metric.describe();
+    }
     create_series();
 }
 
