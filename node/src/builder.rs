@@ -88,15 +88,7 @@ impl Builder {
     }
 
     fn with_identity(identity: IdentitySource) -> Self {
-        Self {
-            host: HostSettings::new(identity),
-            values: ValuesSetup::default(),
-            environment: None,
-            #[cfg(feature = "admin")]
-            admin: Default::default(),
-            work: Vec::new(),
-            invalid_service: None,
-        }
+        HostSettings::new(identity).into()
     }
 
     /// The name of a node with a token. Default: the host name in lower case, with dashes for other characters than letters and
@@ -636,6 +628,22 @@ impl Builder {
     pub(crate) fn add_stream_service(mut self, name: &str, service: StreamService) -> Self {
         let replaced = self.host.stream_services.insert(name.into(), service);
         self.check_service_name(name, replaced.is_some())
+    }
+}
+
+/// For the settings that options stand for. Applications cannot name that type.
+#[doc(hidden)]
+impl From<HostSettings> for Builder {
+    fn from(host: HostSettings) -> Self {
+        Self {
+            host,
+            values: ValuesSetup::default(),
+            environment: None,
+            #[cfg(feature = "admin")]
+            admin: Default::default(),
+            work: Vec::new(),
+            invalid_service: None,
+        }
     }
 }
 

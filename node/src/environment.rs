@@ -1,30 +1,25 @@
-//! `Builder::from_env`: gives the `SWIMRING_…` variables of `swimring node` to a builder. Their parsers are in `swimring_runtime::options`.
+//! `Builder::from_env`: reads the variables of `swimring_runtime::options::table` that apply to an embedded node.
 
 mod deferred;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::{self, Debug, Display, Formatter};
-use std::path::PathBuf;
 
 use swimring_runtime::log_event;
-use swimring_runtime::options::numbers::{size, whole};
-use swimring_runtime::options::parsers::{address, seeds, switch, tag};
-use swimring_runtime::options::variables::{
-    OF_ALL_NODES, OF_OTHER_COMMANDS, OF_STANDALONE_NODES, UnusedVariable, is_blank, unused_variables,
-};
-use swimring_runtime::options::{alone, secrets, seed_file};
-use swimring_values::store::options::{StoreOptions, eviction};
+use swimring_runtime::options::given::{Given, InvalidValue};
+use swimring_runtime::options::row::{Row, Scope};
+use swimring_runtime::options::secrets;
+use swimring_runtime::options::table::{NodeOptions, ROWS};
+use swimring_runtime::options::variables::{OF_OTHER_COMMANDS, UnusedVariable, is_blank, of_nodes, unused_variables};
+use swimring_values::store::options::store;
 
 pub(crate) use self::deferred::Deferred;
-use crate::certs::{Token, contains_token};
-use crate::{Builder, Name, Preset};
+use crate::certs::contains_token;
+use crate::{Builder, Eviction};
 
 const TOKEN: &str = "SWIMRING_TOKEN";
 const CONFIG: &str = "SWIMRING_CONFIG";
-/// The variables that only the store of `from_env` obeys.
-const OF_STORE: [&str; 5] =
-    ["SWIMRING_COPIES", "SWIMRING_EVICTION", "SWIMRING_MAX_ENTRIES", "SWIMRING_MAX_MEMORY", "SWIMRING_SAVE"];
 
 /// Why [`Builder::from_env`] has failed. It names the variable, and shows no secret.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +29,19 @@ pub struct InvalidEnvironment(String);
 impl InvalidEnvironment {
     fn of(name: &str, problem: impl Display) -> Self {
         Self(format!("invalid value for {name}: {}", secrets::redact(problem.to_string())))
+    }
+
+    fn of_value(invalid: InvalidValue) -> Self {
+        Self::of(invalid.row.variable.unwrap_or_default(), invalid.problem)
+    }
+
+    fn without_identity(unused: &[UnusedVariable]) -> Self {
+        let missing = "a node needs SWIMRING_TOKEN, SWIMRING_TOKEN_FILE or SWIMRING_IDENTITY: create a cluster with \
+                       `swimring certs ca --cluster NAME --out DIR`, and set SWIMRING_TOKEN to what \
+                       `swimring certs token --ca DIR` prints";
+        let mut lines = vec![missing.to_owned()];
+        lines.extend(unused.iter().map(ToString::to_string));
+        Self(lines.join("\n"))
     }
 }
 
@@ -48,15 +56,9 @@ impl Builder {
     /// A node that is configured by the `SWIMRING_…` variables of `swimring node`, with the same syntax and defaults. An empty variable
     /// counts as unset. Methods that are called afterwards override the variables; [`seed`](Self::seed) and [`tag`](Self::tag) add to them.
     ///
-    /// | for | `SWIMRING_…` |
-    /// |---|---|
-    /// | the identity, which is required | `TOKEN_FILE`, `TOKEN` or `IDENTITY`: the first that is set |
-    /// | the node | `NAME`, `STATE`, `ZONE`, `WEIGHT`, `TAG`, `PRESET` |
-    /// | its addresses | `LISTEN`, `LISTEN_CALLS`, `ADVERTISE`, `ADVERTISE_CALLS` |
-    /// | its cluster | `SEED`, `SEED_FILE`, `EXPECT`, `MAJORITY` |
-    /// | its store, unless [`store`](Self::store) replaces it | `SAVE`, `MAX_ENTRIES`, `MAX_MEMORY`, `EVICTION` |
-    /// | the admin endpoint, with the feature `admin` | `ADMIN` |
-    /// | the values of Redis clients, with the feature `runtime` | `COPIES` |
+    /// One of `SWIMRING_TOKEN_FILE`, `SWIMRING_TOKEN` and `SWIMRING_IDENTITY` is required, and the first that is set
+    /// counts. `docs/options.md` lists the variables for the node, its addresses, its cluster and its store, which
+    /// [`store`](Self::store) replaces. `SWIMRING_ADMIN` needs the feature `admin`, and `SWIMRING_COPIES` `runtime`.
     ///
     /// Misspelt variables, and those that only a standalone node reads, cause a warning in the log and in `swimring events`.
     ///
@@ -83,43 +85,41 @@ impl Variables {
         Self(set.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect())
     }
 
-    fn parse<T, E: Display>(
-        &self,
-        name: &str,
-        parser: impl Fn(&str) -> Result<T, E>,
-    ) -> Result<Option<T>, InvalidEnvironment> {
-        let Some(value) = self.0.get(name) else { return Ok(None) };
-        let text = value.to_str().ok_or_else(|| InvalidEnvironment::of(name, "it is not UTF-8"))?;
-        parser(text).map(Some).map_err(|problem| InvalidEnvironment::of(name, problem))
-    }
-
-    fn text(&self, name: &str) -> Result<Option<String>, InvalidEnvironment> {
-        self.parse(name, str::parse::<String>)
-    }
-
-    fn path(&self, name: &str) -> Option<PathBuf> {
-        self.0.get(name).map(PathBuf::from)
+    /// The variables of these options that are set.
+    fn names(&self, is_wanted: impl Fn(&Row) -> bool) -> Vec<&'static str> {
+        let wanted = ROWS.iter().filter(|row| is_wanted(row)).filter_map(|row| row.variable);
+        wanted.filter(|name| self.0.contains_key(*name)).collect()
     }
 
     fn builder(&self) -> Result<Builder, InvalidEnvironment> {
         self.check()?;
         let unused = self.unused();
-        let expect = self.parse("SWIMRING_EXPECT", whole(0..=usize::MAX))?.unwrap_or(1);
-        let builder = self.with_identity(&unused)?;
-        let builder = self.with_profile(builder)?;
-        let builder = self.with_cluster(builder, expect)?;
-        let builder = self.with_store(builder, expect)?;
+        let mut given = Given::defaults();
+        given.set_variables(|row| if row.is_embedded() { self.0.get(row.variable?).cloned() } else { None });
+        let options = NodeOptions::parse(&given).map_err(InvalidEnvironment::of_value)?;
+        let eviction = options.eviction.choice(Eviction::ALL).map_err(InvalidEnvironment::of_value)?;
+        let identity = options.identity_source(&given).ok_or_else(|| InvalidEnvironment::without_identity(&unused))?;
+        let identity = identity.map_err(|problem| InvalidEnvironment::of(TOKEN, problem))?;
+
+        let host = options.host_settings(identity);
+        let store = store(&options, eviction, host.system.memory_limit());
+        let mut builder = Builder::from(host).store(store);
         #[cfg(feature = "admin")]
-        let builder = self.with_admin(builder, expect)?;
+        {
+            builder.admin.expect = options.expect;
+            if let Some(address) = options.admin.optional(str::parse).map_err(InvalidEnvironment::of_value)? {
+                builder = builder.admin_at(address);
+            }
+        }
         self.warn(&builder, &unused);
-        let deferred = Deferred {
-            advertise: self.text("SWIMRING_ADVERTISE")?,
-            advertise_calls: self.parse("SWIMRING_ADVERTISE_CALLS", whole(0..=u16::MAX))?,
-            store_variables: OF_STORE.into_iter().filter(|name| self.0.contains_key(*name)).collect(),
-            expect,
+        builder.environment = Some(Deferred {
+            advertise: options.advertise,
+            advertise_calls: options.advertise_calls,
+            store_variables: self.names(|row| row.scope == Scope::Store),
+            expect: options.expect,
             unused,
-        };
-        Ok(builder.deferring(deferred))
+        });
+        Ok(builder)
     }
 
     fn check(&self) -> Result<(), InvalidEnvironment> {
@@ -131,8 +131,8 @@ impl Variables {
             return Err(InvalidEnvironment(text));
         }
         // Later errors and the log show paths and names.
-        for name in OF_ALL_NODES.iter().filter(|name| **name != TOKEN) {
-            let value = self.0.get(*name).map(|value| value.to_string_lossy()).unwrap_or_default();
+        for name in self.names(|row| row.is_embedded() && !row.is_secret) {
+            let value = self.0[name].to_string_lossy();
             if contains_token(&value) {
                 return Err(InvalidEnvironment::of(name, format!("this is a token, which belongs in {TOKEN}")));
             }
@@ -145,10 +145,9 @@ impl Variables {
 
     fn unused(&self) -> Vec<UnusedVariable> {
         let set = self.0.iter().map(|(name, value)| (name.clone(), value.to_string_lossy().into_owned())).collect();
-        let names = |lists: &[&[&str]]| lists.concat().into_iter().map(String::from).collect::<Vec<_>>();
-        let of_nodes = names(&[OF_ALL_NODES, OF_STANDALONE_NODES]);
-        let all = names(&[OF_ALL_NODES, OF_STANDALONE_NODES, OF_OTHER_COMMANDS]);
-        unused_variables(&set, &of_nodes, &all)
+        let mut all = of_nodes();
+        all.extend(OF_OTHER_COMMANDS.iter().map(ToString::to_string));
+        unused_variables(&set, &of_nodes(), &all)
     }
 
     fn warn(&self, builder: &Builder, unused: &[UnusedVariable]) {
@@ -162,117 +161,24 @@ impl Variables {
             }
         }
     }
-
-    fn with_identity(&self, unused: &[UnusedVariable]) -> Result<Builder, InvalidEnvironment> {
-        if let Some(path) = self.path("SWIMRING_TOKEN_FILE") {
-            return Ok(Builder::from_token_file(path));
-        }
-        if let Some(token) = self.parse(TOKEN, str::parse::<Token>)? {
-            return Ok(Builder::from_token(token));
-        }
-        if let Some(directory) = self.path("SWIMRING_IDENTITY") {
-            return Ok(Builder::new(directory));
-        }
-        let missing = "a node needs SWIMRING_TOKEN, SWIMRING_TOKEN_FILE or SWIMRING_IDENTITY: create a cluster with \
-                       `swimring certs ca --cluster NAME --out DIR`, and set SWIMRING_TOKEN to what \
-                       `swimring certs token --ca DIR` prints";
-        let mut lines = vec![missing.to_owned()];
-        lines.extend(unused.iter().map(ToString::to_string));
-        Err(InvalidEnvironment(lines.join("\n")))
-    }
-
-    fn with_profile(&self, mut builder: Builder) -> Result<Builder, InvalidEnvironment> {
-        if let Some(name) = self.parse("SWIMRING_NAME", str::parse::<Name>)? {
-            builder = builder.name(name);
-        }
-        if let Some(directory) = self.path("SWIMRING_STATE") {
-            builder = builder.state(directory);
-        }
-        if let Some(address) = self.parse("SWIMRING_LISTEN", address)? {
-            builder = builder.listen(address);
-        }
-        if let Some(address) = self.parse("SWIMRING_LISTEN_CALLS", address)? {
-            builder = builder.listen_calls(address);
-        }
-        if let Some(zone) = self.text("SWIMRING_ZONE")? {
-            builder = builder.zone(zone);
-        }
-        if let Some(weight) = self.parse("SWIMRING_WEIGHT", whole(0..=1_024))? {
-            builder = builder.weight(weight);
-        }
-        for (key, value) in self.parse("SWIMRING_TAG", tags)?.unwrap_or_default() {
-            builder = builder.tag(key, value);
-        }
-        Ok(builder)
-    }
-
-    fn with_cluster(&self, mut builder: Builder, expect: usize) -> Result<Builder, InvalidEnvironment> {
-        for seed in self.parse("SWIMRING_SEED", seeds)?.unwrap_or_default() {
-            builder = builder.seed(seed);
-        }
-        if let Some(path) = self.parse("SWIMRING_SEED_FILE", seed_file::path)? {
-            builder = builder.discover(move || seed_file::read(path.clone()));
-        }
-        if let Some(preset) = self.parse("SWIMRING_PRESET", preset)? {
-            builder = builder.preset(preset);
-        }
-        if self.parse("SWIMRING_MAJORITY", switch)? == Some(true) {
-            alone::warn_if_own_majority(&builder.host.log, expect);
-            builder = builder.majority(expect);
-        }
-        Ok(builder)
-    }
-
-    fn with_store(&self, builder: Builder, expect: usize) -> Result<Builder, InvalidEnvironment> {
-        let options = StoreOptions {
-            max_entries: self.parse("SWIMRING_MAX_ENTRIES", whole(0..=usize::MAX))?,
-            max_memory: self.parse("SWIMRING_MAX_MEMORY", size)?,
-            eviction: self.parse("SWIMRING_EVICTION", eviction)?.unwrap_or_default(),
-            save: self.path("SWIMRING_SAVE"),
-            copies: self.parse("SWIMRING_COPIES", whole(0..=2))?.unwrap_or(1),
-            expect,
-        };
-        let store = options.store(builder.host.system.memory_limit());
-        Ok(builder.store(store))
-    }
-
-    #[cfg(feature = "admin")]
-    fn with_admin(&self, mut builder: Builder, expect: usize) -> Result<Builder, InvalidEnvironment> {
-        builder.admin.expect = expect;
-        if let Some(address) = self.parse("SWIMRING_ADMIN", str::parse::<crate::server::admin::AdminAddress>)? {
-            builder = builder.admin_at(address);
-        }
-        Ok(builder)
-    }
 }
 
 /// Why a variable of `swimring node` has no effect in this program, if it has none.
 fn why_ignored(name: &str) -> Option<&'static str> {
+    let row = ROWS.iter().find(|row| row.variable == Some(name))?;
     match name {
         "SWIMRING_ADMIN" if !cfg!(feature = "admin") => Some("this program was built without the feature `admin`"),
         "SWIMRING_COPIES" if !cfg!(feature = "runtime") => Some("the program chooses the copies of each map"),
-        _ if OF_STANDALONE_NODES.contains(&name) => Some("only `swimring node` reads it, and this node is embedded"),
+        _ if !row.is_embedded() => Some("only `swimring node` reads it, and this node is embedded"),
         _ => None,
-    }
-}
-
-fn tags(list: &str) -> Result<Vec<(String, String)>, String> {
-    list.split(',').map(tag).collect()
-}
-
-fn preset(name: &str) -> Result<Preset, &'static str> {
-    match &*name.to_ascii_lowercase() {
-        "lan" => Ok(Preset::Lan),
-        "wan" => Ok(Preset::Wan),
-        "local" => Ok(Preset::Local),
-        _ => Err("possible values: lan, wan, local"),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Eviction, Settings, Store};
+    use crate::certs::Token;
+    use crate::{Name, Preset, Settings, Store};
 
     const IDENTITY: (&str, &str) = ("SWIMRING_IDENTITY", "identity");
 

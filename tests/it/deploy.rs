@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use swimring_runtime::options::table::ROWS;
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in the workspace").into()
 }
@@ -59,7 +61,8 @@ fn alerts_and_the_dashboard_use_existing_metrics() {
 #[test]
 fn deployments_use_existing_options_and_variables() {
     let sources: String = files(&root().join("node/src/command")).iter().map(|path| read(path)).collect();
-    let exists = |variable: &str| sources.contains(&format!("env = \"{variable}\""));
+    let is_of_node = |variable: &str| ROWS.iter().any(|row| row.variable == Some(variable));
+    let exists = |variable: &str| is_of_node(variable) || sources.contains(&format!("env = \"{variable}\""));
     let mut variables_seen = 0;
     let mut options_seen = 0;
     for file in deployment_files() {

@@ -5,5 +5,6 @@ mod architecture;
 mod dependencies;
 mod deploy;
 mod golden;
+mod reference;
 mod releases;
 mod scenarios;

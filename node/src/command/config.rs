@@ -1,28 +1,22 @@
 //! The configuration file of a node: a TOML file whose fields are the options of `swimring node`. Variables and options override it.
 
-use std::ffi::OsString;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Command};
 use swimring::certs::contains_token;
+use swimring_runtime::options::given::{Given, Setting, Source};
+use swimring_runtime::options::row::{Form, Row};
+use swimring_runtime::options::table::ROWS;
 use swimring_runtime::options::text_file::read;
 use swimring_runtime::options::variables::nearest;
 use toml::de::{DeTable, DeValue};
 
+use super::node::{NodeArgs, explain, given_by_environment};
 use super::{Failure, WRONG_USAGE};
 
-/// The subcommand that reads the file.
-const NODE: &str = "node";
-/// The option and the variable that name the file.
-const OPTION: &str = "--config";
-pub(super) const VARIABLE: &str = "SWIMRING_CONFIG";
-/// The table of the file that holds tags, and the argument that takes them.
+/// The table of the file that holds tags.
 const TAG: &str = "tag";
-const TAGS: &str = "environment_tags";
-/// Options whose values are not shown.
-const SECRETS: [&str; 2] = ["redis_password", "token"];
 
 /// A field of the file.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,87 +33,42 @@ struct Mistake {
     problem: String,
 }
 
-/// The file that the command line or the environment names, if a node is to be started.
-pub(super) fn requested_path() -> Option<PathBuf> {
-    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
-    if arguments.first().is_none_or(|first| first != NODE) {
-        return None;
-    }
-    let named = |(at, argument): (usize, &OsString)| {
-        let text = argument.to_str()?;
-        match text.strip_prefix(OPTION)? {
-            "" => arguments.get(at + 1).cloned(),
-            rest => rest.strip_prefix('=').map(OsString::from),
-        }
-    };
-    let given = arguments.iter().enumerate().take_while(|(_, argument)| *argument != "--").find_map(named);
-    let variable = || std::env::var_os(VARIABLE).filter(|path| !path.to_string_lossy().trim().is_empty());
-    given.or_else(variable).map(PathBuf::from)
-}
-
-/// Makes the fields of a file the defaults of the node's options.
+/// Adds the file that the option `config` names, if any. Returns the file and line of each option in it, by its id.
 ///
 /// # Errors
 /// Names the file, the line, and what is wrong there.
-pub(super) fn apply(command: Command, path: &Path) -> Result<Command, String> {
+pub(super) fn apply(given: &mut Given) -> Result<BTreeMap<&'static str, String>, String> {
+    let mut places = BTreeMap::new();
+    let Some(path) = given.setting("config").texts.first().map(PathBuf::from) else { return Ok(places) };
     let file = path.display();
-    let text = read(path).map_err(|problem| format!("{file}: {problem}"))?;
+    let text = read(&path).map_err(|problem| format!("{file}: {problem}"))?;
     let fields = parse(&text).map_err(|Mistake { line, problem }| format!("{file}, line {line}: {problem}"))?;
-    let node = command.find_subcommand(NODE).expect("there is such a command").clone();
-    for Field { name, line, values } in &fields {
-        check(&node, name, values).map_err(|problem| format!("{file}, line {line}: {problem}"))?;
+    for Field { name, line, values } in fields {
+        let place = format!("{file}, line {line}");
+        let row = check(&name, &values).map_err(|problem| format!("{place}: {problem}"))?;
+        given.set(row.id, Source::File, values);
+        places.insert(row.id, place);
     }
-    Ok(command.mut_subcommand(NODE, |mut node| {
-        for field in fields {
-            let id = argument_of(&field.name);
-            // The help shows defaults.
-            let is_hidden = is_secret(&id, &field.values);
-            // The program runs with one file, so the leak is bounded.
-            let values: Vec<&'static str> = field.values.into_iter().map(|value| &*value.leak()).collect();
-            node = node.mut_arg(id, |argument| argument.default_values(values).hide_default_value(is_hidden));
-        }
-        node
-    }))
+    Ok(places)
 }
 
-/// Whether the values of an argument must not be shown. The user may have put a key or a token where its path belongs.
-fn is_secret(id: &str, values: &[String]) -> bool {
-    SECRETS.contains(&id) || values.iter().any(|value| value.contains("PRIVATE KEY") || contains_token(value))
-}
-
-/// The name that clap uses for an option.
-fn argument_of(name: &str) -> String {
-    match name {
-        TAG => TAGS.into(),
-        "seed" => "seeds".into(),
-        _ => name.replace('-', "_"),
-    }
-}
-
-fn check(node: &Command, name: &str, values: &[String]) -> Result<(), String> {
-    let options = || node.get_arguments().filter(|option| !option.is_hide_set()).filter_map(|option| option.get_long());
-    if !options().any(|option| option == name) || name == "config" {
-        let known: Vec<String> = options().map(str::to_owned).collect();
+/// Checks a field by itself, so that a mistake shows even while a stronger source overrides it.
+fn check(name: &str, values: &[String]) -> Result<&'static Row, String> {
+    let Some(row) = ROWS.iter().find(|row| row.field == Some(name)) else {
+        let known: Vec<String> = ROWS.iter().filter_map(|row| row.field).map(str::to_owned).collect();
         let nearest = nearest(name, &known).map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
         return Err(format!("there is no option {name:?}{nearest}"));
+    };
+    if row.form == Form::Switch && values != ["true"] && values != ["false"] {
+        return Err(format!("{name:?} takes true or false"));
     }
-    let is_flag =
-        node.get_arguments().any(|option| option.get_long() == Some(name) && !option.get_action().takes_values());
-    if is_flag {
-        let is_valid = matches!(values, [value] if value == "true" || value == "false");
-        return if is_valid { Ok(()) } else { Err(format!("{name:?} takes true or false")) };
-    }
-    let given = values.iter().map(|value| format!("--{name}={value}"));
-    let arguments = [NODE.to_owned()].into_iter().chain(given);
-    let node = node.clone().args_override_self(true).mut_args(|argument| argument.env(None));
-    match node.try_get_matches_from(arguments) {
+    let mut alone = Given::defaults();
+    alone.set(row.id, Source::File, values);
+    match NodeArgs::parse(&alone) {
+        Ok(_) => Ok(row),
         Err(_) if values.iter().any(|value| contains_token(value)) => Err(format!("{name:?} does not take a token")),
-        Err(problem) if problem.use_stderr() => {
-            let text = problem.render().to_string();
-            let first = text.lines().next().unwrap_or_default();
-            Err(first.strip_prefix("error: ").unwrap_or(first).to_owned())
-        }
-        _ => Ok(()),
+        // Further lines could be those of a private key.
+        Err(invalid) => Err(explain(invalid).lines().next().unwrap_or_default().into()),
     }
 }
 
@@ -166,60 +115,46 @@ fn single(name: &str, value: &DeValue<'_>) -> Result<String, String> {
 }
 
 /// Checks a file without starting a node.
-pub(super) fn check_file(command: Command, path: &Path) -> Result<ExitCode, Failure> {
-    apply(command, path).map_err(|problem| Failure(WRONG_USAGE, problem))?;
-    let text = read(path).map_err(|problem| Failure(WRONG_USAGE, problem))?;
-    for field in parse(&text).unwrap_or_default().iter().filter(|field| field.name == "token") {
-        if let Err(problem) = field.values.concat().parse::<swimring::certs::Token>() {
-            return Err(Failure(WRONG_USAGE, format!("{}, line {}: {problem}", path.display(), field.line)));
-        }
+pub(super) fn check_file(path: &Path) -> Result<ExitCode, Failure> {
+    let mut given = Given::defaults();
+    given.set("config", Source::CommandLine, [path]);
+    let places = apply(&mut given).map_err(Failure::with(WRONG_USAGE))?;
+    if let Err(invalid) = given.setting("token").optional(str::parse::<swimring::certs::Token>) {
+        return Err(Failure(WRONG_USAGE, format!("{}: {}", places["token"], invalid.problem)));
     }
     outln!("{} can be used", path.display());
     Ok(ExitCode::SUCCESS)
 }
 
 /// Prints each option of a node, and where its value comes from.
-pub(super) fn show(command: Command, path: Option<&Path>) -> Result<ExitCode, Failure> {
-    let variable = std::env::var_os(VARIABLE).map(PathBuf::from);
-    let path = path.map(Path::to_owned).or(variable);
-    let (command, fields) = match &path {
-        Some(path) => {
-            let command = apply(command, path).map_err(|problem| Failure(WRONG_USAGE, problem))?;
-            let text = read(path).map_err(|problem| Failure(WRONG_USAGE, problem))?;
-            (command, parse(&text).unwrap_or_default())
-        }
-        None => (command, Vec::new()),
-    };
-    let matches = command.clone().try_get_matches_from(["swimring", NODE]);
-    let matches = matches.map_err(|problem| Failure(WRONG_USAGE, problem.render().to_string()))?;
-    let node = command.find_subcommand(NODE).expect("there is such a command");
-    let matches = matches.subcommand_matches(NODE).expect("that command was parsed");
-    for option in node.get_arguments() {
-        let id = option.get_id().as_str();
-        let name = if id == TAGS { TAG } else { option.get_long().unwrap_or(id) };
-        let is_shown =
-            (!option.is_hide_set() || id == TAGS) && id != "tags" && !["help", "version", "config"].contains(&id);
-        if !is_shown {
-            continue;
-        }
-        let Some(values) = raw_values(matches, id) else {
-            if let Some(value) = default_without_memory_limit(id) {
-                outln!("{name:<16} {value:<32} # default");
-            }
-            continue;
-        };
-        let value = if is_secret(id, &values) { "(not shown)".into() } else { values.join(", ") };
-        let field = fields.iter().find(|field| argument_of(&field.name) == id);
-        let source = match (matches.value_source(id), field, &path) {
-            (Some(ValueSource::EnvVariable), ..) => {
-                option.get_env().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
-            }
-            (_, Some(field), Some(path)) => format!("{}, line {}", path.display(), field.line),
-            _ => "default".into(),
+pub(super) fn show(path: Option<&Path>) -> Result<ExitCode, Failure> {
+    let mut given = given_by_environment();
+    given.set("config", Source::CommandLine, path);
+    let places = apply(&mut given).map_err(Failure::with(WRONG_USAGE))?;
+    NodeArgs::parse(&given).map_err(|invalid| Failure(WRONG_USAGE, explain(invalid)))?;
+    for row in ROWS.iter() {
+        let setting = given.setting(row.id);
+        let Some(name) = row.field else { continue };
+        let Some(value) = shown_value(setting) else { continue };
+        let source = match setting.source {
+            Source::Default => "default",
+            Source::File => &places[row.id],
+            Source::Variable => row.variable.unwrap_or_default(),
+            Source::CommandLine => row.flag,
         };
         outln!("{name:<16} {value:<32} # {source}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn shown_value(Setting { row, texts, .. }: &Setting) -> Option<String> {
+    if texts.is_empty() {
+        return default_without_memory_limit(row.id);
+    }
+    let texts: Vec<_> = texts.iter().map(|text| text.to_string_lossy()).collect();
+    // The user may have put a key or a token where its path belongs.
+    let is_secret = row.is_secret || texts.iter().any(|text| text.contains("PRIVATE KEY") || contains_token(text));
+    Some(if is_secret { "(not shown)".into() } else { texts.join(", ") })
 }
 
 /// The defaults that a node computes when it starts. Under a memory limit they may be lower, which the node logs.
@@ -230,11 +165,6 @@ fn default_without_memory_limit(id: &str) -> Option<String> {
         "max_memory" => Some(format!("{}GiB", usual.bytes_max >> 30)),
         _ => None,
     }
-}
-
-fn raw_values(matches: &ArgMatches, id: &str) -> Option<Vec<String>> {
-    let values = matches.try_get_raw(id).ok()??;
-    Some(values.map(|value| value.to_string_lossy().into_owned()).collect())
 }
 
 #[cfg(test)]

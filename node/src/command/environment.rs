@@ -7,22 +7,22 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, Parser};
 use swimring_runtime::options::variables::{UnusedVariable, is_blank, set_variables, unused_variables};
 
-use super::{config, run};
+use super::run;
 
 /// Parses the command line and the environment. Also returns the variables that have no effect.
 pub(super) fn parse<C: Parser>() -> Result<(C, Vec<UnusedVariable>), clap::Error> {
     let mut command = hide_values(C::command());
-    if let Some(path) = config::requested_path() {
-        let applied = config::apply(command.clone(), &path);
-        command = applied.map_err(|problem| clap::Error::raw(ErrorKind::ValueValidation, problem + "\n"))?;
-    }
     let matches = match ignore_empty(command.clone()).try_get_matches() {
         // Parse again, so that the help shows the variables of all options, even of those whose variable is empty.
         Err(help) if help.kind() == ErrorKind::DisplayHelp => command.clone().try_get_matches(),
         matches => matches,
     }?;
     let unused = unused(&command, &matches, &set_variables());
-    let asked = C::from_arg_matches(&matches).map_err(|problem| problem.format(&mut command))?;
+    let asked = C::from_arg_matches(&matches).map_err(|problem| match problem.kind() {
+        ErrorKind::ValueValidation => problem,
+        // Adds the usage.
+        _ => problem.format(&mut command),
+    })?;
     Ok((asked, unused))
 }
 
@@ -72,18 +72,17 @@ mod tests {
     use std::collections::BTreeSet;
 
     use clap::CommandFactory;
-    use swimring_runtime::options::variables::{OF_ALL_NODES, OF_OTHER_COMMANDS, OF_STANDALONE_NODES, PREFIX, SEED};
+    use swimring_runtime::options::variables::{OF_OTHER_COMMANDS, PREFIX, SEED, of_nodes};
 
     use super::*;
 
     #[test]
     fn the_library_knows_all_variables_of_the_command() {
-        let listed = |lists: &[&[&str]]| lists.concat().into_iter().map(String::from).collect::<BTreeSet<_>>();
         let command = crate::command::Cli::command();
-        let of_node = variables(command.find_subcommand("node").unwrap());
-        assert_eq!(listed(&[OF_ALL_NODES, OF_STANDALONE_NODES]), of_node.into_iter().collect());
+        assert_eq!(of_nodes(), variables(command.find_subcommand("node").unwrap()));
+        let known = of_nodes().into_iter().chain(OF_OTHER_COMMANDS.iter().map(ToString::to_string));
         let all = all_variables(&command).into_iter().chain(run::VARIABLES.map(String::from));
-        assert_eq!(listed(&[OF_ALL_NODES, OF_STANDALONE_NODES, OF_OTHER_COMMANDS]), all.collect());
+        assert_eq!(known.collect::<BTreeSet<_>>(), all.collect());
     }
 
     fn command() -> Command {

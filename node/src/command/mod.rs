@@ -411,10 +411,10 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
     let code = match command {
         // These two succeed even if their output cannot be written.
         Command::Node(args) => return node::run(*args, unused),
-        Command::Config(Config::Check { file }) => return config::check_file(Cli::command(), &file),
+        Command::Config(Config::Check { file }) => return config::check_file(&file),
 
         Command::Certs(command) => certs::run(&command).map(|()| ExitCode::SUCCESS).map_err(Failure::with(REFUSED)),
-        Command::Config(Config::Show { config }) => config::show(Cli::command(), config.as_deref()),
+        Command::Config(Config::Show { config }) => config::show(config.as_deref()),
         Command::Run(args) => run::run(args),
         Command::RunGuard => run::guard(),
         Command::Demo(args) => demo::run(&args),

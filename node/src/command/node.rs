@@ -2,7 +2,6 @@
 
 mod addresses;
 mod args;
-mod credentials;
 mod front;
 mod journal;
 mod listeners;
@@ -13,7 +12,6 @@ mod supervisor;
 mod traces;
 
 use std::io::{ErrorKind, IsTerminal};
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,19 +25,19 @@ use swimring::server::admin::Render;
 use swimring::server::kv::{self, Store};
 use swimring::server::readiness::Departure;
 use swimring::system::{OperatingSystem, System};
-use swimring::{Builder, Journal, Member, Preset, StartError, Swimring, handler, metrics};
-use swimring_runtime::options::advertise::{self, Advertised};
+use swimring::{Builder, Member, StartError, Swimring, handler, metrics};
+use swimring_runtime::host::HostSettings;
 use swimring_runtime::options::variables::UnusedVariable;
-use swimring_runtime::options::{alone, seed_file};
+use swimring_runtime::options::{advertise, alone};
 use swimring_runtime::telemetry::event_log::EventLog;
 use swimring_runtime::transport::file_limit;
+use swimring_runtime::transport::identity_source::IdentitySource;
 use swimring_values::node::Values;
-use swimring_values::store::options::StoreOptions;
+use swimring_values::store::options::store;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_appender::non_blocking::ErrorCounter;
 
-pub(super) use self::args::NodeArgs;
-use self::args::PresetArg;
+pub(super) use self::args::{NodeArgs, explain, given_by_environment};
 use self::listeners::{ClientServers, Listeners, RunningNode};
 use self::logging::Logging;
 use self::passed_listeners::PassedListeners;
@@ -99,7 +97,7 @@ fn start_failure(problem: StartError) -> Failure {
 }
 
 async fn serve(
-    args: NodeArgs,
+    mut args: NodeArgs,
     passed: PassedListeners,
     unused: &[UnusedVariable],
     logging: Logging,
@@ -111,21 +109,16 @@ async fn serve(
     let _too_large =
         signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())).map_err(Failure::with(INTERNAL_ERROR))?;
     let render = install_metrics(logging.dropped).map_err(Failure::with(INTERNAL_ERROR))?;
-    let store = store(&args);
-    let builder = args.credentials.builder().map_err(Failure::with(REFUSED))?;
+    let store = store(&args.options, args.eviction, OperatingSystem.memory_limit());
+    let identity = args.identity.take().expect("the command line was checked").map_err(Failure::with(REFUSED))?;
+    let mut host = args.options.host_settings(identity.clone());
     let advertised = tokio::select! {
         biased;
-        found = addresses::advertised(&args) => found.map_err(Failure::with(REFUSED))?,
+        found = addresses::advertised(&args.options) => found.map_err(Failure::with(REFUSED))?,
         () = end_signals.received(1) => return Ok(()),
     };
-    let advertised =
-        Advertised::new(advertised, args.advertise_calls, args.listen_calls).map_err(Failure::with(WRONG_USAGE))?;
-    // The admin socket may be in the state directory. Without an identity directory, create nothing: `start` reports
-    // the error.
-    let identity = args.credentials.identity_directory().filter(|directory| directory.is_dir());
-    if let Some(state) = args.state.clone().or(identity.map(|directory| directory.join("state"))) {
-        make_state_directory(&state).map_err(Failure::with(REFUSED))?;
-    }
+    advertise::apply(&mut host, advertised, args.options.advertise_calls).map_err(Failure::with(WRONG_USAGE))?;
+    make_state_directory(&host).map_err(Failure::with(REFUSED))?;
     let passed = passed.assign(&listeners::services(&args)).map_err(|problem| Failure(WRONG_USAGE, problem))?;
     let listeners = Listeners::open(&args, passed).await.map_err(Failure::with(REFUSED))?;
     listeners.check(&args).map_err(|problem| Failure(WRONG_USAGE, problem))?;
@@ -133,9 +126,10 @@ async fn serve(
         tracing::warn!(%address, "other machines can reach the --http address, and read and change all keys without a password: let a \
             firewall or a proxy protect it, or listen on 127.0.0.1");
     }
-    let builder = configure(builder, &args, store.clone(), logging.journal, advertised);
-    let (builder, front) = Front::attach(builder, args.front.settings());
-    let builder = with_majority(builder, &args);
+    let served = store.clone();
+    let service = handler(move |request| served.clone().serve_as_service(request));
+    let builder = Builder::from(host).journal(logging.journal).store(store.clone()).quick_service(kv::SERVICE, service);
+    let (builder, front) = Front::attach(builder, args.front.clone());
     // The start may wait for a seed, to find the address to advertise.
     let node = tokio::select! {
         biased;
@@ -143,11 +137,11 @@ async fn serve(
         () = end_signals.received(1) => return Ok(()),
     };
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
-    if !args.has_seeds() {
-        alone::warn_if_unintended(&EventLog::default(), args.expect, unused);
+    if !args.options.has_seeds() {
+        alone::warn_if_unintended(&EventLog::default(), args.options.expect, unused);
     }
-    if let Some(host) = args.advertise.clone() {
-        tokio::spawn(advertise::follow(Values::from(node.clone()).host().clone(), host, args.listen));
+    if let Some(host) = args.options.advertise.clone() {
+        tokio::spawn(advertise::follow(Values::from(node.clone()).host().clone(), host, args.options.listen));
     }
     let running = RunningNode { node, store, departure: Departure::default(), servers: ClientServers::new(door) };
     let RunningNode { node, departure, .. } = &running;
@@ -164,9 +158,9 @@ async fn serve(
             return Err(failure);
         }
         () = end_signals.received(1) => 1,
-        () = wait_for_hangup(node, hangups, args.credentials.noun()) => 1,
+        () = wait_for_hangup(node, hangups, identity.noun()) => 1,
         () = departure.wanted.cancelled() => 2,
-        () = stdin_closed(args.until_stdin_closes) => {
+        () = stdin_closed(args.options.until_stdin_closes) => {
             node.close().await;
             return Ok(());
         }
@@ -177,28 +171,14 @@ async fn serve(
     }
 }
 
-fn store(args: &NodeArgs) -> Store {
-    let options = StoreOptions {
-        max_entries: args.max_entries,
-        max_memory: args.max_memory,
-        eviction: args.eviction,
-        save: args.save.clone(),
-        copies: args.copies,
-        expect: args.expect,
+/// The admin socket may be in the state directory. If the identity directory is missing, the start reports that.
+fn make_state_directory(host: &HostSettings) -> anyhow::Result<()> {
+    let path = match (&host.state, &host.identity) {
+        (Some(state), _) => state.clone(),
+        (None, IdentitySource::Directory(identity)) if identity.is_dir() => identity.join("state"),
+        (None, _) => return Ok(()),
     };
-    options.store(OperatingSystem.memory_limit())
-}
-
-fn with_majority(builder: Builder, args: &NodeArgs) -> Builder {
-    if !args.majority {
-        return builder;
-    }
-    alone::warn_if_own_majority(&EventLog::default(), args.expect);
-    builder.majority(args.expect)
-}
-
-fn make_state_directory(path: &Path) -> anyhow::Result<()> {
-    let made = std::fs::create_dir_all(path);
+    let made = std::fs::create_dir_all(&path);
     made.with_context(|| {
         format!("cannot create the state directory {} (choose another one with --state)", path.display())
     })
@@ -247,7 +227,7 @@ async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
         if let Some(door) = &servers.front {
             door.dismiss_clients();
         }
-        tokio::time::sleep(Duration::from_secs(args.linger)).await;
+        tokio::time::sleep(Duration::from_secs(args.options.linger)).await;
         if let Some(door) = &servers.front {
             front::drain(door, args.front.app.is_some()).await;
         }
@@ -257,13 +237,13 @@ async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
             node.close().await;
             return Err(failure);
         }
-        _ = async { tokio::join!(lingering, stop_work(node, args.front.drain_time())) } => {}
+        _ = async { tokio::join!(lingering, stop_work(node, args.front.drain)) } => {}
     }
     let is_handed_over = hand_over(node, store).await;
     if !servers.close(GRACE).await {
         tracing::warn!("some clients have not taken their answers in time");
     }
-    if is_handed_over || args.save.is_none() {
+    if is_handed_over || args.options.save.is_none() {
         node.leave(GRACE).await;
     } else {
         // The other members then consider this node dead, and count on its files.
@@ -345,51 +325,6 @@ fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
         handle.run_upkeep();
         handle.render()
     }))
-}
-
-fn configure(builder: Builder, args: &NodeArgs, store: Store, journal: Journal, advertised: Advertised) -> Builder {
-    let preset = match args.preset {
-        PresetArg::Lan => Preset::Lan,
-        PresetArg::Wan => Preset::Wan,
-        PresetArg::Local => Preset::Local,
-    };
-    let mut builder = builder
-        .journal(journal)
-        .listen(args.listen)
-        .weight(args.weight)
-        .preset(preset)
-        .store(store.clone())
-        .quick_service(kv::SERVICE, handler(move |request| store.clone().serve_as_service(request)));
-    if let Some(name) = &args.name {
-        builder = builder.name(name.clone());
-    }
-    if let Some(directory) = &args.state {
-        builder = builder.state(directory);
-    }
-    if let Some(address) = args.listen_calls {
-        builder = builder.listen_calls(address);
-    }
-    if let Some(address) = advertised.address {
-        builder = builder.advertise(address);
-    }
-    if let Some(ports) = advertised.ports {
-        builder = builder.advertise_ports(ports.gossip, ports.calls);
-    }
-    if let Some(zone) = &args.zone {
-        builder = builder.zone(zone);
-    }
-    let is_given = |key: &String| args.tags.iter().any(|(given, _)| given == key);
-    let others = args.environment_tags.iter().filter(|(key, _)| !is_given(key));
-    for (key, value) in args.tags.iter().chain(others) {
-        builder = builder.tag(key, value);
-    }
-    for seed in args.seeds() {
-        builder = builder.seed(seed);
-    }
-    if let Some(path) = args.seed_file.clone() {
-        builder = builder.discover(move || seed_file::read(path.clone()));
-    }
-    builder
 }
 
 async fn stdin_closed(watch: bool) {

@@ -4,12 +4,11 @@ use std::io;
 
 use swimring_runtime::host::HostSettings;
 use swimring_runtime::log_event;
-use swimring_runtime::options::advertise::{self, Advertised};
 use swimring_runtime::options::variables::UnusedVariable;
-use swimring_runtime::options::{alone, secrets};
+use swimring_runtime::options::{advertise, alone, secrets};
 use swimring_runtime::telemetry::event_log::EventLog;
 
-use crate::{Builder, StartError, Swimring};
+use crate::{StartError, Swimring};
 
 pub(crate) struct Deferred {
     /// `HOST` or `HOST:PORT`.
@@ -19,13 +18,6 @@ pub(crate) struct Deferred {
     pub(super) store_variables: Vec<&'static str>,
     pub(super) expect: usize,
     pub(super) unused: Vec<UnusedVariable>,
-}
-
-impl Builder {
-    pub(super) fn deferring(mut self, deferred: Deferred) -> Self {
-        self.environment = Some(deferred);
-        self
-    }
 }
 
 impl Deferred {
@@ -52,11 +44,7 @@ impl Deferred {
             Some(option) => Some(advertise::resolve(option, host.listen).await.map_err(invalid)?),
             None => None,
         };
-        let advertised = Advertised::new(resolved, self.advertise_calls, host.listen_calls).map_err(invalid)?;
-        host.advertise = advertised.address;
-        if let Some(ports) = advertised.ports {
-            host.advertise_ports.get_or_insert([ports.gossip, ports.calls]);
-        }
+        advertise::apply(host, resolved, self.advertise_calls).map_err(invalid)?;
         Ok(self.advertise.map(|option| Follower { option, listen: host.listen }))
     }
 }

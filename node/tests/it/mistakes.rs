@@ -5,52 +5,9 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, swimring, text, wait_for_agreement};
+use swimring_runtime::options::variables;
 
-/// The environment variables of all optional options, without their prefix `SWIMRING_`.
-const OPTIONAL: [&str; 41] = [
-    "APP",
-    "APP_HEALTH",
-    "APP_MAX_REQUESTS",
-    "APP_TIMEOUT",
-    "FRONT",
-    "FRONT_TLS",
-    "SESSION_COOKIE",
-    "KEY",
-    "TRUST_PROXY",
-    "DRAIN",
-    "SAVE",
-    "EVICTION",
-    "NAME",
-    "LISTEN",
-    "LISTEN_CALLS",
-    "ADVERTISE",
-    "ADVERTISE_CALLS",
-    "SEED",
-    "SEED_FILE",
-    "TOKEN",
-    "TOKEN_FILE",
-    "EXPECT",
-    "HTTP",
-    "MAX_ENTRIES",
-    "MAX_MEMORY",
-    "COPIES",
-    "METRICS",
-    "REDIS_TLS",
-    "TLS_CERT",
-    "TLS_KEY",
-    "LINGER",
-    "ADMIN",
-    "STATE",
-    "TAG",
-    "WEIGHT",
-    "ZONE",
-    "PRESET",
-    "LOG",
-    "LOG_FORMAT",
-    "ADMIN_TOKEN",
-    "JSON",
-];
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, swimring, text, wait_for_agreement};
 
 fn free_port() -> u16 {
     let free = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port is free");
@@ -78,7 +35,8 @@ fn an_empty_environment_variable_counts_as_unset_for_every_option() {
     for empty in ["", " \n"] {
         let with_empty = |arguments: &[&str]| {
             let mut command = swimring();
-            command.args(arguments).envs(OPTIONAL.map(|option| (format!("SWIMRING_{option}"), empty)));
+            command.args(arguments).envs(variables::of_nodes().into_iter().map(|name| (name, empty)));
+            command.envs(variables::OF_OTHER_COMMANDS.iter().map(|name| (name, empty)));
             command
         };
         let (code, output) = exit_code_and_output(&mut with_empty(&["node", "--identity", "/nowhere"]));

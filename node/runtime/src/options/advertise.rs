@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use crate::host::Host;
+use crate::host::{Host, HostSettings};
 use crate::log_event;
 
 /// How often the host name is resolved again.
@@ -16,41 +16,23 @@ pub struct Resolved {
     port: Option<u16>,
 }
 
-/// Where other nodes reach this node. `None` stands for what the node listens on.
-#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
-pub struct Advertised {
-    pub address: Option<IpAddr>,
-    pub ports: Option<Ports>,
-}
-
-#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
-pub struct Ports {
-    pub gossip: u16,
-    pub calls: u16,
-}
-
-impl Advertised {
-    /// Fails if the options contradict each other.
-    pub fn new(
-        resolved: Option<Resolved>,
-        advertise_calls: Option<u16>,
-        listen_calls: Option<SocketAddr>,
-    ) -> Result<Self, &'static str> {
-        let address = resolved.as_ref().map(|resolved| resolved.addresses[0]);
-        let ports = match (resolved.and_then(|resolved| resolved.port), advertise_calls) {
-            (None, None) => None,
-            (None, Some(_)) => return Err("--advertise-calls needs --advertise HOST:PORT"),
-            (Some(gossip), Some(calls)) => Some(Ports { gossip, calls }),
-            (Some(_), None) if listen_calls.is_some() => {
-                return Err("with --listen-calls, --advertise HOST:PORT needs --advertise-calls as well");
-            }
-            (Some(gossip), None) => {
-                let calls = gossip.checked_add(1).ok_or("--advertise: no port for calls comes after 65535")?;
-                Some(Ports { gossip, calls })
-            }
-        };
-        Ok(Self { address, ports })
-    }
+/// Sets where other nodes reach this node, but keeps ports that are set. Fails if the options contradict each other.
+pub fn apply(host: &mut HostSettings, resolved: Option<Resolved>, calls: Option<u16>) -> Result<(), &'static str> {
+    host.advertise = resolved.as_ref().map(|resolved| resolved.addresses[0]);
+    let ports = match (resolved.and_then(|resolved| resolved.port), calls) {
+        (None, None) => return Ok(()),
+        (None, Some(_)) => return Err("--advertise-calls needs --advertise HOST:PORT"),
+        (Some(gossip), Some(calls)) => [gossip, calls],
+        (Some(_), None) if host.listen_calls.is_some() => {
+            return Err("with --listen-calls, --advertise HOST:PORT needs --advertise-calls as well");
+        }
+        (Some(gossip), None) => {
+            let calls = gossip.checked_add(1).ok_or("--advertise: no port for calls comes after 65535")?;
+            [gossip, calls]
+        }
+    };
+    host.advertise_ports.get_or_insert(ports);
+    Ok(())
 }
 
 /// Resolves the host name periodically, and advertises the node's new address when it changes.

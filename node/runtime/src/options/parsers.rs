@@ -1,4 +1,4 @@
-//! Parsers for addresses, seeds, tags and switches.
+//! Parsers for addresses, seeds, tags, passwords and switches.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -14,6 +14,12 @@ pub fn switch(text: &str) -> Result<bool, std::convert::Infallible> {
 pub fn tag(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.trim().split_once('=').ok_or("a tag is KEY=VALUE")?;
     Ok((key.into(), value.into()))
+}
+
+/// Refuses an empty password. Secrets are often stored with line breaks at the end, which the server ignores.
+pub fn password(text: &str) -> Result<String, &'static str> {
+    let is_empty = text.trim_end_matches(['\r', '\n']).is_empty();
+    if is_empty { Err("the password is empty") } else { Ok(text.into()) }
 }
 
 /// Parses an address. Kubernetes writes IPv6 addresses without brackets, so `$(POD_IP):7946` has none.

@@ -8,11 +8,11 @@ use crate::host::is_seed;
 use crate::transport::certs::contains_token;
 
 /// Parses the option. The log shows this path, so it must not be a token.
-pub fn path(text: &str) -> Result<PathBuf, &'static str> {
+pub(super) fn path(text: &str) -> Result<PathBuf, &'static str> {
     if contains_token(text) { Err("this is a token, not a file with seeds") } else { Ok(text.into()) }
 }
 
-pub async fn read(path: PathBuf) -> Result<Vec<String>, String> {
+pub(super) async fn read(path: PathBuf) -> Result<Vec<String>, String> {
     let reading = tokio::task::spawn_blocking(move || {
         let seeds = text_file::read(&path).and_then(|text| parse(&text));
         seeds.map_err(|problem| format!("{}: {problem}", path.display()))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
 use super::parsers::seeds_in;
+use super::table::ROWS;
 use crate::host::is_seed;
 
 pub const PREFIX: &str = "SWIMRING_";
@@ -58,65 +59,12 @@ impl Display for UnusedVariable {
     }
 }
 
-/// The variables that both `swimring node` and `Builder::from_env` read. A test of the command compares these lists with its options.
-pub const OF_ALL_NODES: &[&str] = &[
-    "SWIMRING_ADMIN",
-    "SWIMRING_ADVERTISE",
-    "SWIMRING_ADVERTISE_CALLS",
-    "SWIMRING_COPIES",
-    "SWIMRING_EVICTION",
-    "SWIMRING_EXPECT",
-    "SWIMRING_IDENTITY",
-    "SWIMRING_LISTEN",
-    "SWIMRING_LISTEN_CALLS",
-    "SWIMRING_MAJORITY",
-    "SWIMRING_MAX_ENTRIES",
-    "SWIMRING_MAX_MEMORY",
-    "SWIMRING_NAME",
-    "SWIMRING_PRESET",
-    "SWIMRING_SAVE",
-    "SWIMRING_SEED",
-    "SWIMRING_SEED_FILE",
-    "SWIMRING_STATE",
-    "SWIMRING_TAG",
-    "SWIMRING_TOKEN",
-    "SWIMRING_TOKEN_FILE",
-    "SWIMRING_WEIGHT",
-    "SWIMRING_ZONE",
-];
+/// The variables of `swimring node`.
+pub fn of_nodes() -> Vec<String> {
+    ROWS.iter().filter_map(|row| row.variable).map(String::from).collect()
+}
 
-/// The variables that only `swimring node` reads.
-pub const OF_STANDALONE_NODES: &[&str] = &[
-    "SWIMRING_ACCESS_LOG",
-    "SWIMRING_APP",
-    "SWIMRING_APP_HEALTH",
-    "SWIMRING_APP_MAX_REQUESTS",
-    "SWIMRING_APP_TIMEOUT",
-    "SWIMRING_CLIENT_MAX_CONNECTIONS",
-    "SWIMRING_CLIENT_MAX_REQUESTS",
-    "SWIMRING_CONFIG",
-    "SWIMRING_DEFAULT_LISTEN",
-    "SWIMRING_DRAIN",
-    "SWIMRING_FRONT",
-    "SWIMRING_FRONT_TLS",
-    "SWIMRING_HTTP",
-    "SWIMRING_KEY",
-    "SWIMRING_LINGER",
-    "SWIMRING_LOG",
-    "SWIMRING_LOG_FORMAT",
-    "SWIMRING_METRICS",
-    "SWIMRING_PROXY_PROTOCOL",
-    "SWIMRING_REDIS",
-    "SWIMRING_REDIS_PASSWORD",
-    "SWIMRING_REDIS_TLS",
-    "SWIMRING_SESSION_COOKIE",
-    "SWIMRING_SESSION_HEADER",
-    "SWIMRING_TLS_CERT",
-    "SWIMRING_TLS_KEY",
-    "SWIMRING_TRUST_PROXY",
-];
-
-/// The variables of other commands, and those that `swimring run` sets.
+/// The variables of other commands, and those that `swimring run` sets. A test of the command checks the list.
 pub const OF_OTHER_COMMANDS: &[&str] = &[
     "SWIMRING_ADMIN_TOKEN",
     "SWIMRING_ALLOW_DEAD",

@@ -54,7 +54,7 @@ impl IdentitySource {
     }
 
     /// What the log calls it.
-    pub(crate) fn noun(&self) -> &'static str {
+    pub fn noun(&self) -> &'static str {
         match self {
             Self::Directory(_) => "identity directory",
             Self::Token(_) => "token",

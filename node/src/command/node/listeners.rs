@@ -21,11 +21,12 @@ use swimring::server::readiness::{self, Departure};
 use swimring::server::redis::{self, RedisListener, RedisSettings, needs_password};
 use swimring::server::web::{self, WebLimits};
 use swimring::server::{ServerCertificate, client_tcp, dashboard, http, local_host};
+use swimring_runtime::options::table::LogFormat;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::args::{LogFormat, NodeArgs};
+use super::args::NodeArgs;
 use super::passed_listeners::{Assigned, Service};
 
 /// Opened before the node starts. Otherwise a node that cannot listen would join, own keys, and have to leave at
@@ -54,12 +55,12 @@ pub(super) struct RunningNode {
 /// The services that listen on TCP.
 pub(super) fn services(args: &NodeArgs) -> [Service; 6] {
     [
-        Service { name: "http", address: args.http },
-        Service { name: "metrics", address: args.metrics },
-        Service { name: "redis", address: args.redis },
-        Service { name: "redis-tls", address: args.redis_tls },
-        Service { name: "front", address: args.front.front },
-        Service { name: "front-tls", address: args.front.front_tls },
+        Service { name: "http", address: args.options.http },
+        Service { name: "metrics", address: args.options.metrics },
+        Service { name: "redis", address: args.options.redis },
+        Service { name: "redis-tls", address: args.options.redis_tls },
+        Service { name: "front", address: args.options.front },
+        Service { name: "front-tls", address: args.options.front_tls },
     ]
 }
 
@@ -88,7 +89,7 @@ impl Listeners {
         let redis_tls = open_service(redis_tls, &mut passed).await?;
         let front = open_service(front, &mut passed).await?;
         let front_tls = open_service(front_tls, &mut passed).await?;
-        let certificate = match (&args.tls_cert, &args.tls_key) {
+        let certificate = match (&args.options.tls_cert, &args.options.tls_key) {
             (Some(chain), Some(key)) => Some(ServerCertificate::watch(chain, key)?),
             _ => None,
         };
@@ -116,15 +117,15 @@ impl Listeners {
                     "{option} needs both --tls-cert and --tls-key; if one file holds both, give it twice"
                 ));
             }
-            None if args.tls_cert.is_some() || args.tls_key.is_some() => {
+            None if args.options.tls_cert.is_some() || args.options.tls_key.is_some() => {
                 return Err("--tls-cert and --tls-key have no effect without --redis-tls or --front-tls; --redis and --front never use TLS".into());
             }
             _ => {}
         }
-        args.front.check(self.has_front())?;
+        super::front::check(&args.front, self.has_front())?;
         for (option, listeners) in [("--redis", &self.redis), ("--redis-tls", &self.redis_tls)] {
             let is_reachable = listeners.iter().any(|listener| listener.local_addr().is_ok_and(needs_password));
-            if is_reachable && args.redis_password.is_none() {
+            if is_reachable && args.options.redis_password.is_none() {
                 return Err(format!(
                     "other machines can reach the {option} address: set SWIMRING_REDIS_PASSWORD, or listen on 127.0.0.1"
                 ));
@@ -189,11 +190,11 @@ impl Listeners {
             servers.tasks.spawn(serve_web(listener, router, departure, servers.closing.clone()));
         }
         if !for_redis.is_empty() {
-            let settings = RedisSettings { password: args.redis_password.clone() };
+            let settings = RedisSettings { password: args.options.redis_password.clone() };
             servers.tasks.spawn(redis::serve_all(for_redis, node.clone(), settings, servers.closing.clone()));
         }
         for listener in self.metrics {
-            let overviews = Overviews::new(node.clone(), args.expect);
+            let overviews = Overviews::new(node.clone(), args.options.expect);
             let router = metrics_router(Arc::clone(render)).merge(overviews.router()).merge(dashboard::router());
             let router = local_host::guard(router, listener.local_addr()?).merge(readiness());
             departure.servers.spawn(serve_web(listener, router, departure, departure.over.clone()));
@@ -203,12 +204,12 @@ impl Listeners {
             None => listen_admin(&AdminAddress::default_of(node)).await?,
         };
         let token = state.join("admin.token");
-        let admin = Admin::new(node.clone(), args.expect, departure.clone())
+        let admin = Admin::new(node.clone(), args.options.expect, departure.clone())
             .metrics(Arc::clone(render))
             .store(store.clone())
             .log(change_log);
         let admin_address = admin.serve(listener, &token).with_context(|| token.display().to_string())?;
-        print_addresses(args.log_format, node, &addresses, &admin_address, &token);
+        print_addresses(args.options.log_format, node, &addresses, &admin_address, &token);
         Ok(())
     }
 }

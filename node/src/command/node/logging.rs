@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use swimring::Journal;
 use swimring::server::admin::ChangeLog;
+use swimring_runtime::options::table::LogFormat;
 use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, reload};
 
-use super::args::{self, LogFormat, NodeArgs};
+use super::args::{self, NodeArgs};
 use super::front::log_filter;
 use super::journal::JournalLayer;
 
@@ -40,7 +41,7 @@ pub(super) fn install(args: &NodeArgs) -> (Logging, WorkerGuard) {
     let (filter, handle) = reload::Layer::new(log_filter(args.log.clone(), has_access_log));
     let journal = Journal::default();
     let journaled = tracing_subscriber::registry().with(JournalLayer(journal.clone()).with_filter(LevelFilter::INFO));
-    match args.log_format {
+    match args.options.log_format {
         LogFormat::Text => journaled.with(layer.with_target(false).with_filter(filter)).init(),
         LogFormat::Json => journaled.with(layer.json().with_filter(filter)).init(),
     }
