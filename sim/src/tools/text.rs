@@ -4,6 +4,8 @@ use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::OnceLock;
 
+use swimring_runtime::options::text_file::decode;
+
 /// The largest file that is read, in bytes.
 const BYTES_MAX: u64 = 1 << 30;
 
@@ -34,24 +36,9 @@ pub fn read(from: impl Read) -> io::Result<String> {
     if bytes.len() as u64 > BYTES_MAX {
         return Err(io::Error::other("more than 1 GiB"));
     }
-    let text = decode(bytes).ok_or_else(|| io::Error::other("neither UTF-8 nor UTF-16: save it again as UTF-8"))?;
+    let text = decode(&bytes).ok_or_else(|| io::Error::other("neither UTF-8 nor UTF-16: save it again as UTF-8"))?;
     // Old programs end lines with a carriage return alone.
     Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
-}
-
-/// The text of a file as editors save it: UTF-8, or UTF-16 with a byte-order mark.
-fn decode(bytes: Vec<u8>) -> Option<String> {
-    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-        if rest.is_empty() { String::from_utf16(&units).ok() } else { None }
-    };
-    match &*bytes {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
-        _ => String::from_utf8(bytes).ok(),
-    }
 }
 
 #[cfg(test)]

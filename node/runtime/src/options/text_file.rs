@@ -16,7 +16,7 @@ pub fn read(path: &Path) -> Result<String, String> {
 }
 
 /// The text of a file as editors save it: UTF-8, or UTF-16 with a byte-order mark.
-fn decode(bytes: &[u8]) -> Option<String> {
+pub fn decode(bytes: &[u8]) -> Option<String> {
     let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();
         let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
