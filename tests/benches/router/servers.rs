@@ -4,9 +4,12 @@ use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use swimring::{Name, certs};
+
+/// How long nginx may take until it listens.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The ports of the servers.
 pub(crate) struct Servers {
@@ -74,12 +77,15 @@ impl Servers {
         let file = directory().join(format!("{port}.conf"));
         std::fs::write(&file, configuration).expect("the directory is writable");
         let nginx = Command::new("nginx").args(["-e", "stderr", "-p"]).arg(directory()).arg("-c").arg(file).spawn();
-        let mut nginx = nginx.expect("nginx is installed");
+        // Listed before the wait, so that a panic ends it too.
+        self.processes.push(nginx.expect("nginx is installed"));
+        let nginx = self.processes.last_mut().expect("it was just added");
+        let begun = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             assert!(matches!(nginx.try_wait(), Ok(None)), "nginx has ended");
+            assert!(begun.elapsed() < START_TIMEOUT, "nginx does not listen on port {port}");
             std::thread::sleep(Duration::from_millis(10));
         }
-        self.processes.push(nginx);
     }
 }
 
