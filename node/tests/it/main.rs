@@ -9,6 +9,7 @@ mod client_ports;
 mod clients;
 mod clusters;
 mod cuts;
+mod demo;
 mod embedded;
 mod example;
 mod export;

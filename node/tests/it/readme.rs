@@ -19,7 +19,7 @@ const EXAMPLE: &str = "Handle or forward";
 const BY_HAND: &str = "Three nodes by hand";
 /// The commands of all other sections, which other checks cover.
 const NOT_RUN: [&str; 4] = [
-    // `showing.rs` runs demos.
+    // `demo.rs` runs demos.
     "cargo run -- demo",
     // That runs this test.
     "cargo test --workspace",
