@@ -3,7 +3,7 @@
 use swimring_runtime::transport::socket_directory::SocketDirectory;
 
 use crate::harness::{Node, Testbed, run, text};
-use crate::tokens::{ask, start, token_of};
+use crate::tokens::{start, token_of};
 
 /// A path of exactly this length in the testbed.
 fn path_of_length(testbed: &Testbed, bytes: usize) -> String {
@@ -25,7 +25,7 @@ fn the_default_socket_is_in_the_state_directory_whenever_it_fits_and_is_always_l
         assert_eq!(node.admin.starts_with(&state), fits, "{}", node.admin.display());
         assert_eq!(node.admin.ends_with("swimring-test-a.sock"), bytes == 60);
         assert!(private.list().contains(&node.admin));
-        assert_eq!(ask(&node, &["members"]).0, Some(0));
+        assert_eq!(node.ask(&["members"]).0, Some(0));
     }
 }
 
@@ -43,7 +43,6 @@ fn each_long_state_directory_has_its_own_socket_which_stays_the_same_after_a_cra
 #[test]
 fn a_given_path_that_is_too_long_is_refused_with_the_limit() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let path = path_of_length(&testbed, 108);
     let node = testbed.node_command("a", "a", &[], &["--admin", &path]).output().expect("the command runs");
     for output in [node, run(&["members", "--admin", &path])] {

@@ -11,7 +11,6 @@ use axum::extract::{ConnectInfo, Request, WebSocketUpgrade};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Json, Router};
-use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt, stream};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Frame;
@@ -22,13 +21,32 @@ use swimring::router::{AtOwner, KeyFrom, Owned};
 use swimring::{Preset, Swimring};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
+use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
-use self::client::{close_code, in_time, send, send_on, text_of, websocket};
-use crate::harness::Testbed;
+use crate::harness::http::Wire;
+use crate::harness::{Testbed, in_time, text};
 
-mod client;
 pub(crate) mod rooms;
+
+type Socket = WebSocketStream<TcpStream>;
+
+/// Opens a WebSocket, with `key` in the header `x-key`.
+async fn websocket(address: &str, path: &str, key: &str) -> Socket {
+    let mut request = format!("ws://{address}{path}").into_client_request().expect("the URL is valid");
+    request.headers_mut().insert("x-key", key.parse().expect("the key is printable"));
+    let connection = TcpStream::connect(address).await.expect("the server accepts connections");
+    in_time(tokio_tungstenite::client_async(request, connection)).await.expect("the WebSocket opens").0
+}
+
+/// The code of the next message, which has to be a close frame.
+async fn close_code(socket: &mut Socket) -> u16 {
+    match in_time(socket.next()).await {
+        Some(Ok(Message::Close(Some(frame)))) => frame.code.into(),
+        other => panic!("expected a close frame, but got {other:?}"),
+    }
+}
 
 /// An extension that a layer around the wrapped router adds.
 #[derive(Clone)]
@@ -36,7 +54,7 @@ struct AddedOutside;
 
 struct Instance {
     node: Swimring,
-    address: SocketAddr,
+    address: String,
 }
 
 /// Two instances in this process. Requests have their key in the header `x-key`.
@@ -50,17 +68,15 @@ struct Pair {
 
 impl Instance {
     async fn start(testbed: &Testbed, name: &str, seed: Option<&Self>, router: Router) -> Self {
-        testbed.issue("ca", name, name, "2");
-        let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
         let service = AtOwner::new("app", KeyFrom::header("X-Key"));
-        let mut builder = Swimring::builder(testbed.path.join(name)).listen(loopback).preset(Preset::Lan).arcs_log2(12);
+        let mut builder = testbed.builder(name).preset(Preset::Lan).arcs_log2(12);
         if let Some(seed) = seed {
             builder = builder.seed(seed.node.gossip_address().to_string());
         }
         let node = builder.http_service(&service).start().await.expect("the node starts");
         let app = service.wrap(&node, router.layer(Extension(node.clone()))).layer(Extension(AddedOutside));
-        let listener = TcpListener::bind(loopback).await.expect("a port is free");
-        let address = listener.local_addr().expect("it is bound");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let address = listener.local_addr().expect("it is bound").to_string();
         tokio::spawn(axum::serve(listener, app.into_make_service_with_connect_info::<SocketAddr>()).into_future());
         Self { node, address }
     }
@@ -80,12 +96,15 @@ impl Pair {
     }
 
     /// Where requests with the key are served locally, and where they are forwarded.
-    fn addresses(&self) -> [SocketAddr; 2] {
-        [self.owner.address, self.other.address]
+    fn addresses(&self) -> [&str; 2] {
+        [&self.owner.address, &self.other.address]
     }
 
-    fn post(&self, target: &str) -> hyper::http::request::Builder {
-        Request::post(target).header("x-key", &self.key)
+    /// Sends the head of a POST to the node that forwards it. The client blocks, so the nodes need a worker thread.
+    fn post(&self, headers: &str) -> Wire {
+        let mut client = Wire::connect(&self.other.address);
+        client.send(format!("POST / HTTP/1.1\r\nx-key: {}\r\n{headers}\r\n", self.key));
+        client
     }
 }
 
@@ -101,27 +120,30 @@ async fn describe(ConnectInfo(client): ConnectInfo<SocketAddr>, owned: Owned, re
         "target": head.uri.to_string(),
         "headers": headers,
         "has_extension": head.extensions.get::<AddedOutside>().is_some(),
-        "body": text_of(body).await,
+        "body": text(&body.collect().await.expect("the body is complete").to_bytes()),
     }))
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_handler_sees_the_same_request_from_every_node_and_nothing_that_a_client_has_forged() {
     let pair = Pair::start(Router::new().fallback(describe)).await;
     for address in pair.addresses() {
-        let connection = TcpStream::connect(address).await.unwrap();
-        let client = connection.local_addr().unwrap();
-        let request = pair
-            .post("/a%20b?c=d")
-            .header("host", "app.test")
-            .header("x-swimring-client", "192.0.2.1:1")
-            .header("X_Swimring_Client", "192.0.2.1:1")
-            .header("x-swimring-other", "1")
-            .header("connection", "x-swimring-client, x-user")
-            .header("x-user", "ada")
-            .header("x-forwarded-for", "192.0.2.2");
-        let response = send_on(connection, request.body("hello".into()).unwrap()).await;
-        let seen: Value = serde_json::from_str(&text_of(response.into_body()).await).unwrap();
+        let mut connection = Wire::connect(address);
+        let client = connection.stream().local_addr().unwrap();
+        let head = [
+            "POST /a%20b?c=d HTTP/1.1",
+            &format!("x-key: {}", pair.key),
+            "host: app.test",
+            "x-swimring-client: 192.0.2.1:1",
+            "X_Swimring_Client: 192.0.2.1:1",
+            "x-swimring-other: 1",
+            "connection: x-swimring-client, x-user",
+            "x-user: ada",
+            "x-forwarded-for: 192.0.2.2",
+            "content-length: 5",
+        ];
+        connection.send(head.join("\r\n") + "\r\n\r\nhello");
+        let seen: Value = serde_json::from_slice(&connection.message().body).unwrap();
         let expected = json!({
             "node": "owner",
             "client": client.to_string(),
@@ -154,14 +176,14 @@ async fn name_node(Extension(node): Extension<Swimring>, upgrade: WebSocketUpgra
 #[tokio::test]
 async fn local_and_forwarded_websockets_close_with_1012_when_their_key_moves() {
     let pair = Pair::start(Router::new().route("/", get(name_node))).await;
-    let open = async |address, expected: &str| {
+    let open = async |address: &str, expected: &str| {
         let mut socket = websocket(address, "/", &pair.key).await;
         socket.send("who?".into()).await.unwrap();
         assert_eq!(in_time(socket.next()).await.unwrap().unwrap(), Message::from(expected));
         socket
     };
-    let mut local = open(pair.owner.address, "owner").await;
-    let mut forwarded = open(pair.other.address, "owner").await;
+    let mut local = open(&pair.owner.address, "owner").await;
+    let mut forwarded = open(&pair.other.address, "owner").await;
     pair.owner.node.cordon(true).await;
     assert_eq!(close_code(&mut local).await, 1_012);
     assert_eq!(close_code(&mut forwarded).await, 1_012);
@@ -189,8 +211,8 @@ async fn a_grpc_call_streams_both_ways_and_gets_its_trailers() {
         tokio::spawn(connection);
         let (messages, mut queued) = mpsc::unbounded_channel::<Result<&[u8], Infallible>>();
         let body = Body::from_stream(stream::poll_fn(move |context| queued.poll_recv(context)));
-        let request = pair
-            .post("http://app.test/test.Echo/Echo")
+        let request = Request::post("http://app.test/test.Echo/Echo")
+            .header("x-key", &pair.key)
             .header("content-type", "application/grpc")
             .header("te", "trailers");
         let mut response = in_time(client.send_request(request.body(body).unwrap())).await.unwrap();
@@ -205,7 +227,7 @@ async fn a_grpc_call_streams_both_ways_and_gets_its_trailers() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_post_without_a_body_is_not_repeated_when_its_owner_stops_without_leaving() {
     let (begun, mut runs) = mpsc::unbounded_channel();
     let hang = async move || {
@@ -213,29 +235,25 @@ async fn a_post_without_a_body_is_not_repeated_when_its_owner_stops_without_leav
         std::future::pending::<()>().await;
     };
     let pair = Pair::start(Router::new().route("/", post(hang))).await;
-    let crash = async {
-        in_time(runs.recv()).await;
-        pair.owner.node.close().await;
-    };
-    let (response, ()) =
-        tokio::join!(in_time(send(pair.other.address, pair.post("/").body(Body::empty()).unwrap())), crash);
-    assert_eq!(response.status(), 502);
-    assert_eq!(response.headers()["x-swimring-outcome"], "unknown");
+    let mut client = pair.post("");
+    in_time(runs.recv()).await;
+    pair.owner.node.close().await;
+    assert_eq!(client.message().outcome(), (502, "unknown"));
     assert!(runs.is_empty());
 }
 
-const PIECE: Bytes = Bytes::from_static(&[7; 64 << 10]);
+const CHUNKED: &str = "transfer-encoding: chunked\r\n";
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_refusal_reaches_a_client_that_has_not_finished_its_upload() {
     let pair = Pair::start(Router::new().route("/", any(StatusCode::PAYLOAD_TOO_LARGE))).await;
-    let unfinished = stream::iter([Ok::<_, Infallible>(Bytes::from_static(b"begun"))]).chain(stream::pending());
-    let request = pair.post("/").body(Body::from_stream(unfinished)).unwrap();
-    assert_eq!(in_time(send(pair.other.address, request)).await.status(), 413);
+    let mut client = pair.post(CHUNKED);
+    client.send_chunk("begun");
+    assert_eq!(client.message().status, 413);
 }
 
-/// Uploads so many bytes through a node that forwards them, to a handler that reads slowly at first. Returns the most bytes that were on
-/// their way.
+/// Uploads so many bytes through a node that forwards them, to a handler that reads slowly at first. Returns the most
+/// bytes that were on their way.
 async fn upload(bytes: usize) -> usize {
     let sent = Arc::new(AtomicUsize::new(0));
     let sent_so_far = Arc::clone(&sent);
@@ -253,18 +271,20 @@ async fn upload(bytes: usize) -> usize {
         Json([received, most_behind])
     };
     let pair = Pair::start(Router::new().route("/", post(receive))).await;
-    let pieces = stream::iter(0..bytes / PIECE.len()).map(move |_| {
-        sent.fetch_add(PIECE.len(), Relaxed);
-        Ok::<_, Infallible>(PIECE)
-    });
-    let request = pair.post("/").body(Body::from_stream(pieces)).expect("the request is valid");
-    let counts = text_of(send(pair.other.address, request).await.into_body()).await;
-    let [received, most_behind]: [usize; 2] = serde_json::from_str(&counts).expect("the handler has answered");
+    let piece = "7".repeat(64 << 10);
+    let mut client = pair.post(CHUNKED);
+    for _ in 0..bytes / piece.len() {
+        sent.fetch_add(piece.len(), Relaxed);
+        client.send_chunk(&piece);
+    }
+    client.send_chunk("");
+    let counts = client.message().body;
+    let [received, most_behind]: [usize; 2] = serde_json::from_slice(&counts).expect("the handler has answered");
     assert_eq!(received, bytes);
     most_behind
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_upload_waits_for_the_handler_that_reads_it() {
     // Nearly all of that is in the system's buffers for the client's connection.
     let most_behind = upload(96 << 20).await;

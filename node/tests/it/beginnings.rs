@@ -1,18 +1,17 @@
 //! Orderly starts, restarts and stops: `swimring status` finds no problem, and `events` lists each of them.
 
-use std::io::Write;
 use std::net::UdpSocket;
 use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, text, wait_for_agreement};
+use crate::harness::http::Wire;
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, text, wait_for_agreement};
 use crate::incidents::{status, wait_for_first_line, wait_until_healthy};
 
 /// Starts a node at an address, with the same seeds as all others.
 fn start(testbed: &Testbed, name: &str, seeds: &[String], listen: &str) -> Node {
-    testbed.issue("ca", name, name, "2");
     testbed.start_with(name, name, seeds, &["--listen", listen]).expect("the address is free")
 }
 
@@ -24,8 +23,7 @@ fn addresses<const COUNT: usize>() -> [String; COUNT] {
 
 /// What `swimring events` tells of a member, as words.
 fn events_about(node: &Node, name: &str) -> Vec<String> {
-    let output = run(&["events", "--json", "--admin", &node.admin.to_string_lossy()]);
-    let all: Value = serde_json::from_slice(&output.stdout).expect("the output is JSON");
+    let all = node.json(&["events"]);
     let events = all["events"].as_array().expect("there is a list of events");
     // The member itself tells only of its latest process.
     let about = events.iter().filter(|event| event["about"] == name && event["node"] != name);
@@ -52,8 +50,7 @@ fn a_new_cluster_is_healthy_as_soon_as_it_serves() {
         wait_until_healthy(node, seeds.len());
         let (shown, _) = status(node);
         assert!(!shown.contains("refused"), "handshakes that crossed are no refusals: {shown}");
-        let admin = node.admin.to_string_lossy().into_owned();
-        let check = run(&["check", "--wait", "10", "--admin", &admin]);
+        let check = node.run(&["check", "--wait", "10"]);
         assert_eq!(check.status.code(), Some(0), "{}", text(&check.stdout));
     }
 }
@@ -62,17 +59,13 @@ fn a_new_cluster_is_healthy_as_soon_as_it_serves() {
 #[ignore = "slow"]
 fn a_member_that_came_back_and_left_is_not_called_dead() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    let mut c = testbed.start("c", &[&a]);
-    wait_for_agreement(&[&a, &b, &c], 3);
+    let [a, b, mut c] = testbed.cluster(&[]);
     c.kill();
     a.wait_for_state("c", "down");
     let mut c = testbed.start("c", &[&a]);
     wait_for_agreement(&[&a, &b, &c], 3);
     wait_until_healthy(&a, 3);
-    c.signal(Signal::TERM);
-    assert_eq!(c.wait_for_exit(), Some(0));
+    c.stop();
     a.wait_for_state("c", "left");
     wait_until_healthy(&a, 2);
     assert_eq!(events_about(&a, "c"), ["joined", "down", "joined", "left"]);
@@ -82,10 +75,7 @@ fn a_member_that_came_back_and_left_is_not_called_dead() {
 #[ignore = "slow"]
 fn each_death_and_each_return_is_an_event() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    let c = testbed.start("c", &[&a]);
-    wait_for_agreement(&[&a, &b, &c], 3);
+    let [a, b, c] = testbed.cluster(&[]);
     for _ in 0..2 {
         c.signal(Signal::STOP);
         a.wait_for_state("c", "down");
@@ -110,19 +100,15 @@ fn each_death_and_each_return_is_an_event() {
 #[ignore = "slow"]
 fn a_stopping_node_blames_no_healthy_one() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    let mut c = testbed.start("c", &[&a]);
-    wait_for_agreement(&[&a, &b, &c], 3);
-    let is_of_b = |key: &String| a.admin_get(&format!("/lookup?key={key}")).is_some_and(|found| found["owner"] == "b");
-    let key = (0..100).map(|key| format!("k{key}")).find(is_of_b).expect("b owns a third of the keys");
+    let [a, b, mut c] = testbed.cluster(&[]);
+    let key = a.key_of("b");
     // The node waits for the answer to this before it ends.
     b.signal(Signal::STOP);
-    let mut client = c.http_stream();
-    write!(client, "GET /kv/{key} HTTP/1.1\r\nhost: c\r\n\r\n").expect("the node reads the request");
+    let mut client = Wire::new(c.http_stream());
+    client.send(format!("GET /kv/{key} HTTP/1.1\r\nhost: c\r\n\r\n"));
     c.signal(Signal::TERM);
     while c.process.try_wait().expect("it is a child of this process").is_none() {
-        let output = run(&["status", "--json", "--admin", &c.admin.to_string_lossy()]);
+        let output = c.run(&["status", "--json"]);
         if output.status.code() != Some(3) {
             let shown: Value = serde_json::from_slice(&output.stdout).expect("the output is JSON");
             let problems = shown["problems"].as_array().expect("there is a list of problems");
@@ -139,10 +125,7 @@ fn a_stopping_node_blames_no_healthy_one() {
 #[ignore = "slow"]
 fn the_first_line_after_a_crash_says_that_no_value_is_lost() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    let mut c = testbed.start("c", &[&a]);
-    wait_for_agreement(&[&a, &b, &c], 3);
+    let [a, _b, mut c] = testbed.cluster(&[]);
     for key in 0..50 {
         assert_eq!(a.put(&format!("k{key}"), "v"), 204);
     }

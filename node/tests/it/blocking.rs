@@ -5,9 +5,9 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use swimring::{CallRequest, Preset, Request, Swimring, handler};
+use swimring::{CallRequest, Request, handler};
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement, wait_until};
 
 const BLOCK: Duration = Duration::from_secs(5);
 const WORKERS: usize = 2;
@@ -16,9 +16,7 @@ const WORKERS: usize = 2;
 #[ignore = "slow"]
 fn a_node_stays_alive_while_handlers_block_all_its_worker_threads() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    testbed.issue("ca", "app", "app", "2");
+    let [a, b] = testbed.cluster(&[]);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKERS)
         .enable_all()
@@ -35,11 +33,10 @@ fn a_node_stays_alive_while_handlers_block_all_its_worker_threads() {
             Ok(request.body)
         }
     });
-    let listen = "127.0.0.1:0".parse().expect("the address is valid");
-    let builder = Swimring::builder(testbed.path_to("app")).listen(listen).preset(Preset::Local).seed(&a.gossip);
+    let builder = testbed.builder("app").seed(&a.gossip);
     let app = runtime.block_on(builder.service("block", blocking).start()).expect("the node starts");
     wait_for_agreement(&[&a, &b], 3);
-    eventually("the node of the application is ready", TIMEOUT, || app.is_ready().then_some(()));
+    wait_until("the node of the application is ready", || app.is_ready());
     let me = app.view().me().node;
     let own = |key: &String| app.owner(key.as_bytes()) == Ok(me);
     let keys: Vec<String> = (0..).map(|number| format!("k{number}")).filter(own).take(WORKERS).collect();
@@ -59,7 +56,6 @@ fn a_node_stays_alive_while_handlers_block_all_its_worker_threads() {
 fn a_node_whose_log_is_not_read_stays_alive_and_counts_the_dropped_lines() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
-    testbed.issue("ca", "b", "b", "2");
     // The test never reads this pipe. Once it is full, a write to it blocks.
     let mut command = testbed.node_command("b", "b", std::slice::from_ref(&a.gossip), &["--log", "trace"]);
     command.stderr(Stdio::piped());
@@ -77,8 +73,8 @@ fn a_node_whose_log_is_not_read_stays_alive_and_counts_the_dropped_lines() {
     assert_eq!(b.wait_for_exit(), Some(0), "the unread log does not delay the exit");
 }
 
-/// Checks for the time [`BLOCK`] that the nodes consider `name` alive. A suspicion may arise when the machine stalls, but the
-/// suspect has to refute it soon.
+/// Checks for the time [`BLOCK`] that the nodes consider `name` alive. A suspicion may arise when the machine stalls,
+/// but the suspect has to refute it soon.
 fn assert_stays_alive(name: &str, nodes: &[&Node]) {
     let begun = Instant::now();
     while begun.elapsed() < BLOCK {

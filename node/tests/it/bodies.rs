@@ -1,7 +1,5 @@
 //! Large bodies: how they travel, and what happens when one end does not accept them.
 
-use std::io::Write;
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,12 +9,13 @@ use swimring::server::http::VALUE_BYTES_MAX;
 use swimring::{Builder, CallRequest, Limits, Outcome, Request, Why, handler};
 
 use crate::firewall::{BlockedAddresses, firewalled_sockets};
-use crate::harness::{TIMEOUT, Testbed, eventually, wait_for_agreement};
-use crate::library::{Pair, id_of};
+use crate::harness::http::Wire;
+use crate::harness::pair::{Pair, id_of};
+use crate::harness::{TIMEOUT, Testbed, eventually};
 
 #[test]
 fn large_bodies_reach_the_owner_and_return() {
-    let pair = Pair::new(|builder| builder.service("echo", handler(async |request: Request| Ok(request.body))));
+    let pair = Pair::echo();
     for size in [0, 65_536, 65_537, 1 << 20, 16 << 20] {
         let body: Bytes = (0..size).map(|at: u32| (at % 251) as u8).collect();
         for (owner, hops) in [(&pair.one, 0), (&pair.two, 1)] {
@@ -104,16 +103,12 @@ fn small_calls_are_answered_while_large_bodies_fill_a_slow_link() {
 #[test]
 fn clients_that_do_not_read_their_responses_can_hold_only_a_limited_amount_of_memory() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    wait_for_agreement(&[&a], 1);
+    let [a] = testbed.cluster(&[]);
     assert_eq!(a.put("k", &"v".repeat(VALUE_BYTES_MAX)), 204);
-    let clients: Vec<TcpStream> = (0..20)
-        .map(|_| {
-            let mut client = a.http_stream();
-            client.write_all(b"GET /kv/k HTTP/1.1\r\nhost: h\r\n\r\n").expect("the data can be sent");
-            client
-        })
-        .collect();
+    let mut clients = [(); 20].map(|()| Wire::new(a.http_stream()));
+    for client in &mut clients {
+        client.send("GET /kv/k HTTP/1.1\r\nhost: h\r\n\r\n");
+    }
     // Sixteen values of the largest size use up the limit. The other four requests are refused.
     a.wait_for_metric("swimring_http_refused_total", &[("reason", "busy")], 4);
     drop(clients);

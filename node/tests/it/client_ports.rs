@@ -1,7 +1,6 @@
 //! Clients of a node that starts, stops or restarts: they wait, or go to another node, but never get an error.
 
-use std::io::{BufRead, BufReader, ErrorKind, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -10,41 +9,8 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use rustix::process::Signal;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, wait_for_agreement};
-use crate::redis::{start, talk};
-
-/// A connection that sends one command after the other.
-struct Client(BufReader<TcpStream>);
-
-impl Client {
-    fn connect(address: &str) -> Option<Self> {
-        let stream = TcpStream::connect(address).ok()?;
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
-        stream.set_nodelay(true).expect("the option can be set");
-        Some(Self(BufReader::new(stream)))
-    }
-
-    /// Whether the node has closed the connection.
-    fn is_closed(&self) -> bool {
-        let stream = self.0.get_ref();
-        stream.set_nonblocking(true).expect("the mode can be changed");
-        let peeked = stream.peek(&mut [0]);
-        stream.set_nonblocking(false).expect("the mode can be changed");
-        !peeked.is_err_and(|problem| problem.kind() == ErrorKind::WouldBlock)
-    }
-
-    /// Returns one line of the answer, or `None` if the connection ends instead.
-    fn ask(&mut self, command: &str) -> Option<String> {
-        self.0.get_mut().write_all(format!("{command}\r\n").as_bytes()).ok()?;
-        self.line()
-    }
-
-    fn line(&mut self) -> Option<String> {
-        let mut line = String::new();
-        self.0.read_line(&mut line).ok().filter(|length| *length > 0)?;
-        Some(line.trim_end().to_owned())
-    }
-}
+use crate::harness::redis::{REDIS, RedisClient, talk, wait_for_answer};
+use crate::harness::{Node, Testbed, http_request};
 
 /// How the increments of one client have ended.
 struct Increments {
@@ -61,14 +27,14 @@ fn count(key: &str, nodes: &[String], is_over: &AtomicBool) -> Increments {
     let mut counted = 0;
     let mut cut_off = 0;
     let mut errors = Vec::new();
-    let mut client = None::<Client>;
+    let mut client = None::<RedisClient>;
     let mut turns = nodes.iter().cycle();
     while !is_over.load(SeqCst) {
         let Some(open) = client.as_mut().filter(|client| !client.is_closed()) else {
-            client = Client::connect(turns.next().expect("there are nodes"));
+            client = RedisClient::connect(turns.next().expect("there are nodes"));
             continue;
         };
-        match open.ask(&format!("INCR {key}")) {
+        match open.try_ask(&format!("INCR {key}")) {
             Some(answer) if answer.starts_with(':') => counted += 1,
             Some(answer) => errors.push(answer),
             None => cut_off += 1,
@@ -77,22 +43,19 @@ fn count(key: &str, nodes: &[String], is_over: &AtomicBool) -> Increments {
     Increments { counted, cut_off, errors }
 }
 
-/// Starts a node again after it has ended, at the same addresses.
+/// Stops a node, starts it again at the same addresses, and waits until it is ready.
 pub(crate) fn restart(testbed: &Testbed, node: &mut Node, name: &str, seed: &str) {
-    node.signal(Signal::TERM);
-    assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log());
+    node.stop();
     let redis = node.redis.clone().expect("it serves Redis clients");
-    let options = ["--listen", &node.gossip.clone(), "--redis", &redis];
-    *node = testbed.start_with(name, name, &[seed.to_owned()], &options).expect("the node starts again");
+    let options = ["--listen", &node.gossip.clone(), "--redis", &redis, "--seed", seed];
+    *node = testbed.node(name, &[], &options);
+    node.wait_for_readyz(200);
 }
 
 #[test]
 fn no_client_gets_an_error_while_all_nodes_are_restarted() {
     let testbed = Testbed::new();
-    let mut a = start(&testbed, "a", &[]);
-    let mut b = start(&testbed, "b", &[&a]);
-    let mut c = start(&testbed, "c", &[&a]);
-    wait_for_agreement(&[&a, &b, &c], 3);
+    let [mut a, mut b, mut c] = testbed.cluster(REDIS);
     let nodes: Arc<[String]> = [&a, &b, &c].map(|node| node.redis.clone().expect("it serves Redis clients")).into();
     let is_over = Arc::new(AtomicBool::new(false));
     let clients = [0, 1, 2, 3, 4, 5].map(|client| {
@@ -103,7 +66,6 @@ fn no_client_gets_an_error_while_all_nodes_are_restarted() {
     let seeds = [a.gossip.clone(), b.gossip.clone()];
     for (node, name, seed) in [(&mut c, "c", 0), (&mut b, "b", 0), (&mut a, "a", 1)] {
         restart(&testbed, node, name, &seeds[seed]);
-        eventually("the node is ready", TIMEOUT, || (node.http("GET", "/readyz", b"").status == 200).then_some(()));
     }
     is_over.store(true, SeqCst);
     for (client, thread) in clients.into_iter().enumerate() {
@@ -121,9 +83,9 @@ fn no_client_gets_an_error_while_all_nodes_are_restarted() {
 #[test]
 fn a_starting_node_holds_commands_until_it_has_joined() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    eventually("the node serves its keys", TIMEOUT, || (talk(&a, "SET k v") == "+OK").then_some(()));
-    let b = start(&testbed, "b", &[&a]);
+    let a = testbed.node("a", &[], REDIS);
+    wait_for_answer(&a, "SET k v", "+OK");
+    let b = testbed.node("b", &[&a], REDIS);
     let by_http = std::thread::spawn({
         let stream = b.http_stream();
         move || http_request(stream, "PUT", "/kv/k", &[], b"v").expect("the node answers").status
@@ -135,11 +97,11 @@ fn a_starting_node_holds_commands_until_it_has_joined() {
 #[test]
 fn the_first_message_of_a_starting_node_reaches_the_subscribers_of_others() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    eventually("the node serves its keys", TIMEOUT, || (talk(&a, "SET k v") == "+OK").then_some(()));
-    let mut subscriber = Client::connect(a.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-    assert_eq!(subscriber.ask("SUBSCRIBE room").as_deref(), Some("*3"));
-    let b = start(&testbed, "b", &[&a]);
+    let a = testbed.node("a", &[], REDIS);
+    wait_for_answer(&a, "SET k v", "+OK");
+    let mut subscriber = RedisClient::of(&a);
+    assert_eq!(subscriber.try_ask("SUBSCRIBE room").as_deref(), Some("*3"));
+    let b = testbed.node("b", &[&a], REDIS);
     // The count omits a member that answers late, so only the message itself shows that it has arrived.
     assert!(talk(&b, "PUBLISH room hello").starts_with(':'));
     assert!(std::iter::from_fn(|| subscriber.line()).any(|line| line == "hello"));
@@ -148,19 +110,18 @@ fn the_first_message_of_a_starting_node_reaches_the_subscribers_of_others() {
 #[test]
 fn a_client_that_asks_for_it_is_told_to_move_before_the_node_stops() {
     let testbed = Testbed::new();
-    let mut a = start(&testbed, "a", &[]);
-    eventually("the node serves its keys", TIMEOUT, || (talk(&a, "SET k 1") == "+OK").then_some(()));
-    let mut client = Client::connect(a.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-    assert!(client.ask("HELLO 3").is_some_and(|answer| answer.starts_with('%')));
+    let mut a = testbed.node("a", &[], REDIS);
+    wait_for_answer(&a, "SET k 1", "+OK");
+    let mut client = RedisClient::of(&a);
+    assert!(client.try_ask("HELLO 3").is_some_and(|answer| answer.starts_with('%')));
     while client.line().is_some_and(|line| line != "*0") {}
     let wish = "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type";
     // This type asks for the address of another node.
-    assert!(client.ask(&format!("{wish} internal-ip")).is_some_and(|answer| answer.starts_with("-ERR unknown")));
-    assert_eq!(client.ask(&format!("{wish} none")).as_deref(), Some("+OK"));
+    assert!(client.try_ask(&format!("{wish} internal-ip")).is_some_and(|answer| answer.starts_with("-ERR unknown")));
+    assert_eq!(client.try_ask(&format!("{wish} none")).as_deref(), Some("+OK"));
     a.signal(Signal::TERM);
-    let notice: Vec<String> = (0..6).map_while(|_| client.line()).collect();
-    assert_eq!(notice.join(" "), ">4 $6 MOVING :1 :1 _");
-    assert_eq!(client.ask("INCR k").as_deref(), Some(":2"), "commands under way are still answered");
+    assert_eq!(client.lines(6), ">4 $6 MOVING :1 :1 _");
+    assert_eq!(client.try_ask("INCR k").as_deref(), Some(":2"), "commands under way are still answered");
     assert_eq!(client.line(), None);
     assert_eq!(a.wait_for_exit(), Some(0), "{}", a.log());
 }
@@ -183,38 +144,31 @@ pub(crate) fn pass(listener: &TcpListener, command: &Command) -> Command {
 #[test]
 fn new_connections_wait_for_the_next_process_if_the_service_manager_holds_the_socket() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("the socket is bound").to_string();
-    let start = || {
-        let command = pass(&listener, &testbed.node_command("a", "a", &[], &[]));
-        Node::start(command, testbed.path.join("a.log")).expect("the node starts")
-    };
+    let start = || testbed.spawn("a", pass(&listener, &testbed.node_command("a", "a", &[], &[])));
     let mut a = start();
     assert_eq!(a.redis.as_ref(), Some(&address));
     assert_eq!(talk(&a, "SET k v"), "+OK");
-    a.signal(Signal::TERM);
-    assert_eq!(a.wait_for_exit(), Some(0), "{}", a.log());
-    let mut client = Client::connect(&address).expect("the connection waits");
+    a.stop();
+    let mut client = RedisClient::connect(&address).expect("the connection waits");
     let _next = start();
-    assert_eq!(client.ask("SET k v").as_deref(), Some("+OK"));
+    assert_eq!(client.try_ask("SET k v").as_deref(), Some("+OK"));
 }
 
 #[test]
 fn a_service_takes_all_sockets_with_its_name() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let mut command = pass(&listener, &testbed.node_command("a", "a", &[], &[]));
     command.env("LISTEN_FDS", "2").env("LISTEN_FDNAMES", "redis:redis");
-    let a = Node::start(command, testbed.path.join("a.log")).expect("the node starts");
+    let a = testbed.spawn("a", command);
     assert_eq!(talk(&a, "SET k v"), "+OK");
 }
 
 #[test]
 fn a_passed_socket_that_no_option_uses_is_an_error() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let mut command = pass(&listener, &testbed.node_command("a", "a", &[], &["--redis", "127.0.0.1:0"]));
     command.env("LISTEN_FDNAMES", "swimring.socket");
@@ -226,7 +180,7 @@ fn a_passed_socket_that_no_option_uses_is_an_error() {
 
 /// Whether the system will ask whether the other end of a connection is still there. Reads what `ss -o` shows.
 #[cfg(target_os = "linux")]
-fn is_kept_alive(client: &TcpStream) -> bool {
+fn is_kept_alive(client: &std::net::TcpStream) -> bool {
     let port = |address: std::io::Result<std::net::SocketAddr>| format!(":{:04X}", address.expect("it is open").port());
     let server = port(client.peer_addr());
     let client = port(client.local_addr());
@@ -240,12 +194,12 @@ fn is_kept_alive(client: &TcpStream) -> bool {
 #[test]
 fn the_system_notices_when_the_machine_of_a_client_has_vanished() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let options = ["--redis", "127.0.0.1:0", "--metrics", "127.0.0.1:0"];
-    let a = testbed.start_with("a", "a", &[], &options).expect("the node starts");
-    let connect =
-        |address: &Option<String>| TcpStream::connect(address.as_ref().expect("it listens")).expect("it accepts");
+    let a = testbed.node("a", &[], &options);
+    let connect = |address: &Option<String>| {
+        std::net::TcpStream::connect(address.as_ref().expect("it listens")).expect("it accepts")
+    };
     for client in [a.http_stream(), connect(&a.redis), connect(&a.metrics)] {
-        eventually("the connection is kept alive", TIMEOUT, || is_kept_alive(&client).then_some(()));
+        crate::harness::wait_until("the connection is kept alive", || is_kept_alive(&client));
     }
 }

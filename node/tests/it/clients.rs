@@ -6,26 +6,23 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::client_ports::restart;
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
-use crate::redis::{start, talk};
+use crate::harness::redis::{REDIS, talk};
+use crate::harness::{Node, Testbed, wait_until};
 
 /// Runs a program in a copy of `tests/clients`, with the ports of two nodes as its last arguments.
 struct Clients {
     testbed: Testbed,
     nodes: [Node; 3],
-    ports: Vec<String>,
+    ports: [String; 2],
 }
 
 impl Clients {
     fn new() -> Self {
         let testbed = Testbed::new();
-        let a = start(&testbed, "a", &[]);
-        let b = start(&testbed, "b", &[&a]);
-        let c = start(&testbed, "c", &[&a]);
-        wait_for_agreement(&[&a, &b, &c], 3);
+        let [a, b, c] = testbed.cluster(REDIS);
         let port =
             |node: &Node| node.redis.as_ref().and_then(|at| at.rsplit(':').next()).expect("it has a port").to_owned();
-        let ports = vec![port(&b), port(&c)];
+        let ports = [port(&b), port(&c)];
         for file in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients")).expect("it is there")
         {
             let file = file.expect("it can be listed");
@@ -49,12 +46,10 @@ impl Clients {
         command.args(arguments).current_dir(&self.testbed.path).stdout(Stdio::piped()).stderr(Stdio::piped());
         let clients = command.spawn().unwrap_or_else(|problem| panic!("{program}: {problem}"));
         let [a, b, c] = &mut self.nodes;
-        eventually("the clients have begun", TIMEOUT, || (talk(a, &format!("GET {key}")) != "$-1").then_some(()));
+        wait_until("the clients have begun", || talk(a, &format!("GET {key}")) != "$-1");
         for _ in 0..2 {
             for (node, name) in [(&mut *b, "b"), (&mut *c, "c")] {
                 restart(&self.testbed, node, name, &a.gossip);
-                let is_ready = || (node.http("GET", "/readyz", b"").status == 200).then_some(());
-                eventually("the node is ready", TIMEOUT, is_ready);
             }
         }
         std::fs::write(self.testbed.path.join("over"), "").expect("the file can be written");
@@ -70,8 +65,7 @@ impl Clients {
 fn restarts_cost_libraries_for_node_js_no_error() {
     let mut clients = Clients::new();
     clients.run("npm", &["install", "--no-audit", "--no-fund", "--loglevel=error"]);
-    let first = clients.ports[0].clone();
-    let second = clients.ports[1].clone();
+    let [first, second] = clients.ports.clone();
     clients.run_during_restarts("node", &["restarts.mjs", &first, &second], &format!("redis5:{second}:3"));
 }
 
@@ -81,8 +75,7 @@ fn restarts_cost_redis_py_no_error() {
     let mut clients = Clients::new();
     clients.run("python3", &["-m", "venv", "venv"]);
     clients.run("venv/bin/pip", &["install", "--quiet", "--requirement", "requirements.txt"]);
-    let first = clients.ports[0].clone();
-    let second = clients.ports[1].clone();
+    let [first, second] = clients.ports.clone();
     let key = format!("redis-py:{second}:7");
     clients.run_during_restarts("venv/bin/python", &["restarts.py", &first, &second], &key);
 }

@@ -5,13 +5,12 @@ use std::net::{SocketAddr, UdpSocket};
 
 use rustix::process::Signal;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, wait_for_agreement};
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, free_udp_address, wait_for_agreement};
 
 #[test]
 fn a_single_node_serves_before_another_joins_and_after_it_dies() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    wait_for_agreement(&[&a], 1);
+    let [a] = testbed.cluster(&[]);
     assert_eq!(a.put("k", "v"), 204);
     assert_eq!(a.get("k").as_deref(), Some("v"));
     let mut b = testbed.start("b", &[&a]);
@@ -67,10 +66,9 @@ fn a_node_behind_forwarded_ports_is_reached_at_its_advertised_address() {
     let [listen, listen_calls] = inside.map(|address| address.to_string());
     let advertised = advertised.to_string();
     let calls_port = advertised_calls.port().to_string();
-    testbed.issue("ca", "a", "a", "2");
     let listens = ["--listen", &listen, "--listen-calls", &listen_calls];
     let arguments = [&listens[..], &["--advertise", &advertised, "--advertise-calls", &calls_port]].concat();
-    let a = testbed.start_with("a", "a", &[], &arguments).expect("the node starts");
+    let a = testbed.node("a", &[], &arguments);
     assert_eq!(a.gossip, advertised);
     let b = testbed.start("b", &[&a]);
     wait_for_agreement(&[&a, &b], 2);
@@ -83,32 +81,26 @@ fn a_node_behind_forwarded_ports_is_reached_at_its_advertised_address() {
 fn lists_in_environment_variables_can_contain_spaces() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
-    testbed.issue("ca", "b", "b", "2");
-    let unused_address = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port is free");
+    let unused_address = free_udp_address();
     let mut command = testbed.node_command("b", "b", &[], &[]);
     command
         .env("SWIMRING_SEED", format!("{unused_address}, {}", a.gossip))
         .env("SWIMRING_TAG", "rack=7, disk=ssd")
         .env("SWIMRING_LOG", "swimring=info, warn ");
-    let b = Node::start(command, testbed.path.join("b.log")).expect("the node starts");
+    let b = testbed.spawn("b", command);
     wait_for_agreement(&[&a, &b], 2);
-    let members = a.admin_get("/members").expect("the node answers");
-    let of_b = members["members"].as_array().and_then(|all| all.iter().find(|member| member["name"] == "b"));
-    assert_eq!(of_b.map(|b| &b["tags"]), Some(&serde_json::json!({ "rack": "7", "disk": "ssd" })));
+    assert_eq!(a.member("b").unwrap()["tags"], serde_json::json!({ "rack": "7", "disk": "ssd" }));
     b.wait_for_log("joined");
 }
 
 #[test]
 fn a_node_that_lost_its_state_learns_its_last_boot_number_from_the_cluster() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let mut b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, mut b] = testbed.cluster(&[]);
     let listen = b.gossip.clone();
     b.kill();
     std::fs::remove_dir_all(testbed.path.join("b/state")).expect("the state can be removed");
-    let again =
-        testbed.start_with("b", "b", std::slice::from_ref(&a.gossip), &["--listen", &listen]).expect("the node starts");
+    let again = testbed.node("b", &[&a], &["--listen", &listen]);
     wait_for_agreement(&[&a, &again], 2);
     let boot = a.incarnation_of("b").and_then(|inc| inc.split('.').next().and_then(|boot| boot.parse::<u32>().ok()));
     assert!(boot.is_some_and(|boot| boot >= 2), "{boot:?}");
@@ -120,12 +112,9 @@ fn a_node_that_lost_its_state_learns_its_last_boot_number_from_the_cluster() {
 fn each_new_owner_of_a_key_has_a_higher_fence_than_all_earlier_owners() {
     let testbed = Testbed::new();
     let fence = |node: &Node, key: &str| {
-        let head = node.http("PUT", &format!("/kv/{key}"), b"v").head;
-        let header = |name: &str| head.lines().find_map(|line| line.strip_prefix(name)).map(str::to_owned);
-        (
-            header("x-swimring-owner: ").expect("the response names the owner"),
-            header("x-swimring-fence: ").and_then(|fence| fence.parse().ok()),
-        )
+        let answer = node.http("PUT", &format!("/kv/{key}"), b"v");
+        let owner = answer.header("x-swimring-owner").expect("the response names the owner");
+        (owner.to_owned(), answer.header("x-swimring-fence").and_then(|fence| fence.parse().ok()))
     };
     let keys: Vec<String> = (0..20).map(|number| format!("k{number}")).collect();
     // A node that joins and dies raises the fences of the first node.
@@ -149,8 +138,7 @@ fn each_new_owner_of_a_key_has_a_higher_fence_than_all_earlier_owners() {
     a.wait_for_state("b", "down");
     let last = fence(&a, "k").1;
     drop(a);
-    let again = testbed.start("a", &[]);
-    wait_for_agreement(&[&again], 1);
+    let [again] = testbed.cluster(&[]);
     assert!(fence(&again, "k").1 > last, "{last:?}");
 }
 
@@ -158,9 +146,7 @@ fn each_new_owner_of_a_key_has_a_higher_fence_than_all_earlier_owners() {
 #[ignore = "slow"]
 fn a_first_node_without_a_seed_finds_its_cluster_again_before_it_says_that_a_value_is_missing() {
     let testbed = Testbed::new();
-    let mut a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [mut a, b] = testbed.cluster(&[]);
     let keys: Vec<String> = (0..20).map(|key| format!("k{key}")).collect();
     for key in &keys {
         assert_eq!(a.put(key, "v"), 204);
@@ -174,23 +160,22 @@ fn a_first_node_without_a_seed_finds_its_cluster_again_before_it_says_that_a_val
     }
 }
 
+/// Starts another process with the identity `b`, whose state is in the directory `other-state`.
+pub(crate) fn start_second_b(testbed: &Testbed, label: &str, seed: &Node) -> Node {
+    let options = ["--seed", &seed.gossip, "--state", &testbed.path_to("other-state")];
+    testbed.start_with("b", label, &[], &options).expect("the node starts")
+}
+
 #[test]
 fn a_second_process_can_use_a_nodes_name_only_after_the_first_is_dead() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let mut b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
-    let state = testbed.path_to("other-state");
-    let mut duplicate = testbed
-        .start_with("b", "duplicate", std::slice::from_ref(&a.gossip), &["--state", &state])
-        .expect("the node starts before it is refused");
+    let [a, mut b] = testbed.cluster(&[]);
+    let mut duplicate = start_second_b(&testbed, "duplicate", &a);
     assert_eq!(duplicate.wait_for_exit(), Some(3));
     assert!(duplicate.log().contains("has this name"), "{}", duplicate.log());
     wait_for_agreement(&[&a, &b], 2);
     b.kill();
-    let successor = testbed
-        .start_with("b", "successor", std::slice::from_ref(&a.gossip), &["--state", &state])
-        .expect("the node starts");
+    let successor = start_second_b(&testbed, "successor", &a);
     wait_for_agreement(&[&a, &successor], 2);
 }
 
@@ -198,14 +183,10 @@ fn a_second_process_can_use_a_nodes_name_only_after_the_first_is_dead() {
 #[ignore = "slow"]
 fn a_paused_process_exits_when_it_resumes_and_its_name_has_been_taken_over() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let mut b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, mut b] = testbed.cluster(&[]);
     b.signal(Signal::STOP);
     a.wait_for_state("b", "down");
-    let successor = testbed
-        .start_with("b", "successor", std::slice::from_ref(&a.gossip), &["--state", &testbed.path_to("other-state")])
-        .expect("the node starts");
+    let successor = start_second_b(&testbed, "successor", &a);
     wait_for_agreement(&[&a, &successor], 2);
     b.signal(Signal::CONT);
     assert_eq!(b.wait_for_exit(), Some(3));
@@ -216,11 +197,8 @@ fn a_paused_process_exits_when_it_resumes_and_its_name_has_been_taken_over() {
 #[test]
 fn a_cordoned_node_owns_no_keys_but_still_forwards_requests() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
-    let admin = b.admin.display().to_string();
-    assert!(run(&["cordon", "--admin", &admin]).status.success());
+    let [a, b] = testbed.cluster(&[]);
+    assert!(b.run(&["cordon"]).status.success());
     let wait_for_phase =
         |phase: &str| eventually(phase, TIMEOUT, || a.status_of("b").filter(|(_, stated)| stated == phase));
     wait_for_phase("draining");
@@ -228,9 +206,9 @@ fn a_cordoned_node_owns_no_keys_but_still_forwards_requests() {
     assert_eq!(b.admin_get("/health").expect("the node answers")["missing"][0], "this node is cordoned");
     for number in 0..10 {
         let answer = b.http("PUT", &format!("/kv/k{number}"), b"v");
-        assert!(answer.status == 204 && answer.head.contains("x-swimring-owner: a"), "{}", answer.head);
+        assert!(answer.status == 204 && answer.header("x-swimring-owner") == Some("a"), "{answer:?}");
     }
-    assert!(run(&["uncordon", "--admin", &admin]).status.success());
+    assert!(b.run(&["uncordon"]).status.success());
     wait_for_phase("ready");
     wait_for_agreement(&[&a, &b], 2);
 }
@@ -238,9 +216,7 @@ fn a_cordoned_node_owns_no_keys_but_still_forwards_requests() {
 #[test]
 fn a_node_leaves_the_cluster_on_sigterm() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let mut b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, mut b] = testbed.cluster(&[]);
     b.signal(Signal::TERM);
     a.wait_for_state("b", "left");
     assert_eq!(b.wait_for_exit(), Some(0));

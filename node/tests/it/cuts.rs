@@ -15,10 +15,10 @@ use swimring::server::readiness::Departure;
 use swimring::{Event, Preset, Settings, StoreLimits, Swimring, handler};
 
 use crate::firewall::{BlockedAddresses, firewalled_sockets};
-use crate::harness::{Node, TIMEOUT, Testbed, eventually};
+use crate::harness::{Node, Testbed, wait_until};
 
 const REAP_AFTER: Duration = Duration::from_secs(3);
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 /// A process logs this once it has applied a command.
 const APPLIED: &str = "applied:";
 /// A process logs this about a member that was removed from its ring.
@@ -30,21 +30,19 @@ pub(crate) fn send_command(node: &Node, command: &str) {
     let before = done();
     let mut stdin = node.process.stdin.as_ref().expect("stdin is piped");
     writeln!(stdin, "{command}").expect("the process runs");
-    eventually("the process applies the command", TIMEOUT, || (done() > before).then_some(()));
+    wait_until("the process applies the command", || done() > before);
 }
 
 /// Starts a process that runs [`a_node_that_can_be_cut_off`].
-pub(crate) fn start(testbed: &Testbed, name: &str, seed: Option<&Node>, idle: Duration) -> Node {
-    testbed.issue("ca", name, name, "2");
+pub(crate) fn start(testbed: &Testbed, name: &str, seed: &Node) -> Node {
     let mut command = Command::new(std::env::current_exe().expect("the test binary has a path"));
     command
         .args(["--exact", "cuts::a_node_that_can_be_cut_off", "--ignored", "--nocapture"])
-        .env("IDENTITY", testbed.path_to(name))
-        .env("IDLE", idle.as_secs().to_string())
+        .env("IDENTITY", testbed.identity(name))
         .env("ADMIN", testbed.path_to(&format!("{name}.sock")))
-        .env("SEED", seed.map(|seed| seed.gossip.clone()).unwrap_or_default())
+        .env("SEED", &seed.gossip)
         .stdin(Stdio::piped());
-    Node::start(command, testbed.path.join(format!("{name}.log"))).expect("the node prints its addresses")
+    testbed.spawn(name, command)
 }
 
 #[test]
@@ -71,8 +69,6 @@ fn a_node_that_can_be_cut_off() {
 }
 
 async fn run(identity: String, admin: String, seed: String, blocked: BlockedAddresses) {
-    let idle =
-        std::env::var("IDLE").ok().and_then(|seconds| seconds.parse().ok()).map_or(IDLE_TIMEOUT, Duration::from_secs);
     let counted = PrometheusBuilder::new().install_recorder().expect("there is no other recorder");
     let settings = Settings { reap_after: REAP_AFTER, ..Settings::preset(Preset::Local) };
     // Copies would travel in the direction that still works, and show that the other process is alive.
@@ -81,11 +77,10 @@ async fn run(identity: String, admin: String, seed: String, blocked: BlockedAddr
     let builder = Swimring::builder(identity)
         .listen(SocketAddr::from(([127, 0, 0, 1], 0)))
         .settings(settings)
-        .idle_timeout(idle)
+        .idle_timeout(IDLE_TIMEOUT)
         .service(SERVICE, handler(move |request| serving.clone().serve(request)))
         .system(Arc::new(firewalled_sockets(blocked, Duration::ZERO)));
-    let builder = if seed.is_empty() { builder } else { builder.seed(seed) };
-    let node = builder.start().await.expect("the node starts");
+    let node = builder.seed(seed).start().await.expect("the node starts");
     let mut events = node.events();
     tokio::spawn(store.follow(node.clone()));
     let address = AdminAddress::Socket(admin.into());

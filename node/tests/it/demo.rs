@@ -5,7 +5,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::harness::{PROGRAM, TIMEOUT, Testbed, eventually, run, swimring, text};
+use crate::harness::process::assert_fails;
+use crate::harness::{PROGRAM, Process, Testbed, run, swimring, text, wait_until};
 
 /// `swimring demo` in a shell that has run `limits`.
 fn demo_after(limits: &str) -> Command {
@@ -18,8 +19,7 @@ fn demo_after(limits: &str) -> Command {
 #[test]
 fn a_demo_with_too_few_files_names_the_limit() {
     let demo = demo_after("ulimit -n 100").args(["--nodes", "32"]).output().expect("the command runs");
-    assert_eq!(demo.status.code(), Some(3));
-    assert!(text(&demo.stderr).contains("ulimit -Hn"), "{}", text(&demo.stderr));
+    assert_fails(&demo, 3, "ulimit -Hn");
 }
 
 #[test]
@@ -55,20 +55,13 @@ fn no_call_fails_or_runs_twice_during_a_rolling_restart() {
 #[test]
 fn the_nodes_of_a_demo_exit_when_the_demo_is_killed() {
     let testbed = Testbed::new();
-    let mut demo = swimring()
-        .args(["demo", "--nodes", "3", "--seconds", "60"])
-        .env("TMPDIR", &testbed.path)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the process starts");
+    let mut command = swimring();
+    command.args(["demo", "--nodes", "3", "--seconds", "60"]).env("TMPDIR", &testbed.path);
+    let mut demo = Process::spawn(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()));
     let mut lines = BufReader::new(demo.stderr.take().expect("stderr is piped")).lines().map_while(Result::ok);
-    let has_started = lines.any(|line| line.contains("3 processes agree"));
-    demo.kill().expect("the process can be killed");
-    demo.wait().expect("the process exits");
-    assert!(has_started);
+    assert!(lines.any(|line| line.contains("3 processes agree")));
+    drop(demo);
     // The nodes have inherited the pipe, so it ends when the last of them exits.
     let reader = std::thread::spawn(move || lines.count());
-    eventually("the nodes exit", TIMEOUT, || reader.is_finished().then_some(()));
+    wait_until("the nodes exit", || reader.is_finished());
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -16,9 +16,11 @@ use swimring::server::admin::{Admin, AdminAddress};
 use swimring::server::readiness::Departure;
 use swimring::{Copies, Encoding, Method, Store, Turn};
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, swimring, text, wait_for_agreement};
-use crate::library::Pair;
-use crate::redis::{start, talk};
+use crate::harness::pair::Pair;
+use crate::harness::process::assert_fails;
+use crate::harness::redis::{REDIS, RedisServer, talk};
+use crate::harness::testbed::start_all;
+use crate::harness::{TIMEOUT, Testbed, swimring, text, wait_for_agreement, wait_until};
 
 fn data(admin: &Path, arguments: &[&str]) -> Command {
     let mut command = swimring();
@@ -36,21 +38,6 @@ fn report(admin: &Path, arguments: &[&str], code: i32) -> Value {
     let output = run(admin, &[arguments, &["--json"]].concat());
     assert_eq!(output.status.code(), Some(code), "{} {}", text(&output.stdout), text(&output.stderr));
     serde_json::from_slice(&output.stdout).expect("the output is JSON")
-}
-
-#[track_caller]
-fn assert_fails(output: &Output, code: i32, cause: &str) {
-    let message = text(&output.stderr);
-    assert!(output.status.code() == Some(code) && message.contains(cause), "{}: {message}", output.status);
-}
-
-fn cluster<const N: usize>(testbed: &Testbed) -> [Node; N] {
-    let mut nodes: Vec<Node> = Vec::new();
-    for number in 0..N {
-        nodes.push(start(testbed, &format!("n{number}"), &Vec::from_iter(nodes.first())));
-    }
-    wait_for_agreement(&Vec::from_iter(&nodes), N);
-    nodes.try_into().ok().expect("so many were started")
 }
 
 fn text_record(key: &str, value: &[u8]) -> Record {
@@ -86,8 +73,8 @@ fn drafts(testbed: &Testbed) -> usize {
 fn a_cluster_with_another_ca_gets_everything_and_keeps_what_it_has_unless_told_otherwise() {
     let old = Testbed::new();
     let new = Testbed::new();
-    let [a, _b] = cluster(&old);
-    let [c, d] = cluster(&new);
+    let [a, _b] = old.cluster(REDIS);
+    let [c, d] = new.cluster(REDIS);
     let sets: String = (0..100).map(|key| format!("SET k{key} v{key}\n")).collect();
     talk(&a, &(sets + "SET {u}:s old EX 600\nHSET {u}:h f v\nINCRBY n 41\nDEL k0\nSELECT 15\nRPUSH l a b"));
     assert!((0..20).all(|key| a.put(&format!("plain{key}"), "value") == 204));
@@ -106,7 +93,7 @@ fn a_cluster_with_another_ca_gets_everything_and_keeps_what_it_has_unless_told_o
 
     // The import has waited for the copies.
     drop(c);
-    d.wait_for_state("n0", "down");
+    d.wait_for_state("a", "down");
     assert_eq!(talk(&d, "GET k1\nDBSIZE"), "$2 v1 :102");
     assert!((0..20).all(|key| d.get(&format!("plain{key}")).as_deref() == Some("value")));
     assert!(report(&d.admin, &[], 0)["entries"].as_u64() >= Some(123), "`swimring data` still shows the counts");
@@ -115,7 +102,7 @@ fn a_cluster_with_another_ca_gets_everything_and_keeps_what_it_has_unless_told_o
 #[test]
 fn each_value_is_exported_once_from_many_pages_while_keys_move() {
     let testbed = Testbed::new();
-    let [a, b, _c] = cluster(&testbed);
+    let [a, b, _c] = testbed.cluster(REDIS);
     let small = (0..3_000).map(|key| text_record(&format!("k{key}"), &[1; 1_000]));
     let together = (0..1_500).map(|key| text_record(&format!("{{tag}}{key}"), &[2; 1_000]));
     let large = (0..4).map(|key| text_record(&format!("large{key}"), &vec![3; 2 << 20]));
@@ -128,8 +115,7 @@ fn each_value_is_exported_once_from_many_pages_while_keys_move() {
         let mut export = data(&a.admin, &["export", "-"]).spawn().unwrap();
         let mut first = [0; 1];
         std::io::Read::read_exact(export.stdout.as_mut().unwrap(), &mut first).unwrap();
-        let stream = std::os::unix::net::UnixStream::connect(&b.admin).unwrap();
-        assert_eq!(crate::harness::http_request(stream, "POST", change, &[], b"").unwrap().status, 204);
+        assert_eq!(b.admin_http("POST", change, b"").status, 204);
         let output = export.wait_with_output().unwrap();
         assert!(output.status.success(), "{}", text(&output.stderr));
         assert!(sorted_records(&[&first, &*output.stdout].concat()) == sorted_records(&file), "after {change}");
@@ -196,8 +182,7 @@ fn values_of_maps_are_restored_in_both_encodings() {
 #[test]
 fn a_damaged_file_imports_nothing_and_what_is_left_out_is_named() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
-    let node = testbed.start_with("a", "a", &[], &["--max-entries", "2"]).unwrap();
+    let node = testbed.node("a", &[], &["--max-entries", "2"]);
     let file = testbed.path_to("dump.rdb");
     let whole = file_of(&["a", "b"].map(|key| text_record(key, &vec![0; 1 << 20])));
     fs::write(&file, [&whole[..whole.len() - 8], b"checksum"].concat()).unwrap();
@@ -219,9 +204,10 @@ fn a_damaged_file_imports_nothing_and_what_is_left_out_is_named() {
 #[test]
 fn an_export_that_fails_or_is_interrupted_leaves_the_last_file() {
     let testbed = Testbed::new();
-    let [a, b] = cluster(&testbed);
-    let file = testbed.path_to("backup.rdb");
-    fs::write(&file, "last").unwrap();
+    // The error has to name the member, and any text may contain "b".
+    let [a, b] = start_all(["n0", "n1"], |name, seeds| testbed.node(name, seeds, REDIS));
+    wait_for_agreement(&[&a, &b], 2);
+    let file = testbed.write("backup.rdb", "last");
     assert_fails(&run(&a.admin, &["export", &testbed.path_to("missing/backup.rdb")]), 2, "missing");
     b.signal(Signal::STOP);
     assert_fails(&run(&a.admin, &["export", &file]), 3, "n1");
@@ -229,36 +215,11 @@ fn an_export_that_fails_or_is_interrupted_leaves_the_last_file() {
     report(&a.admin, &["export", "--allow-dead", &testbed.path_to("rest.rdb")], 0);
     a.signal(Signal::STOP);
     let export = data(&a.admin, &["export", &file]).spawn().unwrap();
-    eventually("the export begins", TIMEOUT, || (drafts(&testbed) == 1).then_some(()));
+    wait_until("the export begins", || drafts(&testbed) == 1);
     kill_process(Pid::from_child(&export), Signal::INT).unwrap();
     assert_fails(&export.wait_with_output().unwrap(), 1, "interrupted");
     assert_eq!(fs::read_to_string(&file).unwrap(), "last");
     assert_eq!(drafts(&testbed), 0);
-}
-
-/// A Redis that keeps `dump.rdb` in a testbed.
-struct Redis(Child, String);
-
-impl Redis {
-    fn start(testbed: &Testbed) -> Self {
-        let mut command = Command::new("redis-server");
-        let socket = testbed.path_to("redis.sock");
-        command.args(["--port", "0", "--save", "", "--enable-debug-command", "yes", "--unixsocket", &socket]);
-        let redis =
-            Self(command.current_dir(&testbed.path).stdout(Stdio::null()).spawn().expect("Redis starts"), socket);
-        eventually("Redis has loaded its file", TIMEOUT, || (redis.ask(&["PING"]) == "PONG\n").then_some(()));
-        redis
-    }
-
-    fn ask(&self, command: &[&str]) -> String {
-        text(&Command::new("redis-cli").args(["-s", &self.1]).args(command).output().expect("it runs").stdout)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        _ = (self.0.kill(), self.0.wait());
-    }
 }
 
 /// Collections that are small enough for packed encodings, and too large for them.
@@ -277,13 +238,15 @@ const FILL: &str = "local values = {'', 'text', 0, -1, 200, -5000, 70000, -90000
     redis.call('SET', 'other', 'database')";
 
 #[test]
-#[ignore = "needs redis-server and redis-cli, 7.0 or later"]
+#[ignore = "needs redis-server 7.0 or later"]
 fn redis_has_the_same_data_after_a_trip_through_a_cluster() {
     let here = Testbed::new();
     let there = Testbed::new();
-    let [a, b] = cluster(&here);
-    let redis = Redis::start(&here);
-    assert_eq!(redis.ask(&["EVAL", FILL, "0"]).trim(), "");
+    let [a, b] = here.cluster(REDIS);
+    let start_redis = |testbed| RedisServer::start("redis-server", testbed, &["--enable-debug-command", "yes"]);
+    let mut server = start_redis(&here);
+    let redis = &mut server.client;
+    assert_eq!(redis.ask(&["EVAL", FILL, "0"]), "$-1");
     let digest = redis.ask(&["DEBUG", "DIGEST"]);
     // Earlier releases of Redis refuse some of these.
     for command in [
@@ -296,17 +259,17 @@ fn redis_has_the_same_data_after_a_trip_through_a_cluster() {
         &format!("HSETEX long-fields EX 999 FIELDS 1 f {}", "v".repeat(999)),
         "ARSET array 0 text 1 1.5 a-text-that-is-longer",
     ] {
-        println!("{}", redis.ask(&Vec::from_iter(command.split(' '))).trim());
+        println!("{:?}", redis.call(&Vec::from_iter(command.split(' '))));
     }
-    assert_eq!(redis.ask(&["SAVE"]), "OK\n");
+    assert_eq!(redis.ask(&["SAVE"]), "+OK");
     let imported = report(&a.admin, &["import", &here.path_to("dump.rdb")], 1);
     println!("{imported}");
     assert_eq!(a.put("not-for-redis", "v"), 204);
     assert_eq!(talk(&b, "HGET hash9 4"), "$3 200");
     assert_eq!(report(&b.admin, &["export", &there.path_to("dump.rdb")], 0)["redis_keys"], imported["imported"]);
-    let loaded = Redis::start(&there);
-    assert_eq!(loaded.ask(&["DEBUG", "DIGEST"]), digest);
-    let left: i64 = loaded.ask(&["TTL", "text1"]).trim().parse().unwrap();
+    let mut loaded = start_redis(&there);
+    assert_eq!(loaded.client.ask(&["DEBUG", "DIGEST"]), digest);
+    let left = loaded.client.call(&["TTL", "text1"]).number().unwrap();
     let expires = time::OffsetDateTime::now_utc().unix_timestamp() + left;
     assert!((expires - 4_102_444_800).abs() < 5, "{expires}");
 }

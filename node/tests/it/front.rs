@@ -3,8 +3,9 @@
 use serde_json::Value;
 
 use self::app::{App, Held};
-use self::wire::{Message, Wire};
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
+use crate::harness::http::{Message, Wire};
+use crate::harness::testbed::NAMES;
+use crate::harness::{Node, Testbed, wait_for_agreement, wait_until};
 
 mod app;
 mod bodies;
@@ -19,7 +20,6 @@ mod outcomes;
 mod routing;
 mod streams;
 mod syntax;
-mod wire;
 
 /// A cluster whose nodes all have a front door, and the same options.
 struct Site {
@@ -29,8 +29,6 @@ struct Site {
     options: Vec<String>,
     testbed: Testbed,
 }
-
-const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 impl Site {
     /// Starts nodes with an instance each.
@@ -60,11 +58,9 @@ impl Site {
     /// Starts a node, and waits until all nodes know each other and all instances.
     fn add_node(&mut self, more: &[&str]) {
         let name = NAMES[self.nodes.len()];
-        self.testbed.issue("ca", name, name, "2");
-        let seeds: Vec<String> = self.nodes.iter().map(|node| node.gossip.clone()).collect();
         let common: Vec<&str> = self.options.iter().map(String::as_str).collect();
         let options = [&["--front", "127.0.0.1:0"], &common[..], more].concat();
-        self.nodes.push(self.testbed.start_with(name, name, &seeds, &options).expect("the node starts"));
+        self.nodes.push(self.testbed.node(name, &Vec::from_iter(&self.nodes), &options));
         wait_for_agreement(&self.nodes.iter().collect::<Vec<_>>(), self.nodes.len());
         for name in &NAMES[..self.apps.len()] {
             self.wait_for_health(name, "well");
@@ -73,22 +69,15 @@ impl Site {
 
     /// Waits until all nodes know this health of the application at `name`.
     fn wait_for_health(&self, name: &str, health: &str) {
-        let says = |member: &Value| member["name"] == name && member["tags"]["swimring.app"] == health;
+        let says = |member: Value| member["tags"]["swimring.app"] == health;
         for node in &self.nodes {
-            eventually(&format!("the application at {name} is {health}"), TIMEOUT, || {
-                node.admin_get("/members")?["members"].as_array()?.iter().any(says).then_some(())
-            });
+            wait_until(&format!("the application at {name} is {health}"), || node.member(name).is_some_and(says));
         }
     }
 
     /// A key that the node `name` owns.
     fn key_of(&self, name: &str) -> String {
-        (0..1_000).map(|number| format!("key{number}")).find(|key| self.owner_of(key) == name).expect("it owns keys")
-    }
-
-    fn owner_of(&self, key: &str) -> String {
-        let explained = self.nodes[0].admin_get(&format!("/explain?key={key}")).expect("the node answers");
-        explained["owner"].as_str().expect("the key has an owner").to_owned()
+        self.nodes[0].key_of(name)
     }
 }
 

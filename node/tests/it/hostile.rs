@@ -17,10 +17,11 @@ use swimring::proto::hello::{Answer, Class, Hello, Refusal};
 use swimring::server::kv::Command;
 use swimring::{Name, NodeId};
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement, wait_until};
 
 const GOSSIP: &[u8] = b"swimring-gossip/1";
 const CALLS: &[u8] = b"swimring-calls/1";
+const REFUSED: &str = "swimring_handshakes_refused_total";
 
 /// Two nodes, and the identity of a third, `mallory`, which the test plays itself.
 struct Scene {
@@ -33,15 +34,12 @@ struct Scene {
 impl Scene {
     fn new() -> Self {
         let testbed = Testbed::new();
-        let a = testbed.start("a", &[]);
-        let b = testbed.start("b", &[&a]);
-        wait_for_agreement(&[&a, &b], 2);
-        testbed.issue("ca", "mallory", "mallory", "2");
+        let [a, b] = testbed.cluster(&[]);
         Self { runtime: tokio::runtime::Runtime::new().expect("the runtime starts"), testbed, a, b }
     }
 
     fn identity(&self) -> std::path::PathBuf {
-        self.testbed.path.join("mallory")
+        self.testbed.identity("mallory").into()
     }
 
     /// Connects to `address` as mallory and opens the first stream.
@@ -52,23 +50,19 @@ impl Scene {
 
     /// Like [`dial`](Self::dial), followed by a successful hello.
     fn connect(&self, address: &str, alpn: &[u8], class: Class) -> Connected {
-        self.connect_and_greet(address, alpn, class).0
+        self.exchange_hellos(self.dial(address, alpn), class).0
     }
 
-    /// Like [`connect`](Self::connect), and returns the peer's hello as well.
-    fn connect_and_greet(&self, address: &str, alpn: &[u8], class: Class) -> (Connected, Hello) {
-        let connected = self.dial(address, alpn);
-        self.exchange_hellos(connected, class)
+    /// Connects to `a` for calls, and returns its hello as well.
+    fn connect_for_calls(&self) -> (Connected, Hello) {
+        self.exchange_hellos(self.dial(&self.a.addresses[1], CALLS), Class::Calls)
     }
 
     /// Sends a valid hello, and expects one in return.
     fn exchange_hellos(&self, mut connected: Connected, class: Class) -> (Connected, Hello) {
         let mut bytes = Vec::new();
         connected.prove(b"dialler", self.hello(class)).encode(&mut bytes);
-        let answer = self.runtime.block_on(async {
-            connected.send.write_all(&bytes).await.expect("the data can be sent");
-            connected.answer().await
-        });
+        let answer = self.runtime.block_on(connected.answer_to(&bytes));
         let Some(Answer::Welcome(hello)) = answer else { panic!("{answer:?}") };
         (connected, hello)
     }
@@ -88,13 +82,6 @@ impl Scene {
         hasher.finalize_xof().fill(&mut fingerprint);
         let address = SocketAddr::from(([127, 0, 0, 1], 9));
         Hello { class, peer: Peer { id, address }, process_id: 4, fingerprint, clock: 0, replaces_connection: false }
-    }
-
-    /// A key that node `a` owns.
-    fn key_owned_by_a(&self) -> String {
-        let is_its =
-            |key: &String| self.a.admin_get(&format!("/lookup?key={key}")).is_some_and(|seen| seen["owner"] == "a");
-        (0..).map(|number| format!("k{number}")).find(is_its).expect("each node owns about half of the keys")
     }
 
     /// Checks that both nodes still serve and agree on the members.
@@ -139,7 +126,8 @@ impl Connected {
         Ok(Self { _endpoint: endpoint, connection, send, recv })
     }
 
-    /// Proves that `end` of this connection knows the fingerprint: replaces it in `hello` by a value bound to the connection.
+    /// Proves that `end` of this connection knows the fingerprint: replaces it in `hello` by a value bound to the
+    /// connection.
     fn prove(&self, end: &[u8], hello: Hello) -> Hello {
         let mut secret = [0; 32];
         let mut fingerprint = [0; 16];
@@ -150,7 +138,8 @@ impl Connected {
         Hello { fingerprint, ..hello }
     }
 
-    async fn answer(&mut self) -> Option<Answer> {
+    async fn answer_to(&mut self, hello: &[u8]) -> Option<Answer> {
+        self.send.write_all(hello).await.expect("the data can be sent");
         let mut length = [0; 2];
         self.recv.read_exact(&mut length).await.ok()?;
         let mut block = vec![0; usize::from(u16::from_le_bytes(length))];
@@ -229,9 +218,8 @@ fn a_client_without_a_valid_certificate_is_refused_on_both_ports() {
     scene.testbed.issue("ca", "long", "long", "2");
     let late = scene.testbed.path.join("late");
     let long = scene.testbed.path.join("long");
-    let own = std::fs::read_to_string(long.join("node.pem")).expect("the file exists");
-    let ca = std::fs::read_to_string(long.join("ca.pem")).expect("the file exists");
-    std::fs::write(long.join("node.pem"), own + &ca.repeat(5)).expect("the file is writable");
+    let chain = scene.testbed.read("long/node.pem") + &scene.testbed.read("long/ca.pem").repeat(5);
+    scene.testbed.write("long/node.pem", chain);
     for (address, alpn, class) in [(&scene.a.gossip, GOSSIP, "gossip"), (&scene.a.addresses[1], CALLS, "calls")] {
         for (identity, count) in [(None, 1), (Some(late.as_path()), 2), (Some(long.as_path()), 3)] {
             let refused = scene.runtime.block_on(async {
@@ -242,11 +230,7 @@ fn a_client_without_a_valid_certificate_is_refused_on_both_ports() {
                 }
             });
             assert!(refused.to_string().contains("certificate"), "{refused}");
-            scene.a.wait_for_metric(
-                "swimring_handshakes_refused_total",
-                &[("class", class), ("reason", "certificate")],
-                count,
-            );
+            scene.a.wait_for_metric(REFUSED, &[("class", class), ("reason", "certificate")], count);
         }
     }
     scene.assert_still_works();
@@ -268,13 +252,10 @@ fn a_first_message_that_is_not_a_hello_or_is_from_a_later_version_is_refused() {
     ] {
         let mut connected = scene.dial(&scene.a.gossip, GOSSIP);
         let labels = [("class", "gossip"), ("reason", reason)];
-        let before = scene.a.metric("swimring_handshakes_refused_total", &labels);
-        let answer = scene.runtime.block_on(async {
-            connected.send.write_all(first).await.expect("the data can be sent");
-            connected.answer().await
-        });
+        let before = scene.a.metric(REFUSED, &labels);
+        let answer = scene.runtime.block_on(connected.answer_to(first));
         assert_eq!(answer, refusal.map(Answer::Refused));
-        scene.a.wait_for_metric("swimring_handshakes_refused_total", &labels, before + 1);
+        scene.a.wait_for_metric(REFUSED, &labels, before + 1);
     }
     scene.assert_still_works();
 }
@@ -287,7 +268,8 @@ fn a_hello_with_a_false_claim_or_on_the_wrong_port_is_refused() {
     for (hello, end, (reason, refusal), count) in [
         (Hello { class: Class::Calls, ..good }, Some(&b"dialler"[..]), ("class", Refusal::Class), 1),
         (Hello { fingerprint: [0; 16], ..good }, Some(b"dialler"), ("cluster", Refusal::Cluster), 1),
-        // The plain fingerprint proves nothing, and neither does the proof that belongs to the other end of the connection.
+        // The plain fingerprint proves nothing, and neither does the proof that belongs to the other end of the
+        // connection.
         (good, None, ("cluster", Refusal::Cluster), 2),
         (good, Some(b"accepter"), ("cluster", Refusal::Cluster), 3),
         (Hello { peer: Peer { id: other, ..good.peer }, ..good }, Some(b"dialler"), ("identity", Refusal::Identity), 1),
@@ -295,12 +277,9 @@ fn a_hello_with_a_false_claim_or_on_the_wrong_port_is_refused() {
         let mut connected = scene.dial(&scene.a.gossip, GOSSIP);
         let mut bytes = Vec::new();
         end.map_or(hello, |end| connected.prove(end, hello)).encode(&mut bytes);
-        let answer = scene.runtime.block_on(async {
-            connected.send.write_all(&bytes).await.expect("the data can be sent");
-            connected.answer().await
-        });
+        let answer = scene.runtime.block_on(connected.answer_to(&bytes));
         assert_eq!(answer, Some(Answer::Refused(refusal)));
-        scene.a.wait_for_metric("swimring_handshakes_refused_total", &[("class", "gossip"), ("reason", reason)], count);
+        scene.a.wait_for_metric(REFUSED, &[("class", "gossip"), ("reason", reason)], count);
     }
     scene.assert_still_works();
 }
@@ -353,8 +332,8 @@ fn malformed_oversized_or_later_call_frames_close_the_connection() {
 #[test]
 fn a_truncated_call_frame_runs_no_handler() {
     let scene = Scene::new();
-    let (mut connected, a) = scene.connect_and_greet(&scene.a.addresses[1], CALLS, Class::Calls);
-    let key = scene.key_owned_by_a();
+    let (mut connected, a) = scene.connect_for_calls();
+    let key = scene.a.key_of("a");
     let mut frame = Vec::new();
     Frame::Call(call("kv", &key, &a)).encode(&Command::Put { ttl_s: None }.encode(b"value"), &mut frame);
     scene.runtime.block_on(async {
@@ -370,8 +349,8 @@ fn a_truncated_call_frame_runs_no_handler() {
 #[test]
 fn a_call_to_an_unknown_service_is_refused_and_the_delay_is_measured() {
     let scene = Scene::new();
-    let (mut connected, a) = scene.connect_and_greet(&scene.a.addresses[1], CALLS, Class::Calls);
-    let key = scene.key_owned_by_a();
+    let (mut connected, a) = scene.connect_for_calls();
+    let key = scene.a.key_of("a");
     let mut frame = Vec::new();
     Frame::Call(call("nothing", &key, &a)).encode(&[], &mut frame);
     scene.runtime.block_on(connected.send.write_all(&frame)).expect("the data can be sent");
@@ -382,8 +361,8 @@ fn a_call_to_an_unknown_service_is_refused_and_the_delay_is_measured() {
 #[test]
 fn a_truncated_large_body_runs_no_handler() {
     let scene = Scene::new();
-    let (connected, a) = scene.connect_and_greet(&scene.a.addresses[1], CALLS, Class::Calls);
-    let key = scene.key_owned_by_a();
+    let (connected, a) = scene.connect_for_calls();
+    let key = scene.a.key_of("a");
     let header = call("kv", &key, &a);
     let put = Command::Put { ttl_s: None }.encode(&[7; 100_000]);
     let send = |seq, bytes: usize| {
@@ -400,7 +379,7 @@ fn a_truncated_large_body_runs_no_handler() {
     // The nodes call each other as well.
     let before = admitted();
     send(1, 50_000);
-    eventually("the call is admitted", TIMEOUT, || (admitted() > before).then_some(()));
+    wait_until("the call is admitted", || admitted() > before);
     assert_eq!(scene.a.get(&key), None, "a truncated value was stored");
     send(2, usize::MAX);
     eventually("the whole value is stored", TIMEOUT, || scene.b.get(&key).filter(|value| value.len() == 100_000));
@@ -410,7 +389,7 @@ fn a_truncated_large_body_runs_no_handler() {
 #[test]
 fn a_peer_that_does_not_read_its_answers_is_refused_and_others_are_served() {
     let scene = Scene::new();
-    let key = scene.key_owned_by_a();
+    let key = scene.a.key_of("a");
     assert_eq!(scene.b.put(&key, &"v".repeat(8 << 20)), 204);
     // This client does not allow the node to open streams, which the node needs for long answers.
     let mut config = client(Some(&scene.identity()), CALLS);

@@ -1,6 +1,5 @@
 //! Identity files in all the forms in which people save and mount them, and the errors for invalid ones.
 
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use swimring::certs::Identity;
@@ -9,7 +8,7 @@ use crate::harness::{Testbed, run, text, wait_for_agreement};
 
 const FILES: [&str; 4] = ["node.pem", "node.key", "ca.pem", "cluster.key"];
 
-fn utf16(text: &str) -> Vec<u8> {
+pub(crate) fn utf16(text: &str) -> Vec<u8> {
     let units = std::iter::once(0xfeff).chain(text.encode_utf16());
     units.flat_map(u16::to_le_bytes).collect()
 }
@@ -48,13 +47,10 @@ fn identity_files_load_with_any_line_breaks_quotes_indentation_and_encoding() {
         assert_eq!(loaded.map(|identity| identity.name.to_string()).map_err(|e| e.to_string()), Ok(name.into()));
         let shown = run(&["certs", "show", &testbed.path_to(&format!("{name}/node.pem"))]);
         assert!(text(&shown.stdout).contains(&format!("node {name} of cluster test")), "{}", text(&shown.stderr));
-        let renewed = run(&["certs", "renew", "--ca", &testbed.path_to("ca"), "--identity", &testbed.path_to(name)]);
-        assert!(renewed.status.success(), "{name}: {}", text(&renewed.stderr));
+        testbed.renew("ca", name);
     }
     // An upper-case secret is the same secret: the nodes accept each other.
-    let secret = testbed.path.join("quoted/cluster.key");
-    let digits = std::fs::read_to_string(&secret).expect("the file exists").to_uppercase();
-    std::fs::write(&secret, digits).expect("the file is writable");
+    testbed.write("quoted/cluster.key", testbed.read("quoted/cluster.key").to_uppercase());
     let a = testbed.start("utf16", &[]);
     let b = testbed.start("quoted", &[&a]);
     wait_for_agreement(&[&a, &b], 2);
@@ -65,16 +61,14 @@ fn a_second_ca_certificate_appended_without_a_line_break_is_trusted() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");
     testbed.create_ca("next", "test");
-    let read = |file: &str| std::fs::read_to_string(testbed.path_to(file)).expect("the file exists");
-    let both = format!("{}{}", read("ca/ca.pem").trim_end(), read("next/ca.pem"));
+    let both = format!("{}{}", testbed.read("ca/ca.pem").trim_end(), testbed.read("next/ca.pem"));
     assert!(both.contains("-----END CERTIFICATE----------BEGIN CERTIFICATE-----"));
-    std::fs::write(testbed.path_to("a/ca.pem"), both).expect("the file is writable");
+    testbed.write("a/ca.pem", both);
     let shown = text(&run(&["certs", "show", &testbed.path_to("a/ca.pem")]).stdout);
     assert_eq!(shown.matches("authority of cluster test").count(), 2, "{shown}");
     let alone = text(&run(&["certs", "show", &testbed.path_to("next/ca.pem")]).stdout);
     assert!(shown.ends_with(&format!("\n\n{alone}")), "{shown}");
-    let renewed = run(&["certs", "renew", "--ca", &testbed.path_to("next"), "--identity", &testbed.path_to("a")]);
-    assert!(renewed.status.success(), "{}", text(&renewed.stderr));
+    testbed.renew("next", "a");
     Identity::load(Path::new(&testbed.path_to("a"))).expect("the new authority is trusted");
 }
 
@@ -115,8 +109,7 @@ fn the_error_for_an_invalid_file_names_the_file_the_cause_and_the_remedy() {
 fn the_error_for_a_world_readable_kubernetes_secret_names_the_manifest_settings() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");
-    let mode = |mode| std::fs::set_permissions(testbed.path_to("a/cluster.key"), PermissionsExt::from_mode(mode));
-    mode(0o644).expect("the mode can be set");
+    testbed.set_mode("a/cluster.key", 0o644);
     let error = load_error(&testbed.path_to("a"));
     for part in ["cluster.key", "chmod 600", "defaultMode: 0440", "fsGroup"] {
         assert!(error.contains(part), "{part}: {error}");

@@ -2,56 +2,44 @@
 
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
-use crate::cuts::{IDLE_TIMEOUT, send_command, start};
-use crate::harness::{Node, Testbed, eventually, run, text, wait_for_agreement};
+use crate::cuts::{send_command, start};
+use crate::harness::{Node, Testbed, eventually, text, wait_for_agreement, wait_until};
 
 /// An operator should know the cause after this time.
 const KNOWN_WITHIN: Duration = Duration::from_secs(10);
 
 /// What `swimring status` prints at a node, and its exit code.
 pub(crate) fn status(node: &Node) -> (String, Option<i32>) {
-    let output = run(&["status", "--admin", &node.admin.to_string_lossy()]);
+    let output = node.run(&["status"]);
+    // A test that fails shows what it has seen.
+    println!("{}", text(&output.stdout));
     (text(&output.stdout), output.status.code())
 }
 
 /// Waits until the first line has all these parts.
 pub(crate) fn wait_for_first_line(node: &Node, parts: &[&str]) {
-    let mut seen = String::new();
-    let begun = std::time::Instant::now();
-    while begun.elapsed() < KNOWN_WITHIN {
+    let code = eventually(&format!("{parts:?} in the first line"), KNOWN_WITHIN, || {
         let (shown, code) = status(node);
-        seen = shown;
-        let first = seen.lines().next().unwrap_or_default();
-        if parts.iter().all(|part| first.contains(part)) {
-            assert_eq!(code, Some(1), "{seen}");
-            return;
-        }
-        std::thread::park_timeout(Duration::from_millis(100));
-    }
-    panic!("the first line does not have {parts:?}: {seen}");
+        let first = shown.lines().next()?;
+        parts.iter().all(|part| first.contains(part)).then_some(code)
+    });
+    assert_eq!(code, Some(1));
 }
 
 pub(crate) fn wait_until_healthy(node: &Node, members: usize) {
     let well = format!("all well: {members} members");
-    let mut seen = String::new();
-    let begun = std::time::Instant::now();
-    while begun.elapsed() < KNOWN_WITHIN * 2 {
+    wait_until(&well, || {
         let (shown, code) = status(node);
-        if shown.starts_with(&well) && code == Some(0) {
-            return;
-        }
-        seen = shown;
-    }
-    panic!("it is not healthy again: {seen}");
+        shown.starts_with(&well) && code == Some(0)
+    });
 }
 
 /// Two ordinary nodes, and one whose sockets can drop packets.
 fn with_firewall(testbed: &Testbed) -> [Node; 3] {
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    let c = start(testbed, "c", Some(&a), IDLE_TIMEOUT);
+    let [a, b] = testbed.cluster(&[]);
+    let c = start(testbed, "c", &a);
     wait_for_agreement(&[&a, &b, &c], 3);
     wait_until_healthy(&a, 3);
     [a, b, c]
@@ -61,18 +49,14 @@ fn with_firewall(testbed: &Testbed) -> [Node; 3] {
 #[ignore = "slow"]
 fn values_that_died_with_two_members_are_missed_until_an_operator_gives_them_up() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let mut others = ["b", "c"].map(|name| testbed.start(name, &[&a]));
-    wait_for_agreement(&[&a, &others[0], &others[1]], 3);
+    let [a, mut others @ ..] = testbed.cluster::<3>(&[]);
     for node in &mut others {
         node.process.kill().expect("the process runs");
     }
-    let admin = a.admin.to_string_lossy();
-    let has_gaps =
-        || text(&run(&["status", "--json", "--admin", &admin]).stdout).contains(r#""gap_members":["b","c"]"#);
+    let has_gaps = || a.stdout(&["status", "--json"]).contains(r#""gap_members":["b","c"]"#);
     eventually("status names the members with the missing values", KNOWN_WITHIN * 6, || has_gaps().then_some(()));
 
-    assert_eq!(run(&["data", "give-up", "--admin", &admin]).status.code(), Some(0));
+    assert_eq!(a.run(&["data", "give-up"]).status.code(), Some(0));
     eventually("the gaps are gone", KNOWN_WITHIN, || (!has_gaps()).then_some(()));
 }
 
@@ -86,11 +70,9 @@ fn status_shows_the_release_of_each_member_that_answers() {
     let (table, _) = status(&a);
     assert_eq!(table.lines().filter(|line| line.ends_with(RELEASE)).count(), 2, "{table}");
 
-    let pid = Pid::from_child(&b.process);
-    kill_process(pid, Signal::STOP).expect("the process runs");
+    b.signal(Signal::STOP);
     wait_for_first_line(&a, &["b "]);
-    let output = run(&["status", "--json", "--admin", &a.admin.to_string_lossy()]);
-    let overview: serde_json::Value = serde_json::from_slice(&output.stdout).expect("it prints JSON");
+    let overview = a.json(&["status"]);
     assert_eq!(overview["members"][0]["release"], RELEASE);
     assert_eq!(overview["members"][1].get("release"), Some(&serde_json::Value::Null));
 }
@@ -121,18 +103,11 @@ fn a_blocked_port_for_calls_is_named() {
 #[test]
 fn a_ca_that_some_members_do_not_accept_is_named() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    let c = testbed.start("c", &[&a]);
-    wait_for_agreement(&[&a, &b, &c], 3);
+    let [a, _b, c] = testbed.cluster(&[]);
     testbed.create_ca("next", "test");
-    let bundle = ["ca", "next"].map(|ca| std::fs::read(testbed.path.join(ca).join("ca.pem")));
-    let bundle = bundle.map(|read| read.expect("each authority has a certificate")).concat();
-    std::fs::write(testbed.path.join("c/ca.pem"), bundle).expect("the file is writable");
-    let renewed = run(&["certs", "renew", "--ca", &testbed.path_to("next"), "--identity", &testbed.path_to("c")]);
-    assert!(renewed.status.success(), "{}", text(&renewed.stderr));
-    let process = Pid::from_child(&c.process);
-    kill_process(process, Signal::HUP).expect("the process runs");
+    testbed.write("c/ca.pem", testbed.read("ca/ca.pem") + &testbed.read("next/ca.pem"));
+    testbed.renew("next", "c");
+    c.signal(Signal::HUP);
     wait_for_first_line(&a, &["certificate of c", "a and b do not accept"]);
 }
 
@@ -142,10 +117,9 @@ mod with_sabotage {
     use super::*;
 
     fn start_wrong(testbed: &Testbed, name: &str, seed: &Node, fault: &str) -> Node {
-        testbed.issue("ca", name, name, "2");
         let mut command = testbed.node_command(name, name, std::slice::from_ref(&seed.gossip), &[]);
         command.env("SABOTAGE", fault);
-        Node::start(command, testbed.path.join(format!("{name}.log"))).expect("the node prints its addresses")
+        testbed.spawn(name, command)
     }
 
     #[test]
@@ -170,8 +144,7 @@ mod with_sabotage {
     #[test]
     fn a_member_with_an_old_view_is_named() {
         let testbed = Testbed::new();
-        let a = testbed.start("a", &[]);
-        let b = testbed.start("b", &[&a]);
+        let [a, b] = testbed.cluster(&[]);
         let c = start_wrong(&testbed, "c", &a, "old_view");
         wait_for_agreement(&[&a, &b, &c], 3);
         let d = testbed.start("d", &[&a]);

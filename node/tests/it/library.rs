@@ -14,63 +14,14 @@ use swimring::ring::{ArcMove, Hashing};
 use swimring::server::kv::Store;
 use swimring::typed::{CallError, typed};
 use swimring::{
-    Builder, CallRequest, CallResponse, Limits, NodeId, Outcome, Preset, Request, ServiceError, Settings, StartError,
-    Swimring, Why, handler,
+    Builder, CallRequest, Limits, Outcome, Preset, Request, ServiceError, Settings, StartError, Swimring, Why, handler,
 };
 use tokio::sync::mpsc;
 use tower::ServiceExt;
 
-use crate::harness::{TIMEOUT, Testbed, eventually};
+use crate::harness::pair::{Pair, id_of, wait_for_members};
+use crate::harness::{TIMEOUT, Testbed, in_time, wait_until};
 use crate::system::WrappedSockets;
-
-/// Two nodes that both own keys. Requests are sent by `one`.
-pub(crate) struct Pair {
-    pub(crate) runtime: tokio::runtime::Runtime,
-    pub(crate) testbed: Testbed,
-    pub(crate) one: Swimring,
-    pub(crate) two: Swimring,
-}
-
-impl Pair {
-    /// Starts two nodes, each with the services and settings that `configure` adds.
-    pub(crate) fn new(configure: impl Fn(Builder) -> Builder) -> Self {
-        let testbed = Testbed::new();
-        let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
-        let start = |name: &str, seed: Option<&Swimring>| {
-            testbed.issue("ca", name, name, "2");
-            let listen = "127.0.0.1:0".parse().expect("the address is valid");
-            let builder = configure(Swimring::builder(testbed.path_to(name)).listen(listen).preset(Preset::Local));
-            let builder = match seed {
-                Some(seed) => builder.seed(seed.gossip_address().to_string()),
-                None => builder,
-            };
-            runtime.block_on(builder.start()).expect("the node starts")
-        };
-        let one = start("one", None);
-        let two = start("two", Some(&one));
-        for node in [&one, &two] {
-            let both = node.wait_for(|view| view.ring().members().len() == 2);
-            runtime.block_on(async { tokio::time::timeout(TIMEOUT, both).await }).expect("both nodes own keys");
-        }
-        Self { runtime, testbed, one, two }
-    }
-
-    /// A key that `owner` owns.
-    pub(crate) fn key_owned_by(&self, owner: &Swimring) -> String {
-        let id = owner.view().me().node;
-        let own = |key: &String| self.one.owner(key.as_bytes()) == Ok(id);
-        (0..).map(|number| format!("k{number}")).find(own).expect("each node owns about half of the keys")
-    }
-
-    /// Makes a call from node `one`.
-    pub(crate) fn call(&self, request: CallRequest) -> CallResponse {
-        self.runtime.block_on(self.one.call(request))
-    }
-}
-
-pub(crate) fn id_of(node: &Swimring) -> NodeId {
-    node.view().me().node
-}
 
 #[test]
 fn nodes_with_custom_hashing_settings_agree_on_owners() {
@@ -87,7 +38,7 @@ fn nodes_with_custom_hashing_settings_agree_on_owners() {
 
 #[test]
 fn a_node_is_a_tower_service_and_accepts_a_precomputed_hash() {
-    let pair = Pair::new(|builder| builder.service("echo", handler(async |request: Request| Ok(request.body))));
+    let pair = Pair::echo();
     let key = pair.key_owned_by(&pair.two);
     let node = pair.one.clone().map_request(|key: String| {
         let hash = pair.one.hash(key.as_bytes());
@@ -101,10 +52,8 @@ fn a_node_is_a_tower_service_and_accepts_a_precomputed_hash() {
 #[test]
 fn a_node_does_not_start_if_its_sockets_cannot_be_used() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "one", "one", "2");
-    let listen = "127.0.0.1:0".parse().expect("the address is valid");
     let unusable = WrappedSockets::new(|_| Err(io::Error::other("this socket cannot be used")));
-    let builder = Swimring::builder(testbed.path_to("one")).listen(listen).system(Arc::new(unusable));
+    let builder = testbed.builder("one").system(Arc::new(unusable));
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     let started = runtime.block_on(builder.start()).map(|_| ());
     assert!(started.expect_err("the node has no working socket").to_string().contains("this socket cannot be used"));
@@ -138,9 +87,9 @@ fn a_panic_in_a_profile_update_reaches_its_caller_and_the_node_keeps_working() {
     let weigh = pair.one.update_profile(|profile| profile.weight = 3);
     pair.runtime.block_on(weigh).expect("3 is a valid weight");
     let of_one = || pair.two.view().member(id_of(&pair.one)).map(|member| member.record.profile().weight);
-    eventually("the other node learns the new weight", TIMEOUT, || (of_one() == Some(3)).then_some(()));
+    wait_until("the other node learns the new weight", || of_one() == Some(3));
     pair.runtime.block_on(pair.one.close());
-    eventually("the closed node is not ready", TIMEOUT, || (!pair.one.is_ready()).then_some(()));
+    wait_until("the closed node is not ready", || !pair.one.is_ready());
 }
 
 #[test]
@@ -192,8 +141,8 @@ fn a_service_that_panics_when_cloned_or_stays_broken_fails_only_its_own_calls() 
     });
 }
 
-/// A service that panics when it is cloned while `clone_panics` is set. A clone that is polled while `fails` is set stays
-/// broken.
+/// A service that panics when it is cloned while `clone_panics` is set. A clone that is polled while `fails` is set
+/// stays broken.
 struct FailingService {
     clone_panics: Arc<AtomicBool>,
     fails: Arc<AtomicBool>,
@@ -332,13 +281,13 @@ fn the_owner_drops_a_handler_when_its_call_is_dropped_or_times_out() {
             _ = starts.recv() => {}
         }
     });
-    eventually("the handler is dropped", TIMEOUT, || (running.load(Ordering::SeqCst) == 0).then_some(()));
+    wait_until("the handler is dropped", || running.load(Ordering::SeqCst) == 0);
     // The same happens at the deadline.
     let begun = std::time::Instant::now();
     let response = pair.call(CallRequest::new("slow", key, "x").timeout(Duration::from_secs(2)));
     assert!(matches!(response.outcome, Outcome::Unknown(_)), "{response:?}");
     assert!(begun.elapsed() < TIMEOUT);
-    eventually("the handler is dropped", TIMEOUT, || (running.load(Ordering::SeqCst) == 0).then_some(()));
+    wait_until("the handler is dropped", || running.load(Ordering::SeqCst) == 0);
 }
 
 struct RunningGuard(Arc<AtomicUsize>);
@@ -356,9 +305,7 @@ fn an_application_is_told_which_arcs_its_node_may_gain_and_which_it_has_gained()
     pair.runtime.block_on(async {
         let mut events = pair.one.arc_events();
         let ring = Arc::clone(pair.one.view().ring());
-        let mut next = async || {
-            tokio::time::timeout(TIMEOUT, events.next()).await.expect("an event arrives").expect("the node runs")
-        };
+        let mut next = async || in_time(events.next()).await.expect("the node runs");
         let ArcEvent::Won { arcs, fence } = next().await else {
             panic!("the first event does not list the arcs that the node owns")
         };
@@ -375,7 +322,7 @@ fn an_application_is_told_which_arcs_its_node_may_gain_and_which_it_has_gained()
         assert_eq!(next().await, ArcEvent::Expected { lose: Vec::new(), win: Vec::new() });
         pair.one.close().await;
         drop(pair.one);
-        assert_eq!(tokio::time::timeout(TIMEOUT, events.next()).await.expect("the events end"), None);
+        assert_eq!(in_time(events.next()).await, None);
     });
 }
 
@@ -387,26 +334,16 @@ fn a_cluster_too_large_for_a_full_mesh_still_detects_a_dead_member() {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     let mut nodes: Vec<Swimring> = Vec::new();
     for number in 0..16 {
-        let name = format!("n{number}");
-        testbed.issue("ca", &name, &name, "2");
-        let listen = "127.0.0.1:0".parse().expect("the address is valid");
-        let mut builder =
-            Swimring::builder(testbed.path_to(&name)).listen(listen).settings(settings.clone()).arcs_log2(10);
+        let mut builder = testbed.builder(&format!("n{number}")).settings(settings.clone()).arcs_log2(10);
         if let Some(seed) = nodes.first() {
             builder = builder.seed(seed.gossip_address().to_string());
         }
         nodes.push(runtime.block_on(builder.start()).expect("the node starts"));
     }
-    let all_see = |nodes: &[Swimring], count: usize| {
-        let present = |node: &Swimring| node.members().iter().filter(|member| member.state.is_present()).count();
-        eventually(&format!("all see {count}"), TIMEOUT, || {
-            nodes.iter().all(|node| present(node) == count).then_some(())
-        });
-    };
-    all_see(&nodes, 16);
+    wait_for_members(&Vec::from_iter(&nodes), 16);
     let gone = nodes.pop().expect("there are 16 nodes");
     runtime.block_on(gone.close());
-    all_see(&nodes, 15);
+    wait_for_members(&Vec::from_iter(&nodes), 15);
 }
 
 #[test]
@@ -434,7 +371,7 @@ fn a_cordoned_node_still_answers_calls_for_its_former_keys() {
     let pair = Pair::new(move |builder| builder.service_everywhere("own", handler(own)));
     pair.runtime.block_on(pair.two.cordon(true));
     let two = pair.two.view().me().node;
-    eventually("all keys have moved", TIMEOUT, || (pair.one.view().ring().owned_count(two) == 0).then_some(()));
+    wait_until("all keys have moved", || pair.one.view().ring().owned_count(two) == 0);
     let response = pair.runtime.block_on(pair.one.call_member(two, CallRequest::new("own", "any", "")));
     assert_eq!(response.outcome, Outcome::Ok("all of it".into()));
 }
@@ -447,7 +384,7 @@ fn a_permit_that_a_tower_layer_holds_is_released_after_each_call() {
     for owner in [&pair.one, &pair.two] {
         let response = pair.call(CallRequest::new("queueing", pair.key_owned_by(owner), "x"));
         assert_eq!(response.outcome, Outcome::Executed("too many".into()));
-        eventually("the permit is released", TIMEOUT, || (held.load(Ordering::Relaxed) == 0).then_some(()));
+        wait_until("the permit is released", || held.load(Ordering::Relaxed) == 0);
     }
 }
 

@@ -8,12 +8,12 @@ use std::thread::{self, Thread};
 use std::time::Duration;
 
 use swimring::proto::view::View;
-use swimring::{Builder, CallRequest, NeverReady, Outcome, Preset, Request, Swimring, handler};
+use swimring::{Builder, CallRequest, NeverReady, Outcome, Request, Swimring, handler};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 
-use crate::harness::{TIMEOUT, Testbed, eventually, wait_for_agreement};
-use crate::library::{Pair, id_of};
+use crate::harness::pair::{Pair, id_of};
+use crate::harness::{TIMEOUT, Testbed, eventually, in_time, wait_for_agreement};
 
 struct Unpark(Thread);
 
@@ -35,13 +35,9 @@ fn wait<F: Future>(future: F) -> F::Output {
     }
 }
 
-fn echo() -> Pair {
-    Pair::new(|builder| builder.service("echo", handler(async |request: Request| Ok(request.body))))
-}
-
 #[test]
 fn the_first_call_can_come_from_a_thread_without_a_runtime() {
-    let pair = echo();
+    let pair = Pair::echo();
     let request = CallRequest::new("echo", pair.key_owned_by(&pair.two), "x");
     assert_eq!(wait(pair.one.call(request.clone())).outcome, Outcome::Ok("x".into()));
     assert_eq!(pair.call(request).outcome, Outcome::Ok("x".into()));
@@ -73,10 +69,8 @@ fn calls_end_when_the_runtime_of_their_node_shuts_down() {
     };
     let pair = Pair::new(serve.clone());
     let Pair { runtime, testbed, one, two } = &pair;
-    testbed.issue("ca", "three", "three", "2");
     let own_runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
-    let listen = "127.0.0.1:0".parse().expect("the address is valid");
-    let builder = Swimring::builder(testbed.path_to("three")).listen(listen).preset(Preset::Local);
+    let builder = testbed.builder("three");
     let builder = serve(builder);
     let three = own_runtime.block_on(builder.seed(one.gossip_address().to_string()).start()).expect("the node starts");
     own_runtime.block_on(three.ready()).expect("the node joins");
@@ -109,7 +103,7 @@ fn calls_end_when_the_runtime_of_their_node_shuts_down() {
 
 #[test]
 fn a_connection_survives_the_runtime_of_the_caller_that_opened_it() {
-    let pair = echo();
+    let pair = Pair::echo();
     let request = CallRequest::new("echo", pair.key_owned_by(&pair.two), "x");
     let short = tokio::runtime::Runtime::new().expect("the runtime starts");
     assert_eq!(short.block_on(pair.one.call(request.clone())).outcome, Outcome::Ok("x".into()));
@@ -121,7 +115,7 @@ fn a_connection_survives_the_runtime_of_the_caller_that_opened_it() {
 
 #[test]
 fn a_node_releases_its_ports_when_it_leaves_even_if_handles_remain() {
-    let pair = echo();
+    let pair = Pair::echo();
     let gossip = pair.two.gossip_address();
     let calls = pair.two.calls_address();
     let mut events = pair.two.events();
@@ -135,10 +129,8 @@ fn a_node_releases_its_ports_when_it_leaves_even_if_handles_remain() {
         assert_eq!(pair.two.events().recv().await, Err(RecvError::Closed));
     });
     let testbed = Testbed::new();
-    testbed.issue("ca", "two", "two", "2");
     let again = eventually("the ports can be used again", TIMEOUT, || {
-        let builder =
-            Swimring::builder(testbed.path_to("two")).preset(Preset::Local).listen(gossip).listen_calls(calls);
+        let builder = testbed.builder("two").listen(gossip).listen_calls(calls);
         pair.runtime.block_on(builder.start()).ok()
     });
     pair.runtime.block_on(again.ready()).expect("the new node starts its own cluster");
@@ -146,18 +138,17 @@ fn a_node_releases_its_ports_when_it_leaves_even_if_handles_remain() {
 
 #[test]
 fn a_node_releases_its_ports_when_its_runtime_ends_even_if_handles_remain() {
-    let Pair { runtime, one, two, testbed: _testbed } = echo();
-    let key = (0..).map(|number| format!("k{number}")).find(|key| two.owner(key.as_bytes()) != Ok(id_of(&two)));
-    let response =
-        runtime.block_on(two.call(CallRequest::new("echo", key.expect("each node owns about half of the keys"), "x")));
+    let pair = Pair::echo();
+    let key = pair.key_owned_by(&pair.one);
+    let Pair { runtime, one, two, testbed: _testbed } = pair;
+    let response = runtime.block_on(two.call(CallRequest::new("echo", key, "x")));
     assert_eq!(response.outcome, Outcome::Ok("x".into()), "the call that opens the connection failed");
     drop(runtime);
     let testbed = Testbed::new();
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     for (name, node) in [("one", &one), ("two", &two)] {
-        testbed.issue("ca", name, name, "2");
         eventually("the ports can be used again", TIMEOUT, || {
-            let builder = Swimring::builder(testbed.path_to(name)).listen(node.gossip_address());
+            let builder = Swimring::builder(testbed.identity(name)).listen(node.gossip_address());
             runtime.block_on(builder.listen_calls(node.calls_address()).start()).ok()
         });
     }
@@ -167,10 +158,8 @@ fn a_node_releases_its_ports_when_its_runtime_ends_even_if_handles_remain() {
 fn a_node_is_removed_from_the_cluster_when_its_runtime_ends() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
-    testbed.issue("ca", "app", "app", "2");
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
-    let listen = "127.0.0.1:0".parse().expect("the address is valid");
-    let builder = Swimring::builder(testbed.path_to("app")).listen(listen).preset(Preset::Local).seed(&a.gossip);
+    let builder = testbed.builder("app").seed(&a.gossip);
     let app = runtime.block_on(builder.start()).expect("the node starts");
     wait_for_agreement(&[&a], 2);
     drop(app);
@@ -202,9 +191,7 @@ fn assert_reachable_after_move_to(address: IpAddr) {
     assert_eq!(pair.two.gossip_address(), SocketAddr::new(address, before.port()));
     let knows = |view: &View| view.member(id_of(&pair.two)).is_some_and(|two| two.record.profile().gossip != before);
     let learned = pair.one.wait_for(knows);
-    pair.runtime
-        .block_on(async { tokio::time::timeout(TIMEOUT, learned).await })
-        .expect("the other node learns the new address");
+    pair.runtime.block_on(in_time(learned));
     for (from, to) in [(&pair.one, &pair.two), (&pair.two, &pair.one)] {
         // Connections to the old address end, perhaps under this call.
         let request = CallRequest::new("echo", pair.key_owned_by(to), "x").timeout(TIMEOUT).idempotent();

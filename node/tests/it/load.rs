@@ -1,56 +1,41 @@
 //! Load and hot keys at real nodes: what the commands show, and who may see keys.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, swimring, text, wait_for_agreement};
+use crate::harness::http::Wire;
+use crate::harness::redis::{REDIS, talk};
+use crate::harness::{Node, Process, TIMEOUT, Testbed, eventually, run, swimring, text};
 
-/// Waits until the first screen of `top --keys` has a row that ends with this service and key. Returns the words of that row.
+/// Waits until the first screen of `top --keys` has a row that ends with this service and key. Returns the words of
+/// that row.
 pub(crate) fn wait_for_hot_key(node: &Node, service: &str, key: &str) -> Vec<String> {
     let end = format!("{service} {key}");
     eventually(&format!("top --keys lists {end}"), TIMEOUT, || {
         let mut command = swimring();
         command.args(["top", "--keys", "--admin"]).arg(&node.admin).stdout(Stdio::piped());
-        let mut top = command.spawn().expect("the process starts");
+        let mut top = Process::spawn(&mut command);
         let lines = BufReader::new(top.stdout.take().expect("stdout is piped")).lines().map_while(Result::ok);
         // Each screen begins with the summary and an empty line.
         let screen = lines.skip(2).take_while(|line| !line.is_empty());
         let mut rows = screen.map(|line| Vec::from_iter(line.split_whitespace().map(String::from)));
-        let found = rows.find(|words| words.join(" ").ends_with(&end));
-        top.kill().expect("the process can be killed");
-        top.wait().expect("the process exits");
-        found
+        rows.find(|words| words.join(" ").ends_with(&end))
     })
 }
 
 /// Sends these lines to the Redis port, and waits for all replies.
 fn send_commands(node: &Node, commands: impl Iterator<Item = String>) {
-    let mut stream = TcpStream::connect(node.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-    let lines: String = commands.chain(["QUIT".into()]).map(|command| command + "\r\n").collect();
-    stream.write_all(lines.as_bytes()).expect("the commands are sent");
-    let mut replies = String::new();
-    stream.read_to_string(&mut replies).expect("the node closes the connection");
-    assert_eq!(replies.lines().find(|reply| reply.starts_with('-')), None);
-}
-
-fn owner_of(node: &Node, key: &str) -> Value {
-    node.admin_get(&format!("/lookup?key={key}")).expect("the node answers")["owner"].clone()
+    let replies = talk(node, &Vec::from_iter(commands).join("\n"));
+    assert_eq!(replies.split(' ').find(|reply| reply.starts_with('-')), None);
 }
 
 #[test]
 fn redis_keys_with_a_twentieth_of_the_commands_are_listed_and_count_at_their_owner() {
     let testbed = Testbed::new();
-    let start = |name, seeds: &[String]| {
-        testbed.issue("ca", name, name, "2");
-        testbed.start_with(name, name, seeds, &["--redis", "127.0.0.1:0"]).expect("the node starts")
-    };
-    let a = start("a", &[]);
-    let b = start("b", std::slice::from_ref(&a.gossip));
-    wait_for_agreement(&[&a, &b], 2);
-    let tag = (0..).map(|number| format!("t{number}")).find(|tag| owner_of(&a, tag) == "b").unwrap();
+    let [a, b] = testbed.cluster(REDIS);
+    let tag = a.key_of("b");
     // Each of the three hot keys takes another way to the store.
     let commands = |hot: String, from: u32| {
         let tag = tag.clone();
@@ -70,7 +55,7 @@ fn redis_keys_with_a_twentieth_of_the_commands_are_listed_and_count_at_their_own
         (load["served"] == 4_000).then_some(load)
     });
     assert!(load_of_b["cpu_ms"].as_u64() > Some(0), "{load_of_b}");
-    let status = text(&run(&["status", "--admin", &a.admin.to_string_lossy()]).stdout);
+    let status = a.stdout(&["status"]);
     let row_of_b = status.lines().find(|line| line.starts_with("b ")).unwrap();
     assert!(row_of_b.contains(" 4000 "), "{status}");
 }
@@ -78,17 +63,14 @@ fn redis_keys_with_a_twentieth_of_the_commands_are_listed_and_count_at_their_own
 #[test]
 fn only_a_reader_with_the_admin_token_sees_keys_and_they_cannot_control_its_terminal() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let options = ["--admin", "127.0.0.1:0", "--metrics", "127.0.0.1:0"];
-    let a = testbed.start_with("a", "a", &[], &options).unwrap();
+    let a = testbed.node("a", &[], &options);
     for _ in 0..20 {
         assert_eq!(a.get("hunter2%1B%5B2J%FF"), None);
     }
     let admin = a.admin.to_string_lossy();
     let token_file = testbed.path_to("a/state/admin.token");
-    let get = |address: &str, path, headers: &[(&str, &str)]| {
-        http_request(TcpStream::connect(address).unwrap(), "GET", path, headers, b"").unwrap()
-    };
+    let get = |address: &str, path, headers: &[(&str, &str)]| Wire::request(address, "GET", path, headers);
     let bearer = format!("Bearer {}", std::fs::read_to_string(&token_file).unwrap());
     let with_keys = get(&admin, "/cluster/keys", &[("authorization", &bearer)]);
     let hot = &serde_json::from_slice::<Value>(&with_keys.body).unwrap()["members"][0]["load"]["hot_keys"][0];
@@ -113,8 +95,7 @@ fn only_a_reader_with_the_admin_token_sees_keys_and_they_cannot_control_its_term
 #[test]
 fn the_hash_of_a_key_differs_between_clusters() {
     let hashes = [Testbed::new(), Testbed::new()].map(|testbed| {
-        let a = testbed.start("a", &[]);
-        wait_for_agreement(&[&a], 1);
+        let [a] = testbed.cluster(&[]);
         for _ in 0..20 {
             assert_eq!(a.get("1234"), None);
         }

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::{NamedTempFile, TempDir};
 
-use crate::example;
-use crate::harness::{PROGRAM, TIMEOUT, eventually};
+use crate::harness::example::program;
+use crate::harness::{PROGRAM, TIMEOUT, eventually, wait_until};
 
 const README: &str = include_str!("../../../README.md");
 const EXAMPLE: &str = "Handle or forward";
@@ -74,7 +74,7 @@ impl Laptop {
             fs::create_dir(laptop.path_to(directory)).expect("the home is writable");
         }
         symlink(PROGRAM, laptop.path_to("bin/swimring")).expect("the home is writable");
-        symlink(example::program("hello"), laptop.path_to("bin/hello")).expect("the home is writable");
+        symlink(program("hello"), laptop.path_to("bin/hello")).expect("the home is writable");
         laptop
     }
 
@@ -210,7 +210,7 @@ fn the_errors_of_the_example_name_the_way_out() {
     laptop.create_token("own");
     let first = "SWIMRING_TOKEN_FILE=own.token SWIMRING_NAME=a";
     let _first = laptop.shell(".", &format!("{first} SWIMRING_ADMIN=a.sock hello 127.0.0.1:8001"));
-    eventually("the first instance runs", TIMEOUT, || laptop.path_to("a.sock").exists().then_some(()));
+    wait_until("the first instance runs", || laptop.path_to("a.sock").exists());
     for (command, advice) in [
         ("hello 127.0.0.1:0".into(), "swimring certs token"),
         (format!("{first} hello 127.0.0.1:8001"), "another IP:PORT"),
@@ -231,7 +231,7 @@ fn an_instance_with_another_token_says_so_without_a_log() {
     let variables = "SWIMRING_TOKEN_FILE=other.token SWIMRING_LISTEN=127.0.0.1:0 SWIMRING_SEED=127.0.0.1:7946";
     let _stranger = laptop.shell(".", &format!("{variables} SWIMRING_ADMIN=b.sock hello 127.0.0.1:0"));
     let health = || laptop.run(".", "swimring health --admin b.sock || true");
-    eventually("the token is named", TIMEOUT, || health().contains("the same token").then_some(()));
+    wait_until("the token is named", || health().contains("the same token"));
 }
 
 #[test]
@@ -240,5 +240,5 @@ fn an_instance_on_all_addresses_says_without_a_log_that_its_start_waits_for_a_se
     laptop.create_token("own");
     let variables = "SWIMRING_TOKEN_FILE=own.token SWIMRING_LISTEN=0.0.0.0:0 SWIMRING_SEED_FILE=absent-seeds";
     let shell = laptop.shell(".", &format!("{variables} hello 127.0.0.1:0"));
-    eventually("the file is named", TIMEOUT, || shell.output().contains("absent-seeds").then_some(()));
+    wait_until("the file is named", || shell.output().contains("absent-seeds"));
 }

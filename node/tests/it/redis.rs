@@ -1,51 +1,27 @@
 //! Redis clients at real nodes.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
-
 use rustix::process::Signal;
 use swimring::membership::codec::{self, Blob};
 use swimring::proto::redis::reply::Reply;
 use swimring::{CallRequest, Outcome, Store};
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, swimring, wait_for_agreement};
-use crate::library::Pair;
-
-/// Sends lines of commands at once, and returns the answers as they came, with a space for each line break.
-pub(crate) fn talk(node: &Node, commands: &str) -> String {
-    let mut stream = TcpStream::connect(node.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
-    let lines: String = commands.lines().map(|line| format!("{}\r\n", line.trim())).collect();
-    stream.write_all(format!("{lines}QUIT\r\n").as_bytes()).expect("the commands are sent");
-    let mut answers = String::new();
-    stream.read_to_string(&mut answers).expect("the node closes the connection");
-    answers.replace("\r\n", " ").trim_end().trim_end_matches("+OK").trim_end().into()
-}
-
-pub(crate) fn start(testbed: &Testbed, name: &str, seeds: &[&Node]) -> Node {
-    if !std::path::Path::new(&testbed.path_to(name)).exists() {
-        testbed.issue("ca", name, name, "2");
-    }
-    let seeds: Vec<String> = seeds.iter().map(|seed| seed.gossip.clone()).collect();
-    testbed.start_with(name, name, &seeds, &["--redis", "127.0.0.1:0"]).expect("the node starts")
-}
+use crate::harness::pair::Pair;
+use crate::harness::redis::{REDIS, RedisClient, start_alone, talk, wait_for_answer};
+use crate::harness::{TIMEOUT, Testbed, eventually, run, text, wait_for_agreement, wait_until};
 
 #[test]
 fn clients_use_any_node_and_keep_their_keys_while_nodes_restart() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    let mut b = start(&testbed, "b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, mut b] = testbed.cluster(REDIS);
     let sets: String = (0..50).map(|key| format!("SET sess:{key} v{key} EX 600\n")).collect();
     assert_eq!(talk(&a, &sets), vec!["+OK"; 50].join(" "));
     assert_eq!(talk(&b, "MGET sess:1 nothing sess:49\nDEL sess:1 sess:2 x\nDBSIZE"), "*3 $2 v1 $-1 $3 v49 :2 :48");
-    b.signal(Signal::TERM);
-    assert_eq!(b.wait_for_exit(), Some(0), "{}", b.log());
+    b.stop();
     assert_eq!(talk(&a, "DBSIZE\nGET sess:3\nSCAN 0 MATCH sess:*9 COUNT 1000"), {
         let names = "$7 sess:19 $7 sess:29 $7 sess:39 $7 sess:49 $6 sess:9";
         format!(":48 $2 v3 *2 $1 0 *5 {names}")
     });
-    let b = start(&testbed, "b", &[&a]);
+    let b = testbed.node("b", &[&a], REDIS);
     wait_for_agreement(&[&a, &b], 2);
     assert_eq!(
         talk(&b, "INCR {n}:1\nMULTI\nINCRBY {n}:1 5\nSELECT 1\nGET {n}:1\nEXEC"),
@@ -58,8 +34,7 @@ fn clients_use_any_node_and_keep_their_keys_while_nodes_restart() {
 #[test]
 fn what_client_libraries_send_is_answered() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    eventually("the node serves its keys", TIMEOUT, || (talk(&a, "SET n 1") == "+OK").then_some(()));
+    let a = start_alone(&testbed);
     let connected = talk(&a, "HELLO 3 SETNAME web\nclient SETINFO LIB-NAME node-redis\nCLIENT GETNAME");
     assert!(connected.starts_with('%') && connected.ends_with("+OK $3 web"), "{connected}");
     assert!(talk(&a, "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none").starts_with("-ERR unknown subcommand"));
@@ -74,7 +49,7 @@ fn what_client_libraries_send_is_answered() {
 #[test]
 fn libraries_learn_what_they_ask_of_the_server_and_its_clients() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
+    let a = testbed.node("a", &[], REDIS);
     assert_eq!(
         talk(&a, "CONFIG GET max*-policy databases\nCONFIG GET nothing"),
         "*4 $9 databases $2 16 $16 maxmemory-policy $10 noeviction *0"
@@ -87,49 +62,35 @@ fn libraries_learn_what_they_ask_of_the_server_and_its_clients() {
     assert!(own.contains(" name=me ") && own.contains(" db=3 ") && own.contains(" lib-name=redis-py "), "{own}");
     assert_eq!(talk(&a, "CLIENT REPLY SKIP\nPING\nECHO 1\nCLIENT REPLY OFF\nPING\nCLIENT REPLY ON"), "$1 1 +OK");
     assert_eq!(talk(&a, "CLIENT KILL ID 99\nCLIENT KILL 1.2.3.4:5"), ":0 -ERR No such client");
-    let mut idle = TcpStream::connect(a.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-    idle.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
-    idle.write_all(b"CLIENT ID\r\n").expect("the command is sent");
-    let mut id = String::new();
-    BufReader::new(&idle).read_line(&mut id).expect("it has an id");
-    let id = id.trim().trim_start_matches(':');
+    let mut idle = RedisClient::of(&a);
+    let id = idle.ask(&["CLIENT", "ID"]);
+    let id = id.trim_start_matches(':');
     assert!(talk(&a, &format!("CLIENT LIST ID {id}")).contains("cmd=client"));
     assert_eq!(talk(&a, &format!("CLIENT KILL ID {id}")), ":1");
-    assert_eq!(idle.read(&mut [0; 9]).expect("the connection is closed"), 0);
+    assert_eq!(idle.rest(), "");
 }
 
 #[test]
 fn a_command_with_much_data_costs_no_more_than_its_length() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    eventually("the node serves its keys", TIMEOUT, || (talk(&a, "SET n 1") == "+OK").then_some(()));
-    let mut stream = TcpStream::connect(a.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
-    let mut ask = |command: &[&str]| {
-        let arguments: String = command.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-        stream.write_all(format!("*{}\r\n{arguments}", command.len()).as_bytes()).expect("the command is sent");
-        let mut answer = String::new();
-        BufReader::new(&stream).read_line(&mut answer).expect("there is an answer");
-        answer.trim().to_owned()
-    };
+    let a = start_alone(&testbed);
+    let mut client = RedisClient::of(&a);
     let fields: Vec<String> = (0..400_000).map(|field| field.to_string()).collect();
     let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-    assert_eq!(ask(&[&["HSET", "h"], &fields[..]].concat()), ":200000");
-    assert_eq!(ask(&[&["HDEL", "h"], &fields[..]].concat()), ":200000");
-    assert_eq!(ask(&["SET", "text", &"x".repeat(10 << 20)]), "+OK");
+    assert_eq!(client.ask(&[&["HSET", "h"], &fields[..]].concat()), ":200000");
+    assert_eq!(client.ask(&[&["HDEL", "h"], &fields[..]].concat()), ":200000");
+    assert_eq!(client.ask(&["SET", "text", &"x".repeat(10 << 20)]), "+OK");
     let read = talk(&a, &format!("MULTI\n{}EXEC", "STRLEN text\n".repeat(120)));
     assert!(read.contains(" *120 :10485760 ") && read.ends_with("used too much of large values"), "{read}");
     assert_eq!(talk(&a, &"STRLEN text\n".repeat(40)), vec![":10485760"; 40].join(" "));
     // The client reads no answer before it has sent everything.
-    assert_eq!(ask(&["SET", "long", &"x".repeat(40 << 20)]), "-ERR Protocol error: invalid bulk length");
+    assert_eq!(client.ask(&["SET", "long", &"x".repeat(40 << 20)]), "-ERR Protocol error: invalid bulk length");
 }
 
 #[test]
 fn long_commands_of_several_clients_take_turns_and_keep_their_order() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    let b = start(&testbed, "b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, _b] = testbed.cluster(REDIS);
     let client = |name: char| {
         let each =
             |text: fn(String) -> String| -> String { (1_000..4_000).map(|key| text(format!("{name}{key}"))).collect() };
@@ -153,17 +114,12 @@ fn long_commands_of_several_clients_take_turns_and_keep_their_order() {
 #[test]
 fn clients_whose_commands_share_calls_get_their_own_answers() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    let b = start(&testbed, "b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, _b] = testbed.cluster(REDIS);
     let client = |number: usize| {
-        let mut stream = TcpStream::connect(a.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
-        let mut answers = BufReader::new(stream.try_clone().expect("it is open")).lines();
+        let mut client = RedisClient::of(&a);
         let mut ask = |commands: String| {
-            stream.write_all(commands.as_bytes()).expect("the commands are sent");
-            let answers = answers.by_ref().take(commands.lines().count());
-            answers.map(|answer| answer.expect("it arrives")).collect::<Vec<_>>().join(" ")
+            client.send(&commands);
+            client.lines(commands.lines().count())
         };
         // Two clients at a time use the same names in different databases.
         assert_eq!(ask(format!("SELECT {}\n", number % 2)), "+OK");
@@ -186,8 +142,7 @@ fn clients_whose_commands_share_calls_get_their_own_answers() {
 #[test]
 fn a_transaction_does_not_run_after_a_watched_key_has_changed() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    eventually("the node serves its keys", TIMEOUT, || (talk(&a, "SET n 1") == "+OK").then_some(()));
+    let a = start_alone(&testbed);
     assert_eq!(talk(&a, "WATCH n\nMULTI\nINCR n\nEXEC"), "+OK +OK +QUEUED *1 :2");
     assert_eq!(talk(&a, "WATCH n\nINCR n\nMULTI\nINCR n\nEXEC\nGET n"), "+OK :3 +OK +QUEUED *-1 $1 3");
     assert_eq!(talk(&a, "WATCH n\nINCR n\nMULTI\nEXEC\nDECR n"), "+OK :4 +OK *-1 :3", "an empty one looks as well");
@@ -208,9 +163,7 @@ fn a_transaction_does_not_run_after_a_watched_key_has_changed() {
 #[test]
 fn scripts_run_at_the_owner_of_their_keys() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    let b = start(&testbed, "b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, b] = testbed.cluster(REDIS);
     let script = "redis.call('incrby', KEYS[1], ARGV[1]) redis.call('expire', KEYS[1], 100) return {KEYS[1], redis.call('ttl', KEYS[1])}";
     for key in 0..10 {
         assert_eq!(talk(&a, &format!("EVAL \"{script}\" 1 n{key} 5")), format!("*2 $2 n{key} :100"));
@@ -234,18 +187,14 @@ fn scripts_run_at_the_owner_of_their_keys() {
 #[test]
 fn a_script_sends_its_messages_and_selects_a_database() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    let b = start(&testbed, "b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
-    let mut subscriber = TcpStream::connect(b.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-    subscriber.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
-    subscriber.write_all(b"SUBSCRIBE free\r\n").expect("it is sent");
-    let mut answers = BufReader::new(subscriber).lines().map(|line| line.expect("it answers"));
-    assert_eq!(answers.by_ref().take(6).last().as_deref(), Some(":1"));
+    let [a, b] = testbed.cluster(REDIS);
+    let mut subscriber = RedisClient::of(&b);
+    subscriber.send("SUBSCRIBE free\r\n");
+    assert_eq!(subscriber.lines(6), "*3 $9 subscribe $4 free :1");
     for lock in ["one", "two", "three", "four"] {
         let script = "if redis.call('del', KEYS[1]) == 1 then redis.call('publish', 'free', KEYS[1]) end return 1";
         assert_eq!(talk(&a, &format!("SET {lock} me\nEVAL \"{script}\" 1 {lock}")), "+OK :1");
-        assert_eq!(answers.by_ref().take(7).last().as_deref(), Some(lock));
+        assert!(subscriber.lines(7).ends_with(&format!(" {lock}")));
     }
     let script = "redis.call('set', KEYS[1], 0) redis.call('select', 3) return redis.call('set', KEYS[1], 3)";
     assert_eq!(talk(&a, &format!("EVAL \"{script}\" 1 k\nGET k\nSELECT 3\nGET k")), "+OK $1 0 +OK $1 3");
@@ -260,9 +209,7 @@ fn a_script_sends_its_messages_and_selects_a_database() {
 #[test]
 fn keys_are_renamed_and_copied_from_one_owner_to_another() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    let b = start(&testbed, "b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, _b] = testbed.cluster(REDIS);
     for key in 0..10 {
         let commands = format!(
             "HSET old{key} f 1\nEXPIRE old{key} 100\nRENAME old{key} new{key}\nEXISTS old{key}\nHGETALL new{key}\nPERSIST new{key}
@@ -277,35 +224,22 @@ fn keys_are_renamed_and_copied_from_one_owner_to_another() {
 #[test]
 fn messages_reach_the_subscribers_of_all_nodes() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    let b = start(&testbed, "b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
-    let mut subscriber = TcpStream::connect(b.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-    subscriber.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
-    let expect = |stream: &mut TcpStream, text: &str| {
-        let expected = text.replace(' ', "\r\n") + "\r\n";
-        let mut answer = vec![0; expected.len()];
-        stream.read_exact(&mut answer).expect("it answers");
-        assert_eq!(String::from_utf8_lossy(&answer), expected);
-    };
-    subscriber.write_all(b"SUBSCRIBE news\r\nPSUBSCRIBE n*\r\n").expect("it is sent");
-    expect(&mut subscriber, "*3 $9 subscribe $4 news :1 *3 $10 psubscribe $2 n* :2");
+    let [a, b] = testbed.cluster(REDIS);
+    let mut subscriber = RedisClient::of(&b);
+    subscriber.send("SUBSCRIBE news\r\nPSUBSCRIBE n*\r\n");
+    assert_eq!(subscriber.lines(12), "*3 $9 subscribe $4 news :1 *3 $10 psubscribe $2 n* :2");
     assert_eq!(talk(&a, "PUBLISH news hi\nPUBSUB NUMSUB news x\nPUBLISH other x"), ":2 *4 $4 news :1 $1 x :0 :0");
-    expect(&mut subscriber, "*3 $7 message $4 news $2 hi *4 $8 pmessage $2 n* $4 news $2 hi");
-    subscriber.write_all(b"GET k\r\nUNSUBSCRIBE\r\n").expect("it is sent");
-    let mut refused = [0; 5];
-    subscriber.read_exact(&mut refused).expect("it answers");
-    assert_eq!(&refused, b"-ERR ");
+    assert_eq!(subscriber.lines(16), "*3 $7 message $4 news $2 hi *4 $8 pmessage $2 n* $4 news $2 hi");
+    subscriber.send("GET k\r\nUNSUBSCRIBE\r\n");
+    assert!(subscriber.lines(1).starts_with("-ERR "));
     drop(subscriber);
-    eventually("the subscription ends", TIMEOUT, || (talk(&a, "PUBLISH news hi") == ":0").then_some(()));
+    wait_for_answer(&a, "PUBLISH news hi", ":0");
 }
 
 #[test]
 fn a_frozen_member_delays_only_its_own_messages() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    let frozen = start(&testbed, "b", &[&a]);
-    wait_for_agreement(&[&a, &frozen], 2);
+    let [a, frozen] = testbed.cluster(REDIS);
     frozen.signal(Signal::STOP);
     assert_eq!(talk(&a, &"PUBLISH news hi\n".repeat(20)), vec![":0"; 20].join(" "));
     let (state, _) = a.status_of("b").expect("it is a member");
@@ -354,18 +288,16 @@ fn the_clock_of_the_node_that_was_asked_decides_when_a_key_expires() {
 #[test]
 fn strangers_and_web_pages_are_turned_away() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let open = testbed.node_command("a", "a", &[], &["--redis", "0.0.0.0:0"]).output().expect("it runs");
     assert_eq!(open.status.code(), Some(2), "{}", String::from_utf8_lossy(&open.stderr));
     let mut command = testbed.node_command("a", "a", &[], &["--redis", "127.0.0.1:0"]);
     command.env("SWIMRING_REDIS_PASSWORD", "secret");
-    let a = Node::start(command, testbed.path_to("log").into()).expect("the node starts");
-    eventually("the node serves its keys", TIMEOUT, || (talk(&a, "AUTH secret\nSET n 1") == "+OK +OK").then_some(()));
+    let a = testbed.spawn("a", command);
+    wait_for_answer(&a, "AUTH secret\nSET n 1", "+OK +OK");
     assert_eq!(talk(&a, "GET n"), "-NOAUTH Authentication required.");
     assert!(talk(&a, "AUTH wrong\nGET n").starts_with("-WRONGPASS"));
     assert!(talk(&a, "HELLO 3 AUTH default secret\nGET none").ends_with(" _"));
-    let mut silent = TcpStream::connect(a.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-    silent.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
+    let mut silent = RedisClient::of(&a);
     assert_eq!(talk(&a, "AUTH secret\nFLUSHALL /\nFLUSHDB now\nSCRIPT FLUSH x").matches("-ERR").count(), 3);
     let asked = talk(&a, "FLUSHALL / HTTP/1.1\nHost: page.example\n\nAUTH secret\nFLUSHALL");
     assert_eq!(asked, "-ERR this is the Redis protocol, not HTTP");
@@ -374,11 +306,6 @@ fn strangers_and_web_pages_are_turned_away() {
     assert_eq!(talk(&a, "AUTH secret\nGET n"), "+OK $1 1");
     assert!(!a.log().contains("secret"));
     assert_eq!(a.log().matches("wrong user name or password").count(), 1, "{}", a.log());
-    eventually("a client that does not log in has to go, even if it resets", TIMEOUT, || {
-        (silent.write_all(b"RESET\r\n").is_err() || !matches!(silent.read(&mut [0; 99]), Ok(1..))).then_some(())
-    });
-    assert!(
-        String::from_utf8_lossy(&swimring().args(["node", "--help"]).output().expect("it runs").stdout)
-            .contains("--redis")
-    );
+    wait_until("a client that does not log in has to go, even if it resets", || silent.try_ask("RESET").is_none());
+    assert!(text(&run(&["node", "--help"]).stdout).contains("--redis"));
 }

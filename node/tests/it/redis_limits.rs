@@ -1,29 +1,20 @@
 //! Redis clients that race each other, or ask for too much, harm no value and no node.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, wait_for_agreement};
-use crate::redis::{start, talk};
+use crate::harness::redis::{REDIS, RedisClient, talk, wait_for_answer};
+use crate::harness::{Node, Testbed, wait_until};
 
-fn two_nodes(testbed: &Testbed) -> [Node; 2] {
-    let a = start(testbed, "a", &[]);
-    let b = start(testbed, "b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
-    [a, b]
-}
-
-/// Sends commands that are too long for a line, and returns the first line of the last answer. The other answers have one line.
+/// Sends commands that are too long for a line, and returns the first line of the last answer. The other answers have
+/// one line.
 fn ask(node: &Node, commands: &[&[&str]]) -> String {
-    let mut stream = TcpStream::connect(node.redis.as_ref().expect("it serves Redis clients")).expect("it listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
+    let mut client = RedisClient::of(node);
     for command in commands {
-        let arguments: String = command.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-        stream.write_all(format!("*{}\r\n{arguments}", command.len()).as_bytes()).expect("the command is sent");
+        client.send_command(command);
     }
-    BufReader::new(stream).lines().nth(commands.len() - 1).expect("there is an answer").expect("it is text")
+    client.lines(commands.len() - 1);
+    client.lines(1)
 }
 
 /// Sends commands to both nodes at the same time.
@@ -38,7 +29,7 @@ fn race(nodes: &[Node; 2], commands: [String; 2]) -> [String; 2] {
 #[test]
 fn of_two_clients_that_rename_one_key_only_one_gets_the_value() {
     let testbed = Testbed::new();
-    let nodes = two_nodes(&testbed);
+    let nodes: [Node; 2] = testbed.cluster(REDIS);
     for key in 0..30 {
         talk(&nodes[0], &format!("MSET job{key} new mine{key} old yours{key} old"));
         let answers =
@@ -55,7 +46,7 @@ fn of_two_clients_that_rename_one_key_only_one_gets_the_value() {
 #[test]
 fn a_list_that_is_renamed_beside_its_writer_has_each_element_once() {
     let testbed = Testbed::new();
-    let [a, b] = two_nodes(&testbed);
+    let [a, b] = testbed.cluster(REDIS);
     let is_done = AtomicBool::new(false);
     let pushed = std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
@@ -67,9 +58,7 @@ fn a_list_that_is_renamed_beside_its_writer_has_each_element_once() {
             pushed
         });
         for batch in 0..20 {
-            eventually("the list exists", TIMEOUT, || {
-                (talk(&b, &format!("RENAME inbox batch{batch}")) == "+OK").then_some(())
-            });
+            wait_for_answer(&b, &format!("RENAME inbox batch{batch}"), "+OK");
         }
         is_done.store(true, Relaxed);
         writer.join().expect("it has its answers")
@@ -82,8 +71,8 @@ fn a_list_that_is_renamed_beside_its_writer_has_each_element_once() {
 #[test]
 fn what_a_client_makes_a_node_build_has_a_limit() {
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    eventually("the node serves its keys", TIMEOUT, || (talk(&a, "SET source 1") == "+OK").then_some(()));
+    let a = testbed.node("a", &[], REDIS);
+    wait_for_answer(&a, "SET source 1", "+OK");
     let key = format!("{{u}}{}", "k".repeat(70_000));
     let refused = "-ERR a key has 1 to 1,024 bytes";
     assert_eq!(ask(&a, &[&["WATCH", "{u}"], &["MULTI"], &["SET", &key, "x"]]), refused);
@@ -107,13 +96,11 @@ fn what_a_client_makes_a_node_build_has_a_limit() {
 #[test]
 fn info_counts_the_keys_of_the_cluster_and_the_reads_of_this_node() {
     let testbed = Testbed::new();
-    let [a, _b] = two_nodes(&testbed);
+    let [a, _b] = testbed.cluster(REDIS);
     let commands: String = (0..20).map(|key| format!("SET k{key} v EX 600\nGET k{key}\nMGET k{key} none\n")).collect();
     talk(&a, &commands);
     let stats = talk(&a, "INFO stats");
     assert!(stats.contains("total_commands_processed:61 keyspace_hits:40 keyspace_misses:20"), "{stats}");
-    eventually("all members have counted", TIMEOUT, || {
-        talk(&a, "INFO").contains("db0:keys=20,expires=20,").then_some(())
-    });
+    wait_until("all members have counted", || talk(&a, "INFO").contains("db0:keys=20,expires=20,"));
     assert_eq!(talk(&a, "CLIENT REPLY OFF\nSUBSCRIBE news\nPING"), "*3 $9 subscribe $4 news :1");
 }

@@ -4,45 +4,19 @@
 //! `COMMANDS` and `SEED` change how many commands there are, and which. Valkey 9 words some errors differently.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustix::process::Signal;
-
-use self::client::{Answer, Client};
 use self::grammar::Grammar;
-use crate::harness::{Testbed, wait_for_agreement};
-use crate::redis::start;
+use crate::harness::redis::{Answer, REDIS, RedisClient, RedisServer};
+use crate::harness::{SetOnDrop, Testbed, wait_for_agreement};
 
-mod client;
+mod answers;
 mod grammar;
-
-/// The reference server. Dropping this value stops it.
-struct Peer(Child);
-
-impl Peer {
-    fn start() -> (Self, Client) {
-        let program = std::env::var("REDIS_SERVER").unwrap_or_else(|_| "redis-server".into());
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port is free");
-        let server = Command::new(&program)
-            .args(["--port", &free.port().to_string(), "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
-            .stdout(Stdio::null())
-            .spawn();
-        (Self(server.unwrap_or_else(|problem| panic!("{program}: {problem}"))), Client::connect(&free.to_string()))
-    }
-}
-
-impl Drop for Peer {
-    fn drop(&mut self) {
-        _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
 
 /// Sends each command to a node and to the peer.
 struct Comparison {
-    nodes: [Client; 2],
-    peer: Client,
+    nodes: [RedisClient; 2],
+    peer: RedisClient,
     /// Redis 7.0 writes scores with 17 digits, and lacks `ZRANK WITHSCORE`.
     is_peer_old: bool,
     /// The node that gets the next command.
@@ -104,15 +78,15 @@ impl Comparison {
     fn draw(&mut self, command: &[String], is_in_script: bool) -> Result<(), String> {
         let name = &*command[0];
         let key = &*command[1];
-        let members = self.peer.ask(&["SMEMBERS", key]).texts();
+        let members = self.peer.call(&["SMEMBERS", key]).texts();
         let ours = self.nodes[self.at].ask_in(is_in_script, command);
         // The peer draws from a copy, and then loses what the node has lost.
-        self.peer.ask(&["COPY", key, "copy"]);
+        self.peer.call(&["COPY", key, "copy"]);
         let theirs = self.peer.ask_in(is_in_script, &[&[name.into(), "copy".into()], &command[2..]].concat());
-        self.peer.ask(&["DEL", "copy"]);
+        self.peer.call(&["DEL", "copy"]);
         let drawn = ours.texts();
         if name == "SPOP" && !drawn.is_empty() {
-            self.peer.ask(&[&["SREM".into(), key.into()], &drawn[..]].concat());
+            self.peer.call(&[&["SREM".into(), key.into()], &drawn[..]].concat());
         }
         let may_repeat = command.get(2).is_some_and(|count| count.starts_with('-'));
         let is_possible = !drawn.is_empty()
@@ -127,8 +101,8 @@ impl Comparison {
     fn begin_again(&mut self) {
         self.queued = None;
         for at in [&mut self.nodes[self.at], &mut self.peer] {
-            at.ask(&["DISCARD"]);
-            at.ask(&["FLUSHDB"]);
+            at.call(&["DISCARD"]);
+            at.call(&["FLUSHDB"]);
         }
     }
 
@@ -156,29 +130,20 @@ impl Comparison {
     }
 }
 
-/// Ends the restarts, also if the comparison panics.
-struct SetOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[test]
 #[ignore = "needs redis-server"]
 fn random_commands_have_the_same_answers_at_redis_while_nodes_restart() {
     let setting = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<usize>().ok());
     let commands = setting("COMMANDS").unwrap_or(10_000);
     let seed = setting("SEED").unwrap_or(1);
-    let (_server, mut peer) = Peer::start();
-    let is_peer_old = peer.ask(&["ZRANK", "key", "member", "WITHSCORE"]).is_error();
-
     let testbed = Testbed::new();
-    let a = start(&testbed, "a", &[]);
-    let b = start(&testbed, "b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
-    let nodes = [&a, &b].map(|node| Client::connect(node.redis.as_deref().expect("it serves Redis clients")));
+    let program = std::env::var("REDIS_SERVER").unwrap_or_else(|_| "redis-server".into());
+    let server = RedisServer::start(&program, &testbed, &[]);
+    let mut peer = server.client;
+    let is_peer_old = peer.call(&["ZRANK", "key", "member", "WITHSCORE"]).is_error();
+
+    let [a, b] = testbed.cluster(REDIS);
+    let nodes = [&a, &b].map(RedisClient::of);
     let mut comparison = Comparison { nodes, peer, is_peer_old, at: 0, queued: None };
     let is_over = AtomicBool::new(false);
     let (differences, moves) = std::thread::scope(|scope| {
@@ -186,10 +151,9 @@ fn random_commands_have_the_same_answers_at_redis_while_nodes_restart() {
             let mut moves = 0;
             while !is_over.load(Ordering::Relaxed) {
                 // Each name takes other keys.
-                let mut node = start(&testbed, ["c", "d", "e", "f"][moves / 2 % 4], &[&a]);
+                let mut node = testbed.node(["c", "d", "e", "f"][moves / 2 % 4], &[&a], REDIS);
                 wait_for_agreement(&[&a, &b, &node], 3);
-                node.signal(Signal::TERM);
-                assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log());
+                node.stop();
                 moves += 2;
             }
             moves

@@ -3,14 +3,8 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually};
-use crate::redis::{start, talk};
-
-fn start_alone(testbed: &Testbed) -> Node {
-    let node = start(testbed, "a", &[]);
-    eventually("the node serves its keys", TIMEOUT, || (talk(&node, "SET n 1") == "+OK").then_some(()));
-    node
-}
+use crate::harness::Testbed;
+use crate::harness::redis::{start_alone, talk, wait_for_answer};
 
 #[test]
 fn a_script_uses_every_key_that_lives_with_its_declared_ones() {
@@ -82,9 +76,8 @@ fn slow_scripts_and_writers_of_their_key_all_get_their_turn() {
 #[test]
 fn a_script_that_does_not_fit_keeps_the_hash_that_it_would_have_shrunk() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
-    let node = testbed.start_with("a", "a", &[], &["--redis", "127.0.0.1:0", "--max-memory", "2MiB"]).unwrap();
-    eventually("the node serves its keys", TIMEOUT, || (talk(&node, "SET n 1") == "+OK").then_some(()));
+    let node = testbed.node("a", &[], &["--redis", "127.0.0.1:0", "--max-memory", "2MiB"]);
+    wait_for_answer(&node, "SET n 1", "+OK");
     let eval = |script: &str| talk(&node, &format!("EVAL \"{script}\" 1 n"));
     eval("for i = 1, 100 do redis.call('HSET', '{n}a', i, ('x'):rep(10000)) end");
     talk(&node, "EVAL \"redis.call('SET', KEYS[1], ('x'):rep(900000))\" 1 other");

@@ -1,6 +1,5 @@
 //! Redis clients with TLS at real nodes, and the renewal of their certificate.
 
-use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 
@@ -11,18 +10,19 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 
 use crate::client_ports::pass;
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, text, wait_for_agreement};
-use crate::redis::talk;
+use crate::harness::redis::{RedisClient, talk};
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, text, wait_until};
+use crate::identities::utf16;
 
 /// A self-signed certificate for `localhost`, and its key.
-struct Issued {
+pub(crate) struct Issued {
     der: CertificateDer<'static>,
-    pem: String,
-    key: String,
+    pub(crate) pem: String,
+    pub(crate) key: String,
 }
 
 impl Issued {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::valid_for(3_600)
     }
 
@@ -34,21 +34,25 @@ impl Issued {
         Self { der: certificate.der().clone(), pem: certificate.pem(), key: key.serialize_pem() }
     }
 
+    /// The configuration of a client that trusts only this certificate.
+    pub(crate) fn client_config(&self, versions: &[&'static SupportedProtocolVersion]) -> ClientConfig {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.der.clone()).expect("the certificate is valid");
+        let provider = Arc::new(swimring_runtime::transport::crypto::provider());
+        let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions);
+        builder.expect("ring has these versions").with_root_certificates(roots).with_no_client_auth()
+    }
+
     fn install(&self, testbed: &Testbed) {
-        write(testbed, "tls.crt", &self.pem);
-        write(testbed, "tls.key", &self.key);
+        testbed.write("tls.crt", &self.pem);
+        testbed.write("tls.key", &self.key);
     }
 }
 
-fn write(testbed: &Testbed, file: &str, content: impl AsRef<[u8]>) {
-    std::fs::write(testbed.path.join(file), content).expect("the file is writable");
-}
-
-/// A testbed with the identity `a`, and a certificate in `tls.crt` and `tls.key`.
+/// A testbed with a certificate in `tls.crt` and `tls.key`.
 fn prepare() -> (Testbed, Issued) {
     let testbed = Testbed::new();
     let issued = Issued::new();
-    testbed.issue("ca", "a", "a", "2");
     issued.install(&testbed);
     (testbed, issued)
 }
@@ -57,53 +61,24 @@ fn start(testbed: &Testbed, more: &[&str]) -> Node {
     let chain = testbed.path_to("tls.crt");
     let key = testbed.path_to("tls.key");
     let options = [&["--redis-tls", "127.0.0.1:0", "--tls-cert", &chain, "--tls-key", &key], more].concat();
-    let node = testbed.start_with("a", "a", &[], &options).expect("the node starts");
-    wait_for_agreement(&[&node], 1);
+    let [node] = testbed.cluster(&options);
     node
 }
 
-fn connect_plain(node: &Node) -> TcpStream {
-    let stream = TcpStream::connect(node.redis_tls.as_ref().expect("it serves TLS")).expect("it listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("there is a timeout");
-    stream
+fn connect_plain(node: &Node) -> RedisClient {
+    RedisClient::connect(node.redis_tls.as_ref().expect("it serves TLS")).expect("it listens")
 }
 
-struct Client(BufReader<StreamOwned<ClientConnection, TcpStream>>);
+type TlsClient = RedisClient<StreamOwned<ClientConnection, TcpStream>>;
 
-impl Client {
-    /// Returns `None` if the node does not show the `trusted` certificate.
-    fn connect(node: &Node, trusted: &Issued, version: &'static SupportedProtocolVersion) -> Option<Self> {
-        let mut roots = RootCertStore::empty();
-        roots.add(trusted.der.clone()).expect("the certificate is valid");
-        let config = ClientConfig::builder_with_provider(Arc::new(swimring_runtime::transport::crypto::provider()))
-            .with_protocol_versions(&[version])
-            .expect("ring has this version")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let name = "localhost".try_into().expect("the name is valid");
-        let mut tls = ClientConnection::new(Arc::new(config), name).expect("the configuration is valid");
-        let mut stream = connect_plain(node);
-        tls.complete_io(&mut stream).ok()?;
-        Some(Self(BufReader::new(StreamOwned::new(tls, stream))))
-    }
-
-    /// Sends a command, and returns the first line of its answer.
-    fn ask(&mut self, command: &[&str]) -> String {
-        let arguments: String = command.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-        self.0.get_mut().write_all(format!("*{}\r\n{arguments}", command.len()).as_bytes()).expect("it is sent");
-        self.0.get_mut().flush().expect("it is sent");
-        self.line()
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("there is an answer");
-        line.trim_end().into()
-    }
-
-    fn expect_clean_end(mut self) {
-        assert_eq!(self.0.read(&mut [0]).expect("the node sends close_notify"), 0);
-    }
+/// Returns `None` if the node does not show the `trusted` certificate.
+fn connect(node: &Node, trusted: &Issued, version: &'static SupportedProtocolVersion) -> Option<TlsClient> {
+    let config = trusted.client_config(&[version]);
+    let name = "localhost".try_into().expect("the name is valid");
+    let mut tls = ClientConnection::new(Arc::new(config), name).expect("the configuration is valid");
+    let mut stream = connect_plain(node).into_stream();
+    tls.complete_io(&mut stream).ok()?;
+    Some(RedisClient::over(StreamOwned::new(tls, stream)))
 }
 
 #[test]
@@ -113,15 +88,15 @@ fn clients_with_and_without_tls_share_keys_and_one_list() {
     let _stalled_handshake = connect_plain(&a);
     let large = "0123456789".repeat(1 << 20);
     for version in [&TLS12, &TLS13] {
-        let mut client = Client::connect(&a, &issued, version).expect("the handshake succeeds");
+        let mut client = connect(&a, &issued, version).expect("the handshake succeeds");
         assert_eq!(client.ask(&["SET", "large", &large]), "+OK");
         assert_eq!(client.ask(&["GET", "large"]), format!("${}", large.len()));
-        assert!(client.line() == large);
+        assert!(client.lines(1) == large);
         assert_eq!(client.ask(&["CLIENT", "SETNAME", "secure"]), "+OK");
         let seen = talk(&a, "DEL large\nCLIENT LIST");
         assert!(seen.starts_with(":1 ") && seen.contains(" name=secure "), "{seen}");
         assert_eq!(client.ask(&["QUIT"]), "+OK");
-        client.expect_clean_end();
+        assert_eq!(client.rest(), "");
     }
 }
 
@@ -129,15 +104,15 @@ fn clients_with_and_without_tls_share_keys_and_one_list() {
 fn the_node_ends_connections_with_close_notify() {
     let (testbed, issued) = prepare();
     let mut a = start(&testbed, &[]);
-    let connect = || Client::connect(&a, &issued, &TLS13).expect("the handshake succeeds");
+    let connect = || connect(&a, &issued, &TLS13).expect("the handshake succeeds");
     let mut excessive = connect();
     let mut idle = connect();
     let _stalled_handshake = connect_plain(&a);
     assert!(excessive.ask(&["SET", "long", &"x".repeat(20 << 20)]).starts_with("-ERR Protocol error"));
-    excessive.expect_clean_end();
+    assert_eq!(excessive.rest(), "");
     assert_eq!(idle.ask(&["PING"]), "+PONG");
     a.signal(Signal::TERM);
-    idle.expect_clean_end();
+    assert_eq!(idle.rest(), "");
     assert_eq!(a.wait_for_exit(), Some(0));
     assert!(!a.log().contains("have not taken their answers"), "a handshake delays the end: {}", a.log());
 }
@@ -146,17 +121,17 @@ fn the_node_ends_connections_with_close_notify() {
 fn a_renewed_certificate_is_used_while_old_connections_go_on() {
     let (testbed, old) = prepare();
     let a = start(&testbed, &[]);
-    let mut early = Client::connect(&a, &old, &TLS13).expect("the handshake succeeds");
+    let mut early = connect(&a, &old, &TLS13).expect("the handshake succeeds");
     assert_eq!(early.ask(&["SET", "k", "1"]), "+OK");
     // One file in UTF-16 with the key and a chain in the wrong order, swapped in behind symbolic links.
     let new = Issued::new();
-    let all = format!("\u{feff}{}{}{}", new.key, Issued::new().pem, new.pem).replace('\n', "\r\n");
-    write(&testbed, "all.pem", all.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>());
+    let all = format!("{}{}{}", new.key, Issued::new().pem, new.pem).replace('\n', "\r\n");
+    testbed.write("all.pem", utf16(&all));
     for file in ["tls.crt", "tls.key"] {
         std::os::unix::fs::symlink("all.pem", testbed.path.join("link")).expect("a link can be made");
         std::fs::rename(testbed.path.join("link"), testbed.path.join(file)).expect("the link can be renamed");
     }
-    let mut late = eventually("the new certificate", TIMEOUT, || Client::connect(&a, &new, &TLS13));
+    let mut late = eventually("the new certificate", TIMEOUT, || connect(&a, &new, &TLS13));
     assert_eq!(late.ask(&["INCR", "k"]), ":2");
     assert_eq!(early.ask(&["INCR", "k"]), ":3");
 }
@@ -168,12 +143,12 @@ fn a_broken_renewal_keeps_the_old_certificate() {
     let a = start(&testbed, &[]);
     let new = Issued::new();
     for (file, content, cause) in [("tls.crt", &*new.pem, "does not match"), ("tls.key", &new.key[..100], "cut off")] {
-        write(&testbed, file, content);
+        testbed.write(file, content);
         a.wait_for_log(cause);
-        assert_eq!(Client::connect(&a, &old, &TLS13).expect("the old certificate stays").ask(&["PING"]), "+PONG");
+        assert_eq!(connect(&a, &old, &TLS13).expect("the old certificate stays").ask(&["PING"]), "+PONG");
     }
     new.install(&testbed);
-    eventually("the new certificate", TIMEOUT, || Client::connect(&a, &new, &TLS13));
+    eventually("the new certificate", TIMEOUT, || connect(&a, &new, &TLS13));
     assert!(!a.log().contains(&new.key[60..90]), "{}", a.log());
 }
 
@@ -189,7 +164,7 @@ fn an_expired_certificate_and_a_missing_file_are_logged_once_each() {
     a.wait_for_log("was read again");
     std::fs::remove_file(testbed.path.join("tls.key")).expect("the file exists");
     a.wait_for_log("keeps its current certificate");
-    eventually("the second expiry", TIMEOUT, || (a.log().matches("has expired").count() == 2).then_some(()));
+    wait_until("the second expiry", || a.log().matches("has expired").count() == 2);
     assert_eq!(a.log().matches("keeps its current certificate").count(), 1, "{}", a.log());
 }
 
@@ -198,29 +173,28 @@ fn a_client_without_tls_is_told_so_and_logged_once() {
     let (testbed, issued) = prepare();
     let a = start(&testbed, &[]);
     for _ in 0..3 {
-        let mut stream = connect_plain(&a);
-        let mut answer = String::new();
-        stream.write_all(b"AUTH hunter2\r\n").expect("the command is sent");
-        stream.read_to_string(&mut answer).expect("the node closes the connection");
+        let mut client = connect_plain(&a);
+        client.send("AUTH hunter2\r\n");
+        let answer = client.rest();
         assert!(answer.starts_with("-ERR") && answer.contains("rediss://"), "{answer}");
     }
-    assert!(Client::connect(&a, &Issued::new(), &TLS13).is_none());
+    assert!(connect(&a, &Issued::new(), &TLS13).is_none());
     a.wait_for_log("trusts the certificate");
     assert!(a.log().matches("does not use TLS").count() == 1 && !a.log().contains("hunter2"), "{}", a.log());
-    assert!(Client::connect(&a, &issued, &TLS13).is_some());
+    assert!(connect(&a, &issued, &TLS13).is_some());
 }
 
 #[test]
 fn a_passed_socket_serves_tls_with_files_from_variables_and_the_configuration() {
     let (testbed, issued) = prepare();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    write(&testbed, "a.toml", format!("tls-cert = {:?}\nredis-password = \"pw\"", testbed.path_to("tls.crt")));
+    testbed.write("a.toml", format!("tls-cert = {:?}\nredis-password = \"pw\"", testbed.path_to("tls.crt")));
     let mut command = pass(&listener, &testbed.node_command("a", "a", &[], &["--config", &testbed.path_to("a.toml")]));
     command.env("LISTEN_FDNAMES", "redis-tls").env("SWIMRING_TLS_KEY", testbed.path_to("tls.key"));
-    let a = Node::start(command, testbed.path.join("a.log")).expect("the node starts");
+    let a = testbed.spawn("a", command);
     assert_eq!(a.redis, None);
     assert_eq!(a.redis_tls, listener.local_addr().ok().map(|address| address.to_string()));
-    let mut client = Client::connect(&a, &issued, &TLS13).expect("the handshake succeeds");
+    let mut client = connect(&a, &issued, &TLS13).expect("the handshake succeeds");
     assert!(client.ask(&["GET", "k"]).starts_with("-NOAUTH"));
     assert_eq!(client.ask(&["AUTH", "pw"]), "+OK");
 }
@@ -228,10 +202,10 @@ fn a_passed_socket_serves_tls_with_files_from_variables_and_the_configuration() 
 #[test]
 fn wrong_options_and_files_are_named_with_the_way_out() {
     let (testbed, issued) = prepare();
-    write(&testbed, "other.key", Issued::new().key);
-    write(&testbed, "locked.key", issued.key.replace("PRIVATE", "ENCRYPTED PRIVATE"));
-    write(&testbed, "damaged.key", issued.key.replace('\n', " ").replacen("KEY-----", "KEY", 1));
-    write(&testbed, "tls.der", &issued.der);
+    testbed.write("other.key", Issued::new().key);
+    testbed.write("locked.key", issued.key.replace("PRIVATE", "ENCRYPTED PRIVATE"));
+    testbed.write("damaged.key", issued.key.replace('\n', " ").replacen("KEY-----", "KEY", 1));
+    testbed.write("tls.der", &issued.der);
     let local = "127.0.0.1:0";
     for (address, chain, key, expected) in [
         (local, "", "", "needs both --tls-cert and --tls-key"),

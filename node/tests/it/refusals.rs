@@ -1,17 +1,21 @@
 //! Invalid input, identities and peers: each is refused with a clear error, and the cluster keeps working.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpStream, UdpSocket};
+use std::io::Read;
+use std::net::{Shutdown, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
+use std::time::Duration;
 
 use rustix::process::Signal;
+use swimring::Builder;
 use swimring::ring::Hashing;
-use swimring::{Builder, Preset, Swimring};
 
+use crate::clusters::start_second_b;
+use crate::harness::http::Wire;
+use crate::harness::process::assert_fails;
 use crate::harness::{
-    Node, TIMEOUT, Testbed, eventually, http_request, http_request_to_host, run, text, wait_for_agreement,
+    Node, TIMEOUT, Testbed, eventually, free_udp_address, http_request, run, text, wait_for_agreement, wait_until,
 };
 
 /// Runs a command that should fail, and returns its exit code and stderr.
@@ -23,24 +27,22 @@ fn exit_code_and_stderr(arguments: &[&str]) -> (Option<i32>, String) {
 #[test]
 fn a_node_does_not_start_with_a_missing_invalid_or_world_readable_identity() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let missing = testbed.path_to("nowhere");
     let (code, output) = exit_code_and_stderr(&["node", "--identity", &missing]);
     assert!(code == Some(3) && output.contains("ca.pem") && output.contains("certs issue"), "{code:?} {output}");
     assert!(!Path::new(&missing).exists(), "the node created the missing directory");
-    let identity = testbed.path_to("a");
-    let (code, output) = exit_code_and_stderr(&["node", "--identity", &identity, "--name", "b"]);
-    assert!(code == Some(2) && output.contains("is for node a, not b"), "{code:?} {output}");
-    std::fs::write(testbed.path.join("a/node.pem"), "nothing").expect("the file is writable");
-    let (code, output) = exit_code_and_stderr(&["node", "--identity", &identity]);
-    assert!(code == Some(3) && output.contains("holds no certificate"), "{code:?} {output}");
-    testbed.issue("ca", "b", "b", "2");
+    let identity = testbed.identity("a");
+    let output = run(&["node", "--identity", &identity, "--name", "b"]);
+    assert_fails(&output, 2, "is for node a, not b");
+    testbed.write("a/node.pem", "nothing");
+    let output = run(&["node", "--identity", &identity]);
+    assert_fails(&output, 3, "holds no certificate");
+    testbed.identity("b");
     for secret in ["b/node.key", "b/cluster.key"] {
-        let path = testbed.path.join(secret);
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).expect("the mode can be set");
+        testbed.set_mode(secret, 0o644);
         let (code, output) = exit_code_and_stderr(&["node", "--identity", &testbed.path_to("b")]);
         assert!(code == Some(3) && output.contains("chmod 600") && output.contains(secret), "{code:?} {output}");
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).expect("the mode can be set");
+        testbed.set_mode(secret, 0o600);
     }
 }
 
@@ -48,16 +50,13 @@ fn a_node_does_not_start_with_a_missing_invalid_or_world_readable_identity() {
 fn a_node_does_not_start_with_a_certificate_that_its_peers_would_refuse() {
     let testbed = Testbed::new();
     testbed.issue("ca", "late", "late", "-2");
-    let (code, output) = exit_code_and_stderr(&["node", "--identity", &testbed.path_to("late")]);
-    assert!(code == Some(3) && output.contains("node.pem: the certificate expired 2 days ago"), "{code:?} {output}");
-    testbed.issue("ca", "a", "a", "2");
+    let output = run(&["node", "--identity", &testbed.path_to("late")]);
+    assert_fails(&output, 3, "node.pem: the certificate expired 2 days ago");
+    testbed.identity("a");
     testbed.create_ca("other-ca", "test");
-    std::fs::copy(testbed.path.join("other-ca/ca.pem"), testbed.path.join("a/ca.pem")).expect("the file can be copied");
-    let (code, output) = exit_code_and_stderr(&["node", "--identity", &testbed.path_to("a")]);
-    assert!(
-        code == Some(3) && output.contains("node.pem: is not signed by the authority in ca.pem"),
-        "{code:?} {output}"
-    );
+    testbed.write("a/ca.pem", testbed.read("other-ca/ca.pem"));
+    let output = run(&["node", "--identity", &testbed.identity("a")]);
+    assert_fails(&output, 3, "node.pem: is not signed by the authority in ca.pem");
 }
 
 #[test]
@@ -68,10 +67,11 @@ fn a_node_with_the_wrong_certificate_or_cluster_secret_cannot_join_and_logs_why(
     testbed.issue("other-ca", "stranger", "stranger", "2");
     testbed.create_ca("elsewhere-ca", "elsewhere");
     testbed.issue("elsewhere-ca", "foreign", "foreign", "2");
-    testbed.issue("ca", "keyless", "keyless", "2");
-    std::fs::copy(testbed.path.join("other-ca/cluster.key"), testbed.path.join("keyless/cluster.key"))
-        .expect("the file can be copied");
-    testbed.issue_for_cluster("ca", "neighbours", "guest", "guest");
+    testbed.identity("keyless");
+    testbed.write("keyless/cluster.key", testbed.read("other-ca/cluster.key"));
+    // A node of another cluster that uses the same CA.
+    testbed.identity("guest");
+    testbed.replace_certificate("guest", "neighbours", Duration::from_secs(86_400));
     let handshakes = |reason| a.metric("swimring_handshakes_refused_total", &[("class", "gossip"), ("reason", reason)]);
     for (identity, reason, counted) in [
         ("stranger", "UnknownIssuer", "certificate"),
@@ -80,9 +80,7 @@ fn a_node_with_the_wrong_certificate_or_cluster_secret_cannot_join_and_logs_why(
         ("keyless", "cluster.key", "cluster"),
     ] {
         let before = handshakes(counted);
-        let node = testbed
-            .start_with(identity, identity, std::slice::from_ref(&a.gossip), &[])
-            .expect("the node starts and tries to join");
+        let node = testbed.start(identity, &[&a]);
         node.wait_for_log("cannot connect");
         node.wait_for_log(reason);
         // The node keeps trying, but does not become a member.
@@ -90,7 +88,7 @@ fn a_node_with_the_wrong_certificate_or_cluster_secret_cannot_join_and_logs_why(
         assert_eq!(own["ready"], false, "{identity}");
         assert!(a.status_of(identity).is_none(), "{identity}");
         node.wait_for_nonzero_metric("swimring_dials_failed_total", &[("class", "gossip"), ("reason", counted)]);
-        eventually("the refused handshake is counted", TIMEOUT, || (handshakes(counted) > before).then_some(()));
+        wait_until("the refused handshake is counted", || handshakes(counted) > before);
     }
     let refusals = a.log().matches("refused a").count();
     assert!(refusals <= 5, "a repeated refusal was logged again: {}", a.log());
@@ -111,12 +109,9 @@ fn a_node_with_different_hashing_settings_cannot_join() {
     ];
     for (name, rule) in rules {
         let before = refused();
-        testbed.issue("ca", name, name, "2");
-        let listen = "127.0.0.1:0".parse().expect("the address is valid");
-        let builder =
-            rule(Swimring::builder(testbed.path_to(name)).listen(listen).preset(Preset::Local).seed(a.gossip.clone()));
+        let builder = rule(testbed.builder(name).seed(a.gossip.clone()));
         let node = runtime.block_on(builder.start()).expect("the node starts and tries to join");
-        eventually("the handshake is refused", TIMEOUT, || (refused() > before).then_some(()));
+        wait_until("the handshake is refused", || refused() > before);
         assert!(!node.is_ready() && a.status_of(name).is_none(), "{name}");
     }
     wait_for_agreement(&[&a], 1);
@@ -125,20 +120,18 @@ fn a_node_with_different_hashing_settings_cannot_join() {
 #[test]
 fn the_error_for_a_port_in_use_names_the_address() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let taken = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
     let address = taken.local_addr().expect("the socket is bound").to_string();
-    let (code, output) = exit_code_and_stderr(&["node", "--identity", &testbed.path_to("a"), "--listen", &address]);
-    assert!(code == Some(3) && output.contains(&address), "{code:?} {output}");
+    let output = run(&["node", "--identity", &testbed.identity("a"), "--listen", &address]);
+    assert_fails(&output, 3, &address);
 }
 
 #[test]
 fn an_unreachable_seed_is_logged_and_retried() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let silent_socket = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
     let seed = silent_socket.local_addr().expect("the socket is bound").to_string();
-    let node = testbed.start_with("a", "a", &[seed], &[]).expect("the node starts");
+    let node = testbed.node("a", &[], &["--seed", &seed]);
     node.wait_for_log("no seed has let this node in; trying again");
     node.wait_for_nonzero_metric("swimring_dials_failed_total", &[("class", "gossip"), ("reason", "silent")]);
     let health = node.admin_get("/health").expect("the node answers");
@@ -149,14 +142,12 @@ fn an_unreachable_seed_is_logged_and_retried() {
 fn a_member_with_an_unreachable_call_port_owns_no_keys_and_is_logged() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
-    let bind = || UdpSocket::bind("127.0.0.1:0").expect("a port is free");
-    let free = bind().local_addr().expect("the socket is bound").to_string();
-    let closed = bind();
+    let closed = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
+    let free = free_udp_address().to_string();
     let port = closed.local_addr().expect("the socket is bound").port().to_string();
-    testbed.issue("ca", "b", "b", "2");
     let arguments = ["--listen", &free, "--advertise", &free, "--advertise-calls", &port];
-    let b = testbed.start_with("b", "b", std::slice::from_ref(&a.gossip), &arguments).expect("the node starts");
-    eventually("a considers b alive", TIMEOUT, || a.status_of("b").filter(|(state, _)| state == "alive"));
+    let b = testbed.node("b", &[&a], &arguments);
+    a.wait_for_state("b", "alive");
     a.wait_for_log("cannot connect to a member for calls");
     b.wait_for_log("a member cannot dial this node where it is advertised");
     assert!((0..40).all(|number| a.put(&format!("key{number}"), "value") == 204));
@@ -167,34 +158,25 @@ fn a_member_with_an_unreachable_call_port_owns_no_keys_and_is_logged() {
 fn a_seed_address_with_the_port_for_calls_is_reported() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
-    let calls = a.admin_get("/members").expect("the node answers")["members"][0]["calls"].as_str().map(str::to_owned);
-    testbed.issue("ca", "b", "b", "2");
-    let b = testbed
-        .start_with("b", "b", &[calls.expect("a member has an address for calls")], &[])
-        .expect("the node starts");
+    let member = a.member("a").expect("the node lists itself");
+    let calls = member["calls"].as_str().expect("a member has an address for calls");
+    let b = testbed.node("b", &[], &["--seed", calls]);
     b.wait_for_log("gossip and calls have ports of their own");
 }
 
 #[test]
 fn the_readiness_probe_fails_before_a_node_joins_and_while_it_leaves_but_still_serves() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let silent_socket = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
     let seed = silent_socket.local_addr().expect("the socket is bound").to_string();
-    let alone = testbed.start_with("a", "a", &[seed], &[]).expect("the node starts");
+    let alone = testbed.node("a", &[], &["--seed", &seed]);
     assert_eq!(alone.http("GET", "/readyz", b"").status, 503);
     assert_eq!(alone.http("GET", "/livez", b"").status, 200);
 
-    testbed.issue("ca", "b", "b", "2");
-    let b = testbed.start_with("b", "b", &[], &["--linger", "600"]).expect("the node starts");
-    let wait_for_readyz = |status| {
-        eventually("the readiness probe changes", TIMEOUT, || {
-            (b.http("GET", "/readyz", b"").status == status).then_some(())
-        })
-    };
-    wait_for_readyz(200);
+    let b = testbed.node("b", &[], &["--linger", "600"]);
+    b.wait_for_readyz(200);
     b.signal(Signal::TERM);
-    wait_for_readyz(503);
+    b.wait_for_readyz(503);
     assert_eq!(b.put("key", "value"), 204);
     assert_eq!(b.admin_get("/health").expect("the node answers")["missing"][0], "this node leaves");
 }
@@ -202,24 +184,16 @@ fn the_readiness_probe_fails_before_a_node_joins_and_while_it_leaves_but_still_s
 #[test]
 fn the_admin_socket_can_be_in_a_state_directory_that_does_not_exist_yet() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let state = testbed.path_to("new/state");
     let admin = testbed.path_to("new/state/admin.sock");
-    let a = testbed.start_with("a", "a", &[], &["--state", &state, "--admin", &admin]).expect("the node starts");
-    wait_for_agreement(&[&a], 1);
+    let [_a] = testbed.cluster(&["--state", &state, "--admin", &admin]);
 }
 
 #[test]
 fn metrics_and_readiness_can_have_their_own_port() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
-    let a = testbed.start_with("a", "a", &[], &["--metrics", "127.0.0.1:0"]).expect("the node starts");
-    wait_for_agreement(&[&a], 1);
-    let get = |path| {
-        let stream = TcpStream::connect(a.metrics.as_ref().expect("the node prints its metrics address"))
-            .expect("the port accepts connections");
-        http_request(stream, "GET", path, &[], b"").expect("the node answers")
-    };
+    let [a] = testbed.cluster(&["--metrics", "127.0.0.1:0"]);
+    let get = |path| Wire::request(a.metrics.as_ref().expect("it serves metrics"), "GET", path, &[]);
     assert!(text(&get("/metrics").body).contains("swimring_"));
     assert_eq!(get("/readyz").status, 200);
     assert_eq!(get("/kv/key").status, 404);
@@ -228,11 +202,9 @@ fn metrics_and_readiness_can_have_their_own_port() {
 #[test]
 fn a_leaving_node_ignores_the_first_signal_and_exits_on_the_second() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
-    let mut a = testbed.start_with("a", "a", &[], &["--linger", "600"]).expect("the node starts");
-    wait_for_agreement(&[&a], 1);
+    let [mut a] = testbed.cluster(&["--linger", "600"]);
     assert_eq!(exit_code_and_stderr(&["leave", "--admin", &a.admin.display().to_string()]).0, Some(0));
-    eventually("the node is leaving", TIMEOUT, || (a.http("GET", "/readyz", b"").status == 503).then_some(()));
+    a.wait_for_readyz(503);
     a.signal(Signal::TERM);
     assert_eq!(a.put("key", "value"), 204);
     // Signals within one second count as one, so this repeats the signal until the node exits.
@@ -246,9 +218,7 @@ fn a_leaving_node_ignores_the_first_signal_and_exits_on_the_second() {
 #[test]
 fn two_signals_in_quick_succession_count_as_one() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let mut b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, mut b] = testbed.cluster(&[]);
     b.signal(Signal::TERM);
     b.signal(Signal::TERM);
     a.wait_for_state("b", "left");
@@ -258,11 +228,10 @@ fn two_signals_in_quick_succession_count_as_one() {
 #[test]
 fn a_node_whose_only_seed_is_itself_logs_that_once_and_stays_unready() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
-    let free = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port is free");
+    let free = free_udp_address();
     let listen = free.to_string();
     let localhost = format!("localhost:{}", free.port());
-    let node = testbed.start_with("a", "a", &[localhost], &["--listen", &listen]).expect("the node starts");
+    let node = testbed.node("a", &[], &["--seed", &localhost, "--listen", &listen]);
     node.wait_for_log("no seed has let this node in");
     assert_eq!(node.admin_get("/health").expect("the node answers")["ready"], false);
     node.wait_for_nonzero_metric("swimring_findings_total", &[("kind", "seed_is_oneself")]);
@@ -272,8 +241,7 @@ fn a_node_whose_only_seed_is_itself_logs_that_once_and_stays_unready() {
 #[test]
 fn wrong_usage_exits_with_2() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
-    let identity = testbed.path_to("a");
+    let identity = testbed.identity("a");
     let long = format!("k={}", "v".repeat(129));
     for arguments in [
         vec!["node", "--identity", &identity, "--nonsense"],
@@ -299,8 +267,8 @@ fn wrong_usage_exits_with_2() {
 
 #[test]
 fn a_command_exits_with_3_if_the_admin_socket_does_not_exist() {
-    let (code, output) = exit_code_and_stderr(&["members", "--admin", "/nowhere/admin.sock"]);
-    assert!(code == Some(3) && output.contains("/nowhere/admin.sock"), "{code:?} {output}");
+    let output = run(&["members", "--admin", "/nowhere/admin.sock"]);
+    assert_fails(&output, 3, "/nowhere/admin.sock");
 }
 
 #[test]
@@ -309,8 +277,8 @@ fn a_command_gives_up_on_a_node_that_is_paused() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
     a.signal(Signal::STOP);
-    let (code, output) = exit_code_and_stderr(&["members", "--admin", &testbed.path_to("a.sock")]);
-    assert!(code == Some(3) && output.contains("silent for 10s"), "{code:?} {output}");
+    let output = run(&["members", "--admin", &testbed.path_to("a.sock")]);
+    assert_fails(&output, 3, "silent for 10s");
     a.signal(Signal::CONT);
 }
 
@@ -337,50 +305,33 @@ fn a_lost_reply_is_an_unknown_outcome_for_a_write_and_a_failure_for_a_read() {
 #[test]
 fn the_last_port_cannot_be_used_for_gossip_without_a_port_for_calls() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
-    let (code, output) =
-        exit_code_and_stderr(&["node", "--identity", &testbed.path_to("a"), "--listen", "127.0.0.1:65535"]);
-    assert!(code == Some(2) && output.contains("no port for calls comes after it"), "{code:?} {output}");
+    let output = run(&["node", "--identity", &testbed.identity("a"), "--listen", "127.0.0.1:65535"]);
+    assert_fails(&output, 2, "no port for calls comes after it");
 }
 
 #[test]
 fn a_file_at_the_path_of_the_admin_socket_is_not_overwritten() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
-    let notes = testbed.path_to("notes.txt");
-    std::fs::write(&notes, "keep this").expect("the file is writable");
-    let (code, output) = exit_code_and_stderr(&[
-        "node",
-        "--identity",
-        &testbed.path_to("a"),
-        "--listen",
-        "127.0.0.1:0",
-        "--admin",
-        &notes,
-    ]);
-    assert!(code == Some(3) && output.contains("not a socket"), "{code:?} {output}");
+    let notes = testbed.write("notes.txt", "keep this");
+    let output = run(&["node", "--identity", &testbed.identity("a"), "--listen", "127.0.0.1:0", "--admin", &notes]);
+    assert_fails(&output, 3, "not a socket");
     assert_eq!(std::fs::read_to_string(&notes).expect("the file still exists"), "keep this");
 }
 
 #[test]
 fn the_admin_endpoint_on_tcp_requires_its_token_and_a_local_host_header() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let token_file = testbed.path.join("state/admin.token");
     std::fs::create_dir(testbed.path.join("state")).expect("the directory can be created");
     std::fs::write(&token_file, "left behind").expect("the file is writable");
-    let command =
-        testbed.node_command("a", "a", &[], &["--state", &testbed.path_to("state"), "--admin", "127.0.0.1:0"]);
-    let a = Node::start(command, testbed.path_to("a.log").into()).expect("the node says where it listens");
+    let a = testbed.node("a", &[], &["--state", &testbed.path_to("state"), "--admin", "127.0.0.1:0"]);
     let mode = std::fs::metadata(&token_file).expect("the token is stored").permissions().mode() & 0o777;
     assert_eq!(mode, 0o600, "the existing token file kept its old mode");
     let token = std::fs::read_to_string(&token_file).expect("the response is readable");
     let address = a.admin.display().to_string();
     let ask = |token: &str, host: &str| {
-        let stream = TcpStream::connect(&address).expect("the port accepts connections");
-        let headers = [("authorization", format!("Bearer {token}"))];
-        let headers: Vec<(&str, &str)> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        http_request_to_host(stream, host, "GET", "/health", &headers, b"").expect("the node answers").status
+        let bearer = format!("Bearer {token}");
+        Wire::request(&address, "GET", "/health", &[("host", host), ("authorization", &bearer)]).status
     };
     assert_eq!(ask(&token, "localhost"), 200);
     assert_eq!(ask(&token, &address), 200);
@@ -395,12 +346,9 @@ fn the_admin_endpoint_on_tcp_requires_its_token_and_a_local_host_header() {
 #[test]
 fn a_web_page_that_lets_its_name_lead_to_this_machine_reaches_no_keys() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    wait_for_agreement(&[&a], 1);
+    let [a] = testbed.cluster(&[]);
     let ask = |host: &str, method: &str| {
-        let stream =
-            TcpStream::connect(a.http.as_ref().expect("it serves HTTP")).expect("the port accepts connections");
-        http_request_to_host(stream, host, method, "/kv/key", &[], b"value").expect("the node answers").status
+        http_request(a.http_stream(), method, "/kv/key", &[("host", host)], b"value").expect("the node answers").status
     };
     assert_eq!(ask("127.0.0.1:8080", "PUT"), 204);
     assert_eq!(ask("localhost", "GET"), 200);
@@ -411,8 +359,7 @@ fn a_web_page_that_lets_its_name_lead_to_this_machine_reaches_no_keys() {
 #[test]
 fn keys_and_values_beyond_their_limits_are_refused() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    wait_for_agreement(&[&a], 1);
+    let [a] = testbed.cluster(&[]);
     assert_eq!(a.http("PUT", "/kv/", b"v").status, 400);
     assert_eq!(a.http("PUT", &format!("/kv/{}", "k".repeat(1_025)), b"v").status, 400);
     assert_eq!(a.http("PUT", &format!("/kv/{}", "k".repeat(1_024)), b"v").status, 204);
@@ -428,33 +375,32 @@ fn keys_and_values_beyond_their_limits_are_refused() {
     assert_eq!(a.http("PUT", "/kv/ttl", b"v").status, 204);
     let unfit = a.http("POST", "/kv/k", b"v");
     assert_eq!(unfit.status, 405);
-    assert!(unfit.head.contains("allow: get, head, put, delete"), "{}", unfit.head);
+    assert_eq!(unfit.header("allow"), Some("GET, HEAD, PUT, DELETE"));
     let head = a.http("HEAD", "/kv/ttl", b"");
     assert_eq!(head.status, 200);
     assert_eq!(&head.body[..], b"");
-    assert!(head.head.contains("content-length: 1"), "{}", head.head);
+    assert_eq!(head.header("content-length"), Some("1"));
     assert_eq!(a.http("GET", "/kv/absent", b"").status, 404);
     assert_eq!(a.http("GET", "/kv/%zz", b"").status, 400);
     for (reason, count) in [("key", 3), ("body_too_long", 1), ("method", 1), ("condition", 1)] {
         a.wait_for_metric("swimring_http_refused_total", &[("reason", reason)], count);
     }
     for answer in [a.http("GET", "/kv/ttl", b""), a.http("POST", "/kv/k", b"v")] {
-        for header in ["x-swimring-owner: a", "x-swimring-hops: 0", "x-swimring-fence: "] {
-            assert!(answer.head.contains(header), "{}", answer.head);
-        }
+        assert_eq!(answer.header("x-swimring-owner"), Some("a"));
+        assert_eq!(answer.header("x-swimring-hops"), Some("0"));
+        assert!(answer.header("x-swimring-fence").is_some(), "{answer:?}");
     }
-    let (code, output) = exit_code_and_stderr(&["lookup", "", "--admin", &testbed.path_to("a.sock")]);
-    assert!(code == Some(2) && output.contains("1 to 1,024 bytes"), "{code:?} {output}");
+    let output = run(&["lookup", "", "--admin", &testbed.path_to("a.sock")]);
+    assert_fails(&output, 2, "1 to 1,024 bytes");
 }
 
 #[test]
 fn a_value_expires_after_its_time_to_live() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    wait_for_agreement(&[&a], 1);
+    let [a] = testbed.cluster(&[]);
     let put = |ttl: &str| {
-        let headers = [("x-ttl-s", ttl)];
-        http_request_to_host(a.http_stream(), "h", "PUT", "/kv/k", &headers, b"v").expect("HTTP answers").status
+        let headers = [("host", "h"), ("x-ttl-s", ttl)];
+        http_request(a.http_stream(), "PUT", "/kv/k", &headers, b"v").expect("HTTP answers").status
     };
     assert_eq!(put("0"), 400);
     assert_eq!(put("soon"), 400);
@@ -463,21 +409,17 @@ fn a_value_expires_after_its_time_to_live() {
     assert_eq!(put("3600"), 204);
     assert_eq!(a.get("k"), Some("v".into()));
     assert_eq!(put("1"), 204);
-    eventually("the value expires", TIMEOUT, || a.get("k").is_none().then_some(()));
+    wait_until("the value expires", || a.get("k").is_none());
 }
 
 #[test]
 fn a_body_that_ends_early_is_refused_and_stores_nothing() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    wait_for_agreement(&[&a], 1);
-    let mut stream = a.http_stream();
-    stream
-        .write_all(b"PUT /kv/k HTTP/1.1\r\nhost: h\r\ncontent-length: 100\r\n\r\nonly this")
-        .expect("the data can be sent");
-    stream.shutdown(Shutdown::Write).expect("the connection can be closed for writing");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("the response is readable");
+    let [a] = testbed.cluster(&[]);
+    let mut client = Wire::new(a.http_stream());
+    client.send("PUT /kv/k HTTP/1.1\r\nhost: h\r\ncontent-length: 100\r\n\r\nonly this");
+    client.stream().shutdown(Shutdown::Write).expect("the connection can be closed for writing");
+    let answer = std::io::read_to_string(client.stream()).expect("the response is readable");
     assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("the body ended early"), "{answer}");
     a.wait_for_metric("swimring_http_refused_total", &[("reason", "body_cut_off")], 1);
     assert_eq!(a.get("k"), None);
@@ -486,15 +428,14 @@ fn a_body_that_ends_early_is_refused_and_stores_nothing() {
 #[test]
 fn a_damaged_or_foreign_state_file_is_set_aside_and_logged() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    wait_for_agreement(&[&a], 1);
+    let [a] = testbed.cluster(&[]);
     for (name, content) in [
         ("b", b"{\"id\":\"00".to_vec()),
         ("c", std::fs::read(testbed.path_to("a/state/state.json")).expect("a has stored its state")),
     ] {
-        testbed.issue("ca", name, name, "2");
+        testbed.identity(name);
         std::fs::create_dir(testbed.path_to(&format!("{name}/state"))).expect("the directory can be created");
-        std::fs::write(testbed.path_to(&format!("{name}/state/state.json")), content).expect("the file is writable");
+        testbed.write(&format!("{name}/state/state.json"), content);
         let node = testbed.start(name, &[&a]);
         node.wait_for_log("the state could not be used and was set aside");
         node.wait_for_metric("swimring_findings_total", &[("kind", "state_unusable")], 1);
@@ -509,17 +450,12 @@ fn a_damaged_or_foreign_state_file_is_set_aside_and_logged() {
 #[ignore = "slow"]
 fn two_nodes_with_copies_of_one_state_directory_never_share_an_incarnation() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let mut b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, mut b] = testbed.cluster(&[]);
     let copied = std::fs::read(testbed.path_to("b/state/state.json")).expect("b has stored its state");
-    std::fs::create_dir(testbed.path_to("copy")).expect("the directory can be created");
-    std::fs::write(testbed.path_to("copy/state.json"), &copied).expect("the file is writable");
+    std::fs::create_dir(testbed.path_to("other-state")).expect("the directory can be created");
+    testbed.write("other-state/state.json", &copied);
     // While b is alive, a process with the copy is refused.
-    let seeds = std::slice::from_ref(&a.gossip);
-    let mut duplicate = testbed
-        .start_with("b", "duplicate", seeds, &["--state", &testbed.path_to("copy")])
-        .expect("the node starts before it is refused");
+    let mut duplicate = start_second_b(&testbed, "duplicate", &a);
     assert_eq!(duplicate.wait_for_exit(), Some(3));
     eventually("the refused name is counted", TIMEOUT, || {
         let count = |node: &Node| node.metric("swimring_membership_total", &[("kind", "name_refused")]);
@@ -533,8 +469,8 @@ fn two_nodes_with_copies_of_one_state_directory_never_share_an_incarnation() {
         wait_for_agreement(&[&a, &b], 2);
     }
     b.kill();
-    std::fs::write(testbed.path_to("copy/state.json"), &copied).expect("the file is writable");
-    let old = testbed.start_with("b", "old", seeds, &["--state", &testbed.path_to("copy")]).expect("the node starts");
+    testbed.write("other-state/state.json", &copied);
+    let old = start_second_b(&testbed, "old", &a);
     wait_for_agreement(&[&a, &old], 2);
     old.wait_for_metric("swimring_findings_total", &[("kind", "boot_raised")], 1);
 }
@@ -542,14 +478,11 @@ fn two_nodes_with_copies_of_one_state_directory_never_share_an_incarnation() {
 #[test]
 fn another_node_at_the_address_of_a_dead_member_is_not_mistaken_for_it() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let mut b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, mut b] = testbed.cluster(&[]);
     let listen = b.gossip.clone();
     b.kill();
-    testbed.issue("ca", "c", "c", "2");
     // Node c starts its own cluster at the address of b.
-    let c = testbed.start_with("c", "c", &[], &["--listen", &listen]).expect("the node starts");
+    let c = testbed.node("c", &[], &["--listen", &listen]);
     a.wait_for_state("b", "down");
     a.wait_for_nonzero_metric("swimring_dials_failed_total", &[("class", "gossip"), ("reason", "certificate")]);
     assert!(c.log().is_empty() || !c.log().contains("panicked"));
@@ -558,9 +491,7 @@ fn another_node_at_the_address_of_a_dead_member_is_not_mistaken_for_it() {
 #[test]
 fn random_datagrams_are_ignored_and_the_cluster_keeps_working() {
     let testbed = Testbed::new();
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    wait_for_agreement(&[&a, &b], 2);
+    let [a, b] = testbed.cluster(&[]);
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
     let mut noise = 0x9e37_79b9_u32;
     for size in (1..1_400).cycle().take(20_000) {

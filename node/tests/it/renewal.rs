@@ -4,10 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use swimring::{Preset, Swimring};
+use swimring::Swimring;
 use tokio::runtime::Runtime;
 
-use crate::harness::{TIMEOUT, Testbed, eventually, run, text};
+use crate::harness::pair::wait_for_members;
+use crate::harness::{TIMEOUT, Testbed, eventually, text, wait_until};
 
 /// Nodes in this process, each with its identity directory in the testbed.
 struct Nodes {
@@ -21,8 +22,7 @@ impl Nodes {
     }
 
     fn start(&self, name: &str, seed: Option<&Swimring>) -> Swimring {
-        let listen = "127.0.0.1:0".parse().expect("the address is valid");
-        let builder = Swimring::builder(self.testbed.path_to(name)).preset(Preset::Local).listen(listen);
+        let builder = self.testbed.builder(name);
         let builder = seed.into_iter().fold(builder, |builder, seed| builder.seed(seed.gossip_address().to_string()));
         self.runtime.block_on(builder.start()).expect("the node starts")
     }
@@ -32,36 +32,19 @@ impl Nodes {
     }
 
     fn write(&self, path: &str, files: &[&str]) {
-        let read = |file: &&str| std::fs::read_to_string(self.testbed.path_to(file)).expect("the file exists");
-        let content: String = files.iter().map(read).collect();
-        std::fs::write(self.testbed.path_to(path), content).expect("the file is writable");
+        let content: String = files.iter().map(|file| self.testbed.read(file)).collect();
+        self.testbed.write(path, content);
     }
-}
-
-/// Waits until `node` sees `count` members that are present.
-fn wait_for_members(node: &Swimring, count: usize) {
-    let present = |node: &Swimring| node.members().iter().filter(|member| member.state.is_present()).count();
-    eventually(&format!("{count} members"), TIMEOUT, || (present(node) == count).then_some(()));
-}
-
-fn renew(testbed: &Testbed, ca: &str, name: &str) {
-    let renewed = run(&["certs", "renew", "--ca", &testbed.path_to(ca), "--identity", &testbed.path_to(name)]);
-    assert!(renewed.status.success(), "{}", text(&renewed.stderr));
 }
 
 #[test]
 fn a_ca_is_replaced_while_its_nodes_run() {
     let nodes = Nodes::new();
     let testbed = &nodes.testbed;
-    for name in &["one", "two", "old"] {
-        testbed.issue("ca", name, name, "2");
-    }
     let one = nodes.start("one", None);
     let two = nodes.start("two", Some(&one));
     let old = nodes.start("old", Some(&one));
-    for node in [&one, &two, &old] {
-        wait_for_members(node, 3);
-    }
+    wait_for_members(&[&one, &two, &old], 3);
     assert!(!nodes.renew_identity(&one), "the node reported a renewal although no file changed");
 
     // A second CA for the same cluster. A node that trusts only the new CA cannot join yet.
@@ -73,23 +56,21 @@ fn a_ca_is_replaced_while_its_nodes_run() {
         nodes.write(&format!("{name}/ca.pem"), &["ca/ca.pem", "next/ca.pem"]);
         assert!(nodes.renew_identity(node));
         let key = std::fs::read(testbed.path_to(&format!("{name}/node.key"))).expect("the identity was issued");
-        renew(testbed, "next", name);
+        testbed.renew("next", name);
         let new = std::fs::read(testbed.path_to(&format!("{name}/node.key"))).expect("the key was renewed");
         assert_ne!(key, new, "the renewed identity has the old private key, which may be stolen");
         assert!(nodes.renew_identity(node));
     }
     nodes.write("old/ca.pem", &["ca/ca.pem", "next/ca.pem"]);
     assert!(nodes.renew_identity(&old));
-    wait_for_members(&new, 4);
+    wait_for_members(&[&new], 4);
 
     // The old CA is removed, and with it the node whose certificate only that CA has signed.
     for (name, node) in [("one", &one), ("two", &two)] {
         nodes.write(&format!("{name}/ca.pem"), &["next/ca.pem"]);
         assert!(nodes.renew_identity(node));
     }
-    for node in [&one, &two, &new] {
-        wait_for_members(node, 3);
-    }
+    wait_for_members(&[&one, &two, &new], 3);
     let down =
         one.members().into_iter().find(|member| !member.state.is_present()).expect("the excluded node is still listed");
     assert_eq!(down.record.profile().name, *old.name());
@@ -116,7 +97,7 @@ fn a_node_keeps_its_identity_when_the_new_one_is_invalid() {
     assert!(!nodes.renew_identity(&one));
 
     let two = nodes.start("two", Some(&one));
-    wait_for_members(&two, 2);
+    wait_for_members(&[&two], 2);
 }
 
 #[test]
@@ -124,16 +105,16 @@ fn a_node_keeps_its_identity_when_the_new_one_is_invalid() {
 fn an_expired_certificate_is_reported_and_replaced_on_sighup() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");
-    testbed.replace_certificate("ca", "test", "a", "a", Duration::from_secs(8));
+    testbed.replace_certificate("a", "test", Duration::from_secs(8));
     let a = testbed.start("a", &[]);
     let health = || a.admin_get("/health").expect("the node answers");
-    eventually("the health page reports the expired certificate", TIMEOUT, || {
-        health()["missing"].to_string().contains("has expired").then_some(())
+    wait_until("the health page reports the expired certificate", || {
+        health()["missing"].to_string().contains("has expired")
     });
     a.wait_for_log("the certificate has expired");
-    renew(&testbed, "ca", "a");
+    testbed.renew("ca", "a");
     a.signal(Signal::HUP);
-    eventually("the node uses the renewed certificate", TIMEOUT, || (health()["ready"] == true).then_some(()));
+    wait_until("the node uses the renewed certificate", || health()["ready"] == true);
 }
 
 #[test]
@@ -143,9 +124,9 @@ fn sighup_reloads_the_identity_and_updates_its_metrics() {
     let expires = || a.metric("swimring_certificate_expiration_timestamp_seconds", &[]);
     let before =
         eventually("the metric shows when the certificate expires", TIMEOUT, || Some(expires()).filter(|end| *end > 0));
-    renew(&testbed, "ca", "a");
+    testbed.renew("ca", "a");
     a.signal(Signal::HUP);
-    eventually("the metric shows when the renewed certificate expires", TIMEOUT, || (expires() > before).then_some(()));
+    wait_until("the metric shows when the renewed certificate expires", || expires() > before);
     std::fs::remove_file(testbed.path_to("a/ca.pem")).expect("the file exists");
     a.signal(Signal::HUP);
     a.wait_for_metric("swimring_findings_total", &[("kind", "identity_unusable")], 1);
@@ -158,14 +139,14 @@ fn only_a_ca_that_the_identity_trusts_can_renew_it() {
     testbed.create_ca("next", "test");
     testbed.create_ca("other", "another");
     let refused = |ca: &str| {
-        let renewed = run(&["certs", "renew", "--ca", &testbed.path_to(ca), "--identity", &testbed.path_to("one")]);
+        let renewed = testbed.try_renew(ca, "one");
         assert!(!renewed.status.success());
         text(&renewed.stderr)
     };
     assert!(refused("next").contains("add its certificate there first"));
     assert!(refused("other").contains("is for cluster test, but the authority is for another"));
-    // The owner of an identity directory could replace `node.key` by a symbolic link, to make the CA's user overwrite its
-    // target.
+    // The owner of an identity directory could replace `node.key` by a symbolic link, to make the CA's user overwrite
+    // its target.
     let key = testbed.path_to("one/node.key");
     let kept = testbed.path_to("one/kept.key");
     let secret = testbed.path_to("ca/ca.key");
@@ -176,7 +157,7 @@ fn only_a_ca_that_the_identity_trusts_can_renew_it() {
     assert_eq!(std::fs::read(&secret).expect("the file exists"), held);
     std::fs::rename(&kept, &key).expect("the key can be moved back");
     let before = std::fs::read(testbed.path_to("one/node.pem")).expect("the file exists");
-    renew(&testbed, "ca", "one");
+    testbed.renew("ca", "one");
     assert_ne!(std::fs::read(testbed.path_to("one/node.pem")).expect("the file exists"), before);
     assert!(!Path::new(&testbed.path_to("one/node.pem.new")).exists());
 }

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
-use crate::example::program;
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, swimring, text, wait_for_agreement};
+use crate::harness::example::program;
+use crate::harness::process::assert_fails;
+use crate::harness::{Process, TIMEOUT, Testbed, eventually, run, swimring, text, wait_for_agreement, wait_until};
 
-/// Logs its start and its end, and holds a lock on its shard meanwhile, as do the processes that it starts. The system frees the lock
-/// however they end. macOS has no `flock` command, but it has Perl.
+/// Logs its start and its end, and holds a lock on its shard meanwhile, as do the processes that it starts. The system
+/// frees the lock however they end. macOS has no `flock` command, but it has Perl.
 const WORKER: &str = r#"
     exec 9>"$0.$SWIMRING_SHARD"
     if command -v flock >/dev/null; then
@@ -22,29 +23,12 @@ const WORKER: &str = r#"
     echo "start $SWIMRING_SHARD $1 $SWIMRING_FENCE" >>"$0"
     sleep 1000 & wait"#;
 
-/// A process of `swimring run` or of the example, which is killed at the end of the test.
-struct Runner(Child);
-
-impl Drop for Runner {
-    fn drop(&mut self) {
-        _ = self.0.kill();
-        _ = self.0.wait();
-    }
-}
-
-impl Runner {
-    /// Runs `script` beside the node `name`. It gets the path of the log, and that name.
-    fn start(testbed: &Testbed, name: &str, options: &[&str], script: &str) -> Self {
-        let mut command = swimring();
-        command.args(["run", "--admin", &testbed.path_to(&format!("{name}.sock"))]).args(options);
-        command.args(["--", "sh", "-c", script, &testbed.path_to("runs"), name]);
-        Self(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().expect("the process starts"))
-    }
-
-    fn stop(mut self) {
-        kill_process(Pid::from_child(&self.0), Signal::TERM).expect("the process runs");
-        assert!(eventually("`run` ends", TIMEOUT, || self.0.try_wait().ok().flatten()).success());
-    }
+/// Runs `script` beside the node `name`. It gets the path of the log, and that name.
+fn start_runner(testbed: &Testbed, name: &str, options: &[&str], script: &str) -> Process {
+    let mut command = swimring();
+    command.args(["run", "--admin", &testbed.path_to(&format!("{name}.sock"))]).args(options);
+    command.args(["--", "sh", "-c", script, &testbed.path_to("runs"), name]);
+    Process::spawn(command.stdin(Stdio::null()).stderr(Stdio::null()))
 }
 
 fn lines(testbed: &Testbed) -> Vec<String> {
@@ -74,14 +58,6 @@ fn wait_for_owners(testbed: &Testbed, expected: &[&str]) {
     });
 }
 
-fn start_three(testbed: &Testbed) -> [Node; 3] {
-    let a = testbed.start("a", &[]);
-    let b = testbed.start("b", &[&a]);
-    let c = testbed.start("c", &[&a]);
-    wait_for_agreement(&[&a, &b, &c], 3);
-    [a, b, c]
-}
-
 #[test]
 #[cfg(target_os = "linux")]
 fn a_process_in_another_group_ends_with_its_run() {
@@ -90,24 +66,24 @@ fn a_process_in_another_group_ends_with_its_run() {
     let lock = testbed.path.join("lock");
     let script = format!("timeout 600 flock '{}' sleep 600; exit", lock.display());
     let is_locked = || !Command::new("flock").arg("-n").arg(&lock).arg("true").status().unwrap().success();
-    for end in [Runner::stop, drop] {
-        let runner = Runner::start(&testbed, "a", &["--work", "one"], &script);
-        eventually("the shard runs", TIMEOUT, || is_locked().then_some(()));
+    for end in [|mut runner: Process| runner.stop(), drop] {
+        let runner = start_runner(&testbed, "a", &["--work", "one"], &script);
+        wait_until("the shard runs", is_locked);
         end(runner);
-        eventually("its processes have ended", TIMEOUT, || (!is_locked()).then_some(()));
+        wait_until("its processes have ended", || !is_locked());
     }
 }
 
 #[test]
 fn each_shard_has_one_process_through_a_stop_and_a_kill_of_run() {
     let testbed = Testbed::new();
-    let [a, _b, _c] = start_three(&testbed);
-    let start = |name| Runner::start(&testbed, name, &["--work", "orders", "--shards", "3"], WORKER);
+    let [a, _b, _c] = testbed.cluster(&[]);
+    let start = |name| start_runner(&testbed, name, &["--work", "orders", "--shards", "3"], WORKER);
     let _at_a = start("a");
     let at_b = start("b");
-    let at_c = start("c");
+    let mut at_c = start("c");
     wait_for_owners(&testbed, &["a", "b", "c"]);
-    let status = text(&run(&["status", "--admin", &a.admin.to_string_lossy()]).stdout);
+    let status = a.stdout(&["status"]);
     assert!(status.contains("orders"), "{status}");
 
     at_c.stop();
@@ -120,16 +96,16 @@ fn each_shard_has_one_process_through_a_stop_and_a_kill_of_run() {
 #[ignore = "it waits until dead nodes are noticed"]
 fn processes_end_before_others_start_if_their_node_is_paused_or_killed() {
     let testbed = Testbed::new();
-    let [mut a, b, mut c] = start_three(&testbed);
+    let [mut a, b, mut c] = testbed.cluster(&[]);
     let runners =
-        ["a", "b", "c"].map(|name| Runner::start(&testbed, name, &["--work", "orders", "--shards", "6"], WORKER));
+        ["a", "b", "c"].map(|name| start_runner(&testbed, name, &["--work", "orders", "--shards", "6"], WORKER));
     wait_for_owners(&testbed, &["a", "a", "b", "b", "c", "c"]);
     b.signal(Signal::STOP);
     wait_for_owners(&testbed, &["a", "a", "a", "c", "c", "c"]);
     b.signal(Signal::CONT);
     wait_for_owners(&testbed, &["a", "a", "b", "b", "c", "c"]);
     // The locks are free only if the guard has killed the processes.
-    kill_process(Pid::from_child(&runners[0].0), Signal::STOP).expect("the process runs");
+    runners[0].signal(Signal::STOP);
     a.kill();
     wait_for_owners(&testbed, &["b", "b", "b", "c", "c", "c"]);
     c.kill();
@@ -139,18 +115,18 @@ fn processes_end_before_others_start_if_their_node_is_paused_or_killed() {
 #[test]
 #[ignore = "it watches a job for half a minute"]
 fn a_job_runs_once_in_each_second_through_a_rolling_deploy() {
-    const NAMES: [&str; 3] = ["a", "b", "c"];
+    let names = ["a", "b", "c"];
     let testbed = Testbed::new();
-    let mut nodes = Vec::from(start_three(&testbed));
+    let mut nodes = Vec::from(testbed.cluster::<3>(&[]));
     let job = r#"sleep 0.5; echo "$SWIMRING_DUE_MS" >>"$0""#;
-    let start = |name| Runner::start(&testbed, name, &["--work", "report", "--every", "1s"], job);
-    let mut runners = Vec::from(NAMES.map(start));
+    let start = |name| start_runner(&testbed, name, &["--work", "report", "--every", "1s"], job);
+    let mut runners = Vec::from(names.map(start));
     let wait_for_runs = || {
         let count = lines(&testbed).len();
-        eventually("the job runs", TIMEOUT, || (lines(&testbed).len() >= count + 3).then_some(()));
+        wait_until("the job runs", || lines(&testbed).len() >= count + 3);
     };
     wait_for_runs();
-    for name in NAMES.into_iter().cycle().take(6) {
+    for name in names.into_iter().cycle().take(6) {
         let mut node = nodes.remove(0);
         node.signal(Signal::TERM);
         runners.remove(0).stop();
@@ -177,13 +153,13 @@ fn the_job_of_a_rust_program_runs_once_in_each_second_through_a_rolling_deploy()
         let mut command = Command::new(program("workers"));
         command.env("SWIMRING_TOKEN", &token).env("XDG_STATE_HOME", &testbed.path).arg(format!("w{number}"));
         command.args(after("127.0.0.1:").last().map(|port| format!("127.0.0.1:{port}")));
-        let worker = Runner(command.stdout(output.expect("the file opens")).spawn().expect("the process starts"));
-        eventually("it listens", TIMEOUT, || (after("127.0.0.1:").len() > number).then_some(()));
+        let worker = Process::spawn(command.stdout(output.expect("the file opens")));
+        wait_until("it listens", || after("127.0.0.1:").len() > number);
         let count = after("report ").len();
-        eventually("the job runs", TIMEOUT, || (after("report ").len() >= count + 2).then_some(()));
+        wait_until("the job runs", || after("report ").len() >= count + 2);
         worker
     };
-    let mut workers: Vec<Runner> = (0..3).map(start).collect();
+    let mut workers: Vec<Process> = (0..3).map(start).collect();
     for number in 3..12 {
         workers.remove(0).stop();
         workers.push(start(number));
@@ -206,7 +182,6 @@ fn mistakes_are_refused_at_once_with_their_cause() {
         (&["--work", "my orders", "--", "true"], "is not a name for work"),
     ] {
         let output = run(&[&["run", "--admin", &admin], arguments].concat());
-        assert_eq!(output.status.code(), Some(2), "{arguments:?}");
-        assert!(text(&output.stderr).contains(cause), "{}", text(&output.stderr));
+        assert_fails(&output, 2, cause);
     }
 }

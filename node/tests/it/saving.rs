@@ -1,21 +1,18 @@
 //! `swimring node --save` in real processes. `tests/kit/full_stops.rs` stops nodes under load.
 
 use std::fs;
-use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, text, wait_for_agreement};
-use crate::redis::talk;
+use crate::harness::http::Wire;
+use crate::harness::node::stop_all;
+use crate::harness::redis::{served, talk};
+use crate::harness::testbed::start_all;
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, text, wait_for_agreement, wait_until};
 
 /// The command for the node `name`, which saves in `directory`.
 fn command(testbed: &Testbed, name: &str, directory: &str, seeds: &[&Node], more: &[&str]) -> Command {
-    if !testbed.path.join(name).exists() {
-        testbed.issue("ca", name, name, "2");
-    }
     let seeds: Vec<String> = seeds.iter().map(|seed| seed.gossip.clone()).collect();
     let saving = ["--save", &testbed.path_to(directory), "--redis", "127.0.0.1:0", "--metrics", "127.0.0.1:0"];
     testbed.node_command(name, name, &seeds, &[&saving, more].concat())
@@ -23,31 +20,21 @@ fn command(testbed: &Testbed, name: &str, directory: &str, seeds: &[&Node], more
 
 /// Starts the node `name`, which saves in `name.saved`.
 fn start(testbed: &Testbed, name: &str, seeds: &[&Node]) -> Node {
-    let log = testbed.path.join(format!("{name}.log"));
-    Node::start(command(testbed, name, &format!("{name}.saved"), seeds, &[]), log.clone())
-        .unwrap_or_else(|| panic!("{name} does not start: {:?}", fs::read_to_string(log)))
+    testbed.spawn(name, command(testbed, name, &format!("{name}.saved"), seeds, &[]))
 }
 
-fn start_all(testbed: &Testbed) -> [Node; 3] {
-    let a = start(testbed, "alpha", &[]);
-    let b = start(testbed, "bravo", &[&a]);
-    let c = start(testbed, "charlie", &[&a]);
-    [a, b, c]
+fn start_three(testbed: &Testbed) -> [Node; 3] {
+    start_all(["alpha", "bravo", "charlie"], |name, seeds| start(testbed, name, seeds))
 }
 
 /// Three nodes with the keys `0` to `49`, each with itself as its value.
 fn filled(testbed: &Testbed) -> [Node; 3] {
-    let nodes = start_all(testbed);
+    let nodes = start_three(testbed);
     wait_for_agreement(&nodes.each_ref(), 3);
-    assert!(admin(&nodes[0], &["check", "--wait", "20"]).status.success());
+    assert!(nodes[0].run(&["check", "--wait", "20"]).status.success());
     let sets: String = (0..50).map(|key| format!("SET {key} {key}\n")).collect();
     assert_eq!(served(&nodes[0], &sets), vec!["+OK"; 50].join(" "));
     nodes
-}
-
-/// The first answers to `commands` that are not `LOADING`.
-pub(crate) fn served(node: &Node, commands: &str) -> String {
-    eventually("the node serves", TIMEOUT, || Some(talk(node, commands)).filter(|answer| !answer.contains("-LOADING")))
 }
 
 #[track_caller]
@@ -57,23 +44,18 @@ fn assert_filled(node: &Node) {
     assert_eq!(served(node, &gets), values.join(" "), "{}", node.log());
 }
 
-pub(crate) fn admin(node: &Node, arguments: &[&str]) -> Output {
-    run(&[arguments, &["--admin", &node.admin.to_string_lossy()]].concat())
-}
-
 /// Waits until `swimring status` reports the problem `code`, and returns its text for people.
 fn wait_for_problem(node: &Node, code: &str) -> String {
-    eventually(code, TIMEOUT, || has_problem(node, code).then_some(()));
-    text(&admin(node, &["status"]).stdout)
+    wait_until(code, || has_problem(node, code));
+    node.stdout(&["status"])
 }
 
 fn has_problem(node: &Node, code: &str) -> bool {
-    text(&admin(node, &["status", "--json"]).stdout).contains(&format!("\"{code}\""))
+    node.stdout(&["status", "--json"]).contains(&format!("\"{code}\""))
 }
 
 fn readiness(node: &Node) -> u16 {
-    let stream = TcpStream::connect(node.metrics.as_ref().expect("it serves metrics")).expect("it listens");
-    http_request(stream, "GET", "/readyz", &[], b"").expect("it answers").status
+    Wire::request(node.metrics.as_ref().expect("it serves metrics"), "GET", "/readyz", &[]).status
 }
 
 /// Waits until a file of the node `name` contains `value`.
@@ -103,15 +85,6 @@ fn fill_and_kill(testbed: &Testbed) {
     fs::remove_dir_all(testbed.path.join("alpha/state")).expect("the node has a state directory");
 }
 
-pub(crate) fn stop(nodes: &mut [Node]) {
-    for node in nodes.iter() {
-        node.signal(Signal::TERM);
-    }
-    for node in nodes.iter_mut() {
-        assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log());
-    }
-}
-
 /// Expects that the node does not start, and that its message has all `parts`.
 #[track_caller]
 fn assert_refused(testbed: &Testbed, command: Command, parts: &[&str]) {
@@ -127,8 +100,8 @@ fn a_graceful_stop_of_all_nodes_loses_nothing() {
     let mut nodes = filled(&testbed);
     assert_eq!(nodes[1].put("page", "text"), 204);
     assert_eq!(talk(&nodes[2], "SET deleted 1\nDEL deleted\nSET expired 1 PX 1\nINCR n"), "+OK :1 +OK :1");
-    stop(&mut nodes);
-    let nodes = start_all(&testbed);
+    stop_all(&mut nodes);
+    let nodes = start_three(&testbed);
     for node in &nodes {
         assert_filled(node);
     }
@@ -156,7 +129,7 @@ fn a_killed_cluster_waits_for_its_nodes_and_then_serves_its_values() {
         assert_filled(node);
     }
     assert_eq!(served(&a, "GET deleted"), "$-1");
-    eventually("the node is ready", TIMEOUT, || (readiness(&a) == 200).then_some(()));
+    wait_until("the node is ready", || readiness(&a) == 200);
 }
 
 #[test]
@@ -166,10 +139,10 @@ fn an_operator_resumes_without_the_missing_nodes() {
     fill_and_kill(&testbed);
     let a = start(&testbed, "alpha", &[]);
     wait_for_problem(&a, "awaiting_nodes");
-    assert!(admin(&a, &["data", "resume"]).status.success());
+    assert!(a.run(&["data", "resume"]).status.success());
     let exists: String = (0..50).map(|key| format!("EXISTS {key}\n")).collect();
     assert!(served(&a, &exists).contains(":1"), "it serves the values that it has");
-    assert!(!admin(&a, &["data", "resume"]).status.success(), "it waits for nothing");
+    assert!(!a.run(&["data", "resume"]).status.success(), "it waits for nothing");
 
     let _others = ["bravo", "charlie"].map(|name| start(&testbed, name, &[&a]));
     eventually("the other values return", TIMEOUT, || (served(&a, &exists) == vec![":1"; 50].join(" ")).then_some(()));
@@ -183,8 +156,8 @@ fn a_node_whose_disk_fails_serves_on_and_says_so() {
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -f 256; exec \"$@\"", "sh"]);
     limited.arg(unlimited.get_program()).args(unlimited.get_args()).env_clear();
-    let mut a = Node::start(limited, testbed.path.join("a.log")).expect("the node starts");
-    eventually("the node is ready", TIMEOUT, || (readiness(&a) == 200).then_some(()));
+    let mut a = testbed.spawn("a", limited);
+    wait_until("the node is ready", || readiness(&a) == 200);
     assert_eq!(served(&a, "SET before 1"), "+OK");
     assert_eq!(a.put("large", &"x".repeat(500_000)), 204);
     let status = wait_for_problem(&a, "not_saved");
@@ -193,7 +166,7 @@ fn a_node_whose_disk_fails_serves_on_and_says_so() {
     assert_eq!(readiness(&a), 200);
 
     assert!(a.http("DELETE", "/kv/large", b"").status < 300);
-    eventually("the node saves again", TIMEOUT, || (!has_problem(&a, "not_saved")).then_some(()));
+    wait_until("the node saves again", || !has_problem(&a, "not_saved"));
     a.kill();
     let a = start(&testbed, "a", &[]);
     assert_eq!(served(&a, "MGET before meanwhile"), "*2 $1 1 $1 2");
@@ -211,7 +184,7 @@ fn two_nodes_cannot_share_a_directory() {
 #[test]
 fn a_node_refuses_a_file_as_its_directory_and_an_unknown_eviction() {
     let testbed = Testbed::new();
-    fs::write(testbed.path.join("dump.rdb"), "mine").expect("the file is writable");
+    testbed.write("dump.rdb", "mine");
     assert_refused(&testbed, command(&testbed, "a", "dump.rdb", &[], &[]), &["dump.rdb"]);
     assert_eq!(fs::read(testbed.path.join("dump.rdb")).expect("the file is still there"), b"mine");
     let unknown = command(&testbed, "a", "a.saved", &[], &["--eviction", "lru"]);
@@ -223,29 +196,18 @@ fn a_node_refuses_the_files_of_another_cluster_and_leaves_them_intact() {
     let testbed = Testbed::new();
     let a = start(&testbed, "a", &[]);
     assert_eq!(served(&a, "SET n 1"), "+OK");
-    stop(&mut [a]);
+    stop_all(&mut [a]);
     testbed.create_ca("other-ca", "other");
     testbed.issue("other-ca", "a", "stranger", "2");
     assert_refused(&testbed, command(&testbed, "stranger", "a.saved", &[], &[]), &["a.saved", "cluster.key"]);
     assert_eq!(served(&start(&testbed, "a", &[]), "GET n"), "$1 1");
 }
 
-/// Copies the files of a directory in `tests/it/golden`, and makes them private: Git does not keep the modes of secret files.
-fn copy_golden(from: &str, to: &Path) {
-    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/it/golden").join(from);
-    fs::create_dir_all(to).expect("the directory can be created");
-    for file in fs::read_dir(from).expect("the directory is part of the repository").flatten() {
-        let target = to.join(file.file_name());
-        fs::copy(file.path(), &target).expect("the file can be copied");
-        fs::set_permissions(target, fs::Permissions::from_mode(0o600)).expect("the mode can be set");
-    }
-}
-
 #[test]
 fn a_node_serves_the_values_that_the_first_format_saved() {
     let testbed = Testbed::new();
-    copy_golden("1/a", &testbed.path.join("a"));
-    copy_golden("saved-1", &testbed.path.join("a.saved"));
+    testbed.copy_golden("1/a", "a");
+    testbed.copy_golden("saved-1", "a.saved");
     let a = start(&testbed, "a", &[]);
     for (commands, answers) in [
         ("DBSIZE\nEXISTS deleted expired", ":8 :0"),
@@ -271,13 +233,8 @@ fn a_node_serves_the_values_that_the_first_format_saved() {
 fn the_first_list_of_keys_after_a_start_is_complete() {
     let testbed = Testbed::new();
     let mut nodes = filled(&testbed);
-    for node in &mut nodes {
-        node.signal(Signal::TERM);
-    }
-    for node in &mut nodes {
-        assert_eq!(node.wait_for_exit(), Some(0));
-    }
-    let nodes = start_all(&testbed);
+    stop_all(&mut nodes);
+    let nodes = start_three(&testbed);
     let keys = served(&nodes[2], "KEYS *");
     assert!(keys.starts_with("*50 "), "{keys}");
 }

@@ -5,11 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use swimring::system::{OperatingSystem, System};
 
-use crate::harness::{Node, Response, Testbed, http_request, text, wait_for_agreement};
-use crate::tokens::{ask, start, token_of};
+use crate::harness::example::profile;
+use crate::harness::http::Message;
+use crate::harness::node::stop_all;
+use crate::harness::{Node, SetOnDrop, Testbed, http_request, text, wait_for_agreement};
+use crate::tokens::{start, token_of};
 
 const CHECK_PASSES_WITHIN: Duration = Duration::from_secs(15);
 /// The pause of the client between two writes, so that it leaves the CPUs to the nodes.
@@ -17,7 +19,7 @@ const CLIENT_PAUSE: Duration = Duration::from_millis(10);
 
 /// Without optimisation, the handshakes and rings of nine new nodes are too much for two cores.
 fn join_at_once() -> usize {
-    if crate::example::profile() == "test" { 1 } else { 9 }
+    if profile() == "test" { 1 } else { 9 }
 }
 
 fn random_below(count: usize) -> usize {
@@ -48,7 +50,7 @@ impl Client {
         *self.addresses() = nodes.iter().filter_map(|node| node.http.clone()).collect();
     }
 
-    fn request(&self, method: &str, key: &str, body: &str) -> Option<Response> {
+    fn request(&self, method: &str, key: &str, body: &str) -> Option<Message> {
         let addresses = self.addresses().clone();
         let stream = TcpStream::connect(&addresses[random_below(addresses.len())]).ok()?;
         http_request(stream, method, &format!("/kv/{key}"), &[], body.as_bytes())
@@ -71,15 +73,6 @@ impl Client {
             }
         }
         results
-    }
-}
-
-/// Stops the client, also if the test fails.
-struct Stopping<'a>(&'a Client);
-
-impl Drop for Stopping<'_> {
-    fn drop(&mut self) {
-        self.0.is_stopped.store(true, Ordering::Relaxed);
     }
 }
 
@@ -114,11 +107,11 @@ impl Group {
         client.use_nodes(&self.nodes);
         wait_for_agreement(&Vec::from_iter(&self.nodes), self.nodes.len());
         let asked = &self.nodes[random_below(self.nodes.len())];
-        let (code, output) = ask(asked, &["check", "--wait", "15"]);
+        let (code, output) = asked.ask(&["check", "--wait", "15"]);
         let took = begun.elapsed();
         eprintln!("{what}: {} nodes, `check` ended after {took:.1?}", self.nodes.len());
         assert!(code == Some(0) && took < CHECK_PASSES_WITHIN, "{what}: {output}");
-        let (code, output) = ask(asked, &["status"]);
+        let (code, output) = asked.ask(&["status"]);
         assert_eq!(code, Some(0), "{what}: {output}");
     }
 
@@ -128,12 +121,7 @@ impl Group {
 
     fn stop_at_once(&mut self, count: usize) {
         let mut leaving: Vec<Node> = (0..count).map(|_| self.remove_any()).collect();
-        for node in &leaving {
-            node.signal(Signal::TERM);
-        }
-        for node in &mut leaving {
-            assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log());
-        }
+        stop_all(&mut leaving);
     }
 }
 
@@ -145,7 +133,7 @@ fn a_group_grows_from_three_nodes_to_twelve_and_shrinks_again_without_losing_a_v
     let client = Client::default();
     group.step("start", &client, |group| group.grow_to(3));
     let results = std::thread::scope(|scope| {
-        let stopping = Stopping(&client);
+        let stopping = SetOnDrop(&client.is_stopped);
         let threads = [(); 2].map(|()| scope.spawn(|| client.run()));
         while group.nodes.len() < 12 {
             group.step("grow", &client, |group| group.grow_to(group.nodes.len() + join_at_once()));

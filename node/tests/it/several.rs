@@ -7,7 +7,7 @@ use bytes::Bytes;
 use swimring::{CALLS_AT_ONCE_MAX, CallRequest, NodeId, Outcome, Request, ServiceError, Why, handler};
 use tokio::sync::mpsc;
 
-use crate::library::{Pair, id_of};
+use crate::harness::pair::{Pair, id_of};
 
 #[test]
 fn a_batch_of_calls_returns_one_outcome_per_key_in_order() {

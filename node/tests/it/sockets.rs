@@ -12,8 +12,8 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use swimring::{CallRequest, Outcome, Request, Swimring, handler};
 
-use crate::harness::{TIMEOUT, eventually};
-use crate::library::Pair;
+use crate::harness::pair::Pair;
+use crate::harness::{TIMEOUT, eventually, in_time, wait_until};
 use crate::system::WrappedSockets;
 
 /// How a broken socket behaves when it is read.
@@ -109,7 +109,7 @@ fn a_broken_socket_is_replaced_and_calls_go_on() {
             replaced()
         });
         for (from, to) in [(&pair.one, &pair.two), (&pair.two, &pair.one)] {
-            eventually("calls succeed again", TIMEOUT, || call(from, to).then_some(()));
+            wait_until("calls succeed again", || call(from, to));
         }
     }
 }
@@ -119,6 +119,6 @@ fn a_node_ends_when_the_replacement_sockets_fail_as_well() {
     let (pair, breakage) = pair(Failure::Error(ErrorKind::BrokenPipe));
     breakage.broken.store(usize::MAX, Ordering::Relaxed);
     for node in [&pair.one, &pair.two] {
-        pair.runtime.block_on(async { tokio::time::timeout(TIMEOUT, node.ended()).await }).expect("the node ends");
+        pair.runtime.block_on(in_time(node.ended()));
     }
 }

@@ -2,20 +2,20 @@
 
 use std::os::unix::net::UnixDatagram;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, swimring, text};
+use crate::harness::process::assert_fails;
+use crate::harness::{TIMEOUT, Testbed, eventually, run, swimring, text};
 
 #[test]
 fn systemd_hears_when_the_node_takes_keys_that_it_lives_and_that_it_leaves() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let path = testbed.path.join("notify.sock");
     let socket = UnixDatagram::bind(&path).expect("the socket can be bound");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout can be set");
     let mut command = testbed.node_command("a", "a", &[], &[]);
     command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "1000000");
-    let node = Node::start(command, testbed.path.join("a.log")).expect("the node prints its addresses");
+    let node = testbed.spawn("a", command);
     let wait_for = |wanted: &str| {
         eventually(wanted, TIMEOUT, || {
             let mut bytes = [0; 1_024];
@@ -26,20 +26,19 @@ fn systemd_hears_when_the_node_takes_keys_that_it_lives_and_that_it_leaves() {
     wait_for("READY=1");
     wait_for("WATCHDOG=1");
     wait_for("WATCHDOG=1");
-    kill_process(Pid::from_child(&node.process), Signal::TERM).expect("the process runs");
+    node.signal(Signal::TERM);
     wait_for("STOPPING=1");
 }
 
 #[test]
 fn a_node_reads_its_configuration_file_under_variables_and_options() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     let file = testbed.path_to("node.toml");
     let lines = ["weight = 7", "zone = \"file\"", "tag = { role = \"web\" }", "max_entries = 5"];
     std::fs::write(&file, lines.join("\r\n")).expect("the file can be written");
     let mut command = testbed.node_command("a", "a", &[], &["--config", &file, "--weight", "3"]);
     command.env("SWIMRING_ZONE", "variable");
-    let node = Node::start(command, testbed.path.join("a.log")).expect("the node prints its addresses");
+    let node = testbed.spawn("a", command);
     let members = node.admin_get("/members").expect("the node answers");
     let own = &members["members"][0];
     assert_eq!(own["weight"], 3);
@@ -68,9 +67,7 @@ fn mistakes_in_a_configuration_file_are_named_with_their_line() {
     ] {
         std::fs::write(&file, content).expect("the file can be written");
         for arguments in [&["config", "check", &file][..], &["node", "--identity", "x", "--config", &file]] {
-            let output = run(arguments);
-            assert_eq!(output.status.code(), Some(2), "{content}");
-            assert!(text(&output.stderr).contains(expected), "{content}: {}", text(&output.stderr));
+            assert_fails(&run(arguments), 2, expected);
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Nodes that join with nothing but a token and a seed.
 
-use std::fs::{self, File, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -11,7 +10,9 @@ use swimring::certs::Token;
 use swimring::system::{OperatingSystem, System};
 use swimring::{Builder, Name, Preset, Swimring};
 
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, swimring, text, wait_for_agreement};
+use crate::harness::process::outcome;
+use crate::harness::{Node, TIMEOUT, Testbed, run, swimring, text, wait_for_agreement, wait_until};
+use crate::identities::utf16;
 use crate::system::WrongClock;
 
 /// What `swimring certs token` prints for the CA in this directory.
@@ -39,18 +40,7 @@ pub(crate) fn node_command(testbed: &Testbed) -> Command {
 pub(crate) fn start(testbed: &Testbed, name: &str, configure: impl FnOnce(&mut Command) -> &mut Command) -> Node {
     let mut command = node_command(testbed);
     configure(command.env("SWIMRING_NAME", name));
-    let log = testbed.path.join(format!("{name}.log"));
-    Node::start(command, log.clone()).unwrap_or_else(|| panic!("{name} does not start: {:?}", fs::read_to_string(log)))
-}
-
-/// Runs a command to its end. Returns its exit code and everything that it has printed.
-fn outcome(command: &mut Command) -> (Option<i32>, String) {
-    let output = command.output().expect("the command runs");
-    (output.status.code(), text(&output.stdout) + &text(&output.stderr))
-}
-
-pub(crate) fn ask(node: &Node, arguments: &[&str]) -> (Option<i32>, String) {
-    outcome(swimring().args(arguments).arg("--admin").arg(&node.admin))
+    testbed.spawn(name, command)
 }
 
 /// The token in lines of 76 characters.
@@ -72,9 +62,8 @@ fn has_state(directory: &Path) -> bool {
 }
 
 fn write_private(testbed: &Testbed, file: &str, content: &[u8]) -> String {
-    let path = testbed.path_to(file);
-    fs::write(&path, content).expect("the file is writable");
-    fs::set_permissions(&path, Permissions::from_mode(0o600)).expect("the file exists");
+    let path = testbed.write(file, content);
+    testbed.set_mode(file, 0o600);
     path
 }
 
@@ -91,9 +80,8 @@ fn tokens_that_are_quoted_or_wrapped_join_a_cluster_of_identity_directories() {
     ] {
         joined.push(start(&testbed, name, |node| node.env("SWIMRING_TOKEN", form).args(["--seed", &first.gossip])));
     }
-    let for_powershell = format!("\u{feff}SWIMRING_TOKEN={}", wrapped(&token, "\r\n"));
-    let utf16: Vec<u8> = for_powershell.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let file = write_private(&testbed, "token", &utf16);
+    let for_powershell = format!("SWIMRING_TOKEN={}", wrapped(&token, "\r\n"));
+    let file = write_private(&testbed, "token", &utf16(&for_powershell));
     joined.push(start(&testbed, "file", |node| node.args(["--token-file", &file, "--seed", &first.gossip])));
     // A node with a token also admits one with a directory.
     joined.push(testbed.start("last", &[&joined[0]]));
@@ -126,7 +114,7 @@ fn a_token_that_cannot_be_used_is_refused_with_the_cause() {
         }
     }
     let open = write_private(&testbed, "open", token.as_bytes());
-    fs::set_permissions(&open, Permissions::from_mode(0o644)).expect("the file exists");
+    testbed.set_mode("open", 0o644);
     for (file, cause) in [
         (&*open, "chmod 600"),
         (&*testbed.path_to("none"), "cannot read the token file"),
@@ -142,14 +130,12 @@ fn a_node_with_the_token_of_another_cluster_is_not_let_in_and_says_why() {
     let testbed = Testbed::new();
     testbed.create_ca("other", "test");
     // The cluster's secret alone is not enough.
-    fs::copy(testbed.path_to("ca/cluster.key"), testbed.path_to("other/cluster.key")).expect("the file exists");
+    testbed.write("other/cluster.key", testbed.read("ca/cluster.key"));
     let member = start(&testbed, "member", |node| node.env("SWIMRING_TOKEN", token_of(&testbed, "ca")));
     let foreign = token_of(&testbed, "other");
     let stranger =
         start(&testbed, "stranger", |node| node.env("SWIMRING_TOKEN", &foreign).args(["--seed", &member.gossip]));
-    eventually("status names the cause", TIMEOUT, || {
-        ask(&stranger, &["status"]).1.contains("another token").then_some(())
-    });
+    wait_until("status names the cause", || stranger.ask(&["status"]).1.contains("another token"));
     assert_eq!(member.status_of("stranger"), None);
     assert_has_no_part_of(&foreign, &stranger.log());
 }
@@ -172,8 +158,8 @@ async fn a_node_with_a_wrong_clock_and_its_seed_both_name_the_clock() -> Result<
             .system(Arc::new(WrongClock { days_ahead }))
             .start()
             .await?;
-        eventually(&format!("status names a clock that is {days_ahead} days ahead"), TIMEOUT, || {
-            text(&run(&["status", "--admin", &admin]).stdout).contains(ADVICE).then_some(())
+        wait_until(&format!("status names a clock that is {days_ahead} days ahead"), || {
+            text(&run(&["status", "--admin", &admin]).stdout).contains(ADVICE)
         });
         seed.wait_for_log(ADVICE);
         node.close().await;
@@ -194,7 +180,7 @@ fn no_output_has_the_token() {
     wait_for_agreement(&[&a, &b], 2);
     b.wait_for_log("line 1 has something else than HOST:PORT");
     for node in [&a, &b] {
-        let (code, bundle) = ask(node, &["bundle"]);
+        let (code, bundle) = node.ask(&["bundle"]);
         assert_eq!(code, Some(0), "{bundle}");
         assert_has_no_part_of(&token, &bundle);
         assert_has_no_part_of(&token, &node.log());
@@ -233,7 +219,7 @@ fn a_node_is_named_after_its_host_and_keeps_its_state_by_that_name() {
         command.env("SWIMRING_TOKEN", &token);
         command
     };
-    let start_unnamed = || Node::start(unnamed(), testbed.path.join("host.log")).expect("the node starts");
+    let start_unnamed = || testbed.spawn("host", unnamed());
     let mut node = start_unnamed();
     let name =
         node.admin_get("/members").expect("the node answers")["self"].as_str().expect("it has a name").to_owned();
@@ -261,8 +247,7 @@ fn a_node_that_cannot_write_to_its_home_keeps_its_state_in_a_temporary_directory
 #[test]
 fn the_command_line_overrides_a_token_and_a_token_overrides_the_identity_of_an_image() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
-    let identity = testbed.path_to("a");
+    let identity = testbed.identity("a");
     start(&testbed, "a", |node| node.env("SWIMRING_TOKEN", "unused").args(["--identity", &identity]));
     start(&testbed, "b", |node| {
         node.env("SWIMRING_TOKEN", token_of(&testbed, "ca")).env("SWIMRING_IDENTITY", &identity)
@@ -281,7 +266,7 @@ fn a_node_on_all_addresses_waits_for_its_seed_file_and_advertises_the_address_to
     let b = std::thread::scope(|scope| {
         let starting = scope.spawn(|| start(&testbed, "b", |node| node.args(arguments)));
         let log = || fs::read_to_string(testbed.path_to("b.log")).unwrap_or_default();
-        eventually("b misses the file", TIMEOUT, || log().contains("cannot discover seeds").then_some(()));
+        wait_until("b misses the file", || log().contains("cannot discover seeds"));
         fs::write(&seeds, format!("\u{feff}# the seeds\r\n\r\n\"{}\" # a\r\n", a.gossip))
             .expect("the file is writable");
         starting.join().expect("b starts")
@@ -301,10 +286,10 @@ fn a_dead_node_with_a_token_is_only_noted_unless_more_members_are_expected() {
     wait_for_agreement(&[&a, &b, &c], 3);
     c.kill();
     wait_for_agreement(&[&a, &b], 2);
-    assert_eq!(ask(&a, &["check", "--wait", "20"]).0, Some(0));
-    let (code, status) = ask(&a, &["status"]);
+    assert_eq!(a.ask(&["check", "--wait", "20"]).0, Some(0));
+    let (code, status) = a.ask(&["status"]);
     assert!(code == Some(0) && status.starts_with("all well") && status.contains("c is dead"), "{status}");
-    let (code, status) = ask(&b, &["status"]);
+    let (code, status) = b.ask(&["status"]);
     assert!(code == Some(1) && status.starts_with("c is dead"), "{status}");
 }
 
@@ -314,14 +299,13 @@ fn the_ca_is_replaced_through_the_token_file_while_the_nodes_run() {
     write_token(&testbed, "ca", "token");
     let file = testbed.path_to("token");
     let a = start(&testbed, "a", |node| node.args(["--token-file", &file]));
-    let read = |file: &str| fs::read_to_string(testbed.path_to(file)).expect("the file exists");
     let roll_out = |ca: &str, trusted: &str| {
         fs::write(testbed.path.join(ca).join("ca.pem"), trusted).expect("the file is writable");
         write_token(&testbed, ca, "token");
         let renewals = || a.log().matches("has signed a new certificate").count();
         let before = renewals();
         a.signal(Signal::HUP);
-        eventually("the node reads the token file", TIMEOUT, || (renewals() > before).then_some(()));
+        wait_until("the node reads the token file", || renewals() > before);
     };
 
     testbed.create_ca("next", "test");
@@ -329,10 +313,10 @@ fn the_ca_is_replaced_through_the_token_file_while_the_nodes_run() {
     a.signal(Signal::HUP);
     a.wait_for_log("its cluster.key differs");
 
-    fs::copy(testbed.path_to("ca/cluster.key"), testbed.path_to("next/cluster.key")).expect("the file exists");
+    testbed.write("next/cluster.key", testbed.read("ca/cluster.key"));
     let old_token = token_of(&testbed, "ca");
-    let new = read("next/ca.pem");
-    let both = read("ca/ca.pem") + &new;
+    let new = testbed.read("next/ca.pem");
+    let both = testbed.read("ca/ca.pem") + &new;
     roll_out("ca", &both);
     roll_out("next", &both);
     roll_out("next", &new);

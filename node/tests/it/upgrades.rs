@@ -1,7 +1,8 @@
 //! Nodes of the earlier releases beside today's: mixed clusters, upgrades and rollbacks.
 //!
-//! `.ci/long releases` builds the releases that CHANGELOG.md names, and runs these tests. `SWIMRING_TEST_RELEASES` is a directory
-//! with the `swimring` program of each release, named by its number. `SWIMRING_TEST_ROOMS` has their example `rooms` likewise.
+//! `.ci/long releases` builds the releases that CHANGELOG.md names, and runs these tests. `SWIMRING_TEST_RELEASES` is a
+//! directory with the `swimring` program of each release, named by its number. `SWIMRING_TEST_ROOMS` has their example
+//! `rooms` likewise.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -9,11 +10,13 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use crate::at_owner::rooms::deploy_under_load;
-use crate::example;
-use crate::harness::{Node, PROGRAM, TIMEOUT, Testbed, eventually, text, wait_for_agreement};
-use crate::saving::{admin, served, stop};
+use crate::harness::example::program;
+use crate::harness::node::stop_all;
+use crate::harness::redis::served;
+use crate::harness::testbed::{NAMES, start_all};
+use crate::harness::{Node, PROGRAM, TIMEOUT, Testbed, eventually, wait_for_agreement};
 use crate::tokens::token_of;
-use crate::values::{Cluster, NAMES};
+use crate::values::Cluster;
 
 const FIRST: &str = "0.1.0";
 /// The first release whose values follow their keys.
@@ -52,16 +55,15 @@ impl Release {
         testbed.start_program(&self.program, name, seeds, &[])
     }
 
-    /// Starts three nodes that save their values, and serve Redis clients.
+    /// Starts three nodes that save their values, and waits until they serve Redis clients.
     fn start_saving(&self, testbed: &Testbed) -> [Node; 3] {
-        let start = |name: &str, seeds: &[&Node]| {
+        let nodes = start_all(["a", "b", "c"], |name, seeds| {
             let options = ["--save", &testbed.path_to(&format!("{name}.saved")), "--redis", "127.0.0.1:0"];
             testbed.start_program(&self.program, name, seeds, &options)
-        };
-        let a = start("a", &[]);
-        let b = start("b", &[&a]);
-        let c = start("c", &[&a]);
-        [a, b, c]
+        });
+        wait_for_agreement(&nodes.each_ref(), 3);
+        assert!(nodes[0].run(&["check", "--wait", "20"]).status.success());
+        nodes
     }
 
     /// Starts a node that joins with a token, obeys the majority rule, and saves its values.
@@ -75,19 +77,17 @@ impl Release {
         if let Some(seed) = seed {
             command.args(["--seed", &seed.gossip]);
         }
-        Node::start(command, path("log").into())
-            .unwrap_or_else(|| panic!("{name} does not start: {:?}", std::fs::read_to_string(path("log"))))
+        testbed.spawn(name, command)
     }
 }
 
 /// Writes a key of the member `owner` through `caller`, and reads it at both.
 fn assert_calls_arrive(caller: &Node, owner: &Node, owner_name: &str) {
-    let header = format!("x-swimring-owner: {owner_name}");
     let mut keys = (0..).map(|number| format!("{owner_name}-{number}"));
     let key = eventually(&format!("a key belongs to {owner_name}"), TIMEOUT, || {
         let key = keys.next()?;
         let answer = caller.http("GET", &format!("/kv/{key}"), b"");
-        (answer.status == 404 && answer.head.lines().any(|line| line == header)).then_some(key)
+        (answer.status == 404 && answer.header("x-swimring-owner") == Some(owner_name)).then_some(key)
     });
     assert_eq!(caller.put(&key, "value"), 204, "{}", caller.log());
     assert_eq!(caller.get(&key).as_deref(), Some("value"));
@@ -113,8 +113,8 @@ fn a_mixed_cluster_agrees_on_one_view_and_serves_calls_both_ways() {
     }
 }
 
-/// Upgrades three nodes from each release with copies, and rolls them back, while clients read and write. `replace` ends one
-/// node and starts it again.
+/// Upgrades three nodes from each release with copies, and rolls them back, while clients read and write. `replace`
+/// ends one node and starts it again.
 fn upgrade_and_roll_back(replace: impl Fn(&mut Cluster, &'static str, &Release)) {
     const SIZE: usize = 3;
     for earlier in Release::since(FIRST_WITH_COPIES) {
@@ -160,18 +160,14 @@ fn each_release_starts_from_the_saved_files_of_the_other() {
             println!("{} reads the files of {}", reader.number, writer.number);
             let testbed = Testbed::new();
             let mut nodes = writer.start_saving(&testbed);
-            wait_for_agreement(&nodes.each_ref(), 3);
-            assert!(admin(&nodes[0], &["check", "--wait", "20"]).status.success());
             assert_eq!(served(&nodes[0], WRITES), "+OK :1 :1 :1 :1 +OK :1");
             let keys = || (0..100).map(|key| key.to_string());
             for key in keys() {
                 assert_eq!(nodes[1].put(&key, &key), 204);
             }
-            stop(&mut nodes);
+            stop_all(&mut nodes);
 
             let nodes = reader.start_saving(&testbed);
-            wait_for_agreement(&nodes.each_ref(), 3);
-            assert!(admin(&nodes[0], &["check", "--wait", "20"]).status.success());
             assert_eq!(served(&nodes[2], READS), "$1 s :1 $1 h $1 l :1 $1 2 $-1");
             for key in keys() {
                 assert_eq!(nodes[0].get(&key), Some(key));
@@ -195,7 +191,7 @@ fn start_voters(testbed: &Testbed, releases: [&Release; 3]) -> [Node; 3] {
         let cluster = a.admin_get("/cluster")?;
         cluster["members"].as_array()?.iter().all(has_all_voters).then_some(())
     });
-    assert!(admin(&a, &["check", "--wait", "20"]).status.success());
+    assert!(a.run(&["check", "--wait", "20"]).status.success());
     [a, b, c]
 }
 
@@ -208,7 +204,7 @@ fn assert_voters_can_swap_releases(earlier: &Release, today: &Release) {
     for key in keys() {
         assert_eq!(nodes[1].put(&key, &key), 204);
     }
-    stop(&mut nodes);
+    stop_all(&mut nodes);
 
     let nodes = start_voters(&testbed, [today, earlier, today]);
     for key in keys() {
@@ -232,8 +228,7 @@ fn status_names_the_release_of_each_member_and_notes_the_mix() {
     }
     wait_for_agreement(&Vec::from_iter(&nodes), nodes.len());
 
-    let output = admin(&nodes[0], &["status", "--json"]);
-    let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", text(&output.stderr)));
+    let status = nodes[0].json(&["status"]);
     let members = status["members"].as_array().expect("the status lists members");
     for (release, name) in releases.iter().zip('a'..) {
         let member = members.iter().find(|member| member["name"] == name.to_string()).expect("each node is a member");
@@ -243,12 +238,12 @@ fn status_names_the_release_of_each_member_and_notes_the_mix() {
     assert!(problems.iter().any(|problem| problem["kind"] == "releases"), "{problems:?}");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "needs the programs of earlier releases"]
 async fn no_request_of_a_router_fails_in_an_upgrade_or_a_rollback() {
     let directory =
         PathBuf::from(std::env::var_os("SWIMRING_TEST_ROOMS").expect("SWIMRING_TEST_ROOMS names a directory"));
-    let today = example::program("rooms");
+    let today = program("rooms");
     for release in Release::since(FIRST_WITH_ROUTER) {
         let earlier = directory.join(release.number);
         deploy_under_load(&earlier, &today).await;

@@ -11,12 +11,9 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
-
+use crate::harness::testbed::NAMES;
 use crate::harness::{Node, PROGRAM, TIMEOUT, Testbed, eventually, http_request, text, wait_for_agreement};
 
-/// The names of the nodes, in the order in which they start.
-pub(crate) const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const CLIENTS: usize = 4;
 /// How many threads read all values after each step.
 const READERS: usize = 8;
@@ -185,9 +182,7 @@ impl Cluster {
     }
 
     pub(crate) fn restart(&mut self, name: &'static str) {
-        let mut node = self.remove(name);
-        node.signal(Signal::TERM);
-        assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log());
+        self.remove(name).stop();
         self.start(name);
     }
 
@@ -236,9 +231,7 @@ impl Cluster {
         }
         let admin = |cluster: &Self, path: &str| {
             let (_, node) = cluster.nodes.first().expect("there are nodes");
-            let stream =
-                std::os::unix::net::UnixStream::connect(&node.admin).expect("the admin socket accepts connections");
-            let answer = http_request(stream, "POST", path, &[], b"").expect("the node answers");
+            let answer = node.admin_http("POST", path, b"");
             assert!([200, 204].contains(&answer.status), "{}", text(&answer.body));
         };
         admin(self, "/cordon");
@@ -252,9 +245,7 @@ impl Cluster {
         admin(self, "/weigh?weight=2");
         self.agree(size + 1);
         self.check("weight");
-        let mut node = self.remove(NAMES[size]);
-        node.signal(Signal::TERM);
-        assert_eq!(node.wait_for_exit(), Some(0), "{}", node.log());
+        self.remove(NAMES[size]).stop();
         admin(self, "/weigh?weight=1");
         self.check("leave");
     }
@@ -262,8 +253,7 @@ impl Cluster {
     /// Kills a node, and starts it again without its memory.
     pub(crate) fn crash(&mut self, name: &'static str) {
         self.rest();
-        let mut node = self.remove(name);
-        node.kill();
+        self.remove(name).kill();
         for (_, other) in &self.nodes {
             other.wait_for_state(name, "down");
         }

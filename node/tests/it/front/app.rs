@@ -1,5 +1,5 @@
-//! An instance of a small application. It echoes bodies, says its name in `x-instance` and the number of the connection in `x-connection`,
-//! and adds the headers that a request has in `x-add`.
+//! An instance of a small application. It echoes bodies, says its name in `x-instance` and the number of the connection
+//! in `x-connection`, and adds the headers that a request has in `x-add`.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use super::wire::{Message, Wire};
+use crate::harness::http::{Message, Wire};
 use crate::harness::{TIMEOUT, eventually};
 
 /// The test itself answers a request with this header.

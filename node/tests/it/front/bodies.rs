@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read, Write};
 
 use super::app::{HOLD, Held};
-use super::http2::{DATA, HEADERS, PREFACE, SETTINGS, frame};
+use super::http2::{DATA, HEADERS, HELD_POST, PREFACE, SETTINGS, frame};
 use super::{Site, ask, head, hold, send};
 
 #[test]
@@ -28,13 +28,11 @@ fn a_small_form_occupies_no_instance_until_it_has_arrived() {
 #[test]
 fn an_empty_post_arrives_with_a_length() {
     let site = Site::new(1, &[]);
-    // POST, http and / from the static table of HPACK, then the authority and one more header.
-    let headers = b"\x83\x86\x84\x01\x09shop.test\x00\x06x-hold\x03yes";
     let over_http2 = |frames: &[u8]| [PREFACE.as_bytes(), &frame(SETTINGS, 0, 0, b""), frames].concat();
     for request in [
         head("POST /", &[HOLD]).into_bytes(),
-        over_http2(&frame(HEADERS, 5, 1, headers)),
-        over_http2(&[frame(HEADERS, 4, 1, headers), frame(DATA, 1, 1, b"")].concat()),
+        over_http2(&frame(HEADERS, 5, 1, HELD_POST)),
+        over_http2(&[frame(HEADERS, 4, 1, HELD_POST), frame(DATA, 1, 1, b"")].concat()),
     ] {
         let _client = send(&site.nodes[0], request);
         let Held { request, .. } = site.apps[0].held();

@@ -5,9 +5,9 @@ use std::io::Read;
 use serde_json::Value;
 
 use super::app::{DONE, HOLD};
-use super::wire::Wire;
 use super::{Site, ask, head, hold, send};
-use crate::harness::{TIMEOUT, eventually};
+use crate::harness::http::Wire;
+use crate::harness::{TIMEOUT, eventually, wait_until};
 
 const BALANCED: [&str; 3] = ["--proxy-protocol", "--trust-proxy", "127.0.0.1"];
 const VERSION_1: &[u8] = b"PROXY TCP4 192.0.2.7 127.0.0.1 40000 80\r\n";
@@ -48,12 +48,12 @@ fn a_balancer_names_the_client_and_the_client_cannot_name_another() {
 fn a_trusted_peer_has_to_send_a_proxy_header_and_no_other_peer_may() {
     let site = Site::new(1, &BALANCED);
     for preamble in [&b""[..], b"PROXY TCP4 nowhere 127.0.0.1 1 80\r\n", &VERSION_1.repeat(2), &version_2(2, 0)] {
-        assert_eq!(send_after(&site, preamble, &[]).message().status(), 400);
+        assert_eq!(send_after(&site, preamble, &[]).message().status, 400);
     }
     assert!(site.apps[0].seen().is_empty());
 
     let site = Site::new(1, &["--proxy-protocol", "--trust-proxy", "192.0.2.1"]);
-    assert_eq!(send_after(&site, VERSION_1, &[]).message().status(), 400);
+    assert_eq!(send_after(&site, VERSION_1, &[]).message().status, 400);
     assert_eq!(send_after(&site, b"", &[]).message().instance(), "a");
 }
 
@@ -65,8 +65,7 @@ fn a_client_with_too_many_connections_gets_429_and_others_are_served() {
     assert_eq!(send_after(&site, VERSION_1, &[]).message().outcome(), (429, "not_executed"));
     send_after(&site, b"PROXY TCP4 192.0.2.8 127.0.0.1 40000 80\r\n", &[]).message().instance();
     drop(first);
-    let is_served = || (send_after(&site, VERSION_1, &[]).message().status() == 200).then_some(());
-    eventually("the client may connect again", TIMEOUT, is_served);
+    wait_until("the client may connect again", || send_after(&site, VERSION_1, &[]).message().status == 200);
 }
 
 #[test]
@@ -77,7 +76,7 @@ fn a_client_that_is_turned_away_can_finish_its_request_and_gets_no_reset() {
     for (preamble, status) in [(VERSION_1, 429), (b"", 400)] {
         let mut client = send_after(&site, preamble, &["content-length: 8000000"]);
         client.send(vec![0; 8_000_000]);
-        assert_eq!(client.message().status(), status);
+        assert_eq!(client.message().status, status);
         assert_eq!(client.stream().read(&mut [0]).expect("the connection ends gracefully"), 0);
     }
 }
@@ -102,7 +101,7 @@ fn requests_and_websockets_count_against_the_client_that_a_trusted_proxy_names()
     let client = "x-forwarded-for: 192.0.2.7";
     let (mut socket, mut accepted) = hold(proxy, app, "GET /", &[WEBSOCKET[0], WEBSOCKET[1], client]);
     accepted.wire.send(format!("HTTP/1.1 101 Switching Protocols\r\n{}\r\n\r\n", WEBSOCKET.join("\r\n")));
-    assert_eq!(socket.head().unwrap().status(), 101);
+    assert_eq!(socket.head().unwrap().status, 101);
     let (mut request, mut held) = hold(proxy, app, "GET /", &[client]);
 
     for same in [client, "x-forwarded-for: 198.51.100.1, 192.0.2.7:40000, 10.0.0.1"] {

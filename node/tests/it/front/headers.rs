@@ -117,7 +117,7 @@ fn answers_to_head_and_with_204_or_304_have_no_body_whatever_they_claim() {
                 let (mut client, mut held) = hold(proxy, &site.apps[0], line, &[]);
                 held.wire.send(format!("HTTP/1.1 {status} Fine\r\nconnection: close\r\n{claim}\r\n\r\n"));
                 let answer = client.head().unwrap();
-                assert_eq!(answer.status(), status);
+                assert_eq!(answer.status, status);
                 if status == 200 {
                     assert_eq!(answer.header("content-length"), claim.strip_prefix("content-length: "));
                 }
@@ -136,7 +136,7 @@ fn the_application_decides_whether_a_client_continues() {
         let (mut client, Held { request, mut wire }) = hold(proxy, &site.apps[0], "PUT /", &headers);
         assert_eq!(request.header("expect"), Some("100-continue"));
         wire.send("HTTP/1.1 100 Continue\r\n\r\n");
-        assert_eq!(client.head().unwrap().status(), 100);
+        assert_eq!(client.head().unwrap().status, 100);
         client.send("milk");
         assert_eq!(wire.complete(request).unwrap().body, b"milk");
         wire.send(DONE);
@@ -146,7 +146,7 @@ fn the_application_decides_whether_a_client_continues() {
         held.wire.send("HTTP/1.1 413 Too Large\r\nconnection: close\r\ncontent-length: 2\r\n\r\nno");
         drop(held);
         let answer = client.message();
-        assert_eq!(answer.status(), 413);
+        assert_eq!(answer.status, 413);
         assert_eq!(&answer.body[..], b"no");
     }
 }
@@ -160,7 +160,7 @@ fn an_answer_that_comes_before_the_end_of_an_upload_reaches_the_client() {
         held.wire.bytes(13).unwrap();
         held.wire.send("HTTP/1.1 413 Too Large\r\nconnection: close\r\ncontent-length: 2\r\n\r\nno");
         drop(held);
-        assert_eq!(client.message().status(), 413);
+        assert_eq!(client.message().status, 413);
     }
 }
 

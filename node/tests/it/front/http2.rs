@@ -11,19 +11,20 @@ use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustix::process::Signal;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::time::timeout;
 
 use super::app::{HOLD, Held};
 use super::routing::log_in;
-use super::wire::Wire;
 use super::{Site, head, send};
-use crate::harness::{Node, TIMEOUT, Testbed, http_request};
+use crate::harness::http::Wire;
+use crate::harness::{Node, in_time};
+use crate::redis_tls::Issued;
 
 pub(super) const PREFACE: &str = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// POST, http and / from the static table of HPACK, then the authority and [`HOLD`].
+pub(super) const HELD_POST: &[u8] = b"\x83\x86\x84\x01\x09shop.test\x00\x06x-hold\x03yes";
 /// The kinds of frames.
 pub(super) const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
@@ -43,10 +44,6 @@ where
     sender
 }
 
-async fn soon<T>(event: impl Future<Output = T>) -> T {
-    timeout(TIMEOUT, event).await.expect("it happens in time")
-}
-
 #[tokio::test]
 async fn cookies_that_http2_has_split_find_their_session_and_arrive_as_one_header() {
     let site = Site::new(2, &["--session-cookie", "sid"]);
@@ -56,8 +53,8 @@ async fn cookies_that_http2_has_split_find_their_session_and_arrive_as_one_heade
     for cookies in [&["sid=1", pin, "theme=dark"][..], &["sid=1", "theme=dark"]] {
         let request = Request::post("http://shop.test/cart?a=b");
         let request = cookies.iter().fold(request, |request, cookie| request.header("cookie", *cookie));
-        let answer = soon(client.send_request(request.body(Full::from("milk")).unwrap())).await.unwrap();
-        assert_eq!(soon(answer.collect()).await.unwrap().to_bytes(), "milk");
+        let answer = in_time(client.send_request(request.body(Full::from("milk")).unwrap())).await.unwrap();
+        assert_eq!(in_time(answer.collect()).await.unwrap().to_bytes(), "milk");
         let seen = site.apps[1].last_seen();
         assert_eq!(seen.line, "POST /cart?a=b HTTP/1.1");
         assert_eq!(seen.header("host"), Some("shop.test"));
@@ -73,14 +70,13 @@ pub(super) fn frame(kind: u8, flags: u8, stream: u8, content: &[u8]) -> Vec<u8> 
 #[test]
 fn an_upload_whose_stream_is_reset_never_arrives_as_if_it_were_complete() {
     let site = Site::near_and_far(&[]);
-    // POST, http and / from the static table of HPACK, then the authority and one more header.
-    let headers = b"\x83\x86\x84\x01\x09shop.test\x00\x06x-hold\x03yes";
     for proxy in &site.nodes {
         // NO_ERROR and CANCEL.
         for code in [0, 8].repeat(5) {
             let mut client = send(proxy, PREFACE);
-            client
-                .send([frame(SETTINGS, 0, 0, b""), frame(HEADERS, 4, 1, headers), frame(DATA, 0, 1, b"milk")].concat());
+            client.send(
+                [frame(SETTINGS, 0, 0, b""), frame(HEADERS, 4, 1, HELD_POST), frame(DATA, 0, 1, b"milk")].concat(),
+            );
             let Held { request, mut wire } = site.apps[0].held();
             assert_eq!(wire.chunk().unwrap(), b"milk");
             client.send(frame(RESET, 0, 1, &[0, 0, 0, code]));
@@ -124,8 +120,8 @@ async fn uploads_that_their_instance_does_not_read_leave_other_requests_alone() 
         let post = || Request::post("http://shop.test/");
         let mut stall = || client.send_request(post().header(name, value).body(Full::new(endless.clone())).unwrap());
         let _stalled: Vec<_> = (0..5).map(|_| (stall(), site.apps[0].held())).collect();
-        let answer = soon(client.send_request(post().body(Full::new(large.clone())).unwrap())).await.unwrap();
-        assert!(soon(answer.collect()).await.unwrap().to_bytes() == large);
+        let answer = in_time(client.send_request(post().body(Full::new(large.clone())).unwrap())).await.unwrap();
+        assert!(in_time(answer.collect()).await.unwrap().to_bytes() == large);
     }
 }
 
@@ -135,7 +131,7 @@ async fn a_request_over_http2_inherits_no_login() {
     let mut client = speak_http2(connect(site.nodes[0].front.as_ref()).await).await;
     let mut connection_of = async |name| {
         let request = Request::get("http://shop.test/").header(name, "NTLM dXNlcg==").body(Full::default()).unwrap();
-        soon(client.send_request(request)).await.unwrap().headers()["x-connection"].clone()
+        in_time(client.send_request(request)).await.unwrap().headers()["x-connection"].clone()
     };
     let own = connection_of("authorization").await;
     assert_ne!(connection_of("x-other").await, own);
@@ -194,7 +190,7 @@ async fn grpc_site(options: &[&str]) -> Site {
 async fn a_grpc_call_streams_in_both_directions_and_ends_with_its_trailers() {
     let site = grpc_site(&[]).await;
     for proxy in &site.nodes {
-        soon(async { tokio::join!(converse(proxy), converse(proxy)) }).await;
+        in_time(async { tokio::join!(converse(proxy), converse(proxy)) }).await;
     }
 }
 
@@ -203,13 +199,13 @@ async fn a_grpc_call_whose_answer_is_not_read_leaves_other_calls_alone() {
     let site = grpc_site(&[]).await;
     let message = Bytes::from([&[0, 4, 0, 0, 0][..], &vec![0; 64 << 20]].concat());
     for proxy in &site.nodes {
-        let (stalled, _unread) = soon(begin_call(proxy)).await;
+        let (stalled, _unread) = in_time(begin_call(proxy)).await;
         stalled.send(Ok(Frame::data(message.clone()))).unwrap();
-        let (other, mut answer) = soon(begin_call(proxy)).await;
+        let (other, mut answer) = in_time(begin_call(proxy)).await;
         let mut left = 16 << 20;
         other.send(Ok(Frame::data(message.slice(..left)))).unwrap();
         while left > 0 {
-            left -= soon(answer.frame()).await.unwrap().unwrap().into_data().unwrap().len();
+            left -= in_time(answer.frame()).await.unwrap().unwrap().into_data().unwrap().len();
         }
     }
 }
@@ -219,55 +215,43 @@ async fn a_grpc_call_whose_answer_is_not_read_leaves_other_calls_alone() {
 async fn a_grpc_stream_ends_as_unavailable_when_its_instance_leaves_or_its_node_dies() {
     for (signal, proxies) in [(Signal::TERM, 0..2), (Signal::KILL, 1..2)] {
         let site = grpc_site(&["--drain", "1"]).await;
-        let calls = soon(futures_util::future::join_all(site.nodes[proxies].iter().map(begin_call))).await;
+        let calls = in_time(futures_util::future::join_all(site.nodes[proxies].iter().map(begin_call))).await;
         site.nodes[0].signal(signal);
         for (_messages, answer) in calls {
-            assert_eq!(soon(answer.collect()).await.unwrap().trailers().unwrap()["grpc-status"], "14");
+            assert_eq!(in_time(answer.collect()).await.unwrap().trailers().unwrap()["grpc-status"], "14");
         }
     }
-}
-
-/// Writes a certificate for `shop.test` and its key into one file. Returns its path, and roots that trust it.
-fn issue_certificate(testbed: &Testbed) -> (String, RootCertStore) {
-    let issued = rcgen::generate_simple_self_signed(["shop.test".to_owned()]).expect("a key can be made");
-    let file = testbed.path_to("tls.pem");
-    let mut roots = RootCertStore::empty();
-    std::fs::write(&file, issued.cert.pem() + &issued.signing_key.serialize_pem()).expect("the file is writable");
-    roots.add(issued.cert.der().clone()).expect("the certificate is valid");
-    (file, roots)
 }
 
 #[tokio::test]
 async fn a_client_with_tls_chooses_its_version_of_http_and_one_without_is_told_so() {
     let mut site = Site::new(0, &[]);
-    let (file, roots) = issue_certificate(&site.testbed);
+    let issued = Issued::new();
+    let file = site.testbed.write("tls.pem", format!("{}{}", issued.pem, issued.key));
     site.add_instance(&["--front-tls", "127.0.0.1:0", "--tls-cert", &file, "--tls-key", &file]);
     let address = site.nodes[0].front_tls.as_ref();
     let open = async |offered: &[&str]| {
-        let provider = Arc::new(swimring_runtime::transport::crypto::provider());
-        let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-        let mut config = config.with_root_certificates(roots.clone()).with_no_client_auth();
+        let mut config = issued.client_config(rustls::DEFAULT_VERSIONS);
         config.alpn_protocols = offered.iter().map(|name| name.as_bytes().into()).collect();
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-        soon(connector.connect("shop.test".try_into().unwrap(), connect(address).await)).await.unwrap()
+        in_time(connector.connect("localhost".try_into().unwrap(), connect(address).await)).await.unwrap()
     };
 
     let stream = open(&["http/1.1", "h2"]).await;
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     let request = Request::get("https://shop.test/").body(Full::default()).unwrap();
-    assert_eq!(soon(speak_http2(stream).await.send_request(request)).await.unwrap().headers()["x-instance"], "a");
+    assert_eq!(in_time(speak_http2(stream).await.send_request(request)).await.unwrap().headers()["x-instance"], "a");
 
     for offered in [&["http/1.1"][..], &[]] {
         let mut stream = open(offered).await;
         let mut answer = String::new();
         assert_eq!(stream.get_ref().1.alpn_protocol(), offered.first().map(|name| name.as_bytes()));
         stream.write_all(head("GET /", &["connection: close"]).as_bytes()).await.unwrap();
-        soon(stream.read_to_string(&mut answer)).await.unwrap();
+        in_time(stream.read_to_string(&mut answer)).await.unwrap();
         assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
     }
 
-    let plain = std::net::TcpStream::connect(address.unwrap()).unwrap();
-    assert_eq!(http_request(plain, "GET", "/", &[], b"").unwrap().status, 400);
+    assert_eq!(Wire::request(address.unwrap(), "GET", "/", &[]).status, 400);
     let seen = site.apps[0].seen();
     assert_eq!(seen.iter().map(|seen| seen.header("x-forwarded-proto")).collect::<Vec<_>>(), [Some("https"); 3]);
 }

@@ -8,14 +8,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::app::App;
 use super::head;
-use super::wire::Wire;
 use crate::harness::Testbed;
+use crate::harness::http::Wire;
 
 #[test]
 fn the_largest_settings_mean_no_limit() {
     let testbed = Testbed::new();
     let app = App::start("a");
-    testbed.issue("ca", "a", "a", "2");
     let mut settings = FrontSettings::default();
     settings.app = app.address.to_string().parse().ok();
     settings.drain = Duration::MAX;
@@ -23,7 +22,7 @@ fn the_largest_settings_mean_no_limit() {
     settings.requests_max = usize::MAX;
     settings.client_connections_max = Some(usize::MAX);
     settings.client_requests_max = Some(usize::MAX);
-    let builder = Swimring::builder(testbed.path.join("a")).listen("127.0.0.1:0".parse().unwrap());
+    let builder = Swimring::builder(testbed.identity("a")).listen("127.0.0.1:0".parse().unwrap());
     let (builder, front) = Front::attach(builder, settings);
 
     tokio::runtime::Runtime::new().unwrap().block_on(async {

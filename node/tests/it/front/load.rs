@@ -1,7 +1,7 @@
 //! Requests with a key count at the member whose instance serves them.
 
-use super::wire::Wire;
 use super::{Site, head};
+use crate::harness::http::Wire;
 use crate::harness::{TIMEOUT, eventually};
 use crate::load::wait_for_hot_key;
 

@@ -1,9 +1,7 @@
 //! NTLM and Negotiate authenticate a connection, so the proxy must not share it between clients.
 
-use rustix::process::Signal;
-
-use super::wire::Wire;
 use super::{Site, ask, head, send};
+use crate::harness::http::Wire;
 
 /// Sends a request, and returns the instance and the connection that it has reached.
 fn connection_of(client: &mut Wire, line: &str, headers: &[&str]) -> String {
@@ -41,8 +39,7 @@ fn a_client_keeps_its_login_at_each_instance_and_does_not_delay_a_deploy() {
     let own = lines.each_ref().map(|line| connection_of(&mut user, line, &["authorization: NTLM dXNlcg=="]));
     assert_eq!(lines.each_ref().map(|line| connection_of(&mut user, line, &[])), own);
 
-    site.nodes[1].signal(Signal::TERM);
-    assert_eq!(site.nodes[1].wait_for_exit(), Some(0));
+    site.nodes[1].stop();
     assert_eq!(ask(&site.nodes[0], &lines[1], &[]).instance(), "a");
 }
 

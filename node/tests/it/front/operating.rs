@@ -3,16 +3,12 @@
 use super::app::App;
 use super::routing::log_in;
 use super::{Site, ask};
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, text};
-
-fn admin(node: &Node, command: &[&str]) -> String {
-    text(&run(&[command, &["--admin", &node.admin.to_string_lossy()]].concat()).stdout)
-}
+use crate::harness::process::assert_fails;
+use crate::harness::{TIMEOUT, Testbed, eventually};
 
 #[test]
 fn a_node_with_wrong_options_exits_and_says_why() {
     let testbed = Testbed::new();
-    testbed.issue("ca", "a", "a", "2");
     for (options, reason) in [
         ("--front 127.0.0.1:0 --key cookie:sid", "use --session-cookie"),
         ("--front 127.0.0.1:0 --key path:0", "from 1 on"),
@@ -29,8 +25,7 @@ fn a_node_with_wrong_options_exits_and_says_why() {
         let mut command = testbed.node_command("a", "a", &[], &options.split(' ').collect::<Vec<_>>());
         // If the node wrongly accepts the options, it still exits at once.
         let output = command.arg("--until-stdin-closes").output().unwrap();
-        assert_eq!(output.status.code(), Some(2), "{options}");
-        assert!(text(&output.stderr).contains(reason), "{options}: {}", text(&output.stderr));
+        assert_fails(&output, 2, reason);
     }
 }
 
@@ -38,11 +33,10 @@ fn a_node_with_wrong_options_exits_and_says_why() {
 fn a_configuration_file_may_hold_flags_and_options_that_need_each_other() {
     let testbed = Testbed::new();
     let app = App::start("a");
-    testbed.issue("ca", "a", "a", "2");
     let file = testbed.path_to("node.toml");
     let options = "app-health = '/healthz'\nfront = '127.0.0.1:0'\naccess-log = true\nproxy-protocol = false";
     std::fs::write(&file, format!("app = '{}'\n{options}", app.address)).unwrap();
-    let proxy = testbed.start_with("a", "a", &[], &["--config", &file]).unwrap();
+    let proxy = testbed.node("a", &[], &["--config", &file]);
     ask(&proxy, "GET /logged", &[]).instance();
     proxy.wait_for_log("/logged");
 }
@@ -60,16 +54,16 @@ fn status_explain_and_the_metrics_show_requests_and_an_ill_application() {
     assert_eq!(["answered", "refused", "not_executed", "unknown"].map(requests), [3, 1, 0, 0]);
     assert_eq!(["near", "far"].map(|at| proxy.metric("swimring_front_routed_total", &[("route", at)])), [1, 2]);
     assert_eq!(site.nodes[1].metric("swimring_app_well", &[]), 1);
-    assert!(admin(proxy, &["explain", &key]).contains("go to the application at b"));
-    assert!(!admin(proxy, &["status", "--json"]).contains("app_ill"));
+    assert!(proxy.stdout(&["explain", &key]).contains("go to the application at b"));
+    assert!(!proxy.stdout(&["status", "--json"]).contains("app_ill"));
 
     site.apps[1].stop_listening();
     site.wait_for_health("b", "ill");
     let proxy = &site.nodes[0];
     assert_eq!(site.nodes[1].metric("swimring_app_well", &[]), 0);
-    assert!(admin(proxy, &["explain", &key]).contains("go to the application at a, because"));
+    assert!(proxy.stdout(&["explain", &key]).contains("go to the application at a, because"));
     eventually("status names the application", TIMEOUT, || {
-        let status = admin(proxy, &["status"]);
+        let status = proxy.stdout(&["status"]);
         (status.contains("application at b is ill") && status.contains("refuses connections")).then_some(())
     });
 }
@@ -78,6 +72,6 @@ fn status_explain_and_the_metrics_show_requests_and_an_ill_application() {
 fn explain_says_where_a_pin_leads() {
     let site = Site::new(2, &["--session-cookie", "sid"]);
     let session = log_in(&site.nodes[1]);
-    let explained = admin(&site.nodes[0], &["explain", session.split_once("; ").unwrap().1]);
+    let explained = site.nodes[0].stdout(&["explain", session.split_once("; ").unwrap().1]);
     assert!(explained.contains("it is a pin: its requests go to the application at b"), "{explained}");
 }

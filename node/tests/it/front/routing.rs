@@ -1,8 +1,9 @@
 //! Which instance gets a request: by its session, by its key, and when instances are unhealthy or full.
 
 use super::app::{DONE, HOLD};
-use super::{NAMES, Site, ask, head, hold, send};
+use super::{Site, ask, head, hold, send};
 use crate::harness::Node;
+use crate::harness::testbed::NAMES;
 
 const SESSIONS: [&str; 2] = ["--session-cookie", "sid"];
 

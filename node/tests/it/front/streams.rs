@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use rustix::process::Signal;
 
 use super::app::{App, DONE, Held};
-use super::wire::Wire;
 use super::{Site, ask, head, hold, send};
-use crate::harness::{Node, TIMEOUT, eventually, run, text};
+use crate::harness::http::Wire;
+use crate::harness::{Node, TIMEOUT, wait_until};
 
 const UPGRADE: [&str; 3] = ["connection: keep-alive, Upgrade", "upgrade: WebSocket", "sec-websocket-key: a2V5"];
 /// A close frame with the code 1012.
@@ -28,7 +28,7 @@ fn open_websocket(proxy: &Node, app: &App, line: &str) -> Ends {
     let headers = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-accept: b2s=";
     wire.send([format!("HTTP/1.1 101 Switching Protocols\r\n{headers}\r\n\r\n").as_bytes(), b"\x81\x02hi"].concat());
     let answer = client.head().expect("the proxy answers");
-    assert_eq!(answer.status(), 101);
+    assert_eq!(answer.status, 101);
     assert_eq!(answer.header("sec-websocket-accept"), Some("b2s="));
     assert_eq!(answer.header("connection"), Some("upgrade"));
     assert_eq!(answer.header("upgrade"), Some("websocket"));
@@ -39,7 +39,7 @@ fn open_websocket(proxy: &Node, app: &App, line: &str) -> Ends {
 fn open_events(proxy: &Node, app: &App, line: &str) -> Ends {
     let (mut client, Held { mut wire, .. }) = hold(proxy, app, line, &[]);
     wire.send("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n");
-    assert_eq!(client.head().map(|answer| answer.status()), Some(200));
+    assert_eq!(client.head().map(|answer| answer.status), Some(200));
     Ends { client, app: wire }
 }
 
@@ -184,12 +184,13 @@ fn when_a_key_moves_its_streams_end_after_the_present_frame_or_event_and_others_
         pass_event(&mut events, "lf\n\n");
         expect_clean_end(events);
     };
-    // A client has only two seconds to answer a close frame, so it waits neither for the command nor for the other proxy.
+    // A client has only two seconds to answer a close frame, so it waits neither for the command nor for the other
+    // proxy.
     std::thread::scope(|scope| {
         for of_proxy in streams {
             scope.spawn(move || expect_ends(of_proxy));
         }
-        assert!(run(&["cordon", "--admin", &site.nodes[1].admin.to_string_lossy()]).status.success());
+        assert!(site.nodes[1].run(&["cordon"]).status.success());
     });
     for proxy in &site.nodes {
         assert_eq!(ask(proxy, &line, &[]).instance(), "a");
@@ -244,7 +245,7 @@ fn a_node_that_leaves_under_load_costs_no_error_and_says_when_its_application_ma
     };
     let wait_for_load = || {
         let before = answered.load(Relaxed);
-        eventually("more answers", TIMEOUT, || (answered.load(Relaxed) > before + 50).then_some(()));
+        wait_until("more answers", || answered.load(Relaxed) > before + 50);
     };
     std::thread::scope(|scope| {
         for _ in 0..4 {
@@ -291,7 +292,7 @@ fn websockets_and_event_streams_leave_room_for_requests_and_status_names_the_lim
         let app = &site.apps[0];
         let mut sockets: Vec<Ends> = (0..7).map(|_| open_websocket(proxy, app, "GET /")).collect();
         let waiting = [&UPGRADE[..], &["accept: text/event-stream"]].map(|headers| send(proxy, head("GET /", headers)));
-        let status = text(&run(&["status", "--admin", &proxy.admin.to_string_lossy()]).stdout);
+        let status = proxy.stdout(&["status"]);
         assert!(status.contains("at a is nearly full") && status.contains("--app-max-requests"), "{status}");
         assert_eq!(app.seen().len(), sockets.len());
         assert_eq!(ask(proxy, "GET /", &[]).instance(), "a");

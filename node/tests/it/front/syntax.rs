@@ -1,4 +1,5 @@
-//! Which requests the proxy takes. These tests cover the 33 cases of h1spec, and the requests that servers disagree about.
+//! Which requests the proxy takes. These tests cover the 33 cases of h1spec, and the requests that servers disagree
+//! about.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -98,7 +99,7 @@ fn a_flawed_request_is_refused_and_nothing_from_it_on_reaches_the_application() 
         assert_eq!(second.message().instance(), "a", "{request:?}");
         second.send(format!("{request}{smuggled}"));
         for mut client in [first, pipelined, second] {
-            assert_eq!(client.message().status(), 400, "{request:?}");
+            assert_eq!(client.message().status, 400, "{request:?}");
             assert_eq!(client.rest(), "", "{request:?}");
         }
     }
@@ -116,7 +117,7 @@ fn a_head_of_60_kib_crosses_a_hop_and_the_sender_of_a_longer_one_can_read_why_no
     let long = ask_with_cookie(70 << 10);
     let huge = ask_with_cookie(1_000_000);
     assert_eq!(long.outcome(), (431, "not_executed"));
-    assert_eq!(huge.status(), 431);
+    assert_eq!(huge.status, 431);
     assert!(text(&long.body).contains("64 KiB"));
     assert_eq!(site.apps[0].seen().len(), 1);
 }

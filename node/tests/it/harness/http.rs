@@ -2,48 +2,47 @@
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::OwnedFd;
 
-use crate::harness::{TIMEOUT, text};
+use super::{TIMEOUT, text};
 
 /// A request or an answer.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Message {
-    pub(super) line: String,
+pub(crate) struct Message {
+    pub(crate) line: String,
+    /// Zero in a request.
+    pub(crate) status: u16,
     /// With names in lower case.
-    pub(super) headers: Vec<(String, String)>,
+    pub(crate) headers: Vec<(String, String)>,
     /// The names of the headers as they were sent.
-    pub(super) names: Vec<String>,
-    pub(super) body: Vec<u8>,
-    pub(super) trailers: Vec<(String, String)>,
+    pub(crate) names: Vec<String>,
+    pub(crate) body: Vec<u8>,
+    pub(crate) trailers: Vec<(String, String)>,
 }
 
 impl Message {
-    pub(super) fn status(&self) -> u16 {
-        self.line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("it is an answer")
-    }
-
-    pub(super) fn all(&self, name: &str) -> Vec<&str> {
+    pub(crate) fn all(&self, name: &str) -> Vec<&str> {
         self.headers.iter().filter(|(held, _)| held == name).map(|(_, value)| value.as_str()).collect()
     }
 
-    pub(super) fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.all(name).first().copied()
     }
 
     /// The name of the instance that has answered.
     #[track_caller]
-    pub(super) fn instance(&self) -> &str {
-        assert_eq!(self.status(), 200, "{}", text(&self.body));
+    pub(crate) fn instance(&self) -> &str {
+        assert_eq!(self.status, 200, "{}", text(&self.body));
         self.header("x-instance").expect("an instance has answered")
     }
 
     /// The status, and what the proxy says of whether the request has run.
-    pub(super) fn outcome(&self) -> (u16, &str) {
-        (self.status(), self.header("x-swimring-outcome").unwrap_or_default())
+    pub(crate) fn outcome(&self) -> (u16, &str) {
+        (self.status, self.header("x-swimring-outcome").unwrap_or_default())
     }
 }
 
-pub(super) struct Wire(BufReader<TcpStream>);
+pub(crate) struct Wire(BufReader<TcpStream>);
 
 impl Drop for Wire {
     fn drop(&mut self) {
@@ -52,47 +51,49 @@ impl Drop for Wire {
 }
 
 impl Wire {
-    pub(super) fn new(stream: TcpStream) -> Self {
+    /// Also takes a Unix socket, which is read and written by the same system calls.
+    pub(crate) fn new(socket: impl Into<OwnedFd>) -> Self {
+        let stream = TcpStream::from(socket.into());
         _ = stream.set_nodelay(true);
         _ = stream.set_read_timeout(Some(TIMEOUT));
         _ = stream.set_write_timeout(Some(TIMEOUT));
         Self(BufReader::new(stream))
     }
 
-    pub(super) fn connect(address: &str) -> Self {
-        Self::new(TcpStream::connect(address).expect("the proxy accepts connections"))
+    pub(crate) fn connect(address: &str) -> Self {
+        Self::new(TcpStream::connect(address).expect("the server accepts connections"))
     }
 
-    pub(super) fn stream(&self) -> &TcpStream {
+    pub(crate) fn stream(&self) -> &TcpStream {
         self.0.get_ref()
     }
 
     #[track_caller]
-    pub(super) fn send(&mut self, bytes: impl AsRef<[u8]>) {
+    pub(crate) fn send(&mut self, bytes: impl AsRef<[u8]>) {
         self.stream().write_all(bytes.as_ref()).expect("the other end takes the bytes");
     }
 
     #[track_caller]
-    pub(super) fn send_chunk(&mut self, chunk: &str) {
+    pub(crate) fn send_chunk(&mut self, chunk: &str) {
         self.send(format!("{:x}\r\n{chunk}\r\n", chunk.len()));
     }
 
     /// The next bytes. `None` if the connection ends before them.
     #[track_caller]
-    pub(super) fn bytes(&mut self, count: usize) -> Option<Vec<u8>> {
+    pub(crate) fn bytes(&mut self, count: usize) -> Option<Vec<u8>> {
         let mut bytes = vec![0; count];
         unless_ended(self.0.read_exact(&mut bytes)).map(|()| bytes)
     }
 
     /// Waits for the next byte, and says whether the connection has ended instead.
     #[track_caller]
-    pub(super) fn ends(&mut self) -> bool {
+    pub(crate) fn ends(&mut self) -> bool {
         unless_ended(self.0.fill_buf()).is_none_or(<[u8]>::is_empty)
     }
 
     /// All bytes until the connection ends.
     #[track_caller]
-    pub(super) fn rest(&mut self) -> String {
+    pub(crate) fn rest(&mut self) -> String {
         let mut rest = Vec::new();
         unless_ended(self.0.read_to_end(&mut rest));
         text(&rest)
@@ -115,17 +116,18 @@ impl Wire {
 
     /// The next message without its body. `None` if the connection ends first.
     #[track_caller]
-    pub(super) fn head(&mut self) -> Option<Message> {
+    pub(crate) fn head(&mut self) -> Option<Message> {
         let line = self.line()?;
         let headers = self.headers()?;
         let names = headers.iter().map(|(name, _)| name.clone()).collect();
         let headers = headers.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
-        Some(Message { line, headers, names, ..Message::default() })
+        let status = line.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0);
+        Some(Message { line, status, headers, names, ..Message::default() })
     }
 
     /// The next chunk of a body. The last one is empty, and trailers follow it. `None` if the body is cut off.
     #[track_caller]
-    pub(super) fn chunk(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn chunk(&mut self) -> Option<Vec<u8>> {
         let size = usize::from_str_radix(&self.line()?, 16).expect("a chunk begins with its size");
         let chunk = self.bytes(size)?;
         (size == 0 || self.line()?.is_empty()).then_some(chunk)
@@ -133,7 +135,7 @@ impl Wire {
 
     /// Adds its body to a head. `None` if the body is cut off.
     #[track_caller]
-    pub(super) fn complete(&mut self, mut message: Message) -> Option<Message> {
+    pub(crate) fn complete(&mut self, mut message: Message) -> Option<Message> {
         if message.header("transfer-encoding").is_none() {
             let length = message.header("content-length").map_or(0, |length| length.parse().expect("it is a number"));
             return Some(Message { body: self.bytes(length)?, ..message });
@@ -149,10 +151,42 @@ impl Wire {
     }
 
     #[track_caller]
-    pub(super) fn message(&mut self) -> Message {
+    pub(crate) fn message(&mut self) -> Message {
         let head = self.head().expect("a message arrives");
         self.complete(head).expect("its body is complete")
     }
+
+    /// Like [`http_request`], without a body. The server has to answer.
+    #[track_caller]
+    pub(crate) fn request(address: &str, method: &str, path: &str, headers: &[(&str, &str)]) -> Message {
+        let stream = TcpStream::connect(address).expect("the server accepts connections");
+        http_request(stream, method, path, headers, b"").expect("the server answers")
+    }
+}
+
+/// Sends one request, to `localhost` unless a header names another host. The body of the response is all that arrives
+/// until the connection ends. Returns `None` if there is no response.
+pub(crate) fn http_request(
+    socket: impl Into<OwnedFd>,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Option<Message> {
+    let mut head = format!("{method} {path} HTTP/1.1\r\nconnection: close\r\ncontent-length: {}\r\n", body.len());
+    if !headers.iter().any(|(name, _)| *name == "host") {
+        head += "host: localhost\r\n";
+    }
+    for (name, value) in headers {
+        head += &format!("{name}: {value}\r\n");
+    }
+    let mut wire = Wire::new(socket);
+    wire.stream().write_all((head + "\r\n").as_bytes()).ok()?;
+    // The server may refuse the body and close before it has read all of it.
+    _ = wire.stream().write_all(body);
+    let mut response = wire.head()?;
+    unless_ended(wire.0.read_to_end(&mut response.body));
+    Some(response)
 }
 
 /// `None` if the connection has ended. A timeout fails the test.
