@@ -36,31 +36,46 @@ impl Site {
         let options = options.iter().map(|option| (*option).to_owned()).collect();
         let mut site = Self { nodes: Vec::new(), apps: Vec::new(), options, testbed: Testbed::new() };
         for _ in 0..instances {
-            site.add_instance(&[]);
+            site.start_instance(&[]);
         }
+        site.wait_until_ready();
         site
     }
 
     /// One instance, and two proxies: requests at the second one cross a hop.
     fn near_and_far(options: &[&str]) -> Self {
-        let mut site = Self::new(1, options);
+        let mut site = Self::new(0, options);
+        site.start_instance(&[]);
         site.add_node(&[]);
         site
     }
 
     fn add_instance(&mut self, more: &[&str]) {
+        self.start_instance(more);
+        self.wait_until_ready();
+    }
+
+    fn add_node(&mut self, more: &[&str]) {
+        self.start_node(more);
+        self.wait_until_ready();
+    }
+
+    fn start_instance(&mut self, more: &[&str]) {
         let app = App::start(NAMES[self.nodes.len()]);
         let address = app.address.to_string();
         self.apps.push(app);
-        self.add_node(&[&["--app", &address], more].concat());
+        self.start_node(&[&["--app", &address], more].concat());
     }
 
-    /// Starts a node, and waits until all nodes know each other and all instances.
-    fn add_node(&mut self, more: &[&str]) {
+    fn start_node(&mut self, more: &[&str]) {
         let name = NAMES[self.nodes.len()];
         let common: Vec<&str> = self.options.iter().map(String::as_str).collect();
         let options = [&["--front", "127.0.0.1:0"], &common[..], more].concat();
         self.nodes.push(self.testbed.node(name, &Vec::from_iter(&self.nodes), &options));
+    }
+
+    /// Waits until all nodes know each other and all instances.
+    fn wait_until_ready(&self) {
         wait_for_agreement(&self.nodes.iter().collect::<Vec<_>>(), self.nodes.len());
         for name in &NAMES[..self.apps.len()] {
             self.wait_for_health(name, "well");
