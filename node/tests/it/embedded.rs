@@ -2,54 +2,34 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use swimring::server::admin::AdminAddress;
 use swimring::{Builder, Effect, Encoding, Map, Method, Preset, Store};
 
-use crate::example::program;
-use crate::harness::{TIMEOUT, Testbed, eventually, http_request, run, text};
+use crate::harness::example::{Example, program};
+use crate::harness::{Process, TIMEOUT, Testbed, eventually, http_request, run, text};
 
 /// A process of the example. It installs no `tracing` subscriber.
 struct Instance {
-    process: Child,
+    process: Process,
     http: String,
     gossip: String,
     /// The options that lead a command to its admin endpoint.
     admin: Vec<String>,
 }
 
-impl Drop for Instance {
-    fn drop(&mut self) {
-        _ = self.process.kill();
-        _ = self.process.wait();
-    }
-}
-
 impl Instance {
     fn start(testbed: &Testbed, name: &str, variables: &[(&str, &str)]) -> Self {
-        if !testbed.path.join(name).exists() {
-            testbed.issue("ca", name, name, "2");
-        }
         let mut command = Command::new(program("embedded"));
         command.arg("127.0.0.1:0").env_clear().envs(variables.iter().copied());
-        command.env("SWIMRING_IDENTITY", testbed.path_to(name)).env("TMPDIR", &testbed.path);
+        command.env("SWIMRING_IDENTITY", testbed.identity(name)).env("TMPDIR", &testbed.path);
         command.env("SWIMRING_LISTEN", "127.0.0.1:0").env("SWIMRING_PRESET", "local");
-        let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("the process starts");
-        let mut line = String::new();
-        let output = process.stdout.take().expect("stdout is piped");
-        BufReader::new(output).read_line(&mut line).expect("the process prints its addresses");
-        let words: Vec<&str> = line.split_whitespace().collect();
+        let Example { process, http, gossip } = Example::start(&mut command);
         let socket = testbed.path_to(&format!("{name}/state/swimring-test-{name}.sock"));
-        Self {
-            process,
-            http: words[0].trim_start_matches("http://").into(),
-            gossip: words[2].into(),
-            admin: vec!["--admin".into(), socket],
-        }
+        Self { process, http, gossip, admin: vec!["--admin".into(), socket] }
     }
 
     fn run(&self, command: &[&str]) -> Output {
@@ -76,12 +56,6 @@ impl Instance {
         let stream = TcpStream::connect(&self.http).expect("the instance listens");
         let response = http_request(stream, "POST", &format!("/trips/{trip}/{phase}"), &[], b"");
         assert_eq!(response.expect("the instance answers").status, 200);
-    }
-
-    fn stop(&mut self) {
-        kill_process(Pid::from_child(&self.process), Signal::TERM).expect("the process runs");
-        let ended = eventually("the instance ends", TIMEOUT, || self.process.try_wait().ok().flatten());
-        assert!(ended.success());
     }
 }
 
@@ -168,7 +142,7 @@ fn a_shutdown_ends_open_event_streams_and_keeps_the_values() {
     let mut stream = BufReader::new(stream);
     assert!(stream.by_ref().lines().any(|line| line.unwrap().contains("riding")));
 
-    a.stop();
+    a.process.stop();
     let mut rest = String::new();
     stream.read_to_string(&mut rest).unwrap();
     assert!(rest.ends_with("0\r\n\r\n"), "the response is complete: {rest:?}");

@@ -2,8 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::example::Example;
-pub(crate) use crate::harness::example::program;
+use crate::harness::example::{Example, program};
 use crate::harness::http::{Message, Wire};
 use crate::harness::{Testbed, text};
 
