@@ -198,8 +198,8 @@ impl Builder {
         self
     }
 
-    /// A key and a value that other members see in this node's profile. Swimring does not use them. At most 16 tags,
-    /// each with a different key of 1 to 32 printable bytes and a value of at most 128.
+    /// A key and a value that other members see in this node's profile. The front door uses `swimring.app`.
+    /// At most 16 tags, each with a different key of 1 to 32 printable bytes and a value of at most 128.
     pub fn tag(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.host.tags.push((key.into(), value.into()));
         self

@@ -45,20 +45,8 @@
 //!
 //! # Features
 //!
-//! | feature | includes | adds |
-//! |---|---|---|
-//! | `library` | | a node inside your application: membership, calls and maps |
-//! | `router` | `library` | the module `router`: each request to an axum router runs at the owner of its key |
-//! | `admin` | `library` | `Builder::admin` and the module `server`: the admin endpoint, the dashboard and readiness checks, without Lua |
-//! | `runtime` | `admin` | the Redis port, and export and import of values |
-//! | `front` | `runtime`, `router` | the module `front`: the front door, a proxy for HTTP applications |
-//! | `command` (default) | `front` | the `swimring` command |
-//! | `traces` | `library` | spans of calls and methods for OpenTelemetry |
-//! | `otlp` | `command`, `traces` | export of traces to an OpenTelemetry collector |
-//! | `library-test-kit` | `library` | the module `test_kit`: whole clusters in virtual time, without Lua and axum |
-//! | `test-kit` | `library-test-kit`, `runtime` | the test kit for applications that use `server` |
-//!
 //! Most applications need only `default-features = false, features = ["library"]`, or `["router"]` with axum.
+//! `docs/library.md` lists all features.
 //!
 //! The crates `swimring-membership`, `swimring-ring` and `swimring-forwarder` make the protocol decisions, without
 //! sockets, clocks or threads. Their types need no further dependency: import them from `swimring::membership`,
@@ -146,6 +134,8 @@ pub use {
 #[cfg(all(doctest, feature = "runtime", feature = "router"))]
 #[doc = include_str!("../../README.md")]
 #[doc = include_str!("../../docs/library.md")]
+#[doc = include_str!("../../docs/services.md")]
+#[doc = include_str!("../../docs/values.md")]
 #[doc = include_str!("../../docs/effects.md")]
 #[doc = include_str!("../../docs/work.md")]
 #[doc = include_str!("../../docs/router.md")]

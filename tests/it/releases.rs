@@ -66,9 +66,9 @@ fn the_surface_of_a_release_never_changes() {
 }
 
 #[test]
-fn a_statement_is_only_given_up_for_a_change_that_the_changelog_lists() {
-    let changelog = read("CHANGELOG.md");
-    let (_, changes) = changelog.split_once("\n## Source changes before 0.1.3").expect("the section exists");
+fn a_statement_is_only_given_up_for_a_change_that_the_manual_lists() {
+    let manual = read("docs/upgrading.md");
+    let (_, changes) = manual.split_once("\n## Source changes before 0.1.3").expect("the section exists");
     for release in Release::all() {
         // The first line is the header.
         for line in release.surface().lines().skip(1).filter(|line| line.starts_with("//")) {
@@ -77,7 +77,7 @@ fn a_statement_is_only_given_up_for_a_change_that_the_changelog_lists() {
             let statement = statement.unwrap_or_else(|| panic!("mend the product instead of: {line}"));
             let subject = statement.split("::").find(|segment| segment.starts_with(char::is_uppercase));
             let name = subject.and_then(|subject| subject.split(|letter: char| !letter.is_alphanumeric()).next());
-            assert!(name.is_some_and(|name| changes.contains(&format!("{name}`"))), "the changelog lacks {line}");
+            assert!(name.is_some_and(|name| changes.contains(&format!("{name}`"))), "the manual lacks {line}");
         }
     }
 }

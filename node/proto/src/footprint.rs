@@ -1,4 +1,4 @@
-//! The formula for the most memory that a node with a store takes. docs/operating.md states it, and docs/figures.md has the measurements.
+//! The formula for the most memory that a node with a store takes. docs/operating.md states it.
 
 use super::report::DataCounts;
 

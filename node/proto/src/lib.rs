@@ -6,7 +6,7 @@
 //! [`peers::Peers`] manages the connections of one class. [`link::Link`] manages the attempts between two processes, with
 //! a [`backlog::Backlog`] of answers and a circuit breaker.
 //!
-//! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
+//! This package is a part of [`swimring`](https://docs.rs/swimring). Only what that re-exports is stable.
 //! `DESIGN.md` in this package has the rules and their reasons.
 
 pub mod arcs;

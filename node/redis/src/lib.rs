@@ -1,6 +1,6 @@
 //! Redis clients: the protocol and its commands (`commands`), connections (`clients`), and what runs at the owners of keys.
 //!
-//! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
+//! This package is a part of [`swimring`](https://docs.rs/swimring). Only what that re-exports is stable.
 //! `DESIGN.md` in this package has the rules and their reasons.
 
 #![cfg_attr(not(feature = "clients"), allow(dead_code, reason = "parts of the commands serve only `clients`"))]

@@ -1,7 +1,7 @@
 //! The tokio tasks and threads that carry out the decisions of `swimring_proto`: gossip, calls, connections and published views.
 //! [`host::Host`] is the handle through which the layers above use them.
 //!
-//! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
+//! This package is a part of [`swimring`](https://docs.rs/swimring). Only what that re-exports is stable.
 //! `DESIGN.md` in this package has the rules and their reasons.
 
 // Each module has `cfg(unix)`, so that this is the only error on other systems.

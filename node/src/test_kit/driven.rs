@@ -1,4 +1,4 @@
-//! A whole node for a simulator that has its own clock and network, as `swimring-sim` does. Not a stable interface.
+//! A whole node for a simulator that has its own clock and network, as `swimring-sim` does.
 //!
 //! The simulator hands in datagrams and the time, and takes out the datagrams that the node has sent.
 

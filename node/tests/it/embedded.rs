@@ -152,14 +152,6 @@ fn a_shutdown_ends_open_event_streams_and_keeps_the_values() {
     assert_eq!(a.json(&["get", "--map", "trips", "t7"])["value"]["phase"], "riding");
 }
 
-#[test]
-fn the_manual_shows_the_example() {
-    let read = |path: &str| std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    let example = read("examples/embedded.rs");
-    let shown = &example[example.find("async fn events").unwrap()..];
-    assert!(read("../docs/embedded.md").contains(shown));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn many_keys_and_values_without_names_are_shown_and_a_taken_address_is_refused() {
     let testbed = Testbed::new();

@@ -1,6 +1,6 @@
 //! Values by key in the memory of the cluster: the decisions (`replica`), their driver (`store`), and maps.
 //!
-//! This package is a part of [`swimring`](https://docs.rs/swimring), and has no stable interface of its own.
+//! This package is a part of [`swimring`](https://docs.rs/swimring). Only what that re-exports is stable.
 //! `DESIGN.md` in this package has the rules and their reasons.
 
 #![cfg_attr(not(feature = "kv"), allow(dead_code, reason = "parts of it serve only `store` and `kv`"))]
