@@ -106,7 +106,16 @@ groups:
           summary: "{{ $labels.instance }}: values may be missing, because the members that had them are lost."
           runbook: "Run `swimring status`, and bring back the members that it names. If they are lost for good, run `swimring data give-up`."
 
-      # The counter may begin with its first losses, which are no increase.
+      # These two counters may begin with their first losses, which are no increase.
+      - alert: SwimringValuesLost
+        expr: >-
+          increase(swimring_value_losses_total[1h]) > 0
+          or (swimring_value_losses_total > 0 unless swimring_value_losses_total offset 1h)
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: values are lost, because all members that had them came back empty or were given up."
+          runbook: "`swimring events` names the members. Store the values again if you can."
+
       - alert: SwimringWritesLost
         expr: >-
           increase(swimring_lost_writes_total[1h]) > 0

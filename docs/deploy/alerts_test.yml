@@ -217,6 +217,18 @@ tests:
           - { labels: '{alertname="SwimringNoMajority", instance="a"}', value: 1 }
       - { expr: 'ALERTS', eval_time: 8m }
 
+  - name: a gap that ends without its values
+    interval: 1m
+    input_series:
+      - { series: 'swimring_value_losses_total{job="swimring", instance="a"}', values: "0x69 1x80" }
+    promql_expr_test:
+      - { expr: 'ALERTS', eval_time: 5m }
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 72m
+        exp_samples:
+          - { labels: '{alertname="SwimringValuesLost", instance="a"}', value: 1 }
+      - { expr: 'ALERTS', eval_time: 140m }
+
   - name: writes that lose in a merge
     interval: 1m
     input_series:

@@ -19,11 +19,45 @@ pub mod core {
 pub mod proto {
     /// Now `values::replica`.
     pub mod store {
+        pub use swimring_values::replica::compat::StoreView as Surroundings;
         pub use swimring_values::replica::{
             Access, GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, Merger, Outgoing, Progress, Replica, Replica as Store,
-            RequestOutcome as Answer, StoreConfig, StoreView as Surroundings, WatcherId, WriteOptions as Terms, cells,
-            counter, deaths, entity, entries, history, message, saving,
+            RequestOutcome as Answer, StoreConfig, WatcherId, WriteOptions as Terms,
         };
+        pub mod cells {
+            pub use swimring_values::replica::stored::cells::{Cells, Layout, numbers};
+        }
+        pub mod counter {
+            pub use swimring_values::replica::stored::counter::{COUNTER, Counter, KEYS_WITH_KINDS, Writer, join};
+        }
+        pub mod deaths {}
+        pub mod entity {
+            pub use swimring_values::replica::stored::entity::{
+                CallId, Entity, MARK, NO_NOTES, Notes, Remembered, TIMERS_MAX, Timer, is_removed, split_key,
+            };
+        }
+        pub mod entries {
+            pub use swimring_values::replica::stored::entries::{
+                COPIES_MAX, Change, Entries, Entry, Eviction, Full, KeyValue, Merged, PeerId, StoreLimits,
+                deletion_ends,
+            };
+        }
+        pub mod history {
+            pub use swimring_values::replica::stored::history::{History, Write};
+        }
+        pub mod message {
+            pub use swimring_values::replica::Told;
+            pub use swimring_values::replica::compat::{Request, decode_response};
+            pub use swimring_values::replica::moving::message::{
+                Cursor, HELD_GROUP_BYTES, HeldGroup, Response, Verdict,
+            };
+            pub use swimring_values::replica::stored::encoding::{Item, bytes_of, decode, encode, encode_long};
+        }
+        pub mod saving {
+            pub mod reading {
+                pub use swimring_values::replica::saving::reading::{Damage, LaterFormat, Reader};
+            }
+        }
     }
     pub use swimring_redis::commands as redis;
 }

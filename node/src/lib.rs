@@ -104,7 +104,7 @@ pub use {
     },
     swimring_values::map::{Copies, Encoding, KeyCursor, KeyPage, ListedKey, Map, MapError, Method, Turn, Watch},
     swimring_values::replica::DroppedTombstones,
-    swimring_values::replica::entries::{Eviction, StoreLimits},
+    swimring_values::replica::stored::entries::{Eviction, StoreLimits},
     swimring_values::store::Store,
 };
 #[doc(inline)]

@@ -63,6 +63,32 @@ fn protocol_code_uses_no_clock_randomness_or_socket() {
     }
 }
 
+#[test]
+fn no_import_runs_upwards_between_the_parts_of_the_replica() {
+    let parts: [(&str, &[&str]); 4] = [
+        ("stored", &[]),
+        ("outages", &["stored"]),
+        ("saving", &["stored", "outages"]),
+        ("moving", &["stored", "outages"]),
+    ];
+    for (part, below) in parts {
+        let folder = root().join("node/values/src/replica").join(part);
+        let is_in_part = |path: &PathBuf| path.with_extension("").starts_with(&folder) && !path.ends_with("golden.rs");
+        let files: Vec<PathBuf> = sources().into_iter().filter(is_in_part).collect();
+        assert!(!files.is_empty());
+        for path in files {
+            let text = std::fs::read_to_string(&path).expect("sources can be read");
+            let code = text.split("mod tests {").next().unwrap_or_default();
+            let depth = path.components().count() - folder.components().count();
+            let code = code.replace(&"super::".repeat(depth + 1), "crate::replica::");
+            for used in code.split("crate::replica::").skip(1) {
+                let is_allowed = below.iter().chain([&part]).any(|allowed| used.starts_with(allowed));
+                assert!(is_allowed, "{} uses {}", path.display(), used.lines().next().unwrap_or_default());
+            }
+        }
+    }
+}
+
 /// If the front door needs something of the library, others need it too.
 #[test]
 fn the_front_door_uses_only_what_the_library_exports() {

@@ -2,11 +2,11 @@
 
 #![expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use them")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::report::Report;
+use crate::report::Report;
 
 /// What a member says of itself beyond its [`Report`]. New fields go here, each with a default for the releases that lack it.
 ///
@@ -19,6 +19,9 @@ pub struct Supplement {
     /// The lost members that may have values which no present one has. Empty: its store has no gap.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gap_members: Vec<String>,
+    /// `None`: no gap of its store has ended without its values in the last ten minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_values: Option<LostValues>,
     /// `None`: no write has lost at its store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_writes: Option<LostWrites>,
@@ -141,6 +144,14 @@ pub struct MajorityReport {
     pub has_majority: bool,
     /// How many members count for a majority. 0: the cluster has not begun, or a member runs 0.1.2 or earlier.
     pub voters: usize,
+}
+
+/// Values that are gone for good, because all members that had them came back empty or were given up.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LostValues {
+    pub members: BTreeSet<String>,
+    /// Seconds since the last of these gaps has ended.
+    pub ago_s: u64,
 }
 
 /// The acknowledged writes that have lost in a merge since the process started.

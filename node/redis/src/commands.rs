@@ -25,7 +25,7 @@ pub mod table;
 
 use smallvec::SmallVec;
 use swimring_ring::KEY_BYTES_MAX;
-use swimring_values::replica::counter::KEYS_WITH_KINDS;
+use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
 
 use self::reply::Reply;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
-use swimring_values::replica::counter::KEYS_WITH_KINDS;
+use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
 use swimring_values::replica::{Access, GROUPS_LOG2};
 use swimring_values::store::Store;
 use tokio::sync::Mutex;

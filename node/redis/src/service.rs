@@ -16,19 +16,19 @@ use swimring_runtime::calls::{CallOptions, CallResponse, Calls};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_runtime::transport::system::Clock;
 use swimring_values::encode;
-use swimring_values::replica::message::encode_long;
+use swimring_values::replica::stored::encoding::encode_long;
 use swimring_values::replica::{Access, Basis};
 use swimring_values::store::{Caller, Copied, Mode, Replica, Step, Store};
 
 pub(crate) use self::shared::SharedBatch;
-use super::channels::Channels;
-use super::scripts::Runner;
+use crate::channels::Channels;
 use crate::commands::gaps::may_be_missing;
 use crate::commands::reply::Reply;
 use crate::commands::run::{Database, is_internal};
 use crate::commands::split::Command;
 use crate::commands::table::count_keys;
 use crate::commands::{inline_key, tag};
+use crate::scripts::Runner;
 
 mod shared;
 

@@ -32,9 +32,6 @@ pub trait Keeper: Send + Sync + std::fmt::Debug {
     /// Adds its gaps, its lost writes and its effects to the node's report.
     fn supplement(&self, supplement: &mut Supplement);
 
-    /// Notes that no member has reported missing copies.
-    fn note_whole(&self);
-
     /// Waits until everything is saved that has to be. Called when the node serves no more calls.
     fn close(&self) -> BoxFuture<'_, ()>;
 }

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec;
 
-use crate::replica::message::encode;
+use crate::replica::stored::encoding::encode;
 
 /// `value` is encoded as `bytes`, and decoded from them.
 #[track_caller]

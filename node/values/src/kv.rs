@@ -11,7 +11,7 @@ use swimring_runtime::service::{Request, ServiceError, Unfulfilled};
 use sync_wrapper::SyncFuture;
 
 use crate::replica::WriteOptions;
-use crate::replica::entries::Entry;
+use crate::replica::stored::entries::Entry;
 pub use crate::store::{BYTES_MAX, ENTRIES_MAX, Store, StoredData};
 use crate::store::{Mode, Step, content, stored_key};
 

@@ -21,5 +21,5 @@ pub mod store;
 /// Encodes the body of a call, or of its answer.
 #[cfg(feature = "store")]
 pub fn encode(message: &impl serde::Serialize) -> bytes::Bytes {
-    replica::message::encode(message).into()
+    replica::stored::encoding::encode(message).into()
 }

@@ -29,9 +29,9 @@ pub use self::operations::{Copied, Mode, Retry, Step};
 pub use self::reserving::Reservation;
 use self::saving::Saving;
 use self::time_of_day::DayOffset;
-use super::replica::GROUPS_LOG2;
-use super::replica::cells::Cells;
-use super::replica::entries::{Eviction, KeyValue, StoreLimits};
+use crate::replica::GROUPS_LOG2;
+use crate::replica::stored::cells::Cells;
+use crate::replica::stored::entries::{Eviction, KeyValue, StoreLimits};
 
 mod contents;
 pub(super) mod driver;
@@ -120,8 +120,6 @@ struct Held {
     version: u64,
     /// The cells that the node owns by its latest ring, and the digest of that.
     owned: Option<(u128, Arc<Cells>)>,
-    /// How often the node had lost its majority by that view.
-    lapses: u64,
     /// When the timers are looked at next.
     planned: Instant,
     /// Held while the task that sends requests is about to look for some.

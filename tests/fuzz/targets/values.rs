@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use swimring_values::replica::entity::Entity;
+use swimring_values::replica::stored::entity::Entity;
 
 fuzz_target!(|input: &[u8]| {
     let notes = Entity::of(input).notes();

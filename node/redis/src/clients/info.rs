@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_proto::report::SavingReport;
-use swimring_values::replica::entries::Eviction;
+use swimring_values::replica::stored::entries::Eviction;
 use swimring_values::store::{Store, StoredData};
 
 use super::CLIENTS_MAX;

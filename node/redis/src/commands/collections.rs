@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use swimring_membership::codec::Slice;
 use swimring_values::replica::Basis;
-use swimring_values::replica::collection::{
+use swimring_values::replica::stored::collection::{
     Collection, ELEMENT_BYTES, Edit, Element, Kind, count_elements, encode_edits, growth,
 };
-use swimring_values::replica::entries::Entry;
+use swimring_values::replica::stored::entries::Entry;
 
 use super::glob::Pattern;
 use super::inline_key;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_values::replica::entries::Entry;
+use swimring_values::replica::stored::entries::Entry;
 
 use super::inline_key;
 use super::reply::Reply;

@@ -1,7 +1,7 @@
 //! Commands on hashes: values that have fields.
 
 use swimring_membership::codec::Slice;
-use swimring_values::replica::collection::{Edit, Kind, encode_edits};
+use swimring_values::replica::stored::collection::{Edit, Kind, encode_edits};
 
 use super::collections::{count, name_of, value_of};
 use super::number::{add, float};

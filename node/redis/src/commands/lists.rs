@@ -1,7 +1,7 @@
 //! Commands on lists.
 
 use swimring_membership::codec::Slice;
-use swimring_values::replica::collection::{Collection, Edit, Kind, encode_edits};
+use swimring_values::replica::stored::collection::{Collection, Edit, Kind, encode_edits};
 
 use super::collections::{count, how_many, positions, value_of};
 use super::reply::Reply;

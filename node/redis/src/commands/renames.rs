@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swimring_values::replica::Basis;
-use swimring_values::replica::collection::count_elements;
+use swimring_values::replica::stored::collection::count_elements;
 
 use super::reply::Reply;
 use super::run::{CommandResult, Database, integer, syntax_error};

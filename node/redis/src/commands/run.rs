@@ -2,9 +2,9 @@
 
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
-use swimring_values::replica::collection::Kind;
-use swimring_values::replica::counter::Writer;
-use swimring_values::replica::entries::Entry;
+use swimring_values::replica::stored::collection::Kind;
+use swimring_values::replica::stored::counter::Writer;
+use swimring_values::replica::stored::entries::Entry;
 use swimring_values::replica::{Basis, Replica, WriteOptions};
 
 use super::parser::number;

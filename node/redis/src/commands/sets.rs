@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use swimring_membership::Rng;
 use swimring_membership::codec::Slice;
-use swimring_values::replica::collection::{Edit, Kind, encode_edits};
+use swimring_values::replica::stored::collection::{Edit, Kind, encode_edits};
 
 use super::collections::{count, how_many, name_of};
 use super::reply::Reply;

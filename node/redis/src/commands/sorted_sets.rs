@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use swimring_membership::codec::{Blob, Slice};
-use swimring_values::replica::collection::{Collection, Edit, Element, Kind, encode_edits};
+use swimring_values::replica::stored::collection::{Collection, Edit, Element, Kind, encode_edits};
 
 use self::ranges::{Bounds, By};
 use super::collections::{count, how_many, name_of};

@@ -2,8 +2,8 @@
 
 use swimring_membership::Instant;
 use swimring_values::replica::Basis;
-use swimring_values::replica::counter::{COUNTER, Counter};
-use swimring_values::replica::entries::Entry;
+use swimring_values::replica::stored::counter::{COUNTER, Counter};
+use swimring_values::replica::stored::entries::Entry;
 
 use super::expiry::{Expiry, TimeFormat};
 use super::inline_key;

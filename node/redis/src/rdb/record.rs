@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Blob, Slice};
-use swimring_values::replica::collection;
-use swimring_values::replica::counter::KEYS_WITH_KINDS;
-use swimring_values::replica::entity::MARK;
+use swimring_values::replica::stored::collection;
+use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
+use swimring_values::replica::stored::entity::MARK;
 
 use super::KEY_BYTES_MAX;
 use crate::commands::{DATABASES, tag};

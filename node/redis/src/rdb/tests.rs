@@ -7,7 +7,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use swimring_membership::codec::{self, Slice};
-use swimring_values::replica::counter::{COUNTER, Counter};
+use swimring_values::replica::stored::counter::{COUNTER, Counter};
 
 use super::record::{HASH, LIST, SET, SORTED_SET, STRING};
 use super::*;

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use crc::{Digest, Table};
 use swimring_membership::codec;
-use swimring_values::replica::counter::{COUNTER, Counter};
+use swimring_values::replica::stored::counter::{COUNTER, Counter};
 
 use super::record::{HASH, LIST, SET, SORTED_SET, STRING, strings};
 use super::{CHECKSUM, FORMAT_FIELD, FORMAT_VERSION, KeyParts, Record, VALUE_FIELD, code};

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
-use swimring_values::replica::cells::Layout;
-use swimring_values::replica::collection::{Collection, Kind, growth};
-use swimring_values::replica::counter::Writer;
-use swimring_values::replica::entries::{Change, Entry, KeyValue, PeerId};
+use swimring_values::replica::stored::cells::Layout;
+use swimring_values::replica::stored::collection::{Collection, Kind, growth};
+use swimring_values::replica::stored::counter::Writer;
+use swimring_values::replica::stored::entries::{Change, Entry, KeyValue, PeerId};
 use swimring_values::replica::{self, Basis, StoreConfig, WriteOptions};
 use swimring_values::store::{Replica, Store};
 

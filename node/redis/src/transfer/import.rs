@@ -10,12 +10,12 @@ use swimring_proto::view::View;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::Host;
-use swimring_runtime::service::{Entry, Request, ServiceError, handler};
+use swimring_runtime::service::{Entry, HandlerError, Request};
 use swimring_values::encode;
-use swimring_values::replica::collection::count_elements;
-use swimring_values::replica::counter::KEYS_WITH_KINDS;
-use swimring_values::replica::entity::{Entity, Notes, is_removed};
-use swimring_values::replica::entries::COPIES_MAX;
+use swimring_values::replica::stored::collection::count_elements;
+use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
+use swimring_values::replica::stored::entity::{Entity, Notes, is_removed};
+use swimring_values::replica::stored::entries::COPIES_MAX;
 use swimring_values::replica::{Access, Basis, WriteOptions};
 use swimring_values::store::{Copied, Replica, Store, content};
 
@@ -67,10 +67,10 @@ pub(crate) fn service(store: Store) -> Entry {
             for copied in copies {
                 copied.wait().await?;
             }
-            Ok::<_, ServiceError>(encode(&verdicts))
+            Ok::<_, HandlerError>(encode(&verdicts))
         }
     };
-    Entry::new(handler(answer)).uncounted()
+    Entry::built_in(answer).uncounted()
 }
 
 async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<(Vec<Option<Verdict>>, Vec<Copied>)> {

@@ -95,11 +95,6 @@ impl Host {
             // Nodes with a token come and go, so none is missed unless the operator expects more, or its values are gone with it.
             situation.expected = expected.max(situation.members.len());
         }
-        if let Some(keeper) = self.keeper()
-            && situation.has_all_copies()
-        {
-            keeper.note_whole();
-        }
         let supplements = [first.supplements, second.supplements, own.supplements].into_iter().flatten();
         Survey::new(&view, situation, supplements.collect())
     }

@@ -364,6 +364,11 @@ pub fn lost_writes(count: u64) {
     counter!(LOST_WRITES).increment(count);
 }
 
+/// Counts gaps that have ended without their values.
+pub fn value_losses(count: u64) {
+    counter!(VALUE_LOSSES).increment(count);
+}
+
 /// Notes how many tombstones the store has dropped while a missing member needed them.
 #[doc(hidden)]
 pub fn observe_dropped_tombstones(total: u64) {

@@ -1,5 +1,11 @@
 //! What checks need of a store beyond [`Map`](crate::Map): which node holds which version, and counters.
 
+use swimring_values::replica::stored::counter::{COUNTER, Counter, join};
+use swimring_values::replica::stored::entries::Entry;
+use swimring_values::replica::{Access, Progress};
+
+use crate::Swimring;
+
 #[cfg(feature = "runtime")]
 use std::time::Duration;
 
@@ -11,13 +17,9 @@ use swimring_redis::commands::reply::Reply;
 use swimring_redis::service::{Batch, BatchReplies, SERVICE};
 #[cfg(feature = "runtime")]
 use swimring_runtime::typed::CallError;
-use swimring_values::replica::counter::{COUNTER, Counter, join};
-use swimring_values::replica::entries::Entry;
-use swimring_values::replica::{Access, Progress};
 
 #[cfg(feature = "runtime")]
 use crate::CallRequest;
-use crate::Swimring;
 
 /// A key of a map, or of a counter.
 #[derive(Clone, Debug)]
@@ -40,7 +42,7 @@ impl Key {
     /// A key of a map.
     pub fn of_map(map: &str, name: String) -> Self {
         let mut stored = swimring_values::store::stored_key(map, name.as_bytes());
-        stored[0] |= swimring_values::replica::entity::MARK;
+        stored[0] |= swimring_values::replica::stored::entity::MARK;
         Self { stored, name }
     }
 

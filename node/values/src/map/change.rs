@@ -14,11 +14,11 @@ use super::turn::NewTimer;
 use super::wire::{Action, Failure, Operation, Reply};
 use crate::encode;
 use crate::replica::WriteOptions;
-use crate::replica::counter::Writer;
-use crate::replica::entity::{CallId, Entity, Notes, Remembered, TIMERS_MAX, Timer};
-use crate::replica::entries::KeyValue;
-use crate::replica::history;
-use crate::replica::outbox::Outbox;
+use crate::replica::stored::counter::Writer;
+use crate::replica::stored::entity::{CallId, Entity, Notes, Remembered, TIMERS_MAX, Timer};
+use crate::replica::stored::entries::KeyValue;
+use crate::replica::stored::history;
+use crate::replica::stored::outbox::Outbox;
 use crate::store::content_with_head;
 
 mod effects;

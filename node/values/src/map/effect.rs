@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use swimring_ring::KeyHash;
 
 use super::{Encoding, Method};
-use crate::replica::outbox::EffectNumber;
+use crate::replica::stored::outbox::EffectNumber;
 
 /// The name of an effect of values `V`, which takes an argument `A`: something that has to happen outside the value after a method
 /// has changed it. Ask for it with [`Turn::effect`](super::Turn::effect), and register its handler with `Builder::effect`.

@@ -17,8 +17,8 @@ use super::wire::{EffectStep, Reply};
 use super::{MapError, reply};
 use crate::encode;
 use crate::node::Values;
-use crate::replica::entity::split_key;
-use crate::replica::outbox::{Address, EffectNumber};
+use crate::replica::stored::entity::split_key;
+use crate::replica::stored::outbox::{Address, EffectNumber};
 use crate::store::{Replica, Store};
 
 pub(crate) const SERVICE: &str = "swimring.effects";
@@ -56,7 +56,7 @@ pub(crate) fn service(store: Store) -> Entry {
 }
 
 fn list(replica: &Replica, request: &Request, name: Option<&str>) -> Vec<FailedEffect> {
-    let failed = replica.failed_effects(request.received, name).take(LISTED_MAX);
+    let failed = replica.stored.failed_effects(request.received, name).take(LISTED_MAX);
     let described = failed.filter_map(|(entry, effect)| {
         let (map, key) = split_key(entry.content().key())?;
         Some(FailedEffect {

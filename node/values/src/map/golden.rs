@@ -9,7 +9,7 @@ use super::encoding::{Encoding, encode_failed};
 use super::inspect::{self, InspectedEffect, InspectedTimer, InspectedValue, Inspection};
 use super::wire::{Action, CopyPolicy, Delivery, EffectStep, Failure, InGap, Operation, Outcome, Policy, Reply};
 use crate::golden::assert_golden;
-use crate::replica::outbox::{Address, EffectNumber, Inquiry, Stage, StoredEffect, Task};
+use crate::replica::stored::outbox::{Address, EffectNumber, Inquiry, Stage, StoredEffect, Task};
 
 const NUMBER: EffectNumber = EffectNumber { time: 1, index: 2 };
 const SENDER: Address<'_> = Address { map: "m", key: Slice(b"k") };

@@ -25,8 +25,8 @@ use super::wire::{Action, Reply};
 use super::{Encoding, KeyCursor, KeyPage, MapError, refusal, reply};
 use crate::node::Values;
 use crate::replica::GROUPS_LOG2;
-use crate::replica::entity::{Timer, split_key};
-use crate::replica::outbox::{Outbox, Stage, StoredEffect, Task};
+use crate::replica::stored::entity::{Timer, split_key};
+use crate::replica::stored::outbox::{Outbox, Stage, StoredEffect, Task};
 use crate::store::{Mode, Replica, Step, Store};
 
 /// The key of a call is that of the value, and its body is the name of the map.

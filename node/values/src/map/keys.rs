@@ -21,7 +21,7 @@ use super::stored::{StoredKeys, version_of};
 use super::wire::{Action, Reply};
 use super::{Encoding, KeyFor, Map, MapError, decode, each, refusal, reply};
 use crate::encode;
-use crate::replica::entity::MARK;
+use crate::replica::stored::entity::MARK;
 use crate::replica::{Access, GROUPS_LOG2};
 use crate::store::{Replica, Store};
 
@@ -151,7 +151,7 @@ impl RawMap {
     async fn list(&self, from: u16, limit: Option<u64>) -> Result<Vec<Listing>, MapError> {
         let calls = self.values.calls();
         let deadline = self.deadline();
-        let mut backoff = Self::backoff(deadline);
+        let mut retries = Self::retries(deadline);
         self.require_entities().await?;
         loop {
             if self.values.store().is_some_and(Store::refuses_to_list) {
@@ -178,7 +178,7 @@ impl RawMap {
             if listings.len() == owners.len().max(1) {
                 return Ok(listings);
             }
-            if !backoff.pause(calls).await {
+            if !retries.pause(calls).await {
                 return Err(error);
             }
         }

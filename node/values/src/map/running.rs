@@ -23,9 +23,9 @@ use super::functions::Functions;
 use super::sending::RawMap;
 use super::wire::{Action, CopyPolicy, Delivery, EffectStep, InGap, Outcome, Policy, Reply, SERVICE};
 use super::{MapError, reply};
-use crate::replica::agenda::{Job, JobKind, QueueName};
-use crate::replica::entity::split_key;
-use crate::replica::outbox::{Address, DELIVERY_VALID_FOR, EffectNumber, Inquiry, StoredEffect, Task};
+use crate::replica::stored::agenda::{Job, JobKind, QueueName};
+use crate::replica::stored::entity::split_key;
+use crate::replica::stored::outbox::{Address, DELIVERY_VALID_FOR, EffectNumber, Inquiry, StoredEffect, Task};
 use crate::store::{Store, caller};
 
 /// Most messages for one method that a node sends at once.
@@ -74,7 +74,7 @@ impl<'a> Target<'a> {
             let timeout = deadline.since(calls.clock.now()).min(CALL_TIMEOUT);
             CallOptions::new(SERVICE, self.address.key.0.to_vec(), body.clone(), timeout).idempotent(true)
         };
-        Ok(calls.call_with_retries(RawMap::backoff(deadline), attempt, is_transient).await.into_result()?)
+        Ok(calls.call_with_retries(RawMap::retries(deadline), attempt, is_transient).await.into_result()?)
     }
 }
 
@@ -90,8 +90,8 @@ impl Runner {
             let (runner, sooner) = caller();
             let mut jobs = Vec::new();
             let next = self.store.change(|replica| {
-                jobs.extend(std::iter::from_fn(|| replica.poll_job(now, &limit_of)));
-                replica.await_job(now, &limit_of, runner)
+                jobs.extend(std::iter::from_fn(|| replica.stored.poll_job(now, &limit_of)));
+                replica.stored.await_job(now, &limit_of, runner)
             });
             for job in jobs {
                 self.calls.spawn(Box::pin(Arc::clone(&self).run_job(job)));
@@ -125,7 +125,7 @@ impl Runner {
         if ended.is_err() {
             clock.wait_until(clock.now() + HELD_AFTER_ERROR).await;
         }
-        self.store.change(|replica| replica.end_job(clock.now(), &job));
+        self.store.change(|replica| replica.stored.end_job(clock.now(), &job));
     }
 
     async fn attempt(&self, job: &Job, entity: Target<'_>) -> Result<(), Unsuccessful> {
@@ -249,7 +249,7 @@ impl Runner {
     async fn close_receipts(&self, job: &Job, entity: Target<'_>) -> Result<(), Unsuccessful> {
         let now = self.calls.clock.now();
         let due = self.store.with(|replica| {
-            let (outbox, time) = replica.outbox_for(now, job);
+            let (outbox, time) = replica.stored.outbox_for(now, job);
             let due = outbox.due_receipts(time).take(INQUIRIES_MAX);
             crate::encode(&due.map(|receipt| (receipt.from, receipt.number)).collect::<Vec<_>>())
         });

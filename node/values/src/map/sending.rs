@@ -23,7 +23,7 @@ use super::waits::lock;
 use super::wire::{Action, Policy, SERVICE};
 use super::{Encoding, MapError};
 use crate::node::Values;
-use crate::replica::entity::CallId;
+use crate::replica::stored::entity::CallId;
 
 /// How many sets of slots a node has. Keys that share one share its limit.
 const SLOT_SETS: usize = 4_096;

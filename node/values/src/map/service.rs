@@ -12,8 +12,9 @@ use super::stored::{StoredKeys, found};
 use super::wire::{Action, CopyPolicy, EffectStep, Failure, InGap, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
 use super::{Encoding, MapError};
 use crate::encode;
-use crate::replica::entity::NO_NOTES;
-use crate::replica::{Basis, Reserve, entries};
+use crate::replica::stored::entity::NO_NOTES;
+use crate::replica::stored::entries;
+use crate::replica::{Basis, Reserve};
 use crate::store::{Copied, Mode, Replica, Retry, Step, Store, content_with_head};
 
 /// How many locks the keys share. A method delays the operations of other keys that have the same one.

@@ -9,8 +9,8 @@ use swimring_ring::KeyHash;
 use super::Encoding;
 use super::wire::Reply;
 use crate::encode;
-use crate::replica::entity::{Entity, MARK, Notes};
-use crate::replica::entries::{Entry, Full, KeyValue};
+use crate::replica::stored::entity::{Entity, MARK, Notes};
+use crate::replica::stored::entries::{Entry, Full, KeyValue};
 use crate::replica::{Basis, Replica, WriteOptions};
 
 /// The two stored keys of a key. They have the same key hash, so a change of both is copied as a whole.

@@ -15,7 +15,7 @@ use swimring_runtime::log_event;
 use super::reply;
 use super::wire::{Action, CopyPolicy, Operation, Reply, SERVICE};
 use crate::encode;
-use crate::replica::entity::split_key;
+use crate::replica::stored::entity::split_key;
 use crate::store::{Store, caller};
 
 /// Most timers that run at once. After a crash or a pause many are due together, and calls must still get their turn.

@@ -11,8 +11,8 @@ use super::Copies;
 use super::encoding::Encoding;
 use crate::encode;
 use crate::replica::Basis;
-use crate::replica::entity::CallId;
-use crate::replica::outbox::{Address, EffectNumber, Inquiry, StoredEffect};
+use crate::replica::stored::entity::CallId;
+use crate::replica::stored::outbox::{Address, EffectNumber, Inquiry, StoredEffect};
 
 /// The service of all maps.
 pub(crate) const SERVICE: &str = "swimring.map";

@@ -3,18 +3,18 @@
 use swimring_membership::codec::Slice;
 use swimring_proto::fuzzing::assert_round_trip;
 
-use super::barrier::{Question, StageReport};
-use super::entity::{Entity, Notes, Timer};
-use super::message::{Edits, decode_request, decode_with_appended, encode};
-use super::outbox::{ITEM, NEVER, Outbox};
-use super::saving::notes::{Losses, Stamp};
+use super::moving::barrier::StageReport;
+use super::moving::message::{decode_request, decode_with_appended};
+use super::outages::Losses;
+use super::saving::notes::Stamp;
 use super::saving::start::StartStatus;
+use super::stored::encoding::encode;
+use super::stored::entity::{Entity, Notes, Timer};
+use super::stored::outbox::{ITEM, NEVER, Outbox};
 
 /// Panics if a decoder does, or if a message changes in a round trip.
 pub fn check_decoders(input: &[u8]) {
     let buffer = &mut Vec::new();
-    assert_round_trip::<Edits<'_>>(input, buffer);
-    assert_round_trip::<Question>(input, buffer);
     assert_round_trip::<StageReport>(input, buffer);
     assert_round_trip::<Stamp>(input, buffer);
     assert_round_trip::<Losses>(input, buffer);

@@ -3,11 +3,12 @@
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{Placement, Ring, RingMember};
 
-use super::conflicts::Replaced;
-use super::gaps::{Gaps, Lost};
-use super::message::{Appended, ClaimOptions, Request, Response, decode_request, decode_with_appended, encode};
-use super::saving::History;
-use super::saving::notes::Losses;
+use super::moving::conflicts::Replaced;
+use super::moving::message::{Appended, ClaimOptions, Request, Response, decode_request, decode_with_appended};
+use super::outages::Losses;
+use super::outages::gaps::{Gaps, Lost};
+use super::stored::encoding::encode;
+use super::stored::past::History;
 
 // The bytes of the two fields of `losses`.
 pub(super) const OUTAGES: &[u8] = b"\x01\x01\x01\x07\x02\x01\x01z\x01\x07\x01a\x08\x09\x00\xfc\x80\x3a\x09\x00";

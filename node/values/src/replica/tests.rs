@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swimring_membership::{Instance, Rng};
+use State::*;
+use swimring_membership::{Instance, NodeId, Rng};
 use swimring_ring::{Placement, Ring, RingMember};
 
-use super::cells::Cells;
+use super::compat::StoreView;
+use super::stored::cells::{Cells, Layout};
+use super::stored::entries::{KeyValue, StoreLimits};
 use super::*;
 
 mod cases;
@@ -35,7 +38,6 @@ enum State {
     Down,
     Left,
 }
-use State::*;
 
 /// What a node believes of another.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use swimring_proto::report::SavingReport;
 
 use super::{Replica, Store, stored_key};
-use crate::replica::entries::StoreLimits;
+use crate::replica::stored::entries::StoreLimits;
 use crate::replica::{Access, GROUPS_LOG2, Progress};
 
 /// How many keys are listed at once.

@@ -101,6 +101,7 @@ impl Store {
             if observe_at <= now {
                 observe_at = now + metrics::OBSERVE_EVERY;
                 self.observe_metrics();
+                self.report_lost_values();
                 self.report_lost_writes(&mut lost_writes);
                 self.report_dropped_tombstones(now, &mut tombstone_warnings);
             }

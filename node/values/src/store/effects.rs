@@ -8,7 +8,7 @@ use swimring_membership::Instant;
 use swimring_proto::shutdown::POLL_EVERY;
 use swimring_proto::supplement::EffectReport;
 
-use super::{Replica, Store};
+use super::Store;
 
 /// For how long after the last of them failures are reported, even if a method has handled them.
 const REPORTED_FOR: Duration = Duration::from_secs(600);
@@ -43,7 +43,7 @@ impl Store {
     /// One for each name that this node has had effects of.
     pub(super) fn effect_reports(&self) -> Vec<EffectReport> {
         let now = self.now().unwrap_or_default();
-        let counts = self.with(|replica| replica.effect_counts(now)).unwrap_or_default();
+        let counts = self.with(|replica| replica.stored.effect_counts(now)).unwrap_or_default();
         let recent = self.0.recent_failures.at(now);
         let reports = counts.into_iter().map(|(name, counts)| EffectReport {
             waiting: counts.waiting as u64,
@@ -57,12 +57,12 @@ impl Store {
     }
 
     pub(super) fn runs_effects(&self) -> bool {
-        self.with(Replica::runs_jobs) == Some(true)
+        self.with(|replica| replica.stored.runs_jobs()) == Some(true)
     }
 
     /// Starts no more effects, and waits for those that run.
     pub(super) async fn finish_effects(&self) {
-        self.change(Replica::close_agenda);
+        self.change(|replica| replica.stored.close_agenda());
         while self.runs_effects() {
             tokio::time::sleep(POLL_EVERY).await;
         }

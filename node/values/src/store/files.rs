@@ -8,7 +8,7 @@ use std::sync::Arc;
 use swimring_runtime::transport::system::{SaveDirectory, System};
 
 pub(super) use self::reading::Series;
-use crate::replica::saving::log::{Batch, FileName};
+use crate::replica::saving::blocks::{Batch, FileName};
 use crate::replica::saving::notes::EarlierFile;
 
 mod reading;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::BoxFuture;
-use swimring_membership::{Formats, Instant, Record, State};
+use swimring_membership::Instant;
 use swimring_proto::report::DataCounts;
 use swimring_proto::supplement::{LostWrites, Supplement};
 use swimring_proto::view::View;
@@ -15,8 +15,9 @@ use swimring_runtime::transport::system::{OperatingSystem, System};
 
 use super::{Held, Replica, Store, content};
 use crate::node::Values;
-use crate::replica::cells::Layout;
-use crate::replica::{GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, StoreConfig, StoreView};
+use crate::replica::stored::cells::Layout;
+use crate::replica::stored::view::{ClusterView, MajorityView};
+use crate::replica::{GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, StoreConfig};
 
 impl Store {
     /// Makes this the store of `node`, and removes all entries that it had before. Until the node ends, the returned future
@@ -58,7 +59,7 @@ impl Store {
         let digest = view.ring().digest();
         let known = self.lock().owned.clone().filter(|(of, _)| *of == digest).map(|(_, owned)| owned);
         // Without the lock, because it looks at all arcs.
-        let mut store_view = StoreView::of(view, layout, known.as_ref(), retaken);
+        let mut cluster = ClusterView::of(view, layout, known.as_ref(), retaken);
         let calls = self.calls();
         let eviction = self.eviction();
         let saves = self.saving().is_some();
@@ -67,14 +68,18 @@ impl Store {
         if held.replica.is_some() && held.version > view.version() && !retaken {
             return;
         }
+        self.0.has_collections.store(cluster.present().all(|member| member.has_collections), Relaxed);
         let is_alone = held.is_alone || self.0.node.get().is_none();
         if is_alone {
-            store_view.others.clear();
+            cluster.others.clear();
         }
         held.version = view.version().max(held.version);
-        held.owned = Some((digest, Arc::clone(&store_view.owned)));
-        let lapses = self.majority().map_or(0, |majority| majority.lapses());
-        let has_lost_majority = std::mem::replace(&mut held.lapses, lapses) != lapses;
+        held.owned = Some((digest, Arc::clone(&cluster.owned)));
+        cluster.majority = self.majority().map(|majority| MajorityView {
+            lapses: majority.lapses(),
+            confirmed_at: majority.confirmed_at(),
+            absent_voters: majority.absent_at_first().to_vec(),
+        });
         let replica = held.replica.get_or_insert_with(|| {
             let clock = calls.as_ref().map(|calls| calls.clock());
             let mut replica = Replica::new(StoreConfig {
@@ -90,26 +95,10 @@ impl Store {
                 replica.set_time_of_day(now, clock.time_of_day());
             }
             replica.set_eviction(eviction);
+            replica.saving.is_on = saves;
             replica
         });
-        if let Some(majority) = self.majority() {
-            replica.note_majority(majority.confirmed_at());
-            replica.note_absent_voters(majority.absent_at_first());
-        }
-        if has_lost_majority {
-            replica.note_majority_lost();
-        }
-        replica.observe(now, store_view);
-        replica.observe_suspects(now, view.members().any(|member| member.state == State::Suspect));
-        replica.name_peers(|node| Some(view.member(node)?.record.profile().name.to_string()));
-        let present = || view.members().filter(|member| member.state.is_present()).map(|member| &member.record);
-        let has_collections = |record: &Record| record.formats().contains(Formats::COLLECTIONS);
-        replica.observe_formats(|node| view.member(node).is_some_and(|member| has_collections(&member.record)));
-        self.0.has_collections.store(present().all(has_collections), Relaxed);
-        if saves {
-            let may_own = present().filter(|record| record.profile().weight > 0);
-            replica.observe_names(may_own.map(|record| (record.id(), record.profile().name.to_string())));
-        }
+        replica.follow(now, cluster);
         if is_alone {
             replica.drop_lost(retaken);
         }
@@ -173,11 +162,8 @@ impl Keeper for Store {
         supplement.effects.retain(|report| !report.is_idle());
         let lost = self.with(Replica::lost_writes).filter(|lost| lost.count > 0);
         let now = self.now().unwrap_or_default();
+        supplement.lost_values = self.with(|replica| replica.lost_values(now, self.copies())).flatten();
         supplement.lost_writes =
             lost.map(|lost| LostWrites { count: lost.count, ago_s: now.since(lost.last).as_secs() });
-    }
-
-    fn note_whole(&self) {
-        self.change(Replica::note_whole);
     }
 }

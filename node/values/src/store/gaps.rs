@@ -51,6 +51,23 @@ impl Store {
         self.with(|replica| replica.lost_writes().count).unwrap_or(0)
     }
 
+    /// Counts and logs the gaps that have ended without their values since the last call.
+    pub(super) fn report_lost_values(&self) {
+        let mut count = 0;
+        while let Some(members) = self.change(|replica| replica.poll_lost_values(self.copies())) {
+            let members = Vec::from_iter(members).join(",");
+            log_event!(
+                self.log(),
+                WARN,
+                event = "values_lost",
+                members,
+                "the values that only these members had are lost"
+            );
+            count += 1;
+        }
+        metrics::value_losses(count);
+    }
+
     /// Counts and logs the writes that have lost since the last call. Keys can be secrets, so the log has their hashes.
     pub(super) fn report_lost_writes(&self, reported: &mut u64) {
         let total = self.lost_writes();

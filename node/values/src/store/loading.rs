@@ -159,7 +159,7 @@ impl Store {
         let saving = self.saving().expect("only a store that saves has files");
         saving.state().has_task = true;
         if !saving.state().saved.is_empty() {
-            self.change(Replica::expect_files);
+            self.change(|replica| replica.stored.expect_files());
         }
         async move {
             let _closed = saving.closed.clone().drop_guard();
@@ -248,7 +248,14 @@ impl Store {
             let saved = series.saved();
             let is_own = saved.node == node.name().as_str();
             let begin = |replica: &mut Replica| {
-                Some(replica.begin_taking(clock.now(), clock.time_of_day(), resumption, &saved, is_own))
+                Some(replica.saving.begin_taking(
+                    clock.now(),
+                    &replica.stored,
+                    clock.time_of_day(),
+                    resumption,
+                    &saved,
+                    is_own,
+                ))
             };
             let Some(taking) = self.change(begin) else { return };
             let mut left_out = 0;

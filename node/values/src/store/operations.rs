@@ -190,7 +190,7 @@ impl Store {
             }
             Access::Served if mode == Mode::Normal && replica.is_reserved(request.hash) => {
                 let (caller, free) = caller();
-                replica.await_end_of_reservation(request.hash, caller);
+                replica.stored.await_end_of_reservation(request.hash, caller);
                 Err(Retry::Waiting(free))
             }
             _ => Ok((operation(replica, now), Copied::of(self, replica, keys))),

@@ -6,7 +6,7 @@ use swimring_runtime::options::numbers::readable;
 use swimring_runtime::options::table::NodeOptions;
 
 use super::Store;
-use crate::replica::entries::{Eviction, StoreLimits};
+use crate::replica::stored::entries::{Eviction, StoreLimits};
 
 /// Logs a warning if the limits do not fit into `memory_limit`.
 pub fn store(options: &NodeOptions, eviction: Eviction, memory_limit: Option<u64>) -> Store {

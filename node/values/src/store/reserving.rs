@@ -17,7 +17,7 @@ impl Store {
     pub async fn reserve(&self, request: &Request) -> Step<Reservation<'_>> {
         let key_hash = request.hash;
         // Without keys, this does not wait once it has reserved, so it cannot be cancelled then.
-        match self.run(request, &[] as &[&[u8]], Mode::Normal, |replica, _| replica.reserve(key_hash)).await {
+        match self.run(request, &[] as &[&[u8]], Mode::Normal, |replica, _| replica.stored.reserve(key_hash)).await {
             Step::Done(_) => Step::Done(Reservation { store: self, key_hash }),
             Step::Elsewhere => Step::Elsewhere,
         }
@@ -28,7 +28,7 @@ impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         // Otherwise a second panic would abort the process.
         if !self.store.is_poisoned() {
-            self.store.change(|replica| replica.end_reservation(self.key_hash));
+            self.store.change(|replica| replica.stored.end_reservation(self.key_hash));
         }
     }
 }

@@ -14,8 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::files::{Files, Size};
 use super::{Replica, Store};
-use crate::replica::saving::log::{Batch, Checkpoint, Trailer};
+use crate::replica::saving::blocks::{Batch, Trailer};
 use crate::replica::saving::start::Saved;
+use crate::replica::stored::log::Checkpoint;
 
 /// How often changes are written. With a disk that takes as long again, a power cut costs less than half a second.
 const WRITE_EVERY: Duration = Duration::from_millis(200);
@@ -139,9 +140,9 @@ impl Writer {
         loop {
             let is_last = self.saving.closing.is_cancelled();
             self.verify_files(is_last).await;
-            let had_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
+            let had_unsaved = self.store.with(|replica| replica.saving.has_unsaved(&replica.stored)) == Some(true);
             let written = self.write_next(is_last).await;
-            let has_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
+            let has_unsaved = self.store.with(|replica| replica.saving.has_unsaved(&replica.stored)) == Some(true);
             let pause = match written {
                 Err(problem) => self.note_failure(&problem, is_last).await,
                 Ok(is_rewriting) if is_rewriting && (has_unsaved || !is_last) => continue,
@@ -182,7 +183,7 @@ impl Writer {
             Ok(removed) => {
                 let files = removed.join(",");
                 log_event!(self.store.log(), WARN, %directory, files, "files with saved values were removed; the node writes all values anew");
-                self.store.change(Replica::abandon_log);
+                self.store.change(|replica| replica.saving.abandon_log(&mut replica.stored));
             }
             // The next write reports a broken disk.
             Err(problem) => tracing::debug!(%directory, %problem, "cannot list the files with saved values"),
@@ -202,14 +203,15 @@ impl Writer {
         let store = self.store.clone();
         let clock = self.clock.clone();
         let begins = store.change(|replica| {
-            let begins = replica.needs_rewrite(self.is_large(replica)) && (!is_last || replica.has_unsaved());
+            let begins = replica.saving.needs_rewrite(&replica.stored, self.is_large(replica))
+                && (!is_last || replica.saving.has_unsaved(&replica.stored));
             if begins {
-                replica.begin_rewrite();
+                replica.saving.begin_rewrite(&mut replica.stored);
             }
             begins
         });
-        let bytes_max = store.with(Replica::rewrite_batch_bytes).unwrap_or(0);
-        while store.change(|replica| replica.continue_rewrite(bytes_max)) {
+        let bytes_max = store.with(|replica| replica.saving.rewrite_batch_bytes(&replica.stored)).unwrap_or(0);
+        while store.change(|replica| replica.saving.continue_rewrite(&mut replica.stored, bytes_max)) {
             tokio::task::yield_now().await;
         }
         let now = clock.now();
@@ -233,7 +235,7 @@ impl Writer {
         // After a rewrite, the next checkpoint says that the files are complete.
         self.last_checkpoint = rewritten.is_none().then_some((checkpoint, now));
         if rewritten == Some(true) {
-            store.change(Replica::end_rewrite);
+            store.change(|replica| replica.saving.end_rewrite(&mut replica.stored));
         }
         self.note_success();
         Ok(rewritten == Some(false))
@@ -254,7 +256,7 @@ impl Writer {
     }
 
     fn note_success(&mut self) {
-        let is_saved = self.store.with(Replica::has_unsaved) == Some(false);
+        let is_saved = self.store.with(|replica| replica.saving.has_unsaved(&replica.stored)) == Some(false);
         let mut state = self.saving.state();
         state.report.file_bytes = self.size.bytes;
         if is_saved {
@@ -268,7 +270,7 @@ impl Writer {
 
     /// Returns how long to wait before the next attempt.
     async fn note_failure(&mut self, problem: &io::Error, is_last: bool) -> Duration {
-        self.store.change(Replica::abandon_log);
+        self.store.change(|replica| replica.saving.abandon_log(&mut replica.stored));
         let directory = self.saving.directory.display();
         let was_failing = self.retry_after.is_some();
         if is_last {

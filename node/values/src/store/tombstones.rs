@@ -6,7 +6,7 @@ use swimring_membership::Instant;
 use swimring_runtime::log_event;
 use swimring_runtime::telemetry::metrics;
 
-use super::{Replica, Store};
+use super::Store;
 use crate::replica::DroppedTombstones;
 
 /// A busy store drops tombstones for as long as the members are missing.
@@ -23,7 +23,7 @@ impl Store {
     /// How many tombstones this store has dropped while a missing member may have needed them, because they were too many for
     /// [`entries_max`](super::StoredData::entries_max) or for its memory.
     pub fn dropped_tombstones(&self) -> DroppedTombstones {
-        self.with(Replica::dropped_tombstones).unwrap_or_default()
+        self.with(|replica| replica.stored.dropped_tombstones()).unwrap_or_default()
     }
 
     pub(super) fn report_dropped_tombstones(&self, now: Instant, warnings: &mut TombstoneWarnings) {

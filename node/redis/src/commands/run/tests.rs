@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use swimring_membership::NodeId;
 use swimring_ring::{Placement, Ring, RingMember};
-use swimring_values::replica::cells::{Cells, Layout};
-use swimring_values::replica::counter::{Counter, join};
-use swimring_values::replica::entries::{KeyValue, StoreLimits};
-use swimring_values::replica::{StoreConfig, StoreView};
+use swimring_values::replica::StoreConfig;
+use swimring_values::replica::compat::StoreView;
+use swimring_values::replica::stored::cells::{Cells, Layout};
+use swimring_values::replica::stored::counter::{Counter, join};
+use swimring_values::replica::stored::entries::{KeyValue, StoreLimits};
 
 use super::*;
 

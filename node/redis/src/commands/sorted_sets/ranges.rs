@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use swimring_values::replica::collection::Collection;
+use swimring_values::replica::stored::collection::Collection;
 
 use crate::commands::collections::positions;
 use crate::commands::reply::Reply;

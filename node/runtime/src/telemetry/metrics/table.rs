@@ -115,6 +115,8 @@ table! {
     AWAITED_NODES: Gauge = "swimring_awaited_nodes";
     /// Lost members that may have values which no present member has. 0: there is no gap.
     GAP_MEMBERS: Gauge = "swimring_gap_members";
+    /// Gaps that have ended without their values: the members that had them came back empty, or were given up.
+    VALUE_LOSSES: Counter = "swimring_value_losses_total";
     /// Acknowledged writes that have lost in a merge.
     LOST_WRITES: Counter = "swimring_lost_writes_total";
     /// Tombstones that this node has dropped because it had too many, although a missing member needed them. Deleted or

@@ -15,7 +15,9 @@ use crate::map::functions::Output;
 use crate::map::turn::NewEffect;
 use crate::map::wire::{Delivery, EffectStep, Failure, Outcome, Reply};
 use crate::replica::WriteOptions;
-use crate::replica::outbox::{Address, EFFECTS_MAX, EffectNumber, Inquiry, Outbox, Receipt, Stage, StoredEffect, Task};
+use crate::replica::stored::outbox::{
+    Address, EFFECTS_MAX, EffectNumber, Inquiry, Outbox, Receipt, Stage, StoredEffect, Task,
+};
 
 /// A method that has not run, or whose changes are dropped.
 struct Setback {

@@ -2,11 +2,11 @@
 
 use swimring_membership::codec;
 
-use super::log::Checkpoint;
 use super::notes::{Moment, Note};
 use super::start::{Addendum, Facts, Saved, StartStatus};
-use super::{Coverage, History};
 use crate::replica::golden::{MISSING, OUTAGES, losses};
+use crate::replica::stored::log::Checkpoint;
+use crate::replica::stored::past::{Coverage, History};
 
 #[test]
 fn a_note_of_losses_keeps_its_bytes() {

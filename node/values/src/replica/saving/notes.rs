@@ -6,10 +6,9 @@
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Slice};
 
-use super::Coverage;
-use super::log::Record;
-use crate::replica::gaps::OutageReport;
-use crate::replica::missing::Told;
+use crate::replica::outages::Losses;
+use crate::replica::stored::log::Record;
+use crate::replica::stored::past::Coverage;
 
 /// The first byte of the key: that of a map whose name is empty.
 const PREFIX: u8 = 0x80;
@@ -48,14 +47,6 @@ pub(crate) struct EarlierFile {
     pub(crate) marker: u64,
     /// Up to where its blocks were whole.
     pub(crate) bytes: u64,
-}
-
-/// Which members the store had lost. Written when that changes, and in each rewrite.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Losses {
-    /// Includes the present ring, even if no member is lost under it.
-    pub(in crate::replica) outages: Vec<OutageReport>,
-    pub(in crate::replica) missing: Vec<Told>,
 }
 
 impl Note {

@@ -5,12 +5,14 @@ use std::time::Duration;
 use swimring_membership::{Instant, codec};
 use swimring_ring::KeyHash;
 
-use super::log::{Checkpoint, HEAD_BYTES, Record, VERSION, write_block};
-use super::notes::{Losses, Note, Stamp};
-use crate::replica::GROUPS_LOG2;
-use crate::replica::cells::Layout;
-use crate::replica::entries::{Change, Edited, Entries, Entry, KeyValue, StoreLimits};
-use crate::replica::message::Item;
+use super::blocks::{HEAD_BYTES, VERSION, write_block};
+use super::notes::{Note, Stamp};
+use crate::replica::outages::Losses;
+use crate::replica::stored::GROUPS_LOG2;
+use crate::replica::stored::cells::Layout;
+use crate::replica::stored::encoding::Item;
+use crate::replica::stored::entries::{Change, Edited, Entries, Entry, KeyValue, StoreLimits};
+use crate::replica::stored::log::{Checkpoint, Record};
 
 /// A file has a format that this release does not know.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -190,10 +192,10 @@ fn block(marker: [u8; 8], bytes: &[u8]) -> Option<&[u8]> {
 mod tests {
     use swimring_membership::codec::Slice;
 
-    use super::super::History;
-    use super::super::log::FileName;
     use super::*;
-    use crate::replica::entries::Base;
+    use crate::replica::saving::blocks::FileName;
+    use crate::replica::stored::entries::Base;
+    use crate::replica::stored::past::History;
 
     const MARKER: u64 = 0x0123_4567_89ab_cdef;
 

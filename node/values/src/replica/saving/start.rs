@@ -9,10 +9,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instant, Name, NodeId, codec};
 
-use super::log::Checkpoint;
-use super::notes::{Losses, Moment};
-use super::{Coverage, History};
-use crate::replica::gaps::{Lost, OutageReport};
+use super::notes::Moment;
+use crate::replica::outages::Losses;
+use crate::replica::outages::gaps::{Lost, OutageReport};
+use crate::replica::stored::log::Checkpoint;
+use crate::replica::stored::past::{Coverage, History};
 
 /// How long to wait for members whose values all have copies at those that are there. They may have later ones.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -61,9 +62,9 @@ pub(crate) struct StartStatus {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Addendum {
     /// A digest of the processes that its store knows.
-    pub(super) members: Option<u128>,
+    pub(crate) members: Option<u128>,
     /// Those that its store has lost.
-    pub(super) losses: Losses,
+    pub(crate) losses: Losses,
     pub(crate) time_of_day_ms: u64,
 }
 
@@ -143,7 +144,7 @@ impl Resumption {
     }
 
     /// Adds the lacking members to the saved outages. They are not lost under the rings that the starting nodes have formed since.
-    pub(super) fn losses_with_lacking(&self) -> Losses {
+    pub(crate) fn losses_with_lacking(&self) -> Losses {
         let mut losses = self.losses.clone();
         let has_owned_keys = |node: NodeId| self.losses.outages.iter().any(|outage| outage.involves(node));
         for (node, name) in self.lacking.iter().filter(|(node, _)| has_owned_keys(**node)) {

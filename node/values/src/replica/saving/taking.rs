@@ -2,18 +2,15 @@
 
 use std::time::Duration;
 
-use swimring_membership::codec::Slice;
-use swimring_membership::{Instance, Instant};
+use swimring_membership::Instant;
 use swimring_proto::footprint::log_bytes_max;
 
+use super::Saving;
 use super::notes::Moment;
-use super::reading::Reader;
 use super::start::{Resumption, Saved};
-use crate::replica::Replica;
-use crate::replica::entries::{Change, deletion_ends};
-use crate::replica::guesses::{EARLIEST_TIME, written_at};
-use crate::replica::message::Item;
-use crate::replica::peer::VersionRef;
+use crate::replica::stored::entries::{Change, deletion_ends};
+use crate::replica::stored::versions::{EARLIEST_TIME, written_at};
+use crate::replica::stored::{Stored, VersionRef};
 
 /// The deadlines that were taken while the machine's clock showed an earlier time than the files. The store then cannot know for how
 /// long the cluster was down.
@@ -47,139 +44,117 @@ pub(crate) struct Taking {
     doubted_until: Option<u64>,
 }
 
-impl<W> Replica<W> {
-    /// Continues the time, the history and the gaps of the saved values. To be called before they are taken.
-    pub(crate) fn continue_history(&mut self, now: Instant, resumption: &Resumption) {
-        self.clock.hear(now, resumption.time_of_others);
+impl Taking {
+    pub(crate) fn doubts(self, change: &Change) -> bool {
+        self.doubted_until.is_some_and(|until| written_at(change.version) <= until)
+    }
+}
+
+impl Saving {
+    /// Continues the time and the history of the saved values.
+    pub(crate) fn continue_history<W>(&mut self, now: Instant, stored: &mut Stored<W>, resumption: &Resumption) {
+        stored.clock.hear(now, resumption.time_of_others);
         // The files of a cluster that began with 0.1.1 count from the uptime of a machine.
         if (1..EARLIEST_TIME.as_nanos() as u64).contains(&resumption.time_of_files) {
-            self.clock.begin();
+            stored.clock.begin();
         }
-        self.clock.hear(now, resumption.time_of_files);
-        self.saving.history.hear(resumption.history);
-        self.saving.complete_until = resumption.complete_until;
-        self.saving.coverage = Some(resumption.coverage_at(self.time(now)));
-        self.saving.logged_until = self.time(now);
-        self.saving.is_exact = self.entries.is_empty() && self.entries.deleted() == 0;
-
-        let losses = resumption.losses_with_lacking();
-        self.missing.hear(now, losses.missing, |node| node == self.config.me || self.peers.contains(&node));
-        if let Some(view) = &self.view {
-            self.gaps.hear(now, &view.ring, losses.outages);
-        }
-        for node in resumption.lacking.keys() {
-            if *node != self.config.me && !self.peers.contains(node) {
-                self.missing.note_down(now, Instance { node: *node, life: 0 });
-            }
-        }
-        self.begin_barrier(now);
+        stored.clock.hear(now, resumption.time_of_files);
+        stored.past.history.hear(resumption.history);
+        self.complete_until = resumption.complete_until;
+        stored.past.coverage = Some(resumption.coverage_at(stored.time(now)));
+        self.logged_until = stored.time(now);
+        self.is_exact = stored.entries.is_empty() && stored.entries.deleted() == 0;
     }
 
     /// Decides how to take the entries of one node's files. `is_own`: the node goes on with them.
-    pub(crate) fn begin_taking(
+    pub(crate) fn begin_taking<W>(
         &mut self,
         now: Instant,
+        stored: &Stored<W>,
         time_of_day: Duration,
         resumption: &Resumption,
         saved: &Saved,
         is_own: bool,
     ) -> Taking {
         let time_of_day_ms = time_of_day.as_millis() as u64;
-        let time = self.time(now);
+        let time = stored.time(now);
         let written = saved.facts.written;
         let present_ms = written.map_or(time_of_day_ms, |written| written.present_ms(time, time_of_day_ms));
         if is_own {
-            self.saving.clock_offset_ms = Some(offset_ms(now, present_ms) as u64);
+            self.clock_offset_ms = Some(offset_ms(now, present_ms) as u64);
         }
         if let Some(saved) = written.filter(|written| time_of_day_ms < written.time_of_day_ms) {
             let offset_ms = offset_ms(now, time_of_day_ms);
             let clock = UnsetClock { saved, taken_at: now, taken_time: time, offset_ms, deadlines: Vec::new() };
-            self.saving.unset_clock.get_or_insert(clock);
+            self.unset_clock.get_or_insert(clock);
         }
         let is_doubtful = resumption.is_doubtful(saved);
-        self.saving.is_exact &= !is_doubtful;
+        self.is_exact &= !is_doubtful;
         Taking { present_ms, began: now, doubted_until: is_doubtful.then_some(resumption.history.forgotten) }
     }
 
-    /// Takes the entries of one group of saved values, whatever the limits say. Returns how many values it has left out.
-    pub(crate) fn take_saved(&mut self, now: Instant, reader: &mut Reader, group: usize, taking: Taking) -> usize {
-        let mut left_out = 0;
-        for mut change in reader.entries.take_group(group) {
-            let is_doubted = taking.doubted_until.is_some_and(|until| written_at(change.version) <= until);
-            if is_doubted && !self.gaps.cover(change.place, change.copies) {
-                left_out += usize::from(!change.is_deleted);
-                continue;
-            }
-            if change.is_deleted {
-                change.expires = Some(deletion_ends(now));
-            } else if let Some(deadline_ms) = change.expires.map(Instant::as_millis) {
-                // A value that has expired stays as a tombstone, so that no earlier version of its key comes back.
-                let left = Duration::from_millis(deadline_ms.saturating_sub(taking.present_ms));
-                change.expires = Some(taking.began + left);
-                self.remember_deadline(&change, taking.began + left);
-            }
-            self.take_saved_entry(now, change);
+    /// Turns the saved deadline of an entry into one by the node's clock.
+    pub(crate) fn restore_deadline<W>(
+        &mut self,
+        now: Instant,
+        stored: &Stored<W>,
+        change: &mut Change,
+        taking: Taking,
+    ) {
+        if change.is_deleted {
+            change.expires = Some(deletion_ends(now));
+        } else if let Some(deadline_ms) = change.expires.map(Instant::as_millis) {
+            // A value that has expired stays as a tombstone, so that no earlier version of its key comes back.
+            let left = Duration::from_millis(deadline_ms.saturating_sub(taking.present_ms));
+            change.expires = Some(taking.began + left);
+            self.remember_deadline(stored, change, taking.began + left);
         }
-        left_out
     }
 
-    fn remember_deadline(&mut self, change: &Change, deadline: Instant) {
-        let group = self.group(change.place);
-        if let Some(clock) = &mut self.saving.unset_clock {
-            let key = self.entries.key_number(change.content.key());
+    fn remember_deadline<W>(&mut self, stored: &Stored<W>, change: &Change, deadline: Instant) {
+        let group = stored.group(change.place);
+        if let Some(clock) = &mut self.unset_clock {
+            let key = stored.entries.key_number(change.content.key());
             clock.deadlines.push((VersionRef { group, key, version: change.version }, deadline));
         }
     }
 
-    fn take_saved_entry(&mut self, now: Instant, change: Change) {
-        self.versions.raise_to(written_at(change.version));
-        if self.entries.find(change.place, change.content.key()).is_none() {
-            return self.entries.replace(change);
-        }
-        let Change { place: key_hash, ref content, version, expires, writes, copies, is_deleted } = change;
-        let key = Slice(content.key());
-        let value = Slice(content.value());
-        let ttl_ms = expires.map(|at| at.since(now).as_millis() as u64);
-        let item = Item { place: key_hash.0, version, writes, copies, is_deleted, ttl_ms, key, value };
-        if self.merge(now, &item, Default::default()).is_err()
-            && self.entries.find(key_hash, key.0).is_some_and(|held| held.version() < version)
-        {
-            self.entries.replace(change);
-        }
-    }
-
     /// Ends the start: the store has all its saved values, answers claims, and logs its changes.
-    pub(crate) fn resume(&mut self, now: Instant, time_of_day: Duration, has_files_to_replace: bool) {
-        self.saving.is_exact &= !has_files_to_replace;
-        self.saving.has_files = false;
-        self.saving.has_new_losses = true;
-        self.entries.log.changes_max = log_bytes_max(self.config.limits.bytes_max);
+    pub(crate) fn resume<W>(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        time_of_day: Duration,
+        has_files_to_replace: bool,
+    ) {
+        self.is_exact &= !has_files_to_replace;
+        stored.past.has_files = false;
+        self.saved_revision = None;
+        stored.entries.log.changes_max = log_bytes_max(stored.config.limits.bytes_max);
         let of_machine = offset_ms(now, time_of_day.as_millis() as u64) as u64;
-        self.entries.log.begin(*self.saving.clock_offset_ms.get_or_insert(of_machine));
-        self.checks.begin_all(now);
+        stored.entries.log.begin(*self.clock_offset_ms.get_or_insert(of_machine));
     }
 
-    /// Follows the machine's clock. If it was not set at the start and is now, the time for which the cluster was down passes.
-    pub(super) fn follow_clock(&mut self, now: Instant, time_of_day: Duration) {
-        self.saving.unset_clock.take_if(|clock| clock.taken_at + CLOCK_SET_WITHIN <= now);
-        let Some(clock) = &mut self.saving.unset_clock else { return };
+    /// Follows the machine's clock. If it was not set at the start and is now, the time for which the cluster was down passes. Returns whether it has.
+    pub(crate) fn follow_clock<W>(&mut self, now: Instant, stored: &mut Stored<W>, time_of_day: Duration) -> bool {
+        self.unset_clock.take_if(|clock| clock.taken_at + CLOCK_SET_WITHIN <= now);
+        let Some(clock) = &mut self.unset_clock else { return false };
         let time_of_day_ms = time_of_day.as_millis() as u64;
         let offset_before_ms = std::mem::replace(&mut clock.offset_ms, offset_ms(now, time_of_day_ms));
         if clock.offset_ms - offset_before_ms <= JUMP_MIN_MS {
-            return;
+            return false;
         }
-        let Some(time) = clock.saved.time_at(time_of_day_ms) else { return };
+        let Some(time) = clock.saved.time_at(time_of_day_ms) else { return false };
         let counted = Duration::from_nanos(clock.taken_time) + now.since(clock.taken_at);
         let downtime = Duration::from_nanos(time).saturating_sub(counted);
         for (taken, deadline) in std::mem::take(&mut clock.deadlines) {
-            self.entries.expire_by(taken.group.into(), taken.key, taken.version, deadline - downtime);
+            stored.entries.expire_by(taken.group.into(), taken.key, taken.version, deadline - downtime);
         }
-        self.saving.unset_clock = None;
-        self.clock.hear(now, time);
+        self.unset_clock = None;
+        stored.clock.hear(now, time);
         // The files have the earlier deadlines.
-        self.saving.is_exact = false;
-        self.saving.rewrite = self.saving.rewrite.map(|_| 0);
-        // Timers may be due.
-        self.checks.begin_all(now);
+        self.is_exact = false;
+        self.rewrite = self.rewrite.map(|_| 0);
+        true
     }
 }

@@ -1,7 +1,14 @@
 //! Single cases that random schedules hardly meet.
 
-use super::counter::{COUNTER, Counter, KEYS_WITH_KINDS};
+use swimring_membership::NodeId;
+
 use super::*;
+use crate::replica::compat::StoreView;
+use crate::replica::moving::message;
+use crate::replica::stored::cells::Layout;
+use crate::replica::stored::counter::{COUNTER, Counter, KEYS_WITH_KINDS};
+use crate::replica::stored::encoding::{Item, decode, encode};
+use crate::replica::stored::entries::{KeyValue, StoreLimits};
 
 #[test]
 fn entries_that_do_not_fit_into_one_message_are_all_copied() {
@@ -205,15 +212,15 @@ fn an_owner_that_is_sent_an_old_version_makes_the_missing_copies_of_the_new_one_
     let other = (owner + 1) % 3;
     let from = Instance { node: id(other), life: cluster.nodes[other].life };
     let store = cluster.nodes[owner].store.as_mut().unwrap();
-    let time = store.time(now);
-    let entry = &mut store.entries.group_mut(0)[0];
+    let time = store.stored.time(now);
+    let entry = &mut store.stored.entries.group_mut(0)[0];
     // As after a holder has said that it drops the entry.
     entry.forget_all();
-    let old = message::Item { version: entry.version() - 1, ..message::Item::of(entry, b"old", |_| 0) };
-    let request = message::encode(&message::Request::Copy { time, items: vec![old] });
+    let old = Item { version: entry.version() - 1, ..Item::of(entry, b"old", |_| 0) };
+    let request = encode(&message::Request::Copy { time, items: vec![old] });
     let is_refused = |cluster: &mut Cluster| {
         let answer = cluster.nodes[owner].store.as_mut().unwrap().handle_request(now, from, &request);
-        matches!(message::decode(&answer).unwrap(), message::Response::Copied { refused, .. } if refused == [0])
+        matches!(decode(&answer).unwrap(), message::Response::Copied { refused, .. } if refused == [0])
     };
     assert!(is_refused(&mut cluster), "the sender has to keep the only other version");
     cluster.tick(owner);

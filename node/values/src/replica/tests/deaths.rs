@@ -1,6 +1,9 @@
 //! What stores know of values that died with members.
 
 use super::*;
+use crate::replica::compat::StoreView;
+use crate::replica::stored::cells::Layout;
+use crate::replica::stored::entries::{KeyValue, StoreLimits};
 
 /// Whether values are lost, as the store of a node sees it.
 fn are_lost(cluster: &Cluster, node: usize) -> Option<bool> {
@@ -44,9 +47,8 @@ fn values_are_lost_only_if_their_owner_and_its_copies_die_at_once() {
     kill(&mut cluster, 2);
     assert_eq!(are_lost(&cluster, 0), Some(true));
     cluster.settle(false);
-    cluster.nodes[0].store.as_mut().unwrap().note_whole();
     kill(&mut cluster, 1);
-    assert_eq!(are_lost(&cluster, 0), Some(false), "all members had said that they lack no copies");
+    assert_eq!(are_lost(&cluster, 0), Some(true), "a later death that costs nothing does not hide the gap");
 }
 
 #[test]
@@ -60,7 +62,49 @@ fn a_process_that_was_only_cut_off_has_taken_nothing_along() {
     for other in &[1, 2, 1, 2] {
         cluster.meet(0, *other);
     }
+    cluster.settle(false);
     assert_eq!(are_lost(&cluster, 0), None);
+}
+
+/// Crashes nodes together, and starts them again before any is declared dead.
+fn restart(cluster: &mut Cluster, nodes: &[usize]) {
+    for node in nodes {
+        cluster.start(*node);
+    }
+    cluster.settle(false);
+}
+
+/// How many losses the first store logs.
+fn count_losses(cluster: &mut Cluster) -> usize {
+    let store = cluster.nodes[0].store.as_mut().unwrap();
+    std::iter::from_fn(|| store.poll_lost_values(1)).count()
+}
+
+#[test]
+fn members_that_come_back_empty_together_are_one_loss_for_ten_minutes() {
+    let mut cluster = Cluster::new(4, 1, Trouble::Crashes);
+    restart(&mut cluster, &[2]);
+    restart(&mut cluster, &[3]);
+    assert_eq!(count_losses(&mut cluster), 0, "the copies existed again in between");
+
+    restart(&mut cluster, &[2, 3]);
+    assert_eq!(count_losses(&mut cluster), 1);
+    assert_eq!(are_lost(&cluster, 0), Some(true));
+
+    cluster.now = cluster.now + Duration::from_secs(600);
+    cluster.tick(0);
+    assert_eq!(are_lost(&cluster, 0), None);
+}
+
+#[test]
+fn a_gap_becomes_a_loss_when_it_is_given_up() {
+    let mut cluster = Cluster::new(4, 1, Trouble::Crashes);
+    kill(&mut cluster, 2);
+    kill(&mut cluster, 3);
+    cluster.settle(false);
+    assert_eq!(count_losses(&mut cluster), 0);
+    cluster.nodes[0].store.as_mut().unwrap().give_up_gaps(cluster.now);
+    assert_eq!(count_losses(&mut cluster), 1);
 }
 
 #[test]

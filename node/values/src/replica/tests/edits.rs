@@ -7,10 +7,12 @@ use swimring_membership::codec::Slice;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{KeyHash, Placement, Ring, RingMember};
 
-use crate::replica::cells::{Cells, Layout};
-use crate::replica::collection::{Collection, Edit, Kind, encode_edits};
-use crate::replica::entries::{KeyValue, StoreLimits};
-use crate::replica::{Replica, RequestOutcome, StoreConfig, StoreView, WriteOptions};
+use crate::replica::compat::StoreView;
+use crate::replica::stored::cells::{Cells, Layout};
+use crate::replica::stored::collection::{Collection, Edit, Kind, encode_edits};
+use crate::replica::stored::entries::{KeyValue, StoreLimits};
+use crate::replica::stored::view::ClusterView;
+use crate::replica::{Replica, RequestOutcome, StoreConfig, WriteOptions};
 
 const KEY: &[u8] = b"list";
 const ELEMENTS: usize = 1_000;
@@ -48,8 +50,17 @@ impl Pair {
             });
             let owned = Arc::new(Cells::owned(layout, &ring, me));
             let others = vec![(process(1 - number), false)];
-            store.observe(now, StoreView { ring: Arc::clone(&ring), owned, others, down: Vec::new(), retaken: false });
-            store.observe_formats(|_| takes_edits);
+            let mut view = ClusterView::from(StoreView {
+                ring: Arc::clone(&ring),
+                owned,
+                others,
+                down: Vec::new(),
+                retaken: false,
+            });
+            for other in view.others.values_mut() {
+                other.has_collections = takes_edits;
+            }
+            store.follow(now, view);
             store
         });
         let key_hash =

@@ -1,7 +1,12 @@
 //! A store among many others.
 
-use super::message::{Appended, ClaimOptions, HeldGroup, Request, Response, Verdict};
 use super::*;
+use crate::replica::compat::StoreView;
+use crate::replica::moving::message::{self, Appended, ClaimOptions, HeldGroup, Request, Response, Verdict};
+use crate::replica::saving::start::Resumption;
+use crate::replica::stored::cells::Layout;
+use crate::replica::stored::encoding::{decode, encode};
+use crate::replica::stored::entries::{KeyValue, StoreLimits};
 
 const PEERS: usize = 100;
 const ARCS_LOG2: u32 = 12;
@@ -32,8 +37,8 @@ fn ring_of(members: impl IntoIterator<Item = RingMember>) -> Arc<Ring> {
 
 /// Shows a store all nodes, of which those in the ring own keys.
 fn observe(store: &mut Replica<u64>, now: Instant, ring: &Arc<Ring>) {
-    let me = store.config.me;
-    let owned = Arc::new(Cells::owned(store.config.layout, ring, me));
+    let me = store.stored.config.me;
+    let owned = Arc::new(Cells::owned(store.stored.config.layout, ring, me));
     let others = (0..=PEERS).filter(|node| id(*node) != me).map(|node| (process(node), false)).collect();
     store.observe(now, StoreView { ring: Arc::clone(ring), owned, others, down: Vec::new(), retaken: false });
 }
@@ -53,18 +58,18 @@ fn a_store_that_has_to_ask_all_members_asks_a_few_at_a_time() {
         store.handle_answer(now, claim.id, RequestOutcome::Body(&[]));
     }
     assert_eq!(asked.len(), PEERS);
-    assert!(store.claims.is_empty());
+    assert_eq!(store.progress().claiming, 0);
 }
 
 /// What a store answers to a claim if it still serves its cells of `ring`.
 fn give_up_cells_of(ring: &Ring, layout: Layout, claim: &Outgoing) -> Vec<u8> {
-    let Ok(Request::Claim { groups, .. }) = message::decode(&claim.body) else { panic!("it is a claim") };
+    let Ok(Request::Claim { groups, .. }) = decode(&claim.body) else { panic!("it is a claim") };
     let held_of = |group: u16| {
         let is_served = |cell: &u16| ring.owner(layout.place_of(group.into(), *cell)) == Ok(claim.to.node);
         HeldGroup { group, more: None, served: (0..layout.cells_of_group() as u16).filter(is_served).collect() }
     };
     let groups = groups.iter().map(|(group, _)| held_of(*group)).collect();
-    message::encode(&Response::Have { time: 0, groups, items: Vec::new() })
+    encode(&Response::Have { time: 0, groups, items: Vec::new() })
 }
 
 #[test]
@@ -83,7 +88,7 @@ fn a_joiner_whose_last_owner_has_just_joined_asks_the_owners_before_it_and_not_a
         asked.insert(claim.to.node);
         store.handle_answer(now, claim.id, RequestOutcome::Body(&give_up_cells_of(&old_ring, layout, &claim)));
     }
-    assert!(store.claims.is_empty());
+    assert_eq!(store.progress().claiming, 0);
     assert!(asked.len() < PEERS / 2, "it has asked {} members", asked.len());
 }
 
@@ -106,11 +111,11 @@ fn count_asked_in_vain(
         let is_established = says_established(asked.len());
         asked.insert(claim.to.node);
         let mut answer = give_up_cells_of(&ring_of([]), layout, &claim);
-        answer.extend(message::encode(&Appended { is_established, ..Appended::default() }));
+        answer.extend(encode(&Appended { is_established, ..Appended::default() }));
         store.handle_answer(now, claim.id, RequestOutcome::Body(&answer));
         in_flight.extend(std::iter::from_fn(|| store.poll_request(now)));
     }
-    assert!(store.claims.is_empty());
+    assert_eq!(store.progress().claiming, 0);
     asked.len()
 }
 
@@ -141,7 +146,7 @@ fn a_store_is_established_from_a_barrier_until_a_member_gives_up_keys() {
     let now = stores.now;
     let says_established = |store: &mut Replica<u64>, ring: Arc<Ring>| {
         observe(store, now, &ring);
-        let claim = message::encode(&Request::Claim { ring: ring.digest(), time: 0, groups: vec![(0, None)] });
+        let claim = encode(&Request::Claim { ring: ring.digest(), time: 0, groups: vec![(0, None)] });
         let answer = store.handle_request(now, process(2), &claim);
         message::decode_with_appended(&answer).unwrap().1.is_established == Some(true)
     };
@@ -183,14 +188,14 @@ impl Stores {
     fn send_requests(&mut self, from: usize) {
         while let Some(request) = self.all[from].poll_request(self.now) {
             let to = (0..=PEERS).find(|node| id(*node) == request.to.node).unwrap();
-            self.questions[to] += usize::from(barrier::Question::decode(&request.body).is_some());
+            self.questions[to] += usize::from(matches!(decode(&request.body), Ok(Request::Barrier(_))));
             let answer = self.all[to].handle_request(self.now, process(from), &request.body);
             self.all[from].handle_answer(self.now, request.id, RequestOutcome::Body(&answer));
         }
     }
 
     fn count_passed(&self) -> usize {
-        self.all.iter().filter(|store| store.barrier.is_passed()).count()
+        self.all.iter().filter(|store| store.moving.has_passed_barrier()).count()
     }
 }
 
@@ -210,10 +215,10 @@ fn a_store_that_begins_the_barrier_anew_waits_for_new_answers_of_all() {
     let mut stores = Stores::new();
     stores.run(None);
     let now = stores.now;
-    stores.all[PEERS / 2].checks.begin_all(now);
-    stores.all[PEERS].begin_barrier(now);
+    stores.all[PEERS / 2].moving.check_all(now);
+    stores.all[PEERS].continue_history(now, &Resumption::default());
     stores.run(Some(PEERS / 2));
-    assert!(!stores.all[PEERS].barrier.is_passed());
+    assert!(!stores.all[PEERS].moving.has_passed_barrier());
     stores.run(None);
     assert_eq!(stores.count_passed(), PEERS + 1);
 }
@@ -249,8 +254,8 @@ fn count_offers(answers_take: Duration) -> usize {
         let Some(offer) = store.poll_request(now) else { continue };
         offers += 1;
         now = now + answers_take;
-        let later = Response::Offered { time: store.time(now), verdicts: vec![Verdict::Later] };
-        store.handle_answer(now, offer.id, RequestOutcome::Body(&message::encode(&later)));
+        let later = Response::Offered { time: store.stored.time(now), verdicts: vec![Verdict::Later] };
+        store.handle_answer(now, offer.id, RequestOutcome::Body(&encode(&later)));
     }
     offers
 }
@@ -306,9 +311,9 @@ fn an_owner_with_another_ring_hands_over_no_key_twice() {
     observe(&mut owner, now, &ring);
     let mut gives_cells = |ring: u128| {
         let claim = Request::Claim { ring, time: 0, groups: vec![(0, None)] };
-        let claim = message::encode(&(claim, ClaimOptions { takes_other_ring: true }));
+        let claim = encode(&(claim, ClaimOptions { takes_other_ring: true }));
         let answer = owner.handle_request(now, process(1), &claim);
-        matches!(message::decode(&answer), Ok(Response::Have { groups, .. }) if !groups[0].served.is_empty())
+        matches!(decode(&answer), Ok(Response::Have { groups, .. }) if !groups[0].served.is_empty())
     };
     assert!(gives_cells(1));
     assert!(!gives_cells(2), "the claimant may have passed them on since");

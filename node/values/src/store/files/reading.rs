@@ -8,7 +8,7 @@ use swimring_membership::Instant;
 use swimring_runtime::transport::system::{SaveDirectory, System};
 
 use super::{DAMAGED, File, Files};
-use crate::replica::saving::log::FileName;
+use crate::replica::saving::blocks::FileName;
 use crate::replica::saving::notes::Stamp;
 use crate::replica::saving::reading::{Ending, Reader, ending};
 use crate::replica::saving::start::{Facts, Saved};

@@ -1,0 +1,484 @@
+//! Copies of entries at other nodes: who should have them, and who waits for them.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
+use swimring_membership::{Instance, Instant, NodeId, codec};
+use swimring_ring::KeyHash;
+
+use super::conflicts::{Replaced, Source};
+use super::message::{Appended, Items, Response};
+use super::peer::{Kind, Peer};
+use super::requests::{RETRY_AFTER, Sent};
+use super::{MESSAGE_BYTES, Moving};
+use crate::replica::stored::encoding::{Item, bytes_of, encode};
+use crate::replica::stored::entries::{Base, COPIES_MAX, Merged, PeerId};
+use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef};
+
+/// If a copy takes this much longer than two round trips, the next node gets one as well. So callers do not notice that a node has died.
+/// The second round trip is for repeating a lost packet.
+const SPREAD_AFTER: Duration = Duration::from_millis(100);
+/// Most further nodes that get a copy.
+const SPREAD_MAX: usize = 3;
+/// Most bytes of small changes in one message. It then travels on a lane, ahead of large bodies.
+const SMALL_BYTES_MAX: usize = LANE_BODY_BYTES_MAX - FRAME_BYTES;
+
+#[derive(Copy, Clone)]
+pub(super) struct Sender {
+    pub(super) peer: PeerId,
+    /// Whether what it says of its entries still counts. A message that a partition has held up arrives after others that contradict it.
+    pub(super) counts: bool,
+}
+
+/// The changes for whose copies callers wait.
+#[derive(Debug)]
+pub(super) struct AwaitedCopies<W> {
+    /// By the number of the key.
+    pending: BTreeMap<u64, Pending<W>>,
+}
+
+impl<W> Default for AwaitedCopies<W> {
+    fn default() -> Self {
+        Self { pending: BTreeMap::new() }
+    }
+}
+
+impl<W> AwaitedCopies<W> {
+    pub(super) fn has(&self, key: u64) -> bool {
+        self.pending.contains_key(&key)
+    }
+
+    /// When to look for copies that take too long.
+    pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
+        (!self.pending.is_empty()).then(|| now + SPREAD_AFTER / 4)
+    }
+}
+
+/// A change for whose copies a caller waits.
+#[derive(Debug)]
+struct Pending<W> {
+    key_hash: KeyHash,
+    /// The latest version of the key.
+    change: VersionRef,
+    copies: u8,
+    /// The highest version that each process has confirmed.
+    confirmed: SmallVec<[(PeerId, u64); COPIES_MAX]>,
+    /// How many processes have to confirm a version.
+    needed: usize,
+    /// The callers, and the version that each waits for, the lowest first.
+    waiting: SmallVec<[(u64, W); 1]>,
+    sent: Instant,
+    /// How many more nodes than necessary have got a copy.
+    spread: usize,
+}
+
+impl<W> Pending<W> {
+    /// The highest version that enough of the processes which count have confirmed.
+    fn copied_until(&self, counts: impl Fn(PeerId) -> bool) -> u64 {
+        let Some(last) = self.needed.checked_sub(1) else { return u64::MAX };
+        let counted = self.confirmed.iter().filter(|(by, _)| counts(*by));
+        let mut versions: SmallVec<[u64; COPIES_MAX]> = counted.map(|(_, version)| *version).collect();
+        versions.sort_unstable_by_key(|version| std::cmp::Reverse(*version));
+        versions.get(last).copied().unwrap_or(0)
+    }
+}
+
+impl<W> Moving<W> {
+    /// Sends a change of this node to the nodes that should have copies.
+    pub(crate) fn copy(&mut self, now: Instant, key_hash: KeyHash, change: VersionRef, copies: u8, is_awaited: bool) {
+        let holders = self.holders(key_hash, copies);
+        for node in &holders {
+            self.queue_change(*node, change);
+        }
+        if is_awaited && !holders.is_empty() {
+            let pending = self.awaited.pending.entry(change.key).or_insert_with(|| Pending {
+                key_hash,
+                change,
+                copies,
+                confirmed: SmallVec::new(),
+                needed: 0,
+                waiting: SmallVec::new(),
+                sent: now,
+                spread: 0,
+            });
+            pending.change = change;
+            pending.copies = copies;
+            pending.needed = holders.len();
+        }
+    }
+
+    fn queue_change(&mut self, node: NodeId, change: VersionRef) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            if !peer.changes.push(change) {
+                peer.repairs.insert(change.group);
+            }
+            self.requests.note_ready(node);
+        }
+    }
+
+    /// How many changes have callers that wait for their copies.
+    pub(crate) fn awaited_changes(&self) -> usize {
+        self.awaited.pending.len()
+    }
+
+    /// Lets a caller wait until the copies exist that its answer depends on. Returns false if they do.
+    pub(crate) fn await_copies(&mut self, stored: &Stored<W>, key: &[u8], caller: impl FnOnce() -> W) -> bool {
+        if self.awaited.pending.is_empty() {
+            return false;
+        }
+        let key = stored.entries.key_number(key);
+        let Some(pending) = self.awaited.pending.get_mut(&key) else { return false };
+        pending.waiting.push((pending.change.version, caller()));
+        true
+    }
+
+    /// Sends the changes for whose copies callers wait to the nodes that should have them by the present ring.
+    pub(super) fn send_pending(&mut self, now: Instant, stored: &mut Stored<W>) {
+        let keys: Vec<u64> = self.awaited.pending.keys().copied().collect();
+        for key in keys {
+            self.resend(now, key, None);
+            self.count_anew(key);
+            self.release_copied(now, stored, key);
+        }
+    }
+
+    /// Counts how many copies of a change are needed, and how many exist, with the present members.
+    fn count_anew(&mut self, key: u64) {
+        let Some(&Pending { key_hash, copies, .. }) = self.awaited.pending.get(&key) else { return };
+        let needed = match self.owner(key_hash) {
+            // Another owner has to have what this node has written as its predecessor.
+            Some(owner) if owner != self.config.me => 1,
+            _ => self.holders(key_hash, copies).len(),
+        };
+        let pending = self.awaited.pending.get_mut(&key).expect("it was just found");
+        pending.needed = needed;
+        // A copy at a process that is gone does not count.
+        pending.confirmed.retain(|(by, _)| self.peers.values().any(|peer| peer.id == *by));
+    }
+
+    /// Sends the changes that take too long to further nodes.
+    pub(super) fn spread_pending(&mut self, now: Instant, stored: &mut Stored<W>) {
+        let is_late = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER && self.is_late(now, pending);
+        let late: Vec<u64> =
+            self.awaited.pending.iter().filter(|(_, pending)| is_late(pending)).map(|(key, _)| *key).collect();
+        for key in late {
+            // The majority may have been confirmed since a spare copy was.
+            self.release_copied(now, stored, key);
+            self.spread(now, key, None);
+        }
+    }
+
+    /// Whether a change takes longer than the distance and the queues of its holders explain.
+    fn is_late(&self, now: Instant, pending: &Pending<W>) -> bool {
+        let holders = self.holders(pending.key_hash, pending.copies);
+        let mut peers = holders.iter().filter_map(|node| self.peers.get(node));
+        let patience = SPREAD_AFTER + 2 * peers.clone().map(Peer::round_trip).max().unwrap_or_default();
+        // If it only waits for its turn at nodes that answer, further copies would make the queues longer.
+        let is_queued = pending.spread == 0
+            && peers.clone().all(|peer| now.since(peer.answered) < patience)
+            && peers.any(|peer| peer.changes.has(pending.change.group));
+        now.since(pending.sent) >= patience && !is_queued
+    }
+
+    /// Sends an awaited change to one more node. After a refusal, it does so only a few times and skips the node that has refused.
+    /// Otherwise the two would exchange messages without a pause.
+    fn spread(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
+        if let Some(pending) =
+            self.awaited.pending.get_mut(&key).filter(|pending| refused_by.is_none() || pending.spread < SPREAD_MAX)
+        {
+            pending.spread = (pending.spread + 1).min(SPREAD_MAX);
+            self.resend(now, key, refused_by);
+        }
+    }
+
+    fn resend(&mut self, now: Instant, key: u64, refused_by: Option<NodeId>) {
+        let Some(pending) = self.awaited.pending.get_mut(&key) else { return };
+        pending.sent = now;
+        let Pending { key_hash, change, copies, spread, .. } = *pending;
+        let targets = match self.owner(key_hash) {
+            Some(owner) if owner != self.config.me => vec![owner],
+            _ => self.next_nodes(key_hash, usize::from(copies) + spread),
+        };
+        let targets = targets.into_iter().filter(|node| Some(*node) != refused_by);
+        for node in targets {
+            self.queue_change(node, change);
+        }
+    }
+
+    /// Lets those callers go on whose copies exist.
+    fn release_copied(&mut self, now: Instant, stored: &mut Stored<W>, key: u64) {
+        let Some(pending) = self.awaited.pending.get(&key) else { return };
+        // Callers that wait for a version up to this one go on.
+        let mut safe = pending.copied_until(|_| true);
+        let is_in_doubt = pending.spread > 0 || self.majority.is_ring_unconfirmed();
+        if is_in_doubt
+            && let Some(majority_at) = self.majority_time(now, stored)
+            && majority_at < safe
+        {
+            // The key may have moved, and this node may be a holder itself.
+            let holders = self.holders(pending.key_hash, pending.copies);
+            let nodes = holders.iter().copied().chain(self.owner(pending.key_hash));
+            let is_holder =
+                |by: PeerId| nodes.clone().any(|node| self.peers.get(&node).is_some_and(|peer| peer.id == by));
+            let at_holders = if self.majority.is_ring_unconfirmed() { 0 } else { pending.copied_until(is_holder) };
+            if at_holders < safe {
+                self.majority.ask_for_confirmation();
+            }
+            safe = at_holders.max(majority_at);
+        }
+        let pending = self.awaited.pending.get_mut(&key).expect("it was just found");
+        let done = pending.waiting.partition_point(|(version, _)| *version <= safe);
+        stored.released.extend(pending.waiting.drain(..done).map(|(_, caller)| caller));
+        if pending.change.version <= safe {
+            self.awaited.pending.remove(&key);
+        }
+    }
+
+    /// Notes that a process has this version of an entry, or a later one.
+    pub(super) fn note_confirmed(&mut self, now: Instant, stored: &mut Stored<W>, version: VersionRef, peer: PeerId) {
+        let entry = stored.entries.by_number(version.group.into(), version.key);
+        if let Some(entry) = entry.filter(|entry| entry.version() == version.version) {
+            entry.note_at(peer);
+        }
+        if let Some(pending) = self.awaited.pending.get_mut(&version.key) {
+            match pending.confirmed.iter_mut().find(|(by, _)| *by == peer) {
+                Some((_, held)) => *held = version.version.max(*held),
+                None => pending.confirmed.push((peer, version.version)),
+            }
+            self.release_copied(now, stored, version.key);
+        }
+    }
+
+    pub(super) fn change_request(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        node: NodeId,
+        kind: Kind,
+    ) -> Option<(Sent, Vec<u8>)> {
+        let mut sent = self.sent(now, node, kind);
+        let mut items = Items::default();
+        let mut bytes = 0;
+        let mut collections = Vec::new();
+        let bytes_max = if kind == Kind::Change { SMALL_BYTES_MAX } else { MESSAGE_BYTES };
+        let time = stored.time(now);
+        let entries = &stored.entries;
+        let peer = self.peers.get_mut(&node)?;
+        while bytes < bytes_max
+            && let Some((group, changes)) = peer.changes.begin(kind)
+        {
+            // The latest version counts: earlier ones need not be sent.
+            let latest = |change: &VersionRef| entries.get_by_number(group.into(), change.key);
+            let length = changes.iter().filter_map(latest).map(|entry| peer.bytes_of(entry)).sum::<usize>();
+            if kind == Kind::Change && length > SMALL_BYTES_MAX {
+                peer.changes.put_back(group, &changes);
+                peer.changes.set_aside(group);
+                continue;
+            }
+            let is_too_long = !items.is_empty() && bytes + length > bytes_max;
+            let mut next = 0;
+            while !is_too_long && let Some(change) = changes.get(next) {
+                let is_sent = |version| peer.sent.get(&change.key) == Some(&version);
+                if let Some(entry) = latest(change).filter(|entry| !entry.is_at(peer.id) && !is_sent(entry.version())) {
+                    if !items.is_empty() && bytes + peer.bytes_of(entry) > self.config.message_bytes_max {
+                        break;
+                    }
+                    peer.sent.insert(change.key, entry.version());
+                    sent.entries.push(VersionRef { version: entry.version(), ..*change });
+                    bytes += peer.bytes_of(entry);
+                    items.push(entry, peer.lacks(entry));
+                    if entry.collection().is_some() {
+                        collections.push(*change);
+                    }
+                }
+                next += 1;
+            }
+            if next < changes.len() {
+                peer.changes.put_back(group, &changes[next..]);
+            }
+            if sent.entries.last().is_some_and(|last| last.group == group) {
+                sent.groups.push(group);
+            } else {
+                peer.changes.end(group);
+            }
+            if is_too_long {
+                break;
+            }
+        }
+        let request = items.request(now, time, bytes)?;
+        for change in &collections {
+            self.set_follows(stored, change, sent.peer, true);
+        }
+        let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<BTreeSet<u64>>());
+        self.requests.void_offers(move |offered| keys.contains(&offered.key));
+        Some((sent, request))
+    }
+
+    /// Sets whether the next edits of a collection are remembered for a process. If not, it gets the whole value next.
+    fn set_follows(&mut self, stored: &mut Stored<W>, of: &VersionRef, peer: PeerId, follows: bool) {
+        if let Some(entry) = stored.entries.by_number(of.group.into(), of.key) {
+            entry.set_follows(peer, follows);
+        }
+    }
+
+    pub(super) fn repair_request(&mut self, now: Instant, stored: &Stored<W>, node: NodeId) -> Option<(Sent, Vec<u8>)> {
+        let mut sent = self.sent(now, node, Kind::Repair);
+        let mut items = Items::default();
+        let mut bytes = 0;
+        let time = stored.time(now);
+        let mut groups = std::mem::take(&mut self.peers.get_mut(&node)?.repairs);
+        let peer = &self.peers[&node];
+        'message: while bytes < MESSAGE_BYTES
+            && let Some(group) = groups.pop_first()
+        {
+            for entry in stored.entries.group(group.into()) {
+                let key_hash = entry.place();
+                let version = entry.version();
+                let lacks = entry.copies() > 0 && !entry.is_at(peer.id) && stored.access(key_hash) == Access::Served;
+                if !lacks || !self.holders(key_hash, entry.copies()).contains(&node) {
+                    continue;
+                }
+                let key = stored.entries.key_number(entry.content().key());
+                if peer.sent.get(&key) == Some(&version) {
+                    continue;
+                }
+                if !items.is_empty() && bytes + bytes_of(entry) > self.config.message_bytes_max {
+                    groups.insert(group);
+                    break 'message;
+                }
+                sent.entries.push(VersionRef { group, key, version });
+                bytes += bytes_of(entry);
+                items.push(entry, None);
+            }
+            sent.groups.push(group);
+        }
+        let peer = self.peers.get_mut(&node)?;
+        peer.repairs = groups;
+        for entry in &sent.entries {
+            peer.sent.insert(entry.key, entry.version);
+        }
+        Some((sent, items.request(now, time, bytes)?))
+    }
+
+    /// The peer that has sent a message at this HLC time.
+    pub(super) fn sender(&self, from: Instance, time: u64) -> Option<Sender> {
+        let peer = self.peers.of_process(from)?;
+        Some(Sender { peer: peer.id, counts: time >= peer.counts_since })
+    }
+
+    /// Keeps copies that another process sends, and takes over entries that it gives up.
+    pub(super) fn handle_copies(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        from: Instance,
+        time: u64,
+        items: &[Item<'_>],
+        bases: &[(u32, Base)],
+    ) -> Vec<u8> {
+        let sender = self.sender(from, time);
+        stored.clock.hear(now, time);
+        let apart_since = self.outages.apart_since(from.node);
+        let mut refused = Vec::new();
+        let mut outdated = Vec::new();
+        let mut conflicts = Vec::new();
+        stored.entries.prefetch(items.iter().map(|item| (KeyHash(item.place), item.key.0)));
+        // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
+        let me = self.config.me;
+        let is_leaving =
+            self.view.as_ref().is_some_and(|view| view.ring.members().iter().all(|member| member.id != me));
+        for (item, number) in items.iter().zip(0..) {
+            let key_hash = item.key_hash();
+            let owner = self.owner(key_hash);
+            let is_mine = owner == Some(self.config.me);
+            // Copies come from the owner, and entries that have moved go to it. Otherwise one of the two nodes has an outdated ring.
+            let is_expected = is_mine || owner == Some(from.node);
+            let Sender { peer, counts } = match sender {
+                Some(sender) if is_expected => sender,
+                _ => {
+                    refused.push(number);
+                    continue;
+                }
+            };
+            if is_mine && !counts {
+                self.checks.add(now, stored.group(key_hash));
+            }
+            let source = Source { holder: counts.then_some(peer), apart_since };
+            let rival = if is_mine { None } else { self.rival_of(stored, item, source) };
+            let merged = match bases.binary_search_by_key(&number, |(of, _)| *of) {
+                Ok(at) => self.merge_edits(now, stored, item, bases[at].1, counts.then_some(peer)),
+                Err(_) => self.merge(now, stored, item, source),
+            };
+            if merged == Ok(Merged::Newer)
+                && let Some(version) = rival
+            {
+                conflicts.push(Replaced { number, version });
+            }
+            match merged {
+                Ok(Merged::Newer) if is_mine || is_leaving => self.checks.add(now, stored.group(key_hash)),
+                // A spare copy gets no later versions, so it has to go as soon as the holder has caught up.
+                Ok(Merged::Newer) if !self.is_holder(key_hash, item.copies) => {
+                    self.checks.add(now + SPREAD_AFTER, stored.group(key_hash));
+                }
+                Ok(Merged::Newer) => {}
+                Ok(Merged::Same) => {
+                    let key = stored.entries.key_number(item.key.0);
+                    self.requests.void_offers(|offered| offered.key == key);
+                }
+                // Until the later version has its copies, the earlier one is not dropped.
+                Ok(Merged::Older) if !is_mine || self.is_copied(stored, key_hash, item.key.0) => outdated.push(number),
+                Ok(Merged::Older) => {
+                    // The sender tries again until those copies exist.
+                    self.checks.add(now, stored.group(key_hash));
+                    refused.push(number);
+                }
+                Err(_) => refused.push(number),
+            }
+        }
+        let mut response = encode(&Response::Copied { time: stored.time(now), refused, outdated });
+        if !conflicts.is_empty() {
+            codec::encode(&Appended { conflicts, ..Appended::default() }, &mut response);
+        }
+        response
+    }
+
+    /// Whether all nodes that should have a copy of an entry have it.
+    fn is_copied(&self, stored: &Stored<W>, key_hash: KeyHash, key: &[u8]) -> bool {
+        let Some(entry) = stored.entries.find(key_hash, key) else { return true };
+        let holders = self.holders(key_hash, entry.copies());
+        holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)))
+    }
+
+    pub(super) fn note_copied(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        sent: &Sent,
+        refused: &[u32],
+        outdated: &[u32],
+    ) {
+        for (entry, number) in sent.entries.iter().zip(0..) {
+            if refused.binary_search(&number).is_ok() {
+                self.checks.add(now + RETRY_AFTER, entry.group);
+                self.set_follows(stored, entry, sent.peer, false);
+                // It has another ring, is full, or lacks the version that edits apply to. The next node may take the copy.
+                self.spread(now, entry.key, Some(sent.to));
+                continue;
+            }
+            self.note_confirmed(now, stored, *entry, sent.peer);
+            let held = stored.entries.get_by_number(entry.group.into(), entry.key).map(|held| held.place());
+            if held.is_some_and(|key_hash| {
+                stored.access(key_hash) == Access::Elsewhere && self.owner(key_hash) == Some(sent.to)
+            }) {
+                if outdated.binary_search(&number).is_ok() {
+                    self.forget(stored, entry);
+                }
+                // Perhaps this node need not keep it any longer.
+                self.checks.add(now, entry.group);
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! What a store is still busy with.
+
+use std::collections::BTreeSet;
+
+use super::Moving;
+use super::peer::{Kind, Peer};
+use crate::replica::stored::Stored;
+use crate::replica::stored::view::ClusterView;
+
+/// Most entries that are looked at to estimate how many copies are missing. The store is locked meanwhile: for 1 ms with five
+/// members, and for 50 ms with a thousand.
+const SAMPLE_ENTRIES: usize = 2_000;
+
+/// What a store is still busy with.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct Progress {
+    /// The groups of keys that this node owns and does not serve completely.
+    pub claiming: usize,
+    /// The changes and groups that other nodes have to copy.
+    pub copying: usize,
+    /// The groups of which other nodes lack copies. Unlike [`copying`](Self::copying), it does not count changes on their way.
+    pub repairing: usize,
+    /// The groups that this node has of other owners, and has to offer to them.
+    pub offering: usize,
+    /// The groups that are not checked yet since the members have changed, or since a value was merged with that of another node.
+    /// One more until this store has heard that all others have finished.
+    pub checking: usize,
+}
+
+impl<W> Moving<W> {
+    /// Whether this node serves all keys that it owns, and has sent all copies that others should have, except of recent changes.
+    pub(crate) fn is_complete(&self, stored: &Stored<W>) -> bool {
+        let repairs = || self.requests.in_flight().any(|sent| sent.kind == Kind::Repair);
+        let is_copied = || {
+            self.checks.unchecked().is_empty() && self.peers.values().all(|peer| peer.repairs.is_empty()) && !repairs()
+        };
+        self.claims.is_empty() && (stored.entries.is_empty() || is_copied())
+    }
+
+    /// How many entries other nodes still have to take over from this one, tombstones included. 0 if no node could.
+    pub(crate) fn leftovers(&self, stored: &Stored<W>) -> usize {
+        let can_take = |view: &ClusterView| {
+            !view.ring.members().is_empty() || !view.down.is_empty() || view.others.values().any(|other| other.joins)
+        };
+        let held = stored.entries.len() + stored.entries.deleted();
+        if self.view.as_deref().is_some_and(can_take) { held } else { 0 }
+    }
+
+    /// What moves, and what is missing.
+    pub(crate) fn progress(&self, stored: &Stored<W>) -> Progress {
+        let own = self.own_progress();
+        Progress { checking: own.checking + usize::from(!self.barrier.is_passed() && !stored.past.has_files), ..own }
+    }
+
+    /// Like [`progress`](Self::progress), without the wait for other stores.
+    pub(super) fn own_progress(&self) -> Progress {
+        let sum = |count: fn(&Peer) -> usize| self.peers.values().map(count).sum::<usize>();
+        let in_flight = |kind| self.requests.in_flight().filter(|sent| sent.kind == kind).count();
+        Progress {
+            claiming: self.claims.len(),
+            copying: sum(|peer| peer.changes.len() + peer.repairs.len() + peer.sent.len()),
+            repairing: sum(|peer| peer.repairs.len()) + in_flight(Kind::Repair),
+            offering: sum(|peer| peer.offers.len()) + in_flight(Kind::Offer),
+            checking: self.checks.backlog(),
+        }
+    }
+
+    /// About how many copies of this node's values other nodes still lack.
+    pub(crate) fn missing_copies(&self, stored: &Stored<W>) -> usize {
+        let repairs = self.requests.in_flight().filter(|sent| sent.kind == Kind::Repair).flat_map(|sent| &sent.groups);
+        let repairs =
+            repairs.chain(self.peers.values().flat_map(|peer| &peer.repairs)).map(|group| usize::from(*group));
+        let groups: BTreeSet<usize> = repairs.chain(self.checks.unchecked()).collect();
+        let mut looked_at = 0;
+        let mut missing = 0;
+        for (done, group) in groups.iter().enumerate() {
+            if looked_at >= SAMPLE_ENTRIES {
+                return missing * groups.len() / done;
+            }
+            let entries = stored.entries.group(*group);
+            looked_at += entries.len();
+            for entry in entries.iter().filter(|entry| !entry.is_deleted()) {
+                if self.owner(entry.place()) == Some(self.config.me) {
+                    let holders = self.holders(entry.place(), entry.copies());
+                    missing += holders.iter().filter(|node| !entry.is_at(self.peers[*node].id)).count();
+                }
+            }
+        }
+        missing
+    }
+}

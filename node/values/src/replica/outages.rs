@@ -1,0 +1,257 @@
+//! The one record of the members that a store has lost. Gaps, lost values, the lifetime of tombstones and the sides of
+//! a partition all follow from it. It knows no messages and no files.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::{Instance, Instant, Name, NodeId};
+use swimring_proto::report::DeathImpact;
+use swimring_proto::supplement::LostValues;
+use swimring_ring::Ring;
+
+use self::gaps::{Gaps, Lost, OutageReport, Return};
+use self::lost_values::RecentLosses;
+use self::missing::{Missing, Told};
+use self::trouble::Trouble;
+use super::stored::entries::{Entry, deletion_ends};
+use super::stored::versions::written_at;
+use super::stored::view::ClusterView;
+
+pub(super) mod gaps;
+mod lost_values;
+pub(super) mod missing;
+mod trouble;
+
+#[derive(Debug)]
+pub(super) struct Outages {
+    me: Instance,
+    contacts: BTreeMap<NodeId, Contact>,
+    trouble: Trouble,
+    gaps: Gaps,
+    missing: Missing,
+    recent_losses: RecentLosses,
+    /// Rises whenever the files have to be told anew who is lost.
+    revision: u64,
+}
+
+/// A present member, as far as its loss would need it.
+#[derive(Debug)]
+struct Contact {
+    process: Instance,
+    name: Name,
+    /// The HLC time at which it was last heard.
+    heard_at: u64,
+    /// Until all values are restored: the HLC time since which it was on another side of a partition.
+    apart_since: Option<u64>,
+}
+
+/// A new view, and the state in which it finds the store.
+pub(super) struct Observation<'a> {
+    pub(super) before: Option<&'a ClusterView>,
+    pub(super) view: &'a ClusterView,
+    /// The HLC time.
+    pub(super) time: u64,
+    pub(super) has_values: bool,
+    /// For how long the oldest copy of a recent change has waited for its answer.
+    pub(super) longest_wait: Duration,
+}
+
+/// Which members a store has lost, as it tells a store that starts, and its files.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Losses {
+    /// Includes the present ring, even if no member is lost under it.
+    pub(super) outages: Vec<OutageReport>,
+    pub(super) missing: Vec<Told>,
+}
+
+impl Outages {
+    pub(super) fn new(me: Instance) -> Self {
+        Self {
+            me,
+            contacts: BTreeMap::new(),
+            trouble: Trouble::default(),
+            gaps: Gaps::default(),
+            missing: Missing::default(),
+            recent_losses: RecentLosses::default(),
+            revision: 0,
+        }
+    }
+
+    pub(super) fn observe(&mut self, now: Instant, observation: &Observation<'_>) {
+        let Observation { before, view, time, longest_wait, .. } = *observation;
+        self.note_losses(now, observation);
+        let is_new_ring = before.is_none_or(|before| before.ring.digest() != view.ring.digest());
+        // A node without keys may see a ring of dead members only, under which nothing is ever written.
+        let owns_keys = view.ring.members().iter().any(|member| member.id == self.me.node);
+        if is_new_ring && (owns_keys || !self.gaps.has_ring()) {
+            self.gaps.note_ring(now, &view.ring);
+        }
+        self.note_arrivals(observation);
+        self.missing.observe(now, view);
+        let heard_at = self.contacts.values().map(|contact| contact.heard_at).max().unwrap_or(0);
+        self.trouble.note_suspects(time, view.has_suspects, heard_at, longest_wait);
+        self.note_change(now);
+    }
+
+    /// Removes the processes that are gone. Those that have not handed over their values are lost.
+    fn note_losses(&mut self, now: Instant, &Observation { view, time, has_values, .. }: &Observation<'_>) {
+        // A member that leaves while no member owns keys hands nothing over. If this store has values, the whole
+        // cluster is stopping.
+        let leaves_in_vain = view.ring.members().is_empty() && !has_values;
+        self.contacts.retain(|node, contact| {
+            if view.has_other(contact.process) {
+                return true;
+            }
+            let is_replaced = view.others.contains_key(node);
+            let is_down = view.down.iter().any(|process| process.node == *node);
+            if is_replaced || is_down || leaves_in_vain {
+                let heard_at = contact.heard_at.max(self.trouble.began(time));
+                let lost = Lost { name: contact.name.to_string(), life: contact.process.life, heard_at };
+                self.gaps.note_lost(now, *node, &lost);
+                self.trouble.note_loss(time);
+            }
+            false
+        });
+    }
+
+    /// Adds the new processes, and notes which were on another side of a partition.
+    fn note_arrivals(&mut self, &Observation { before, view, time, .. }: &Observation<'_>) {
+        let obeys_majority = view.majority.is_some();
+        let has_stopped = obeys_majority && before.is_none_or(|before| before.owned.is_empty());
+        for (node, other) in &view.others {
+            let new =
+                || Contact { process: other.process, name: other.name.clone(), heard_at: time, apart_since: None };
+            let contact = self.contacts.entry(*node).or_insert_with(new);
+            let lost_at = self.gaps.heard_at(other.process);
+            // What a side without a majority has written alone, it has not acknowledged.
+            if !obeys_majority && contact.apart_since.is_none() {
+                let cut_at = self.trouble.cut_at().unwrap_or(contact.heard_at);
+                contact.apart_since = lost_at.or(view.retaken.then_some(cut_at));
+            }
+            // The side that has gone on knows better which of its members have handed over.
+            if has_stopped && lost_at.is_some() && !other.joins {
+                self.gaps.forget_outages_with(other.process);
+            }
+        }
+    }
+
+    pub(super) fn note_heard(&mut self, from: Instance, time: u64) {
+        if let Some(contact) = self.contacts.get_mut(&from.node).filter(|contact| contact.process == from) {
+            contact.heard_at = time;
+        }
+    }
+
+    /// Notes that all values are where this ring wants them, at this HLC time. That ends each partition.
+    pub(super) fn note_restored(
+        &mut self,
+        now: Instant,
+        time: u64,
+        ring: &Ring,
+        return_of: impl Fn(NodeId, &Lost) -> Return,
+    ) {
+        self.gaps.note_restored(now, ring, return_of);
+        for contact in self.contacts.values_mut() {
+            contact.heard_at = time;
+            contact.apart_since = None;
+        }
+        self.trouble.end();
+        self.note_change(now);
+    }
+
+    /// Stops waiting for all lost members.
+    pub(super) fn give_up(&mut self, now: Instant) {
+        self.gaps.give_up(None);
+        self.note_change(now);
+    }
+
+    fn note_change(&mut self, now: Instant) {
+        self.revision += 1;
+        self.note_ended_gaps(now);
+    }
+
+    fn note_ended_gaps(&mut self, now: Instant) {
+        while let Some(gap) = self.gaps.poll_ended() {
+            self.recent_losses.add(now, gap);
+        }
+    }
+
+    /// Forgets what is long over. The store calls this once a minute.
+    pub(super) fn handle_routine(&mut self, now: Instant) {
+        self.trouble.end();
+        self.gaps.give_up(Some(now));
+        self.note_ended_gaps(now);
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        self.missing.expire(now);
+        self.recent_losses.expire(now);
+    }
+
+    /// Learns of outages from another store or from files. `ring` is the present one.
+    pub(super) fn hear(&mut self, now: Instant, ring: &Ring, outages: Vec<OutageReport>) {
+        self.gaps.hear(now, ring, outages);
+        self.gaps.forget_loss_of(self.me);
+    }
+
+    pub(super) fn hear_missing(&mut self, now: Instant, told: Vec<Told>) {
+        self.missing.hear(now, told, |node| node == self.me.node || self.contacts.contains_key(&node));
+    }
+
+    /// Keeps tombstones for a node whose files were lacking at the start, unless it is here.
+    pub(super) fn note_lacking(&mut self, now: Instant, node: NodeId) {
+        if node != self.me.node && !self.contacts.contains_key(&node) {
+            self.missing.note_down(now, Instance { node, life: 0 });
+        }
+    }
+
+    /// Keeps tombstones for a process that is about to bring saved values.
+    pub(super) fn note_starting(&mut self, now: Instant, process: Instance) {
+        self.missing.expect(process, deletion_ends(now));
+    }
+
+    pub(super) fn gaps(&self) -> &Gaps {
+        &self.gaps
+    }
+
+    pub(super) fn missing(&self) -> &Missing {
+        &self.missing
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// The HLC time since which a member was on another side of a partition, until all values are restored.
+    pub(super) fn apart_since(&self, node: NodeId) -> Option<u64> {
+        self.contacts.get(&node)?.apart_since
+    }
+
+    /// See [`Trouble::unreached_since`].
+    pub(super) fn unreached_since(&self, heard_at: u64) -> u64 {
+        self.trouble.unreached_since(heard_at)
+    }
+
+    /// Whether a lost member may still have the value that a tombstone removes. All members know the versions up to
+    /// `settled`.
+    pub(super) fn need_tombstone(&self, entry: &Entry, settled: u64) -> bool {
+        let is_unknown_to_missing = !self.missing.is_empty() && written_at(entry.version()) > settled;
+        is_unknown_to_missing || self.gaps.cover(entry.place(), entry.copies())
+    }
+
+    pub(super) fn lost_values(&self, now: Instant, copies: u8) -> Option<LostValues> {
+        self.recent_losses.report(now, copies)
+    }
+
+    pub(super) fn poll_lost_values(&mut self, copies: u8) -> Option<BTreeSet<String>> {
+        self.recent_losses.poll_unlogged(copies)
+    }
+
+    /// The latest outage that costs values with so many copies, or else the latest one.
+    pub(super) fn toll(&self, now: Instant, copies: u8) -> Option<DeathImpact> {
+        let lost = self.lost_values(now, copies);
+        let ended = lost.map(|lost| DeathImpact { dead: lost.members.len(), loses_values: true, for_s: lost.ago_s });
+        self.gaps.tolls(now, copies).chain(ended).max_by_key(|toll| (toll.loses_values, Reverse(toll.for_s)))
+    }
+}

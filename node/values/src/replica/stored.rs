@@ -1,0 +1,198 @@
+//! What a node stores: entries, collections and entities with their versions, and the callers that wait for them.
+//!
+//! It knows which keys the node serves, but not how it has come to serve them. It knows no messages and no files.
+//!
+//! Versions, and all *HLC times*, are readings of the hybrid logical clock that the stores share. A deleted or expired
+//! value leaves a *tombstone* for a while, so that an outdated copy cannot bring it back.
+
+use std::sync::Arc;
+
+use swimring_membership::{Instant, NodeId};
+use swimring_ring::KeyHash;
+
+use self::agenda::Agenda;
+use self::cells::{Cells, Layout};
+use self::clock::HybridClock;
+use self::entries::{Entries, Evictions, KeyValue, StoreLimits};
+use self::past::Past;
+use self::reservations::Reservations;
+use self::tombstones::DroppedTombstones;
+use self::versions::{EARLIEST_TIME, Versions};
+use self::view::ClusterView;
+use self::wakeups::Wakeups;
+
+pub(crate) mod agenda;
+pub mod cells;
+pub(super) mod clock;
+#[doc(hidden)]
+pub mod collection;
+pub mod counter;
+pub mod encoding;
+pub mod entity;
+pub mod entries;
+pub mod history;
+pub(crate) mod log;
+pub(crate) mod outbox;
+pub(crate) mod past;
+pub(super) mod reservations;
+pub(super) mod tombstones;
+mod tree;
+pub(super) mod versions;
+pub(crate) mod view;
+pub(super) mod wakeups;
+
+/// The number of groups, as a power of two. With a million entries each group has about 250, and a look at all of them takes less
+/// than a microsecond.
+pub const GROUPS_LOG2: u32 = 12;
+
+/// What a message has besides the key and the value of its only entry, in bytes.
+pub(super) const FRAME_BYTES: usize = 64;
+
+/// Whether an operation may run here now.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
+pub enum Access {
+    /// It may.
+    Served,
+    /// This node owns the key, and is still claiming it.
+    Claiming,
+    /// Another node owns the key, or none.
+    Elsewhere,
+}
+
+/// The fixed settings of a store.
+#[derive(Copy, Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct StoreConfig {
+    /// The node.
+    pub me: NodeId,
+    /// The random id of the process.
+    pub process_id: u64,
+    /// How the ring is divided.
+    pub layout: Layout,
+    /// The most that is kept.
+    pub limits: StoreLimits,
+    /// The longest message to another process, in bytes.
+    pub message_bytes_max: usize,
+    /// Seeds the hash tables. Clients must not learn it, or they could choose keys that collide.
+    pub seed: u64,
+    /// Makes the memory for a key and a value.
+    pub allocate: fn(&[u8], &[u8]) -> KeyValue,
+}
+
+/// What a write depends on.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Basis {
+    /// It replaces whatever the key has, like `SET`, `DEL` and `Map::put`.
+    Nothing,
+    /// It builds on the earlier value or on its absence, like `INCR`, `LPUSH`, `SET NX` and a method.
+    EarlierValue,
+    /// It only records an attempt of an effect, and has to lose against any other write that builds on the same version.
+    Attempt,
+}
+
+/// One version of an entry, as a position that stays valid when the entry moves in memory.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(crate) struct VersionRef {
+    pub(crate) group: u16,
+    /// See [`Entries::key_number`].
+    pub(crate) key: u64,
+    pub(crate) version: u64,
+}
+
+/// `W` names a caller that waits.
+#[derive(Debug)]
+pub(crate) struct Stored<W> {
+    pub(super) config: StoreConfig,
+    pub(super) entries: Entries,
+    /// `None` until the first view.
+    pub(super) view: Option<Arc<ClusterView>>,
+    /// The cells that this process serves, or served until now: it knows everything that was written there.
+    pub(super) serving: Cells,
+    pub(super) clock: HybridClock,
+    pub(super) versions: Versions,
+    pub(super) past: Past,
+    pub(super) evictions: Evictions,
+    dropped_tombstones: DroppedTombstones,
+
+    // Callers that wait, and those that can go on.
+    reservations: Reservations<W>,
+    wakeups: Wakeups<W>,
+    agenda: Agenda<W>,
+    pub(super) released: Vec<W>,
+}
+
+impl<W> Stored<W> {
+    pub(super) fn new(config: StoreConfig) -> Self {
+        let mut clock = HybridClock::default();
+        clock.propose(Instant::ORIGIN, EARLIEST_TIME);
+        Self {
+            config,
+            entries: Entries::new(config.layout, config.limits, config.seed),
+            view: None,
+            serving: Cells::none(config.layout),
+            clock,
+            versions: Versions::new(config.process_id),
+            past: Past::default(),
+            evictions: Evictions::default(),
+            dropped_tombstones: DroppedTombstones::default(),
+            reservations: Reservations::default(),
+            wakeups: Wakeups::default(),
+            agenda: Agenda::default(),
+            released: Vec::new(),
+        }
+    }
+
+    pub(super) fn follow(&mut self, view: Arc<ClusterView>) {
+        self.versions.note_new_view();
+        self.view = Some(view);
+    }
+
+    /// Whether an operation for a key at `key_hash` may run here now.
+    pub(super) fn access(&self, key_hash: KeyHash) -> Access {
+        if !self.view.as_ref().is_some_and(|view| view.owned.has(key_hash)) {
+            Access::Elsewhere
+        } else if self.serving.has(key_hash) {
+            Access::Served
+        } else {
+            Access::Claiming
+        }
+    }
+
+    /// Whether the node owns any keys.
+    pub(super) fn owns_keys(&self) -> bool {
+        self.view.as_ref().is_some_and(|view| !view.owned.is_empty())
+    }
+
+    /// Makes the memory for a key and a value.
+    pub(super) fn allocate(&self, key: &[u8], value: &[u8]) -> KeyValue {
+        (self.config.allocate)(key, value)
+    }
+
+    pub(super) fn group(&self, key_hash: KeyHash) -> u16 {
+        self.config.layout.group_of(key_hash) as u16
+    }
+
+    /// The present by the [`HybridClock`].
+    pub(super) fn time(&self, now: Instant) -> u64 {
+        self.clock.at(now)
+    }
+
+    /// Updates what waits for a key that this node has just written. `due`: when its first timer is.
+    pub(super) fn on_write(&mut self, now: Instant, key_hash: KeyHash, change: VersionRef, due: Option<u64>) {
+        self.schedule(now, change.group, change.key, due);
+        self.plan_after_write(now, change.group, change.key, due.is_some());
+        self.release_watchers(key_hash);
+    }
+
+    pub(super) fn assert_invariants(&self, group: usize) {
+        assert!(self.versions.settled() <= self.versions.last(), "only versions that exist are settled");
+        self.assert_agenda();
+        for entry in self.entries.group(group) {
+            assert_eq!(self.entries.group_of(entry.place()), group);
+            assert!(entry.version() <= self.versions.last(), "the next write of a key gets a higher version");
+            assert!(!entry.is_deleted() || entry.expires().is_some(), "a tombstone is looked at again");
+        }
+    }
+}

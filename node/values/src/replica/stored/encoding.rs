@@ -1,0 +1,85 @@
+//! Entries as bytes, for messages and for files.
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::Instant;
+use swimring_membership::codec::{self, Malformed, Slice};
+use swimring_ring::KeyHash;
+
+use super::entries::Entry;
+
+/// An item has at most about so many bytes besides its key and value.
+const ITEM_BYTES: usize = 48;
+
+/// At most about how many bytes an entry takes in a message.
+pub fn bytes_of(entry: &Entry) -> usize {
+    entry.content().key().len() + entry.whole_bytes() + ITEM_BYTES
+}
+
+/// An entry on its way.
+#[derive(Copy, Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct Item<'a> {
+    /// The key hash on the ring.
+    pub place: u64,
+    /// The version.
+    pub version: u64,
+    /// How often a value was stored since the key was last absent.
+    pub writes: u32,
+    /// How many copies there should be.
+    pub copies: u8,
+    /// Whether this is a tombstone.
+    pub is_deleted: bool,
+    /// The time until it expires, in milliseconds. A duration, because clocks differ.
+    pub ttl_ms: Option<u64>,
+    /// The key.
+    #[serde(borrow)]
+    pub key: Slice<'a>,
+    /// The value.
+    #[serde(borrow)]
+    pub value: Slice<'a>,
+}
+
+impl<'a> Item<'a> {
+    pub(crate) fn key_hash(&self) -> KeyHash {
+        KeyHash(self.place)
+    }
+
+    /// Whether it has a value that has not expired.
+    pub(crate) fn is_live(&self) -> bool {
+        !self.is_deleted && self.ttl_ms != Some(0)
+    }
+
+    /// An entry with this value. `ttl_ms` says how it expires.
+    pub(crate) fn of(entry: &'a Entry, value: &'a [u8], ttl_ms: impl FnOnce(Instant) -> u64) -> Self {
+        Self {
+            place: entry.place().0,
+            version: entry.version(),
+            writes: entry.writes(),
+            copies: entry.copies(),
+            is_deleted: entry.is_deleted(),
+            ttl_ms: entry.expires().map(ttl_ms),
+            key: Slice(entry.content().key()),
+            value: Slice(value),
+        }
+    }
+}
+
+/// Encodes a message.
+pub fn encode(message: &impl Serialize) -> Vec<u8> {
+    encode_long(message, 0, 0)
+}
+
+/// Encodes a message that has so many items, with so many further bytes. A buffer that grows would copy them again.
+pub fn encode_long(message: &impl Serialize, items: usize, content_bytes: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(64 + items * ITEM_BYTES + content_bytes);
+    codec::encode(message, &mut bytes);
+    bytes
+}
+
+/// Decodes a message.
+///
+/// # Errors
+/// If the bytes are not one.
+pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
+    codec::decode_long(bytes)
+}

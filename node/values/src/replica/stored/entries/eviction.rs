@@ -1,0 +1,115 @@
+//! Which value a full store removes to make room. As in Redis, it is the best of a sample.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::{Entries, Entry, NEVER};
+
+/// How many values are compared at least, and how many entries are looked at for them once there is one.
+const SAMPLE: usize = 32;
+const LOOKED_AT_MAX: usize = 4_096;
+
+/// What a full store does with a new value.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum Eviction {
+    /// It refuses the value. Sessions need this.
+    #[default]
+    None,
+    /// It removes values that were not used for long. Caches need this.
+    AllKeysLru,
+    /// The same, among the values that expire.
+    VolatileLru,
+    /// It removes values that expire soon.
+    VolatileTtl,
+}
+
+impl Eviction {
+    /// All policies.
+    pub const ALL: &[Self] = &[Self::None, Self::AllKeysLru, Self::VolatileLru, Self::VolatileTtl];
+
+    /// The name that Redis has for it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::None => "noeviction",
+            Self::AllKeysLru => "allkeys-lru",
+            Self::VolatileLru => "volatile-lru",
+            Self::VolatileTtl => "volatile-ttl",
+        }
+    }
+}
+
+/// Counts the uses of entries. Only the holder of the store's lock does, so nothing is lost without an atomic addition.
+#[derive(Debug, Default)]
+pub(super) struct Uses(AtomicU64);
+
+impl Uses {
+    /// Counts a use, and returns its stamp. Stamps repeat after 2^36 uses.
+    pub(super) fn tick(&self) -> u32 {
+        let uses = self.0.load(Relaxed) + 1;
+        self.0.store(uses, Relaxed);
+        (uses >> 4) as u32
+    }
+}
+
+/// What a search for a value to remove has found.
+pub(crate) enum Victim<'a> {
+    Found(&'a Entry),
+    /// Only values that this node may not remove.
+    OfOthers,
+    /// The policy allows none.
+    None,
+}
+
+impl Entries {
+    /// Looks for the value to remove next, among those for which `is_own` holds. Begins after the group `cursor`, and advances it.
+    pub(crate) fn victim(&self, policy: Eviction, cursor: &mut usize, is_own: impl Fn(&Entry) -> bool) -> Victim<'_> {
+        let candidates = match policy {
+            Eviction::None => 0,
+            Eviction::AllKeysLru => self.live,
+            Eviction::VolatileLru | Eviction::VolatileTtl => self.expiring,
+        };
+        if candidates == 0 {
+            return Victim::None;
+        }
+        let stamp = self.uses.tick();
+        let urgency = |entry: &Entry| match policy {
+            Eviction::VolatileTtl => !entry.expires.as_nanos(),
+            _ => stamp.wrapping_sub(entry.used.load(Relaxed)).into(),
+        };
+        let may_go = |entry: &&Entry| !entry.is_deleted && (policy == Eviction::AllKeysLru || entry.expires != NEVER);
+        let mut best = None::<&Entry>;
+        let mut seen = 0;
+        let mut own = 0;
+        let mut looked_at = 0;
+        for _ in 0..self.groups.len() {
+            *cursor = (*cursor + 1) % self.groups.len();
+            let entries = &self.groups[*cursor].entries;
+            for entry in entries.iter().filter(may_go) {
+                seen += 1;
+                if best.is_none_or(|best| urgency(entry) > urgency(best)) && is_own(entry) {
+                    best = Some(entry);
+                }
+                own += usize::from(best.is_some());
+            }
+            looked_at += entries.len();
+            if own >= SAMPLE || seen == candidates || seen > 0 && looked_at >= LOOKED_AT_MAX {
+                break;
+            }
+        }
+        best.map_or(Victim::OfOthers, Victim::Found)
+    }
+}
+
+/// How long the tombstone of an evicted value is kept while tombstones take much memory. It reaches the copies far sooner.
+pub(crate) const EVICTED_FOR: Duration = Duration::from_secs(5);
+
+/// How a store evicts values.
+#[derive(Debug, Default)]
+pub(crate) struct Evictions {
+    pub(crate) policy: Eviction,
+    /// The group that was looked at last.
+    pub(crate) cursor: usize,
+    pub(crate) count: u64,
+}

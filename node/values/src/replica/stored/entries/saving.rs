@@ -1,0 +1,61 @@
+//! How entries get into the log, and out of what was read from files.
+
+use std::time::Duration;
+
+use swimring_membership::Instant;
+
+use super::content::Content;
+use super::group::Group;
+use super::{Change, Entries, Entry, KeyValue};
+
+impl Entries {
+    /// Adds all entries of a group to the log.
+    pub(crate) fn log_group(&mut self, group: usize) {
+        for entry in &self.groups[group].entries {
+            self.log.put(entry);
+        }
+    }
+
+    /// Logs the removal of the entries that have moved to other nodes at least `age` ago, and have not come back.
+    pub(crate) fn log_removal_of_moved(&mut self, now: Instant, age: Duration) {
+        while let Some(moved) = self.log.poll_moved(now, age) {
+            for entry in moved {
+                if self.is_gone(&entry) {
+                    self.log.remove(entry.key_hash, entry.content.key());
+                }
+            }
+        }
+    }
+
+    /// Adds the entries to the log that have moved, and whose removal is not logged yet.
+    pub(crate) fn log_moved(&mut self, now: Instant) {
+        let moved = self.log.take_moved(now);
+        for entry in moved.iter().flat_map(|(_, entries)| entries) {
+            if self.is_gone(entry) {
+                self.log.put(entry);
+            }
+        }
+        self.log.keep_moved(moved);
+    }
+
+    fn is_gone(&self, entry: &Entry) -> bool {
+        self.find(entry.key_hash, entry.content.key()).is_none()
+    }
+
+    /// Removes and returns all entries of a group, as changes.
+    pub(crate) fn take_group(&mut self, group: usize) -> Vec<Change> {
+        let Group { entries, next_expiry, .. } = std::mem::take(&mut self.groups[group]);
+        self.schedule(group, next_expiry);
+        let change = |entry: Entry| {
+            self.count(&entry, -1);
+            let expires = entry.expires();
+            let Entry { key_hash, version, writes, copies, is_deleted, .. } = entry;
+            let content = match entry.content {
+                Content::Flat(content) => content,
+                Content::Open(_) => KeyValue::new(entry.content.key(), &entry.whole()),
+            };
+            Change { place: key_hash, content, version, expires, writes, copies, is_deleted }
+        };
+        entries.into_iter().map(change).collect()
+    }
+}

@@ -1,0 +1,187 @@
+//! The changes of a store that still have to be written to its files.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::Instant;
+use swimring_membership::codec::{self, Slice};
+use swimring_ring::KeyHash;
+
+use super::GROUPS_LOG2;
+use super::encoding::Item;
+use super::entries::Entry;
+use super::entries::open::Base;
+use super::past::History;
+
+/// A block ends after so many bytes. Damage costs a whole block.
+const BLOCK_BYTES: usize = 16 << 10;
+/// Most memory that is reserved for the next batch.
+const ROOM_BYTES_MAX: usize = 16 << 20;
+
+/// A line of the log. Later releases have to read these, so new forms come at the end.
+///
+/// The `ttl_ms` of an item is the time of day at which it expires, in milliseconds since 1970.
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum Record<'a> {
+    /// An entry, in place of what its key had.
+    Put(#[serde(borrow)] Item<'a>),
+    /// A new version of a collection. The value is its edits.
+    Edit(#[serde(borrow)] Item<'a>, Base),
+    /// The node no longer has the key at this key hash.
+    Remove(u64, #[serde(borrow)] Slice<'a>),
+    Checkpoint(Checkpoint),
+}
+
+/// What the node knew when it wrote the records before.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    /// The hash of a fixed key. It tells whether the files were written with the secret of this cluster.
+    pub(crate) hash_sample: u64,
+    /// When it was written, by the hybrid logical clock.
+    pub(crate) at: u64,
+    /// Up to this time, the files have every change of their entries.
+    pub(crate) complete_until: u64,
+    pub(crate) history: History,
+    /// How many members' files may be missing without a loss.
+    pub(crate) copies: u8,
+    /// The names of the members whose files are needed.
+    pub(crate) members: Vec<String>,
+}
+
+/// Entries that have moved to other nodes, by when they did.
+type Moved = VecDeque<(Instant, Vec<Entry>)>;
+
+/// Records that wait for the disk.
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    /// The clock of the files minus the node's clock, in milliseconds. `None`: nothing is logged.
+    clock_offset_ms: Option<u64>,
+    bytes: Vec<u8>,
+    /// If more changes wait for the disk, the log is dropped, and all entries are written anew later.
+    pub(crate) changes_max: usize,
+    /// Whether a rewrite is adding records, and how many bytes it has added. These do not count as changes, so a group of any size fits.
+    pub(crate) is_rewriting: bool,
+    rewritten_bytes: usize,
+    /// Where blocks end in `bytes`.
+    ends: Vec<usize>,
+    /// The group of the last record. A block ends only between groups, so it has a transaction as a whole.
+    group: u64,
+    /// Whether changes were not logged since the last complete rewrite.
+    pub(crate) has_gap: bool,
+    pub(crate) omits_removals: bool,
+    /// Whether a removal was omitted since the last batch.
+    pub(crate) has_omitted: bool,
+    /// The entries that have moved to other nodes, and whose removal is not logged yet: the latest, and earlier ones.
+    moved: Vec<Entry>,
+    moved_earlier: Moved,
+}
+
+/// Encoded records, and where blocks end in them.
+#[derive(Debug)]
+pub(crate) struct Records {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) ends: Vec<usize>,
+}
+
+impl Log {
+    pub(crate) fn begin(&mut self, clock_offset_ms: u64) {
+        self.clock_offset_ms = Some(clock_offset_ms);
+    }
+
+    pub(crate) fn abandon(&mut self) {
+        *self = Self {
+            has_gap: true,
+            omits_removals: self.omits_removals,
+            changes_max: self.changes_max,
+            ..Self::default()
+        };
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.clock_offset_ms.is_some()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(super) fn put(&mut self, entry: &Entry) {
+        if let Some(offset) = self.clock_offset_ms {
+            self.push(entry.place(), &Record::Put(item(entry, &entry.whole(), offset)));
+        }
+    }
+
+    pub(super) fn edit(&mut self, entry: &Entry, base: Base, edits: &[u8]) {
+        if let Some(offset) = self.clock_offset_ms {
+            self.push(entry.place(), &Record::Edit(item(entry, edits, offset), base));
+        }
+    }
+
+    pub(super) fn remove(&mut self, key_hash: KeyHash, key: &[u8]) {
+        self.has_omitted |= self.omits_removals;
+        if self.is_on() && !self.omits_removals {
+            self.push(key_hash, &Record::Remove(key_hash.0, Slice(key)));
+        }
+    }
+
+    pub(super) fn note_moved(&mut self, entry: Entry) {
+        self.has_omitted |= self.omits_removals;
+        if self.is_on() && !self.omits_removals {
+            self.moved.push(entry);
+        }
+    }
+
+    /// Takes entries that have moved at least `age` ago.
+    pub(super) fn poll_moved(&mut self, now: Instant, age: Duration) -> Option<Vec<Entry>> {
+        self.date_moved(now);
+        let (moved_at, _) = self.moved_earlier.front()?;
+        if now < *moved_at + age {
+            return None;
+        }
+        self.moved_earlier.pop_front().map(|(_, entries)| entries)
+    }
+
+    /// Takes all entries that have moved, until [`keep_moved`](Self::keep_moved) gives them back.
+    pub(super) fn take_moved(&mut self, now: Instant) -> Moved {
+        self.date_moved(now);
+        std::mem::take(&mut self.moved_earlier)
+    }
+
+    pub(super) fn keep_moved(&mut self, moved: Moved) {
+        self.moved_earlier = moved;
+    }
+
+    fn date_moved(&mut self, now: Instant) {
+        if !self.moved.is_empty() {
+            self.moved_earlier.push_back((now, std::mem::take(&mut self.moved)));
+        }
+    }
+
+    fn push(&mut self, key_hash: KeyHash, record: &Record<'_>) {
+        let group = key_hash.0 >> (64 - GROUPS_LOG2);
+        if std::mem::replace(&mut self.group, group) != group
+            && self.len() - self.ends.last().unwrap_or(&0) >= BLOCK_BYTES
+        {
+            self.ends.push(self.len());
+        }
+        let before = self.len();
+        codec::encode(record, &mut self.bytes);
+        if self.is_rewriting {
+            self.rewritten_bytes += self.len() - before;
+        } else if self.len() - self.rewritten_bytes > self.changes_max {
+            self.abandon();
+        }
+    }
+
+    /// Takes all records.
+    pub(crate) fn take(&mut self) -> Records {
+        self.rewritten_bytes = 0;
+        let room = Vec::with_capacity((self.len() + self.len() / 4).min(ROOM_BYTES_MAX));
+        Records { bytes: std::mem::replace(&mut self.bytes, room), ends: std::mem::take(&mut self.ends) }
+    }
+}
+
+fn item<'a>(entry: &'a Entry, value: &'a [u8], clock_offset_ms: u64) -> Item<'a> {
+    Item::of(entry, value, |at| at.as_millis().wrapping_add(clock_offset_ms))
+}

@@ -1,0 +1,97 @@
+//! What a store has to know of the cluster: a part of the node's view.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use swimring_membership::{Formats, Instance, Instant, Name, NodeId, Phase, Record, State};
+use swimring_proto::view::View;
+use swimring_ring::Ring;
+
+use super::cells::{Cells, Layout};
+
+/// The one input through which a store follows its cluster.
+#[derive(Debug)]
+pub(crate) struct ClusterView {
+    pub(crate) ring: Arc<Ring>,
+    /// The cells that this node owns by the ring.
+    pub(crate) owned: Arc<Cells>,
+    /// This node, while it is present.
+    pub(crate) own: Option<PresentMember>,
+    pub(crate) others: BTreeMap<NodeId, PresentMember>,
+    /// The processes of members that are down. They may come back with outdated entries.
+    pub(crate) down: Vec<Instance>,
+    pub(crate) has_suspects: bool,
+    /// Whether other nodes owned this node's keys for a time.
+    pub(crate) retaken: bool,
+    /// `None`: the majority rule is off.
+    pub(crate) majority: Option<MajorityView>,
+}
+
+#[derive(Debug)]
+pub(crate) struct PresentMember {
+    pub(crate) process: Instance,
+    pub(crate) name: Name,
+    /// Whether it is joining, and will own keys soon.
+    pub(crate) joins: bool,
+    pub(crate) has_weight: bool,
+    /// Whether its release knows collections, and takes their edits instead of whole values.
+    pub(crate) has_collections: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct MajorityView {
+    /// When the node was last known to reach a majority.
+    pub(crate) confirmed_at: Instant,
+    /// How often it has lost its majority.
+    pub(crate) lapses: u64,
+    /// The voters that were absent when it first had one.
+    pub(crate) absent_voters: Vec<NodeId>,
+}
+
+impl PresentMember {
+    fn of(record: &Record) -> Self {
+        Self {
+            process: record.instance(),
+            name: record.profile().name.clone(),
+            joins: record.phase() == Phase::Joining,
+            has_weight: record.profile().weight > 0,
+            has_collections: record.formats().contains(Formats::COLLECTIONS),
+        }
+    }
+}
+
+impl ClusterView {
+    /// What a view says. `owned`: the cells of an earlier one, if the ring is the same.
+    pub(crate) fn of(view: &View, layout: Layout, owned: Option<&Arc<Cells>>, retaken: bool) -> Self {
+        let ring = Arc::clone(view.ring());
+        let me = view.me().node;
+        let owned = owned.map_or_else(|| Arc::new(Cells::owned(layout, &ring, me)), Arc::clone);
+        let present = view.members().filter(|member| member.state.is_present());
+        let mut others: BTreeMap<_, _> =
+            present.map(|member| (member.record.id(), PresentMember::of(&member.record))).collect();
+        let own = others.remove(&me);
+        let down = view.members().filter(|member| member.state == State::Down);
+        let down = down.map(|member| member.record.instance()).collect();
+        let has_suspects = view.members().any(|member| member.state == State::Suspect);
+        Self { ring, owned, own, others, down, has_suspects, retaken, majority: None }
+    }
+
+    pub(crate) fn present(&self) -> impl Iterator<Item = &PresentMember> {
+        self.others.values().chain(&self.own)
+    }
+
+    /// Whether this very process is among the others, and not another one of its node.
+    pub(crate) fn has_other(&self, process: Instance) -> bool {
+        self.others.get(&process.node).is_some_and(|other| other.process == process)
+    }
+
+    pub(crate) fn lapses(&self) -> u64 {
+        self.majority.as_ref().map_or(0, |majority| majority.lapses)
+    }
+
+    /// Whether both views want each entry at the same processes. A suspicion or a new fence changes nothing about that.
+    pub(crate) fn places_like(&self, other: &Self) -> bool {
+        let role = |member: &PresentMember| (member.process, member.joins);
+        self.ring.digest() == other.ring.digest() && self.others.values().map(role).eq(other.others.values().map(role))
+    }
+}

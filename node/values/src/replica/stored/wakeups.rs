@@ -1,0 +1,111 @@
+//! What waits for the entities that a node serves: timers for their time, and watchers for a change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+
+use super::outbox::NEVER;
+use super::{Access, Stored};
+
+/// When [`Stored::poll_due`] returns an entity again if its timer has not run, for example because the store is full. In nanoseconds.
+const DUE_AGAIN_AFTER: u64 = 1_000_000_000;
+
+/// Later timers are looked at earlier, so that those of entities that have expired or moved are forgotten. In nanoseconds.
+const LOOKED_AT_WITHIN: u64 = 120_000_000_000;
+
+/// Names a watcher: its key hash, and a number.
+pub type WatcherId = (KeyHash, u64);
+
+#[derive(Debug)]
+pub(crate) struct Wakeups<W> {
+    /// The first timer of each entity: its time, the group, and the number of the key.
+    due: BTreeSet<(u64, u16, u64)>,
+    due_of: BTreeMap<u64, u64>,
+    /// Waits for a timer that is earlier than all others.
+    runner: Option<W>,
+    watchers: BTreeMap<WatcherId, W>,
+    watchers_so_far: u64,
+}
+
+impl<W> Default for Wakeups<W> {
+    fn default() -> Self {
+        Self {
+            due: BTreeSet::new(),
+            due_of: BTreeMap::new(),
+            runner: None,
+            watchers: BTreeMap::new(),
+            watchers_so_far: 0,
+        }
+    }
+}
+
+impl<W> Stored<W> {
+    /// Notes when the first timer of an entity is due.
+    pub(crate) fn schedule(&mut self, now: Instant, group: u16, key: u64, due: Option<u64>) {
+        let due = due.filter(|due| *due != NEVER).map(|due| due.min(self.time(now) + LOOKED_AT_WITHIN));
+        let wakeups = &mut self.wakeups;
+        let first = wakeups.due.first().map(|(at, ..)| *at);
+        if let Some(before) = wakeups.due_of.remove(&key) {
+            wakeups.due.remove(&(before, group, key));
+        }
+        let Some(due) = due else { return };
+        wakeups.due_of.insert(key, due);
+        wakeups.due.insert((due, group, key));
+        if first.is_none_or(|first| due < first) {
+            self.released.extend(wakeups.runner.take());
+        }
+    }
+
+    /// The stored key of the next entity that this node serves, and that has a timer to run.
+    pub(crate) fn poll_due(&mut self, now: Instant) -> Option<Vec<u8>> {
+        let time = self.time(now);
+        loop {
+            let (_, group, key) = self.wakeups.due.first().copied().filter(|(at, ..)| *at <= time)?;
+            let entry = self.entries.get_by_number(group.into(), key);
+            let entry = entry.filter(|entry| entry.is_live(now) && self.access(entry.place()) == Access::Served);
+            match entry.and_then(|entry| Some((entry.due()?, entry.content().key().to_vec()))) {
+                Some((at, stored_key)) if at <= time => {
+                    self.schedule(now, group, key, Some(time + DUE_AGAIN_AFTER));
+                    return Some(stored_key);
+                }
+                later => self.schedule(now, group, key, later.map(|(at, _)| at)),
+            }
+        }
+    }
+
+    /// How long it is until [`poll_due`](Self::poll_due) has something. `runner` is released if that becomes sooner.
+    pub(crate) fn await_due(&mut self, now: Instant, runner: W) -> Option<Duration> {
+        self.wakeups.runner = Some(runner);
+        self.wakeups.due.first().map(|(at, ..)| Duration::from_nanos(at.saturating_sub(self.time(now))))
+    }
+
+    /// Lets a watcher wait until an entry at `key_hash` changes, or this node no longer serves it.
+    pub(crate) fn await_change(&mut self, key_hash: KeyHash, watcher: W) -> WatcherId {
+        self.wakeups.watchers_so_far += 1;
+        let id = (key_hash, self.wakeups.watchers_so_far);
+        self.wakeups.watchers.insert(id, watcher);
+        id
+    }
+
+    /// Drops a watcher that no longer waits.
+    pub(crate) fn forget_watcher(&mut self, id: WatcherId) {
+        self.wakeups.watchers.remove(&id);
+    }
+
+    pub(crate) fn release_watchers(&mut self, key_hash: KeyHash) {
+        while let Some((&id, _)) = self.wakeups.watchers.range((key_hash, 0)..=(key_hash, u64::MAX)).next() {
+            self.released.extend(self.wakeups.watchers.remove(&id));
+        }
+    }
+
+    /// Releases the watchers of keys that this node no longer serves.
+    pub(crate) fn release_watchers_of_moved_keys(&mut self) {
+        let key_hashes = self.wakeups.watchers.keys().map(|(key_hash, _)| *key_hash);
+        let moved: Vec<KeyHash> = key_hashes.filter(|key_hash| self.access(*key_hash) != Access::Served).collect();
+        for key_hash in moved {
+            self.release_watchers(key_hash);
+        }
+    }
+}
