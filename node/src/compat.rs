@@ -59,7 +59,42 @@ pub mod proto {
             }
         }
     }
-    pub use swimring_redis::commands as redis;
+    pub mod redis {
+        pub use swimring_redis::commands::{DATABASES, REDIS_VERSION, database_of, stored_key, tag};
+        pub mod glob {
+            pub use swimring_redis::commands::glob::{Pattern, matches};
+        }
+        pub mod header {
+            pub use swimring_redis::commands::header::{Header, parse};
+        }
+        pub mod number {
+            pub use swimring_redis::commands::number::{add, general};
+        }
+        pub mod outbox {
+            pub use swimring_redis::commands::outbox::{LATE_AFTER, Outbox};
+        }
+        pub mod parser {
+            pub use swimring_redis::commands::parser::{CommandLimits, Malformed, Parser, number};
+        }
+        pub mod pattern {
+            pub use swimring_redis::commands::pattern::{Capture, Found, Problem, find, find_bytes, starts};
+        }
+        pub mod renames {
+            pub use swimring_redis::commands::renames::{DUMP, RESTORE, no_such_key};
+        }
+        pub mod reply {
+            pub use swimring_redis::commands::reply::Reply;
+        }
+        pub mod run {
+            pub use swimring_redis::commands::run::{Database, VERSION, kind_of};
+        }
+        pub mod split {
+            pub use swimring_redis::commands::split::{Command, Join, split};
+        }
+        pub mod table {
+            pub use swimring_redis::commands::table::{COMMANDS, Keys, Spec, count_keys, find};
+        }
+    }
 }
 
 /// Now at the crate's root and in its modules `typed`, `streaming`, `arcs`, `certs`, `server` and `system`.
@@ -79,10 +114,15 @@ pub mod runtime {
     pub use swimring_runtime::calls::CallResponse as Answered;
     pub use swimring_runtime::losses::LostMember;
     pub use swimring_runtime::publisher::RingChange;
-    pub use swimring_runtime::telemetry::metrics;
     pub use swimring_runtime::transport::stream_limits::{DUPLEX_MAX, LANES};
-    pub use swimring_runtime::transport::{certs, identity, system};
-    pub use swimring_runtime::{bodies, bodies as streaming, service, typed};
+
+    pub use crate::{certs, metrics, streaming, streaming as bodies, system, typed};
+    pub mod identity {
+        pub use crate::certs::{Identity, IdentityError};
+    }
+    pub mod service {
+        pub use crate::{Handler, Request, ServiceError, handler};
+    }
     pub mod store {
         pub use swimring_values::store::{BYTES_MAX, ENTRIES_MAX, Store, StoredData};
     }

@@ -12,10 +12,10 @@ use swimring_runtime::options::row::{Row, Scope};
 use swimring_runtime::options::secrets;
 use swimring_runtime::options::table::{NodeOptions, ROWS};
 use swimring_runtime::options::variables::{OF_OTHER_COMMANDS, UnusedVariable, is_blank, of_nodes, unused_variables};
+use swimring_runtime::transport::certs::contains_token;
 use swimring_values::store::options::store;
 
 pub(crate) use self::deferred::Deferred;
-use crate::certs::contains_token;
 use crate::{Builder, Eviction};
 
 const TOKEN: &str = "SWIMRING_TOKEN";

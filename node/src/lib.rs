@@ -66,6 +66,8 @@ mod environment;
 #[cfg(feature = "front")]
 pub mod front;
 #[cfg(feature = "library")]
+mod modules;
+#[cfg(feature = "library")]
 mod node;
 #[doc(hidden)]
 pub mod proto;
@@ -86,6 +88,7 @@ mod work;
 pub use {
     self::builder::Builder,
     self::environment::InvalidEnvironment,
+    self::modules::{arcs, certs, streaming, system, typed},
     self::node::Swimring,
     self::work::{Shard, Shards, TaskResult, Tick},
     swimring_proto::shutdown::Unfinished,
@@ -96,9 +99,7 @@ pub use {
     swimring_runtime::publisher::RingChange,
     swimring_runtime::service::{Handler, Request, ServiceError, handler},
     swimring_runtime::telemetry::journal::Journal,
-    swimring_runtime::transport::{certs, system},
     swimring_runtime::work::InvalidWork,
-    swimring_runtime::{arcs, bodies as streaming, typed},
     swimring_values::map::{
         Attempt, DeclaredMap, Done, Effect, EffectError, EffectResult, Failed, FailedEffect, Key, MapOf, Queued,
     },
@@ -117,18 +118,25 @@ pub use {
 // Public and stable, but left out of the documentation because few programs need them.
 #[doc(hidden)]
 pub use {
-    self::compat::core, swimring_forwarder as forwarder, swimring_membership as membership, swimring_redis::rdb,
-    swimring_ring as ring,
+    self::compat::core, swimring_forwarder as forwarder, swimring_membership as membership, swimring_ring as ring,
 };
 #[cfg(feature = "library")]
 #[doc(hidden)]
 pub use {
     self::compat::runtime,
+    self::modules::{metrics, trace},
     swimring_runtime::host::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, CALLS_AT_ONCE_MAX, OWNERS_MAX, is_seed},
-    swimring_runtime::telemetry::{metrics, trace},
     swimring_runtime::transport::stream_limits::{DUPLEX_MAX, LANES, LONG_STREAMS_MAX},
     swimring_values::map::{Declared, KeyFor, MAP_NAME_BYTES_MAX, Undeclared},
 };
+
+#[doc(hidden)]
+pub mod rdb {
+    pub use swimring_redis::rdb::{
+        Item, KEY_BYTES_MAX, KeyParts, OWN_VALUE_BYTES_MAX, ReadError, Reader, Reason, Record, Skipped,
+        VALUE_BYTES_MAX, Writer,
+    };
+}
 
 /// Compiles the examples in the README and the docs.
 #[cfg(all(doctest, feature = "runtime", feature = "router"))]

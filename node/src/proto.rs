@@ -1,16 +1,75 @@
-//! The decisions of one node, as values without sockets, clocks or tasks.
+//! The released items of `swimring-proto`: the decisions of one node, as values without sockets, clocks or tasks.
 //!
-//! The runtime and the simulator drive the same types; the docs call either of them the driver. [`control::Control`] is
-//! the control plane: membership over its connections. [`view::View`] is what the node publishes, and
-//! [`publishing::Publishing`] decides when. [`arcs::Arcs`] tells the holder of state which arcs it won and lost.
-//! [`peers::Peers`] manages the connections of one class. [`link::Link`] manages the attempts between two processes, with
-//! a [`backlog::Backlog`] of answers and a circuit breaker.
+//! These are lists and not whole modules, so that a new item of that package does not become public.
 
-pub use swimring_proto::{
-    arcs, backlog, breaker, control, hello, link, outbound_call, peers, publishing, transient_owners, view,
-};
-#[doc(hidden)]
-pub use swimring_proto::{detours, diagnosis, footprint, inbound_call, losses, reach, report, shutdown, survey};
-
-#[doc(hidden)]
 pub use crate::compat::proto::{redis, store};
+
+pub mod arcs {
+    pub use swimring_proto::arcs::{ArcEvent, Arcs};
+}
+pub mod backlog {
+    pub use swimring_proto::backlog::{Backlog, Large};
+}
+pub mod breaker {
+    pub use swimring_proto::breaker::ASKED_AFTER;
+}
+pub mod control {
+    pub use swimring_proto::control::{Control, ControlEvent, Sending};
+}
+pub mod hello {
+    pub use swimring_proto::hello::{Answer, Class, HELLO_BYTES_MAX, Hello, HelloReply, OLDEST, Refusal, VERSION};
+}
+pub mod link {
+    pub use swimring_proto::link::{Arrival, CutOff, Link, LinkLimits, Opening, Outbound, Payload, UPKEEP_EVERY};
+}
+pub mod outbound_call {
+    pub use swimring_proto::outbound_call::{Caller, Next, OutboundCall, Report};
+}
+pub mod peers {
+    pub use swimring_proto::peers::{
+        Command, ConnId, DialId, Goodbye, Peers, PeersConfig, PeersEvent, Route, SILENCE_MAX, Target,
+    };
+}
+pub mod publishing {
+    pub use swimring_proto::publishing::{Edition, Publishing};
+}
+pub mod transient_owners {
+    pub use swimring_proto::transient_owners::{TransientChanges, TransientOwners};
+}
+pub mod view {
+    pub use swimring_proto::view::{Owners, Rings, View, ring_member};
+}
+pub mod detours {
+    pub use swimring_proto::detours::{Detour, Detours, Followed};
+    pub mod packet {
+        pub use swimring_proto::detours::packet::{Envelopes, Header, is_relayed};
+    }
+}
+pub mod diagnosis {
+    pub use swimring_proto::diagnosis::{
+        Death, Difference, MemberSeen, Problem, Severity, Situation, ViewGroup, duration, names,
+    };
+}
+pub mod inbound_call {
+    pub use swimring_proto::inbound_call::{Refused, begin, refusal, reply};
+}
+pub mod losses {
+    pub use swimring_proto::losses::{Losses, Lost};
+}
+pub mod reach {
+    pub use swimring_proto::reach::{Ports, Reach, ReachEvent, ReachMessage, Surroundings};
+}
+pub mod report {
+    pub use swimring_proto::report::{
+        CallCounts, ConnectionCounts, DataCounts, DeathImpact, Entry, FILES, Finding, FrontReport, KeyReport, Question,
+        Report, SERVICE, SavingReport, Toll, Unreachable,
+    };
+}
+pub mod shutdown {
+    pub use swimring_proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
+}
+pub mod survey {
+    pub use swimring_proto::survey::{
+        Answers, Round, answer_of, ask_all, ask_first, ask_missing, beliefs, conclude, question, second_round, unfold,
+    };
+}

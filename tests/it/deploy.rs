@@ -46,7 +46,7 @@ fn options(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn alerts_and_the_dashboard_use_existing_metrics() {
-    let exists = |name: &str| swimring::metrics::METRICS.iter().any(|metric| metric.name == name);
+    let exists = |name: &str| swimring_runtime::telemetry::metrics::METRICS.iter().any(|metric| metric.name == name);
     for file in ["docs/deploy/alerts.yml", "docs/deploy/grafana.json"] {
         let text = read(&root().join(file));
         let metrics = names(&text, "swimring_");

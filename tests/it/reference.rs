@@ -2,9 +2,9 @@
 
 use swimring::Eviction;
 use swimring::front::FrontSettings;
-use swimring::metrics::METRICS;
 use swimring_runtime::options::given::Given;
 use swimring_runtime::options::table::{NodeOptions, ROWS};
+use swimring_runtime::telemetry::metrics::METRICS;
 
 const UPDATE: &str = "UPDATE_PAGES=1 cargo test --workspace --test it reference::";
 

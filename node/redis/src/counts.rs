@@ -1,23 +1,10 @@
 //! The metrics of Redis clients. Their names are public constants, and so stay beside the node's other names.
 
-use metrics::{Counter, counter, describe_counter};
+use metrics::{Counter, counter};
 use swimring_runtime::telemetry::labels::LabelValues;
 use swimring_runtime::telemetry::metrics::{
     REDIS_CLIENTS_REFUSED, REDIS_COMMANDS, REDIS_FULL, REDIS_LOGINS_FAILED, REDIS_MESSAGES_DROPPED, REDIS_REFUSED,
 };
-
-/// Describes each metric to the recorder.
-pub(crate) fn describe() {
-    describe_counter!(REDIS_COMMANDS, "commands of Redis clients");
-    describe_counter!(REDIS_REFUSED, "commands of Redis clients that do not exist here");
-    describe_counter!(REDIS_LOGINS_FAILED, "logins of Redis clients with a wrong name or password");
-    describe_counter!(REDIS_CLIENTS_REFUSED, "Redis clients that were not served, because too many are connected");
-    describe_counter!(REDIS_FULL, "commands of Redis clients that were refused because the store is full");
-    describe_counter!(
-        REDIS_MESSAGES_DROPPED,
-        "messages of channels that did not reach a member, because too many others wait for it"
-    );
-}
 
 /// The counter of all commands. The caller keeps it, to save a lookup for each command.
 pub(crate) fn commands() -> Counter {

@@ -14,7 +14,7 @@ use crate::clients::statistics::Statistics;
 use crate::keyspace::{self, CachedKeyspace};
 use crate::known_scripts::{self, KnownScripts};
 use crate::transfer::{export, import};
-use crate::{counts, key_listing, service};
+use crate::{key_listing, service};
 
 /// What the Redis clients of one node share.
 #[derive(Default)]
@@ -37,7 +37,6 @@ pub struct RedisSetup(Common);
 impl RedisSetup {
     /// Adds the services that other nodes call for their clients.
     pub fn prepare(node: &mut Prepared, store: Option<&Store>) -> Self {
-        counts::describe();
         let common = Common::default();
         node.add_service(channels::SERVICE, channels::service(Arc::clone(&common.channels)));
         node.add_service(known_scripts::SERVICE, known_scripts::service(Arc::clone(&common.scripts)));

@@ -1,8 +1,5 @@
 //! Bodies that are written and read in chunks. A duplex call has two: request chunks that follow the opening body, and
 //! response chunks that precede the final response. A [`LongStream`] has one for each direction.
-//!
-//! Few chunks are buffered between a writer and its reader, also across the network, so a writer waits for a slow
-//! reader.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,4 @@
 //! Calls whose bodies are serde values, encoded with bincode.
-//!
-//! Caller and service must use the same types, because bincode's encoding does not describe itself. If a type
-//! changes, register the new version as a service of its own.
 
 use std::borrow::Cow;
 use std::cell::Cell;

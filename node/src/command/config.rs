@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use swimring::certs::contains_token;
 use swimring_runtime::options::given::{Given, Setting, Source};
 use swimring_runtime::options::row::{Form, Row};
 use swimring_runtime::options::table::ROWS;
 use swimring_runtime::options::text_file::read;
 use swimring_runtime::options::variables::nearest;
+use swimring_runtime::transport::certs::contains_token;
 use toml::de::{DeTable, DeValue};
 
 use super::node::{NodeArgs, explain, given_by_environment};

@@ -17,10 +17,11 @@ use swimring_forwarder::{Outcome, Unsent, Why};
 use swimring_membership::NodeId;
 use swimring_runtime::calls::CallResponse;
 use swimring_runtime::telemetry::metrics;
+use swimring_values::kv::{FULL, MAY_BE_MISSING};
 use swimring_values::store::Store;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::kv::{ABSENT, Command, FULL, MAY_BE_MISSING, MISROUTED, MOVED, SERVICE};
+use super::kv::{ABSENT, Command, MISROUTED, MOVED, SERVICE};
 use crate::{CallRequest, Swimring};
 
 /// Most bytes of a value.

@@ -21,13 +21,21 @@ pub mod web;
 #[doc(hidden)]
 pub mod work;
 
-#[doc(inline)]
-pub use swimring_runtime::telemetry::client_places;
+/// How many clients each listener of this process serves, so that operators hear when connections run out.
+pub mod client_places {
+    pub use swimring_runtime::telemetry::client_places::open;
+}
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
-pub use swimring_runtime::transport::client_tcp;
+pub mod client_tcp {
+    pub use swimring_runtime::transport::client_tcp::prepare;
+}
 #[cfg(feature = "runtime")]
 #[doc(inline)]
 pub use swimring_runtime::transport::client_tls::{Acceptor, CertificateError, HandshakeError, ServerCertificate};
-#[doc(inline)]
-pub use swimring_values::kv;
+/// The built-in key-value service. The values of a key follow it from one owner to the next, and survive crashes in copies.
+pub mod kv {
+    pub use swimring_values::kv::{
+        ABSENT, BYTES_MAX, Command, ENTRIES_MAX, FOUND, Keys, MISROUTED, MOVED, SERVICE, Store, StoredData,
+    };
+}

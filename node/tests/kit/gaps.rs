@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use swimring::proto::redis::reply::Reply;
-use swimring::test_kit::Sim;
+use swimring::test_kit::{Sim, driven};
 use swimring::{Builder, Map, MapError, Method, Store, Swimring};
 
 use super::Stores;
@@ -53,6 +53,31 @@ async fn cut(sim: &Sim, one: &[usize], other: &[usize]) {
 async fn heal(sim: &Sim) {
     sim.heal();
     sim.settled().await;
+}
+
+#[test]
+fn the_status_of_each_node_tells_of_a_loss_exactly_if_values_are_gone() {
+    for victims in [&[3][..], &[2, 3]] {
+        crate::seeds([0]).run(async |sim| {
+            let nodes = sim.start(4, app).await;
+            let map: Map<str, u64> = nodes[0].map("wallets");
+            join_all((0..100).map(async |key| map.put(&format!("k{key}"), &BALANCE).await.expect("it is stored")))
+                .await;
+            sim.settled().await;
+            join_all(victims.iter().map(|number| sim.kill(*number))).await;
+            join_all(victims.iter().map(|number| sim.restart(*number))).await;
+            sim.settled().await;
+
+            let values =
+                join_all((0..100).map(async |key| map.get(&format!("k{key}")).await.expect("it is served"))).await;
+            assert_eq!(values.contains(&None), victims.len() == 2);
+            for number in sim.numbers() {
+                let problems = driven::problems(&sim.node(number)).await;
+                let tells_of_loss = problems.iter().any(|problem| problem.kind == "values_lost");
+                assert_eq!(tells_of_loss, values.contains(&None), "{problems:?}");
+            }
+        });
+    }
 }
 
 #[test]

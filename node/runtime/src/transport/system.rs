@@ -1,6 +1,4 @@
 //! What a node gets from the operating system: sockets, time, timers, tasks, threads, randomness and files.
-//!
-//! [`OperatingSystem`] is the default. Tests can implement [`System`] to simulate a bad network or another time.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

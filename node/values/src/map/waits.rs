@@ -134,7 +134,7 @@ impl RawMap {
     async fn ask(&self, options: &CallOptions) -> (Ended, Option<NodeId>) {
         let waits = self.values.waits();
         let calls = self.values.calls();
-        let mut backoff = Self::backoff(Instant::from_nanos(u64::MAX));
+        let mut retries = Self::retries(Instant::from_nanos(u64::MAX));
         loop {
             let owner = self.values.host().owner(&options.payload.key).map_or(0, |owner| owner.to_u128() as usize);
             let permit = waits.questions[owner % waits.questions.len()].acquire().await;
@@ -145,7 +145,7 @@ impl RawMap {
                 return ((number, response.into_result().map_err(MapError::Call)), owner);
             }
             drop(permit);
-            Box::pin(backoff.pause(calls)).await;
+            Box::pin(retries.pause(calls)).await;
         }
     }
 }
