@@ -46,9 +46,8 @@ pub mod detours {
     }
 }
 pub mod diagnosis {
-    pub use swimring_proto::diagnosis::{
-        Death, Difference, MemberSeen, Problem, Severity, Situation, ViewGroup, duration, names,
-    };
+    pub use swimring_proto::compat::survey::{MemberSeen, Situation};
+    pub use swimring_proto::diagnosis::{Death, Difference, Problem, Severity, ViewGroup, duration, names};
 }
 pub mod inbound_call {
     pub use swimring_proto::inbound_call::{Refused, begin, refusal, reply};
@@ -69,7 +68,6 @@ pub mod shutdown {
     pub use swimring_proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
 }
 pub mod survey {
-    pub use swimring_proto::survey::{
-        Answers, Round, answer_of, ask_all, ask_first, ask_missing, beliefs, conclude, question, second_round, unfold,
-    };
+    pub use swimring_proto::compat::survey::{Answers, answer_of, ask_missing, conclude, second_round, unfold};
+    pub use swimring_proto::survey::{Round, ask_all, ask_first, beliefs, question};
 }

@@ -1,9 +1,11 @@
-//! The method names of earlier releases, kept so that existing programs compile.
+//! The names and types of earlier releases, kept so that existing programs compile.
 
 use swimring_membership::{Instant, NodeId};
 
 use crate::link::Link;
 use crate::peers::{ConnId, DialId, Peers};
+
+pub mod survey;
 
 #[doc(hidden)]
 impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {

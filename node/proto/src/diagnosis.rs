@@ -3,11 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The name in earlier releases.
-#[doc(hidden)]
-pub use self::situation::SurveyedMember as MemberSeen;
-pub use self::situation::{Death, Difference, Situation, SurveyedMember, ViewGroup};
-pub use self::survey::Survey;
+pub(crate) use self::releases::infer_release;
+pub use self::survey::{Death, Difference, Survey, SurveyedMember, ViewGroup};
 pub use self::wording::{duration, names};
 #[doc(hidden)]
 pub use self::work::shard_ranges;
@@ -18,6 +15,7 @@ mod certificates;
 mod effects;
 mod limits;
 mod load;
+mod losses;
 mod machines;
 mod majority;
 mod members;
@@ -25,7 +23,6 @@ mod memory;
 mod network;
 mod releases;
 mod restart;
-mod situation;
 mod survey;
 mod values;
 mod wording;
@@ -67,34 +64,41 @@ pub struct Problem {
     pub advice: String,
 }
 
-impl Situation {
+impl Survey {
     /// Everything that an operator should know, the most important first.
     pub fn problems(&self) -> Vec<Problem> {
         // Among problems of the same severity, this order decides.
-        let rules = [
-            Self::awaited_nodes,
-            Self::deaths,
-            Self::unsaved_values,
-            Self::silence,
-            Self::unhealthy_applications,
-            Self::logged_problems,
-            Self::unknown_cas,
-            Self::broken_paths,
-            Self::lost_values,
-            Self::connections,
-            Self::full_applications,
-            Self::clocks,
-            Self::expiring_certificates,
-            Self::views,
-            Self::loopback,
-            Self::joining,
-            Self::missing,
-            Self::full_stores,
-            Self::presets,
-            Self::draining,
-            Self::moving_values,
-        ];
-        let mut found: Vec<Problem> = rules.iter().flat_map(|rule| rule(self)).collect();
+        let mut found = Vec::from_iter(self.lack_of_majority());
+        found.extend(self.awaited_nodes());
+        found.extend(self.deaths());
+        found.extend(self.unsaved_values());
+        found.extend(self.silence());
+        found.extend(self.unhealthy_applications());
+        found.extend(self.logged_problems());
+        found.extend(self.unknown_cas());
+        found.extend(self.broken_paths());
+        found.extend(self.lost_values());
+        found.extend(self.connections());
+        found.extend(self.full_applications());
+        found.extend(self.clocks());
+        found.extend(self.expiring_certificates());
+        found.extend(self.views());
+        found.extend(self.loopback());
+        found.extend(self.joining());
+        found.extend(self.missing());
+        found.extend(self.full_stores());
+        found.extend(self.presets());
+        found.extend(self.draining());
+        found.extend(self.moving_values());
+        found.extend(self.members_without_rule());
+        found.extend(self.gaps());
+        found.extend(self.lost_writes());
+        found.extend(self.short_memory());
+        found.extend(self.stuck_work());
+        found.extend(self.failing_work());
+        found.extend(self.troubled_effects());
+        found.extend(self.uneven_load());
+        found.extend(self.mixed_releases());
         found.sort_by_key(|problem| problem.severity);
         found
     }
@@ -102,12 +106,12 @@ impl Situation {
     /// One sentence for the whole cluster.
     pub fn summary(&self, problems: &[Problem]) -> String {
         match problems.iter().find(|problem| problem.severity < Severity::Note) {
-            Some(dead) if dead.kind == "dead" => return format!("{}{}", dead.text, self.cost_of_deaths()),
+            Some(dead) if dead.kind == "dead" => return format!("{}{}", dead.text, self.cost_of_deaths(problems)),
             Some(worst) => return worst.text.clone(),
             None => {}
         }
         let values = match self.data().map(DataCounts::pending).sum::<usize>() {
-            _ if self.data().all(|data| data.entries == 0) => "no values are stored",
+            _ if !self.has_values() => "no values are stored",
             _ if self.members.len() == 1 => "it has the only copy of each value",
             0 => "every value has its copies",
             _ => "values are moving to their owners",

@@ -14,7 +14,8 @@ pub mod backlog;
 pub mod breaker;
 #[doc(hidden)]
 pub mod bursts;
-mod compat;
+#[doc(hidden)]
+pub mod compat;
 pub mod control;
 #[doc(hidden)]
 pub mod detours;
@@ -34,6 +35,8 @@ pub mod load;
 pub mod losses;
 #[doc(hidden)]
 pub mod majority;
+#[doc(hidden)]
+pub mod member_report;
 pub mod outbound_call;
 pub mod peers;
 pub mod publishing;
@@ -43,8 +46,6 @@ pub mod reach;
 pub mod report;
 #[doc(hidden)]
 pub mod shutdown;
-#[doc(hidden)]
-pub mod supplement;
 #[doc(hidden)]
 pub mod survey;
 #[cfg(test)]

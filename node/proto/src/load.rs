@@ -10,7 +10,7 @@ use swimring_membership::Instant;
 
 pub use self::key::SampledKey;
 use self::sketch::Sketch;
-use crate::supplement::{HotKey, Load};
+use crate::member_report::{HotKey, Load};
 
 mod key;
 mod sketch;

@@ -1,4 +1,4 @@
-//! The report that a member gives of itself when another one asks. It travels as JSON. New fields go into `supplement.rs`.
+//! Questions between members, and the basics of their answers. New fields go into `member_report.rs`.
 
 use std::collections::BTreeMap;
 

@@ -10,9 +10,10 @@ use std::time::Duration;
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::{NodeId, Peer, State};
 
-use super::diagnosis::{Death, Difference, Situation, SurveyedMember, ViewGroup};
-use super::report::{Finding, Question, Report, Unreachable};
-use super::view::View;
+use crate::diagnosis::{Death, Difference, Survey, SurveyedMember, ViewGroup, infer_release};
+use crate::member_report::MemberReport;
+use crate::report::{Finding, Question, Report, Unreachable};
+use crate::view::View;
 
 /// How long a member may take to answer, in the unit of [`timeout_for`]. With the `lan` preset, two rounds take less than
 /// two seconds, and with `wan` less than six.
@@ -40,9 +41,8 @@ const ASKED_MAX: usize = 256;
 /// The port for calls, in [`Unreachable`].
 const CALLS: &str = "calls";
 
-/// What members have answered. Those that have not are missing. `None`: a member that was reached and did not report, as those of
-/// 0.1.0.
-pub type Answers = BTreeMap<NodeId, Option<Report>>;
+/// What members have answered. Those that have not are missing.
+pub type Answers = BTreeMap<NodeId, MemberReport>;
 
 /// Questions to ask at the same time.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -74,12 +74,12 @@ pub fn ask_all(view: &View, question: &Question, period: Duration) -> Round {
 }
 
 /// What a member has answered, from the outcome of the call that asked it. `None` if it was not reached. `read` decodes a body.
-pub fn answer_of<B>(outcome: &Outcome<B>, read: impl FnOnce(&B) -> Option<Report>) -> Option<Option<Report>> {
+pub fn answer_of<B>(outcome: &Outcome<B>, read: impl FnOnce(&B) -> Option<MemberReport>) -> Option<MemberReport> {
     match outcome {
-        Outcome::Ok(body) => Some(read(body)),
-        Outcome::Executed(_) => Some(None),
+        Outcome::Ok(body) => Some(read(body).unwrap_or_default()),
+        Outcome::Executed(_) => Some(MemberReport::default()),
         // A member that refuses, because it is overloaded or has no such service, can be reached.
-        Outcome::NotExecuted(no) => matches!(no.why(), Why::Refused(_)).then_some(None),
+        Outcome::NotExecuted(no) => matches!(no.why(), Why::Refused(_)).then(MemberReport::default),
         Outcome::Unknown(_) => None,
     }
 }
@@ -89,14 +89,13 @@ pub fn unfold(view: &View, answers: Answers) -> Answers {
     let ids = ids(view);
     let mut all = Answers::new();
     for (id, mut report) in answers {
-        if let Some(report) = &mut report {
-            for (name, other) in std::mem::take(&mut report.asked) {
-                // The clock was compared with that of the member that has asked.
-                let offset = report.clock_offset_ms;
-                let other = other.map(|other| Report { clock_offset_ms: other.clock_offset_ms + offset, ..other });
-                if let Some(id) = ids.get(&*name) {
-                    all.insert(*id, other);
-                }
+        for (name, mut other) in std::mem::take(&mut report.asked) {
+            // The clock was compared with that of the member that has asked.
+            if let Some((other, asker)) = other.basics.as_mut().zip(report.basics.as_ref()) {
+                other.clock_offset_ms += asker.clock_offset_ms;
+            }
+            if let Some(id) = ids.get(&*name) {
+                all.insert(*id, other);
             }
         }
         all.insert(id, report);
@@ -191,11 +190,11 @@ pub fn second_round(view: &View, answers: &Answers, period: Duration) -> Option<
 /// The reports of the other members.
 fn reports<'a>(view: &View, answers: &'a Answers) -> impl Iterator<Item = (NodeId, &'a Report)> {
     let me = view.me().node;
-    answers.iter().filter_map(|(id, report)| Some((*id, report.as_ref()?))).filter(move |(id, _)| *id != me)
+    answers.iter().filter_map(|(id, report)| Some((*id, report.basics.as_ref()?))).filter(move |(id, _)| *id != me)
 }
 
 /// What both rounds say of the cluster. `view` is the current one.
-pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Death>, expected: usize) -> Situation {
+pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Death>, expected: usize) -> Survey {
     let (second, again): (Answers, Answers) =
         unfold(view, second).into_iter().partition(|(id, _)| first.contains_key(id));
     first.extend(again);
@@ -204,9 +203,9 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
     let answered: BTreeSet<NodeId> = first.keys().copied().collect();
     let was_asked_here =
         |name: &String| answered.len() <= SMALL_CLUSTER_MAX && ids.get(&**name).is_some_and(|id| answered.contains(id));
-    for (id, report) in first.iter_mut().filter_map(|(id, report)| Some((id, report.as_mut()?))) {
+    for (id, report) in first.iter_mut().filter_map(|(id, report)| Some((id, report.basics.as_mut()?))) {
         // What a member has not reached twice, it cannot reach. A suspicion may be left from an earlier time.
-        let later = second.get(id).and_then(Option::as_ref);
+        let later = second.get(id).and_then(|report| report.basics.as_ref());
         let reaches = |name: &String| match later {
             _ if *id == me => was_asked_here(name).then_some(true),
             later => later.and_then(|later| later.reached.get(name).copied()),
@@ -217,7 +216,8 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
         report.unreachable.retain(|there| there.port != CALLS || is_sure(&there.name));
     }
     let views = compare_views(view, &first, &second);
-    let reached_here = first.get(&me).and_then(Option::as_ref).map(|own| own.reached.clone()).unwrap_or_default();
+    let reached_here =
+        first.get(&me).and_then(|report| report.basics.as_ref()).map(|own| own.reached.clone()).unwrap_or_default();
     let shares = view.ring().shares();
     let present = view.members().filter(|member| member.state.is_present());
     let members = present.map(|member| {
@@ -230,11 +230,15 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
             share: shares.get(&id).copied().unwrap_or_default(),
             calls: profile.calls.to_string(),
             answered: first.contains_key(&id),
-            report: first.remove(&id).flatten(),
+            report: first.remove(&id).unwrap_or_default(),
             reached_by: BTreeMap::new(),
         };
+        if seen.report.release.is_none() {
+            seen.report.release = infer_release(&seen, member.record.formats()).map(Into::into);
+        }
         if !seen.answered {
-            let helpers = second.iter().filter_map(|(helper, report)| Some((name(view, *helper)?, report.as_ref()?)));
+            let helpers =
+                second.iter().filter_map(|(helper, report)| Some((name(view, *helper)?, report.basics.as_ref()?)));
             let tried = helpers.filter_map(|(helper, report)| Some((helper, *report.reached.get(&seen.name)?)));
             let has_reached = reached_here.get(&seen.name).copied().unwrap_or(false);
             seen.reached_by = tried.chain(name(view, me).map(|me| (me, has_reached))).collect();
@@ -243,7 +247,7 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
     });
     let mut members: Vec<SurveyedMember> = members.collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));
-    Situation { me: name(view, me).unwrap_or_default(), members, dead, views, expected }
+    Survey { me: name(view, me).unwrap_or_default(), members, dead, views, expected }
 }
 
 impl Report {
@@ -272,19 +276,22 @@ impl Report {
         self.unreachable.retain(|there| there.port != CALLS || !names.contains(&there.name));
         self.reached.extend(names.into_iter().map(|name| (name, true)));
     }
+}
 
+impl MemberReport {
     /// Adds what other members have answered, which this one [had to ask](ask_first).
     pub fn add(&mut self, view: &View, question: &Question, mut answers: Answers) {
+        let basics = self.basics.get_or_insert_default();
         let ids = ids(view);
         let answers_of = |name: &String| ids.get(&**name).is_some_and(|id| answers.contains_key(id));
         let tried = question.reach.iter().filter(|name| ids.contains_key(&***name)).take(REACH_MAX);
-        self.reached = tried.map(|name| (name.clone(), answers_of(name))).collect();
-        self.unreachable.retain(|there| there.port != CALLS || !answers_of(&there.name));
+        basics.reached = tried.map(|name| (name.clone(), answers_of(name))).collect();
+        basics.unreachable.retain(|there| there.port != CALLS || !answers_of(&there.name));
         let silent = neighbours(view, question).into_iter().filter(|id| !answers.contains_key(id));
         let silent = silent.filter_map(|id| name(view, id));
-        self.unreachable.extend(silent.map(|name| Unreachable { name, port: CALLS.into(), for_s: None }));
-        self.unreachable.sort();
-        self.unreachable.dedup();
+        basics.unreachable.extend(silent.map(|name| Unreachable { name, port: CALLS.into(), for_s: None }));
+        basics.unreachable.sort();
+        basics.unreachable.dedup();
         let asked = question.ask.iter().filter_map(|name| Some((name.clone(), answers.remove(ids.get(&**name)?)?)));
         self.asked = asked.collect();
     }
@@ -324,7 +331,7 @@ fn ids(view: &View) -> BTreeMap<&str, NodeId> {
 /// The members that report, by the digests of their views.
 fn groups(answers: &Answers) -> BTreeMap<&str, Vec<NodeId>> {
     let mut groups: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
-    let reports = answers.iter().filter_map(|(id, report)| Some((id, report.as_ref()?)));
+    let reports = answers.iter().filter_map(|(id, report)| Some((id, report.basics.as_ref()?)));
     for (id, report) in reports {
         groups.entry(&report.view).or_default().push(*id);
     }
@@ -336,7 +343,8 @@ fn compare_views(view: &View, first: &Answers, second: &Answers) -> Vec<ViewGrou
     let here = beliefs(view);
     let mut merged: Vec<ViewGroup> = Vec::new();
     for (digest, group) in groups(first) {
-        let second = |id| second.get(id).and_then(Option::as_ref).filter(|report| !report.beliefs.is_empty());
+        let second =
+            |id| second.get(id).and_then(|report| report.basics.as_ref()).filter(|report| !report.beliefs.is_empty());
         let asked = group.iter().find_map(second);
         let theirs = match asked {
             Some(report) if !group.contains(&me) => &report.beliefs,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_membership::{Event, Instant, InvalidProfile, Member, Name, NodeId, Phase, Profile};
+use swimring_proto::losses::Lost;
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
 use tokio::sync::{broadcast, oneshot, watch};
@@ -43,6 +44,7 @@ mod majority;
 mod offers;
 mod renewal;
 mod report;
+pub mod report_json;
 mod seeds;
 mod start;
 mod start_error;
@@ -173,13 +175,14 @@ impl Host {
     }
 
     pub fn lost_members(&self) -> Vec<LostMember> {
+        self.losses().into_iter().map(LostMember::of).collect()
+    }
+
+    fn losses(&self) -> Vec<Lost<Duration>> {
         let view = self.view();
-        let is_here = |name: &str| {
-            view.members().any(|member| member.state.is_present() && member.record.profile().name.as_str() == name)
-        };
         let mut lost = self.0.gossip.losses.all();
         for lost in &mut lost {
-            lost.is_back |= is_here(&lost.name);
+            lost.is_back |= view.member(lost.loss.id).is_some_and(|member| member.state.is_present());
         }
         lost
     }

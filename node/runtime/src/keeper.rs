@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
+use swimring_proto::member_report::MemberReport;
 use swimring_proto::report::DataCounts;
-use swimring_proto::supplement::Supplement;
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
 
@@ -29,8 +29,8 @@ pub trait Keeper: Send + Sync + std::fmt::Debug {
     /// How many values there are under a key hash, and their bytes.
     fn at(&self, hash: KeyHash) -> (usize, usize);
 
-    /// Adds its gaps, its lost writes and its effects to the node's report.
-    fn supplement(&self, supplement: &mut Supplement);
+    /// Adds its gaps, its losses and its effects to the node's report.
+    fn add_to(&self, report: &mut MemberReport);
 
     /// Waits until everything is saved that has to be. Called when the node serves no more calls.
     fn close(&self) -> BoxFuture<'_, ()>;

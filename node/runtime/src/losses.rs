@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Event, Loss};
 use swimring_proto::losses as proto;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+
+use crate::host::timestamp;
 
 /// A member that this node declared dead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,33 +23,30 @@ pub struct LostMember {
     pub is_back: bool,
 }
 
-/// The remembered members, and when each was declared dead, as text.
+impl LostMember {
+    pub(crate) fn of(proto::Lost { loss, at, is_back }: proto::Lost<Duration>) -> Self {
+        let by = loss.by.iter().map(ToString::to_string).collect();
+        Self { name: loss.name.to_string(), at: timestamp(at.as_secs()), by, is_back }
+    }
+}
+
+/// The remembered members, each with the time of day at which it was declared dead.
 #[derive(Debug, Default)]
-pub(crate) struct Losses(Mutex<proto::Losses<String>>);
+pub(crate) struct Losses(Mutex<proto::Losses<Duration>>);
 
 impl Losses {
-    fn lock(&self) -> MutexGuard<'_, proto::Losses<String>> {
+    fn lock(&self) -> MutexGuard<'_, proto::Losses<Duration>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the remembered members, the latest last.
-    pub(crate) fn all(&self) -> Vec<LostMember> {
-        let all = self.lock();
-        let all = all.iter().map(|proto::Lost { loss, at, is_back }| LostMember {
-            name: loss.name.to_string(),
-            at: at.clone(),
-            by: loss.by.iter().map(ToString::to_string).collect(),
-            is_back: *is_back,
-        });
-        all.collect()
+    pub(crate) fn all(&self) -> Vec<proto::Lost<Duration>> {
+        self.lock().iter().cloned().collect()
     }
 
     /// Notes that a member was declared dead just now, at this time of day.
     pub(crate) fn note(&self, time_of_day: Duration, loss: Loss) {
-        // A clock that is set to a year without four digits names no time.
-        let now =
-            i64::try_from(time_of_day.as_secs()).ok().and_then(|now| OffsetDateTime::from_unix_timestamp(now).ok());
-        self.lock().note(now.and_then(|now| now.format(&Rfc3339).ok()).unwrap_or_default(), loss);
+        self.lock().note(time_of_day, loss);
     }
 
     /// Notes whether a member has come back.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use swimring_membership::{OfferId, SHARDS_MAX, WORK_MAX, codec};
-use swimring_proto::supplement::WorkReport;
+use swimring_proto::member_report::WorkReport;
 use swimring_proto::work::Question;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;

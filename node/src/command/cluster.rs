@@ -14,12 +14,11 @@ use anyhow::Context;
 use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use swimring::proto::diagnosis::Severity;
 use swimring::server::admin::AdminAddress;
-use swimring::server::overview::{ClusterEvent, Events, Explanation, MemberOverview, Overview, Plan};
-use swimring_proto::supplement::{Supplement, Supplements};
+use swimring::server::overview::{ClusterEvent, Events, Explanation, MemberStatus, Plan, Status};
+use swimring_proto::member_report::MemberReport;
 
 use self::members::Earlier;
 use super::client::{self, FullResponse};
@@ -67,30 +66,14 @@ pub(super) enum Inquiry {
     Bundle,
 }
 
-/// The supplements in the answer to `/cluster`. The frozen [`Overview`] lacks them.
-#[derive(Deserialize)]
-struct Supplemented {
-    members: Vec<SupplementedMember>,
-}
-
-#[derive(Deserialize)]
-struct SupplementedMember {
-    name: String,
-    state: String,
-    /// Empty if the member does not answer, or the node that was asked runs 0.1.2 or earlier.
-    #[serde(flatten)]
-    supplement: Supplement,
-}
-
-/// The supplements of the members that are not gone.
-fn supplements(body: &[u8]) -> Result<Supplements, Failure> {
-    let members = parse::<Supplemented>(body)?.members.into_iter();
-    let present = members.filter(|member| member.state != "down" && member.state != "left");
-    Ok(present.map(|member| (member.name, member.supplement)).collect())
-}
-
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     serde_json::from_slice(body).context("cannot parse the node's response").map_err(Failure::with(INTERNAL_ERROR))
+}
+
+/// The reports of the members that are not gone, with their names.
+fn reports(overview: &Status) -> impl Iterator<Item = (&String, &MemberReport)> {
+    let present = overview.members.iter().filter(|member| member.line.state != "down" && member.line.state != "left");
+    present.map(|member| (&member.line.name, &member.report))
 }
 
 /// The admin endpoint that is asked.
@@ -168,7 +151,7 @@ impl Endpoint {
     }
 
     async fn status(&self) -> Result<ExitCode, Failure> {
-        let (mut overview, mut body): (Overview, _) = self.get("/cluster").await?;
+        let (mut overview, mut body): (Status, _) = self.get("/cluster").await?;
         // Scripts store the JSON, so only the text names a hot key. If the node refuses, the note has the key's hash.
         let may_see_keys = !self.json && (self.token.is_some() || matches!(self.address, AdminAddress::Socket(_)));
         if may_see_keys
@@ -184,10 +167,9 @@ impl Endpoint {
             show_problems(&overview, is_healthy);
             outln!("");
             outln!("cluster {}, as {} sees it at {}", overview.cluster, overview.own, overview.at);
-            let supplements = supplements(&body)?;
-            show_lines(members::table(&overview.members, &supplements, None));
+            show_lines(members::table(&overview.members, None));
             show_lines(front::table(front::proxies(&overview.members), &front::Rates::new()));
-            show_lines(work::table(&supplements));
+            show_lines(work::table(reports(&overview)));
         }
         Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
     }
@@ -206,7 +188,7 @@ impl Endpoint {
     async fn check(&self, wait: Duration) -> Result<ExitCode, Failure> {
         let began = Instant::now();
         let reasons = loop {
-            let reasons = self.get::<Overview>("/cluster").await.map(|(overview, _)| overview.restart_blockers);
+            let reasons = self.get::<Status>("/cluster").await.map(|(overview, _)| overview.restart_blockers);
             // Errors are retried too, because a node that is being restarted does not answer for a moment.
             if reasons.as_ref().is_ok_and(Vec::is_empty) || began.elapsed() >= wait {
                 break reasons?;
@@ -222,7 +204,7 @@ impl Endpoint {
     }
 
     async fn views(&self) -> Result<ExitCode, Failure> {
-        let (overview, body): (Overview, _) = self.get("/cluster").await?;
+        let (overview, body): (Status, _) = self.get("/cluster").await?;
         if self.json {
             show_json(&body);
         } else {
@@ -293,8 +275,8 @@ impl Endpoint {
     async fn top(&self) -> Result<ExitCode, Failure> {
         let mut before: Option<Snapshot> = None;
         loop {
-            let (overview, body): (Overview, _) = self.get("/cluster").await?;
-            let now = Snapshot { at: Instant::now(), overview, supplements: supplements(&body)? };
+            let (overview, body): (Status, _) = self.get("/cluster").await?;
+            let now = Snapshot { at: Instant::now(), overview };
             if self.json {
                 show_json(&body);
             } else {
@@ -310,13 +292,13 @@ impl Endpoint {
 
     async fn top_keys(&self) -> Result<ExitCode, Failure> {
         loop {
-            let (overview, body): (Overview, _) = self.get(WITH_KEYS).await?;
+            let (overview, body): (Status, _) = self.get(WITH_KEYS).await?;
             if self.json {
                 show_json(&body);
             } else {
                 clear();
                 outln!("{}", plain(&overview.summary));
-                show_lines(keys::table(&supplements(&body)?));
+                show_lines(keys::table(reports(&overview)));
             }
             if super::is_output_closed() {
                 return Ok(ExitCode::SUCCESS);
@@ -350,7 +332,7 @@ fn show_json(body: &Bytes) {
     outln!("{}", String::from_utf8_lossy(body));
 }
 
-fn show_problems(overview: &Overview, is_healthy: bool) {
+fn show_problems(overview: &Status, is_healthy: bool) {
     outln!("{}", coloured(&plain(&overview.summary), if is_healthy { GREEN } else { RED }));
     // The summary of an unhealthy cluster is the text of its first problem.
     let mut is_in_summary = !is_healthy;
@@ -382,7 +364,7 @@ fn show_restart_blockers(reasons: &[String]) {
     }
 }
 
-fn show_views(overview: &Overview) {
+fn show_views(overview: &Status) {
     if let [all] = &*overview.views {
         let silent = overview.members.iter().filter(|member| member.line.state == "alive" && !member.answered);
         match (all.members.len(), silent.count()) {
@@ -402,9 +384,9 @@ fn show_views(overview: &Overview) {
     }
 }
 
-fn show_suspects(members: &[MemberOverview]) {
+fn show_suspects(members: &[MemberStatus]) {
     for member in members {
-        if let Some(report) = &member.report
+        if let Some(report) = &member.report.basics
             && !report.suspects.is_empty()
         {
             outln!("{} suspects {}", member.line.name, report.suspects.join(", "));
@@ -415,8 +397,7 @@ fn show_suspects(members: &[MemberOverview]) {
 /// One answer that `top` has got.
 struct Snapshot {
     at: Instant,
-    overview: Overview,
-    supplements: Supplements,
+    overview: Status,
 }
 
 /// Shows rates if there is an earlier answer, and otherwise totals.
@@ -426,14 +407,14 @@ fn show_top(now: &Snapshot, before: Option<&Snapshot>) {
     let mut requests = front::Rates::new();
     if let Some(before) = before {
         let ago = now.at - before.at;
-        earlier = Some(Earlier { totals: members::totals(&before.overview.members, &before.supplements), ago });
+        earlier = Some(Earlier { totals: members::totals(&before.overview.members), ago });
         requests = front::rates(&front::proxies(&before.overview.members), &proxies, ago);
     }
     clear();
     outln!("{}", plain(&now.overview.summary));
-    show_lines(members::table(&now.overview.members, &now.supplements, earlier.as_ref()));
+    show_lines(members::table(&now.overview.members, earlier.as_ref()));
     show_lines(front::table(proxies, &requests));
-    show_lines(work::table(&now.supplements));
+    show_lines(work::table(reports(&now.overview)));
 }
 
 fn show_lines(lines: Vec<String>) {

@@ -1,6 +1,7 @@
 //! The whole cluster as one node sees it: for `swimring status`, the dashboard, and scripts. Shows no keys and no values, except in
 //! `/explain` and `/cluster/keys`, which only the admin endpoint serves.
 
+mod compat;
 mod events;
 mod explain;
 mod plan;
@@ -15,16 +16,15 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use swimring_proto::diagnosis::{Problem, Survey, ViewGroup};
-use swimring_proto::report::Report;
-use swimring_proto::supplement::Supplements;
+use swimring_proto::member_report::MemberReport;
 use swimring_ring::Arc as RingArc;
 use swimring_runtime::host::timestamp;
 use swimring_runtime::losses::LostMember;
 use swimring_runtime::telemetry::journal::unix_ms;
 use tokio::sync::Mutex;
 
+pub use self::compat::{MemberOverview, Overview};
 pub use self::events::{ClusterEvent, Events};
 pub use self::explain::Explanation;
 pub use self::plan::{Plan, PlannedShare};
@@ -36,46 +36,37 @@ const CACHED_FOR: Duration = Duration::from_secs(1);
 /// Most parts into which the ring is divided for a picture.
 const SLICES_MAX: u32 = 4_096;
 
-/// The answer to `/cluster`.
+/// The answer to `/cluster`. Its fields are those of [`Overview`], with the whole report of each member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
-pub struct Overview {
-    /// The name of the cluster.
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Status {
     pub cluster: String,
-    /// The node that answers.
     #[serde(rename = "self")]
     pub own: String,
-    /// When the overview was made.
     pub at: String,
-    /// The digest of its view.
     pub view: String,
-    /// One sentence: that the cluster is healthy, or its most important problem.
     pub summary: String,
-    /// Everything that an operator should know, the most important first.
     pub problems: Vec<Problem>,
-    /// Why no member should be restarted now. Empty: the next one may be.
     pub restart_blockers: Vec<String>,
-    /// The members, sorted by name.
-    pub members: Vec<MemberOverview>,
-    /// The members, grouped by their views.
+    pub members: Vec<MemberStatus>,
     pub views: Vec<ViewGroup>,
-    /// The members that this node declared dead, the latest last.
     pub lost: Vec<LostMember>,
-    /// Whether this is the admin endpoint, which can also look up keys and cordon the node.
     pub admin: bool,
 }
 
 /// A member, with its own report.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
-pub struct MemberOverview {
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct MemberStatus {
     /// What the answering node knows of it.
     #[serde(flatten)]
     pub line: MemberLine,
     /// Whether it has answered.
     pub answered: bool,
-    /// Its report. `None` from members of 0.1.0, and from those that do not answer.
-    pub report: Option<Report>,
+    #[serde(flatten)]
+    pub report: MemberReport,
 }
 
 struct Cached {
@@ -83,7 +74,7 @@ struct Cached {
     /// With the hot keys.
     survey: Survey,
     /// With their hashes only.
-    overview: Value,
+    overview: Status,
 }
 
 /// Asks the members of a node's cluster, at most once a second.
@@ -128,21 +119,20 @@ impl Overviews {
         Some(cached)
     }
 
-    fn overview_of(&self, survey: Survey) -> Value {
+    fn overview_of(&self, survey: Survey) -> Status {
         let node = &self.node;
         let problems = survey.problems();
-        let Survey { situation, supplements } = survey;
-        let summary = situation.summary(&problems);
-        let restart_blockers = situation.restart_blockers();
+        let summary = survey.summary(&problems);
+        let restart_blockers = survey.restart_blockers();
         let view = format!("{:032x}", node.view().digest());
-        let views = situation.views;
+        let views = survey.views;
         let mut reports: BTreeMap<String, _> =
-            situation.members.into_iter().map(|member| (member.name, (member.answered, member.report))).collect();
+            survey.members.into_iter().map(|member| (member.name, (member.answered, member.report))).collect();
         let members = member_lines(node).into_iter().map(|line| {
             let (answered, report) = reports.remove(&line.name).unwrap_or_default();
-            MemberOverview { line, answered, report }
+            MemberStatus { line, answered, report }
         });
-        let overview = Overview {
+        Status {
             cluster: node.cluster().to_string(),
             own: node.name().to_string(),
             at: timestamp(unix_ms() / 1_000),
@@ -154,8 +144,7 @@ impl Overviews {
             views,
             lost: node.lost_members(),
             admin: self.is_admin,
-        };
-        with_supplements(&overview, supplements)
+        }
     }
 
     /// Serves `/cluster`, `/events`, `/ring` and `/ring/plan`, which only tell about members.
@@ -177,19 +166,6 @@ impl Overviews {
     }
 }
 
-/// The JSON of an overview, with the fields of each member's supplement in the object of that member.
-fn with_supplements(overview: &Overview, mut supplements: Supplements) -> Value {
-    let mut whole = json!(overview);
-    for (index, member) in overview.members.iter().enumerate() {
-        let supplement = supplements.remove(&member.line.name).unwrap_or_default();
-        let Value::Object(fields) = json!(supplement) else { unreachable!("a struct becomes an object") };
-        for (field, value) in fields {
-            whole["members"][index][field] = value;
-        }
-    }
-    whole
-}
-
 async fn cluster(State(overviews): State<Overviews>) -> Response {
     let latest = overviews.latest().await;
     respond(latest.as_ref().map(|cached| &cached.overview))
@@ -200,7 +176,7 @@ async fn cluster_with_keys(State(overviews): State<Overviews>) -> Response {
     respond(latest.map(|cached| overviews.overview_of(cached.survey.clone())).as_ref())
 }
 
-fn respond(overview: Option<&Value>) -> Response {
+fn respond(overview: Option<&Status>) -> Response {
     // Scripts and browsers must not get an earlier answer.
     let headers = [(header::CACHE_CONTROL, "no-store")];
     match overview {

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
 use swimring_membership::{Name, Rng};
-use swimring_proto::diagnosis::Situation;
+use swimring_proto::compat::survey::Situation;
+use swimring_proto::diagnosis::Problem;
 use tokio::runtime::Runtime;
 
 use super::host::Clock;
@@ -133,5 +134,10 @@ impl Process {
 
 /// Asks all members for their reports, as `swimring status` does.
 pub async fn survey(node: &Swimring, expected: usize) -> Situation {
-    node.host.survey(expected).await.situation
+    node.host.survey(expected).await.into()
+}
+
+/// The problems that `swimring status` lists.
+pub async fn problems(node: &Swimring) -> Vec<Problem> {
+    node.host.survey(1).await.problems()
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use swimring::test_kit::{Sim, driven};
 use swimring::{Builder, CallRequest, Limits, Map, Outcome, Request, ServiceError, Swimring, handler};
-use swimring_proto::diagnosis::{Problem, Survey};
+use swimring_proto::member_report::Load;
 use swimring_proto::report::SERVICE;
-use swimring_proto::supplement::{FullReport, Load, Supplements};
+use swimring_runtime::host::report_json;
 use tokio::time::sleep;
 
 use crate::sharing;
@@ -30,22 +30,10 @@ fn keys_of(sim: &Sim, owner: usize) -> impl Iterator<Item = String> {
     (0..).map(|number| format!("k{number}")).filter(move |key| node.owner(key.as_bytes()) == Ok(node.id()))
 }
 
-async fn supplements(node: &Swimring) -> Supplements {
-    let mut all = Supplements::new();
-    for (_, response) in node.call_members(CallRequest::new(SERVICE, "report", "{}")).await {
-        let Outcome::Ok(body) = response.outcome else { panic!("{response:?}") };
-        all.extend(serde_json::from_slice::<FullReport>(&body).expect("it is a report").supplements);
-    }
-    all
-}
-
 async fn load_of(sim: &Sim, member: usize) -> Load {
-    let supplement = supplements(&sim.node(0)).await.remove(&format!("n{member}"));
-    supplement.and_then(|supplement| supplement.load).expect("the member reports its load")
-}
-
-async fn problems(node: &Swimring) -> Vec<Problem> {
-    Survey { situation: driven::survey(node, 1).await, supplements: supplements(node).await }.problems()
+    let response = sim.node(0).call_member(sim.node(member).id(), CallRequest::new(SERVICE, "report", "{}")).await;
+    let Outcome::Ok(body) = response.outcome else { panic!("{response:?}") };
+    report_json::decode(&body).and_then(|report| report.load).expect("the member reports its load")
 }
 
 /// Sends 4,000 calls for keys of n1 at 200 a second, in turn from n0 and from n1 itself. About one in twenty has the same key, and all
@@ -165,20 +153,20 @@ fn a_member_is_noted_only_while_it_stays_busy_and_restarts_may_go_on() {
         sim.settled().await;
         let even = |number| format!("user:{number}");
         keep_calling(&sim, 70, even).await;
-        assert_eq!(problems(&nodes[0]).await, []);
+        assert_eq!(driven::problems(&nodes[0]).await, []);
 
         let skewed = |number| if number % 2 == 0 { "room:lobby".into() } else { even(number) };
         keep_calling(&sim, 30, skewed).await;
-        assert_eq!(problems(&nodes[0]).await, []);
+        assert_eq!(driven::problems(&nodes[0]).await, []);
         keep_calling(&sim, 42, skewed).await;
-        let found = problems(&nodes[0]).await;
+        let found = driven::problems(&nodes[0]).await;
         let [note] = &*found else { panic!("{found:?}") };
         assert_eq!(note.members, [format!("n{}", sim.owner("room:lobby"))]);
         assert!(note.text.contains("room:lobby"), "{note:?}");
         assert_eq!(driven::survey(&nodes[0], 3).await.restart_blockers(), [""; 0]);
 
         keep_calling(&sim, 20, even).await;
-        assert_eq!(problems(&nodes[0]).await, []);
+        assert_eq!(driven::problems(&nodes[0]).await, []);
     });
 }
 

@@ -17,8 +17,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use swimring_membership::Instant;
+use swimring_proto::member_report::LostValues;
 use swimring_proto::report::{DataCounts, DeathImpact};
-use swimring_proto::supplement::LostValues;
 use swimring_ring::KeyHash;
 
 use self::moving::Moving;

@@ -8,7 +8,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring::server::work::Event;
 use swimring_proto::majority::Remembered;
-use swimring_proto::supplement::{FullReport, Supplement};
+use swimring_proto::member_report::MemberReport;
+use swimring_runtime::host::report_json;
 
 fn assert_round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(input: &[u8]) {
     let Ok(value) = serde_json::from_slice::<T>(input) else { return };
@@ -17,8 +18,8 @@ fn assert_round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(input:
 }
 
 fuzz_target!(|input: &[u8]| {
-    _ = serde_json::from_slice::<FullReport>(input);
-    assert_round_trip::<Supplement>(input);
+    _ = report_json::decode(input);
+    assert_round_trip::<MemberReport>(input);
     assert_round_trip::<Remembered>(input);
     assert_round_trip::<Event>(input);
 });

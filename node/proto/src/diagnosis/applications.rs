@@ -1,11 +1,11 @@
 //! What is wrong with the applications behind front doors.
 
-use super::{NO_MEMBERS, Problem, Severity, Situation, problem};
+use super::{NO_MEMBERS, Problem, Severity, Survey, problem};
 
-impl Situation {
+impl Survey {
     /// Instances that are unhealthy, and proxies without any instance.
     pub(super) fn unhealthy_applications(&self) -> Vec<Problem> {
-        let fronts: Vec<_> = self.reports().filter_map(|(name, report)| Some((name, report.front.as_ref()?))).collect();
+        let fronts: Vec<_> = self.basics().filter_map(|(name, report)| Some((name, report.front.as_ref()?))).collect();
         let has_healthy = fronts.iter().any(|(_, front)| front.app.as_deref() == Some("well"));
         let severity = if has_healthy { Severity::Warning } else { Severity::Error };
         let effect = if has_healthy { "new requests go to other instances" } else { "no instance is well" };

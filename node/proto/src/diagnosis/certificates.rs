@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Problem, Severity, Situation, duration, names, problem};
+use super::{Problem, Severity, Survey, duration, names, problem};
 
 /// A certificate that expires within this time is reported, or in the last tenth of its validity if that is shorter.
 const EXPIRES_SOON_S: u64 = 7 * 86_400;
@@ -15,13 +15,13 @@ struct DistrustedCa<'a> {
     distrusted_by: BTreeSet<&'a str>,
 }
 
-impl Situation {
+impl Survey {
     /// A rotation of the CA that is not finished: some members would refuse new connections of others.
     pub(super) fn unknown_cas(&self) -> Vec<Problem> {
         let mut by_fingerprint: BTreeMap<&str, DistrustedCa<'_>> = BTreeMap::new();
-        for (name, report) in self.reports().filter(|(_, report)| !report.authority.is_empty()) {
+        for (name, report) in self.basics().filter(|(_, report)| !report.authority.is_empty()) {
             let distrusting = self
-                .reports()
+                .basics()
                 .filter(|(_, other)| !other.trusts.is_empty() && !other.trusts.contains(&report.authority));
             let distrusting: Vec<&str> = distrusting.map(|(other, _)| other).collect();
             if !distrusting.is_empty() {
@@ -51,7 +51,7 @@ impl Situation {
     pub(super) fn expiring_certificates(&self) -> Vec<Problem> {
         let advice = "run `swimring certs renew` for it";
         let mut found = Vec::new();
-        for (name, report) in self.reports().filter(|(_, report)| report.certificate_expires_s > 0) {
+        for (name, report) in self.basics().filter(|(_, report)| report.certificate_expires_s > 0) {
             let left_s = report.certificate_expires_s.saturating_sub(report.clock_ms / 1_000);
             if left_s == 0 {
                 let text = format!("the certificate of {name} has expired, and nobody connects to it");

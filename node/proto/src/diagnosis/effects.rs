@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Problem, Severity, Survey, duration, problem};
-use crate::supplement::EffectReport;
+use crate::member_report::EffectReport;
 
 /// An effect that has been due or failing for longer is reported, in seconds.
 const LATE_MAX_S: u64 = 60;
@@ -18,8 +18,8 @@ struct Total<'a> {
 impl Survey {
     pub(super) fn troubled_effects(&self) -> Vec<Problem> {
         let mut by_name: BTreeMap<&str, Total<'_>> = BTreeMap::new();
-        for (member, supplement) in &self.supplements {
-            for report in &supplement.effects {
+        for (member, of_member) in self.reports() {
+            for report in &of_member.effects {
                 let Total { counts, members } = by_name.entry(&report.name).or_default();
                 counts.waiting += report.waiting;
                 counts.failing += report.failing;

@@ -1,15 +1,15 @@
 //! Limits of connections, streams and requests that are nearly reached.
 
-use super::{NEARLY_FULL, Problem, Severity, Situation, problem};
+use super::{NEARLY_FULL, Problem, Severity, Survey, problem};
 use crate::report::{ConnectionCounts, FILES, FrontReport, LONG_STREAMS};
 
 /// The fraction of its limit from which an application counts as nearly full. It refuses WebSockets from seven eighths on.
 const APPLICATION_NEARLY_FULL: f64 = 0.75;
 const RAISE_FILES: &str = "raise its limit of open files: LimitNOFILE in systemd, or ulimit -n";
 
-impl Situation {
+impl Survey {
     pub(super) fn connections(&self) -> Vec<Problem> {
-        let all = self.reports().flat_map(|(name, report)| report.connections.iter().map(move |counts| (name, counts)));
+        let all = self.basics().flat_map(|(name, report)| report.connections.iter().map(move |counts| (name, counts)));
         let full = all.filter(|(_, counts)| counts.open as f64 >= counts.max as f64 * NEARLY_FULL);
         let found = full.map(|(name, ConnectionCounts { clients, open, max })| {
             let (text, advice) = match clients.as_str() {
@@ -33,7 +33,7 @@ impl Situation {
 
     pub(super) fn full_applications(&self) -> Vec<Problem> {
         let mut found = Vec::new();
-        for (name, report) in self.reports() {
+        for (name, report) in self.basics() {
             if let Some(FrontReport { running, running_max: Some(max), .. }) = report.front
                 && running as f64 >= max as f64 * APPLICATION_NEARLY_FULL
             {

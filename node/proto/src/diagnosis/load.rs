@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Problem, Severity, Survey, SurveyedMember, problem};
-use crate::supplement::{HotKey, Load};
+use crate::member_report::{HotKey, Load};
 
 /// A member is busy from this multiple of its fair rate.
 const BUSY_FROM: f64 = 1.5;
@@ -31,7 +31,7 @@ struct Measured<'a> {
 impl Survey {
     /// The group within which a member is compared. `None`: it is expected to serve nothing.
     fn group_of(member: &SurveyedMember, load: &Load) -> Option<Group> {
-        let front = member.report.as_ref()?.front.as_ref();
+        let front = member.report.basics.as_ref()?.front.as_ref();
         let has_app = front.is_some_and(|front| front.app.is_some());
         let is_services_only = load.services_only_weight.is_some();
         let group = Group { has_app, services_digest: load.services_digest, is_services_only };
@@ -40,9 +40,8 @@ impl Survey {
 
     pub(super) fn uneven_load(&self) -> Vec<Problem> {
         let mut groups: BTreeMap<Group, Vec<Measured<'_>>> = BTreeMap::new();
-        for member in &self.situation.members {
-            if let Some(supplement) = self.supplements.get(&member.name)
-                && let Some(load) = &supplement.load
+        for member in &self.members {
+            if let Some(load) = &member.report.load
                 && let Some(group) = Self::group_of(member, load)
                 && let Some(steady_per_s) = load.steady_per_s
             {
@@ -91,23 +90,22 @@ fn note(&Measured { member, load, .. }: &Measured<'_>, mean_per_s: f64, fair_per
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::situation;
     use super::*;
+    use crate::diagnosis::tests::reporting;
+    use crate::member_report::MemberReport;
     use crate::report::FrontReport;
-    use crate::supplement::Supplement;
 
     /// The members a, b and c, which have served so many calls in each second.
     fn serving(rates: [u64; 3]) -> Survey {
-        let supplement = |per_s| {
+        let report = |per_s| {
             let load = Load { recent_calls: 60 * per_s, recent_s: 60, steady_per_s: Some(per_s), ..Load::default() };
-            Supplement { load: Some(load), ..Supplement::default() }
+            MemberReport { load: Some(load), ..MemberReport::default() }
         };
-        let supplements = ["a", "b", "c"].map(String::from).into_iter().zip(rates.map(supplement));
-        Survey { situation: situation(), supplements: supplements.collect() }
+        reporting(rates.map(report))
     }
 
     fn load_of<'a>(survey: &'a mut Survey, name: &str) -> &'a mut Load {
-        survey.supplements.get_mut(name).unwrap().load.as_mut().unwrap()
+        survey.members.iter_mut().find(|member| member.name == name).unwrap().report.load.as_mut().unwrap()
     }
 
     fn lobby(per_s: u64) -> HotKey {
@@ -125,7 +123,7 @@ mod tests {
             note.text,
             "b serves 1000 calls a second, 2.5 times the mean: 90 % are for the key room:lobby (chat)"
         );
-        assert!(survey.situation.summary(&problems).starts_with("all well"));
+        assert!(survey.summary(&problems).starts_with("all well"));
 
         survey.hide_keys();
         let text = &survey.problems()[0].text;
@@ -154,7 +152,7 @@ mod tests {
     fn weights_raise_what_a_member_may_serve_and_never_lower_it() {
         for (rates, shares) in [([100, 800, 100], [0.1, 0.8, 0.1]), ([500; 3], [0.45, 0.1, 0.45])] {
             let mut survey = serving(rates);
-            for (member, share) in survey.situation.members.iter_mut().zip(shares) {
+            for (member, share) in survey.members.iter_mut().zip(shares) {
                 member.share = share;
             }
             assert_eq!(survey.problems(), [], "{shares:?}");
@@ -166,13 +164,13 @@ mod tests {
         assert_eq!(serving([0, 1_000, 400]).uneven_load().len(), 1);
         let changes: [fn(&mut Survey); 5] = [
             |other_program| load_of(other_program, "a").services_digest = 7,
-            |cordoned| cordoned.situation.members[0].share = 0.0,
+            |cordoned| cordoned.members[0].share = 0.0,
             |just_started| load_of(just_started, "a").steady_per_s = None,
-            |earlier_release| earlier_release.supplements.get_mut("a").unwrap().load = None,
+            |earlier_release| earlier_release.members[0].report.load = None,
             |without_app| {
-                for member in &mut without_app.situation.members[1..] {
+                for member in &mut without_app.members[1..] {
                     let front = FrontReport { app: Some("well".into()), ..FrontReport::default() };
-                    member.report.as_mut().unwrap().front = Some(front);
+                    member.report.basics.as_mut().unwrap().front = Some(front);
                 }
             },
         ];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Problem, Severity, Situation, duration, names, problem};
+use super::{Problem, Severity, Survey, duration, names, problem};
 use crate::report::Finding;
 
 /// A clock that differs from the median by more than this is reported.
@@ -14,11 +14,11 @@ struct Logged<'a> {
     members: Vec<&'a str>,
 }
 
-impl Situation {
+impl Survey {
     /// Findings of several members count as one problem if they have the same kind and subject.
     pub(super) fn logged_problems(&self) -> Vec<Problem> {
         let mut by_kind_and_subject = BTreeMap::new();
-        for (name, report) in self.reports() {
+        for (name, report) in self.basics() {
             // The rule for joining members reports why a join has failed.
             for finding in report.findings.iter().filter(|finding| finding.kind != "join_failed") {
                 let entry = by_kind_and_subject.entry((&finding.kind, &finding.about));
@@ -36,11 +36,11 @@ impl Situation {
     }
 
     pub(super) fn clocks(&self) -> Vec<Problem> {
-        let mut offsets: Vec<i64> = self.reports().map(|(_, report)| report.clock_offset_ms).collect();
+        let mut offsets: Vec<i64> = self.basics().map(|(_, report)| report.clock_offset_ms).collect();
         offsets.sort_unstable();
         let Some(&median) = offsets.get(offsets.len().saturating_sub(1) / 2) else { return Vec::new() };
         let mut found = Vec::new();
-        for (name, report) in self.reports() {
+        for (name, report) in self.basics() {
             let offset_ms = report.clock_offset_ms - median;
             if offset_ms.abs() <= CLOCK_DIFFERENCE_MAX_MS {
                 continue;
@@ -59,7 +59,7 @@ impl Situation {
     /// A node with a slower preset than the other members learns too late that they have declared it dead.
     pub(super) fn presets(&self) -> Vec<Problem> {
         let mut by_period: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
-        for (name, report) in self.reports().filter(|(_, report)| report.probe_period_ms > 0) {
+        for (name, report) in self.basics().filter(|(_, report)| report.probe_period_ms > 0) {
             by_period.entry(report.probe_period_ms).or_default().push(name);
         }
         let Some((&usual_ms, _)) = by_period.iter().max_by_key(|(_, members)| members.len()) else { return Vec::new() };

@@ -2,11 +2,16 @@
 
 use super::survey::Survey;
 use super::{Problem, Severity, names, problem};
-use crate::supplement::MajorityReport;
+use crate::member_report::MajorityReport;
 
 impl Survey {
     fn obeying(&self) -> impl Iterator<Item = (&String, MajorityReport)> {
-        self.supplements.iter().filter_map(|(name, supplement)| Some((name, supplement.majority?)))
+        self.reports().filter_map(|(name, report)| Some((name, report.majority?)))
+    }
+
+    /// Whether members lack a majority in a cluster that has begun.
+    pub(super) fn has_lost_majority(&self) -> bool {
+        self.obeying().any(|(_, report)| !report.has_majority) && self.obeying().any(|(_, report)| report.voters > 0)
     }
 
     /// The members that serve nothing for lack of a majority.
@@ -37,10 +42,8 @@ impl Survey {
     /// The members that would go on without a majority, while others would not.
     pub(super) fn members_without_rule(&self) -> Option<Problem> {
         self.obeying().next()?;
-        let has_rule =
-            |name: &String| self.supplements.get(name).is_some_and(|supplement| supplement.majority.is_some());
-        let answered = self.situation.members.iter().filter(|member| member.answered).map(|member| &member.name);
-        let without: Vec<&String> = answered.filter(|name| !has_rule(name)).collect();
+        let without = self.members.iter().filter(|member| member.answered && member.report.majority.is_none());
+        let without: Vec<&String> = without.map(|member| &member.name).collect();
         if without.is_empty() {
             return None;
         }

@@ -3,7 +3,7 @@
 use swimring_membership::Phase;
 
 use super::{
-    DEATH_IS_NEWS_S, Death, Difference, NO_MEMBERS, Problem, Severity, Situation, SurveyedMember, ViewGroup, duration,
+    DEATH_IS_NEWS_S, Death, Difference, NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, ViewGroup, duration,
     names, problem,
 };
 
@@ -12,9 +12,9 @@ const JOINS_WITHIN_S: u64 = 30;
 /// Most differences between two views that a sentence lists.
 const DIFFERENCES_MAX: usize = 2;
 
-impl Situation {
+impl Survey {
     /// Whether an operator should hear of a death first: it is recent, and no other member has replaced the dead one.
-    pub(super) fn is_news(&self, death: &Death) -> bool {
+    pub(crate) fn is_news(&self, death: &Death) -> bool {
         let is_replaced = self.expected > 1 && self.members.len() >= self.expected;
         death.ago_s < DEATH_IS_NEWS_S && !is_replaced
     }
@@ -45,6 +45,10 @@ impl Situation {
     }
 
     pub(super) fn joining(&self) -> Vec<Problem> {
+        // A member without a majority is in the phase of a joiner.
+        if self.has_lost_majority() {
+            return Vec::new();
+        }
         if let [only] = &*self.members
             && only.phase == Phase::Joining
         {
@@ -87,13 +91,13 @@ impl Situation {
 }
 
 fn uptime_s(member: &SurveyedMember) -> u64 {
-    member.report.as_ref().map_or(0, |report| report.uptime_s)
+    member.report.basics.as_ref().map_or(0, |report| report.uptime_s)
 }
 
 fn waits_for_its_cluster(member: &SurveyedMember) -> Problem {
     let name = &member.name;
     let mut text = format!("{name} waits for its cluster: no seed has let it in for {}", duration(uptime_s(member)));
-    if let Some(report) = &member.report
+    if let Some(report) = &member.report.basics
         && let Some(failed) = report.findings.iter().find(|finding| finding.kind == "join_failed")
         && let Some((_, why)) = failed.text.split_once(" (why ")
         && !why.is_empty()

@@ -1,12 +1,12 @@
 //! Members whose stores can outgrow the memory that their cgroups allow.
 
 use super::{Problem, Severity, Survey, names, problem};
-use crate::supplement::Memory;
+use crate::member_report::Memory;
 
 impl Survey {
     /// One problem for all such members, because they usually have the same settings.
     pub(super) fn short_memory(&self) -> Option<Problem> {
-        let all = self.supplements.iter().filter_map(|(name, supplement)| Some((name, supplement.memory?)));
+        let all = self.reports().filter_map(|(name, report)| Some((name, report.memory?)));
         let short: Vec<(&String, Memory)> = all.filter(|(_, memory)| memory.peak_bytes > memory.limit_bytes).collect();
         let (first, memory) = short.first()?;
         let members: Vec<&String> = short.iter().map(|(name, _)| *name).collect();
@@ -23,19 +23,17 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::situation;
     use super::*;
-    use crate::supplement::Supplement;
+    use crate::diagnosis::tests::reporting;
+    use crate::member_report::MemberReport;
 
     #[test]
     fn only_a_member_that_can_outgrow_its_limit_is_named() {
-        let taking = |peak_bytes| Supplement {
+        let taking = |peak_bytes| MemberReport {
             memory: Some(Memory { limit_bytes: 1 << 30, peak_bytes }),
-            ..Supplement::default()
+            ..MemberReport::default()
         };
-        let supplements =
-            [("a".into(), taking(1 << 30)), ("b".into(), taking(2 << 30)), ("c".into(), Supplement::default())];
-        let problems = Survey { situation: situation(), supplements: supplements.into() }.problems();
+        let problems = reporting([taking(1 << 30), taking(2 << 30)]).problems();
         let [warning] = &*problems else { panic!("{problems:?}") };
         assert_eq!(warning.kind, "memory_limit");
         assert_eq!(warning.members, ["b"]);

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swimring_membership::State;
 
-use super::{Problem, Severity, Situation, SurveyedMember, names, problem};
+use super::{Problem, Severity, Survey, SurveyedMember, names, problem};
 
 /// For each member, the members that cannot reach it.
 type UnreachedBy<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
-impl Situation {
+impl Survey {
     /// Whether the asking node reaches a member, but its report comes too late.
     pub(super) fn is_late(&self, member: &SurveyedMember) -> bool {
         !member.answered && member.state == State::Alive && member.reached_by.get(&self.me) == Some(&true)
@@ -55,7 +55,7 @@ impl Situation {
     pub(super) fn broken_paths(&self) -> Vec<Problem> {
         let has_answered = |name: &str| self.members.iter().any(|member| member.name == name && member.answered);
         let mut unreached_by = UnreachedBy::new();
-        for (name, report) in self.reports() {
+        for (name, report) in self.basics() {
             let unreached = report.unreachable.iter().map(|port| &port.name).chain(&report.suspects);
             for target in unreached.filter(|target| has_answered(target)) {
                 unreached_by.entry(target).or_default().insert(name);

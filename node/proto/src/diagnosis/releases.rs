@@ -9,11 +9,11 @@ use super::{NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, names, proble
 /// What 0.1.1 and 0.1.2 report as their release.
 const UNNUMBERED: &str = "0.1.0";
 
-/// The release of a member whose supplement is missing. `None` if its answer does not show it.
-pub(super) fn infer(member: &SurveyedMember, formats: Formats) -> Option<&str> {
+/// The release of a member that has reported its basics at most. `None` if its answer does not show it.
+pub(crate) fn infer_release(member: &SurveyedMember, formats: Formats) -> Option<&str> {
     let has_formats = formats != Formats::default();
-    match &member.report {
-        // A member of an earlier release has passed the report on, and dropped the supplement.
+    match &member.report.basics {
+        // A member of an earlier release has passed the report on, and kept only its basics.
         Some(report) if report.release != UNNUMBERED => Some(&report.release),
         Some(_) if has_formats => Some("0.1.2"),
         Some(_) => Some("0.1.1"),
@@ -27,8 +27,8 @@ pub(super) fn infer(member: &SurveyedMember, formats: Formats) -> Option<&str> {
 impl Survey {
     pub(super) fn mixed_releases(&self) -> Option<Problem> {
         let mut members_by_release: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for (name, supplement) in &self.supplements {
-            if let Some(release) = &supplement.release {
+        for (name, report) in self.reports() {
+            if let Some(release) = &report.release {
                 members_by_release.entry(release).or_default().push(name);
             }
         }
@@ -43,37 +43,40 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{member, situation};
     use super::*;
+    use crate::diagnosis::tests::{member, reporting};
+    use crate::member_report::MemberReport;
     use crate::report::Report;
-    use crate::supplement::{Supplement, Supplements};
 
-    fn reporting(release: &str) -> SurveyedMember {
-        SurveyedMember { report: Some(Report { release: release.into(), ..Report::default() }), ..member("a") }
+    fn calling_itself(release: &str) -> SurveyedMember {
+        SurveyedMember { report: Some(Report { release: release.into(), ..Report::default() }).into(), ..member("a") }
     }
 
     #[test]
     fn the_three_releases_that_call_themselves_0_1_0_are_told_apart() {
-        let refusing = SurveyedMember { report: None, ..member("a") };
-        assert_eq!(infer(&refusing, Formats::default()), Some("0.1.0"));
-        assert_eq!(infer(&reporting("0.1.0"), Formats::default()), Some("0.1.1"));
-        assert_eq!(infer(&reporting("0.1.0"), Formats::COLLECTIONS), Some("0.1.2"));
-        assert_eq!(infer(&reporting("0.1.3"), Formats::COLLECTIONS), Some("0.1.3"));
+        let refusing = SurveyedMember { report: None.into(), ..member("a") };
+        assert_eq!(infer_release(&refusing, Formats::default()), Some("0.1.0"));
+        assert_eq!(infer_release(&calling_itself("0.1.0"), Formats::default()), Some("0.1.1"));
+        assert_eq!(infer_release(&calling_itself("0.1.0"), Formats::COLLECTIONS), Some("0.1.2"));
+        assert_eq!(infer_release(&calling_itself("0.1.3"), Formats::COLLECTIONS), Some("0.1.3"));
     }
 
     #[test]
     fn a_member_that_is_silent_overloaded_or_leaving_shows_only_what_its_formats_prove() {
-        let refusing = SurveyedMember { report: None, ..member("a") };
-        assert_eq!(infer(&refusing, Formats::OWN), None);
-        assert_eq!(infer(&SurveyedMember { answered: false, ..refusing.clone() }, Formats::default()), Some("<0.1.2"));
-        assert_eq!(infer(&SurveyedMember { phase: Phase::Draining, ..refusing }, Formats::default()), Some("<0.1.2"));
+        let refusing = SurveyedMember { report: None.into(), ..member("a") };
+        assert_eq!(infer_release(&refusing, Formats::OWN), None);
+        assert_eq!(
+            infer_release(&SurveyedMember { answered: false, ..refusing.clone() }, Formats::default()),
+            Some("<0.1.2")
+        );
+        assert_eq!(
+            infer_release(&SurveyedMember { phase: Phase::Draining, ..refusing }, Formats::default()),
+            Some("<0.1.2")
+        );
     }
 
     fn survey(releases: [Option<&str>; 3]) -> Survey {
-        let supplements =
-            releases.map(|release| Supplement { release: release.map(Into::into), ..Supplement::default() });
-        let supplements: Supplements = ["a", "b", "c"].map(String::from).into_iter().zip(supplements).collect();
-        Survey { situation: situation(), supplements }
+        reporting(releases.map(|release| MemberReport { release: release.map(Into::into), ..MemberReport::default() }))
     }
 
     #[test]

@@ -2,9 +2,9 @@
 
 use swimring_membership::{Phase, State};
 
-use super::{Problem, Severity, Situation, SurveyedMember};
+use super::{Problem, Severity, Survey, SurveyedMember};
 
-impl Situation {
+impl Survey {
     /// Why the next member should not be restarted now. Empty: it may be.
     pub fn restart_blockers(&self) -> Vec<String> {
         let mut reasons = Vec::new();
@@ -16,7 +16,7 @@ impl Situation {
             if let Some(reason) = self.why_unsettled(member) {
                 reasons.push(format!("{name} {reason}"));
             }
-            if let Some(report) = &member.report
+            if let Some(report) = &member.report.basics
                 && let Some(data) = &report.data
                 && data.pending() > 0
             {

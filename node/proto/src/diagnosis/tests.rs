@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use swimring_membership::{Phase, State};
 
 use super::*;
+use crate::member_report::{LostValues, MemberReport};
 use crate::report::{DeathImpact, Finding, Report, Unreachable};
 
 pub(super) fn member(name: &str) -> SurveyedMember {
@@ -26,76 +27,85 @@ pub(super) fn member(name: &str) -> SurveyedMember {
         share: 0.333,
         calls: format!("{name}:1"),
         answered: true,
-        report: Some(report),
+        report: Some(report).into(),
         reached_by: BTreeMap::new(),
     }
 }
 
-pub(super) fn situation() -> Situation {
+pub(super) fn healthy() -> Survey {
     let members = ["a", "b", "c"].map(member).to_vec();
     let view = ViewGroup { view: "1".into(), members: vec!["a".into(), "b".into(), "c".into()], differences: vec![] };
-    Situation { me: "a".into(), members, dead: Vec::new(), views: vec![view], expected: 3 }
+    Survey { me: "a".into(), members, dead: Vec::new(), views: vec![view], expected: 3 }
+}
+
+/// A healthy cluster whose first members report this besides their basics.
+pub(super) fn reporting(reports: impl IntoIterator<Item = MemberReport>) -> Survey {
+    let mut survey = healthy();
+    for (member, report) in survey.members.iter_mut().zip(reports) {
+        member.report = MemberReport { basics: member.report.basics.take(), ..report };
+    }
+    survey
 }
 
 /// The summary after a change of a healthy cluster.
-fn after(change: impl FnOnce(&mut Situation)) -> String {
-    let mut changed = situation();
+fn after(change: impl FnOnce(&mut Survey)) -> String {
+    let mut changed = healthy();
     change(&mut changed);
     changed.summary(&changed.problems())
 }
 
-fn report(situation: &mut Situation, member: usize) -> &mut Report {
-    situation.members[member].report.as_mut().unwrap()
+fn report(survey: &mut Survey, member: usize) -> &mut Report {
+    survey.members[member].report.basics.as_mut().unwrap()
 }
 
 #[test]
 fn a_healthy_cluster_has_no_problem_and_may_be_restarted() {
     assert_eq!(after(|_| {}), "all well: 3 members, every value has its copies");
-    assert_eq!(situation().restart_blockers(), [""; 0]);
+    assert_eq!(healthy().restart_blockers(), [""; 0]);
 }
 
 #[test]
 fn the_first_line_names_the_member_and_the_cause() {
-    let dead = |all: &mut Situation| {
+    let dead = |all: &mut Survey| {
         all.members.pop();
         all.dead.push(Death { name: "c".into(), ago_s: 40, by: vec!["a".into(), "b".into()] });
     };
     assert_eq!(after(dead), "c is dead: a and b got no answer from it 40 s ago");
-    let blocked = |all: &mut Situation| {
+    let blocked = |all: &mut Survey| {
         all.members[2].answered = false;
-        all.members[2].report = None;
+        all.members[2].report.basics = None;
         all.members[2].reached_by = [("a".into(), false), ("b".into(), false)].into();
     };
     assert_eq!(
         after(blocked),
         "c cannot be reached for calls at c:1: a and b get no answer, and calls for 33 % of the keys fail"
     );
-    let one_way = |all: &mut Situation| {
+    let one_way = |all: &mut Survey| {
         let there = Unreachable { name: "c".into(), port: "gossip".into(), for_s: None };
         report(all, 1).unreachable.push(there);
     };
     assert_eq!(after(one_way), "b cannot reach c, though c answers other members");
-    let both_ways = |all: &mut Situation| {
+    let both_ways = |all: &mut Survey| {
         for (member, name) in [(1, "c"), (2, "b")] {
             let there = Unreachable { name: name.into(), port: "calls".into(), for_s: None };
             report(all, member).unreachable.push(there);
         }
     };
     assert_eq!(after(both_ways), "b and c cannot reach each other, though both answer other members");
-    let full_disk = |all: &mut Situation| {
+    let full_disk = |all: &mut Survey| {
         let text = "the node's state cannot be stored: No space left on device".into();
         report(all, 2).findings.push(Finding { kind: "state_not_stored".into(), text, ..Finding::default() });
     };
     assert_eq!(after(full_disk), "c: the node's state cannot be stored: No space left on device, 0 s ago");
-    let clock = |all: &mut Situation| report(all, 1).clock_offset_ms = -3_600_000;
+    let clock = |all: &mut Survey| report(all, 1).clock_offset_ms = -3_600_000;
     assert_eq!(after(clock), "the clock of b is 60 min behind the others");
-    let own_clock = |all: &mut Situation| {
+    let own_clock = |all: &mut Survey| {
         for other in 1..3 {
             report(all, other).clock_offset_ms = 9_000;
         }
     };
     assert_eq!(after(own_clock), "the clock of a is 9 s behind the others");
-    let authority = |all: &mut Situation| {
+    let authority = |all: &mut Survey| {
         report(all, 2).authority = "new".into();
         for other in 1..3 {
             report(all, other).trusts.push("new".into());
@@ -104,7 +114,7 @@ fn the_first_line_names_the_member_and_the_cause() {
     let text =
         "the certificate of c is signed by an authority that a does not accept, so new connections between them fail";
     assert_eq!(after(authority), text);
-    let view = |all: &mut Situation| {
+    let view = |all: &mut Survey| {
         all.views[0].members.pop();
         let difference = Difference { name: "d".into(), state: Some("alive".into()), here: None };
         all.views.push(ViewGroup { view: "2".into(), members: vec!["c".into()], differences: vec![difference] });
@@ -115,7 +125,7 @@ fn the_first_line_names_the_member_and_the_cause() {
 #[test]
 fn transient_findings_are_only_notes() {
     for kind in ["handshake_refused", "paused", "seed_unknown"] {
-        let mut changed = situation();
+        let mut changed = healthy();
         let text = "something was wrong for a moment".into();
         let finding = Finding { kind: kind.into(), text, for_s: Some(1), ..Finding::default() };
         report(&mut changed, 1).findings.push(finding);
@@ -129,7 +139,7 @@ fn transient_findings_are_only_notes() {
 #[test]
 fn the_first_line_after_a_crash_says_what_it_has_cost() {
     let dead = |loses_values: bool, missing: usize, members: usize| {
-        after(|all: &mut Situation| {
+        after(|all: &mut Survey| {
             all.members.truncate(members);
             all.expected = 4;
             all.dead.push(Death { name: "d".into(), ago_s: 4, by: vec!["a".into()] });
@@ -147,17 +157,28 @@ fn the_first_line_after_a_crash_says_what_it_has_cost() {
     assert_eq!(dead(false, 0, 1), text("no value was lost, and no other member has copies of the rest"));
     let lost = "values that only the 2 dead members had are lost if these have crashed, and every value has its copies";
     assert_eq!(dead(true, 0, 3), text(lost));
-    let are_back = |all: &mut Situation| {
-        report(all, 0).data.as_mut().unwrap().toll = Some(DeathImpact { dead: 2, loses_values: true, for_s: 200 });
+    let are_back = |all: &mut Survey| {
+        all.members[0].report.lost_values = Some(LostValues { members: ["b".into(), "c".into()].into(), ago_s: 200 });
     };
-    assert_eq!(after(are_back), "2 members died at once 3 min ago, and the values that only they had are lost");
+    assert_eq!(after(are_back), "the values that only b and c had are lost, since 3 min ago");
+}
+
+#[test]
+fn the_first_line_never_denies_a_gap_that_one_member_knows() {
+    let summary = after(|all| {
+        all.expected = 4;
+        all.dead.push(Death { name: "d".into(), ago_s: 4, by: vec!["a".into()] });
+        report(all, 2).data.as_mut().unwrap().toll = Some(DeathImpact { dead: 1, loses_values: false, for_s: 4 });
+        all.members[0].report.gap_members = vec!["c".into(), "d".into()];
+    });
+    assert!(summary.ends_with("may be missing: they were only at c and d"), "{summary}");
 }
 
 #[test]
 fn a_dead_member_that_was_replaced_is_no_problem() {
-    let replaced = |all: &mut Situation| all.dead.push(Death { name: "d".into(), ago_s: 40, by: Vec::new() });
+    let replaced = |all: &mut Survey| all.dead.push(Death { name: "d".into(), ago_s: 40, by: Vec::new() });
     assert!(after(replaced).starts_with("all well"), "{}", after(replaced));
-    let unknown = |all: &mut Situation| {
+    let unknown = |all: &mut Survey| {
         replaced(all);
         all.expected = 1;
     };
@@ -166,7 +187,7 @@ fn a_dead_member_that_was_replaced_is_no_problem() {
 
 #[test]
 fn a_member_that_finds_no_seed_is_told_how_to_begin_anew() {
-    let mut alone = situation();
+    let mut alone = healthy();
     alone.members.truncate(1);
     alone.members[0].phase = Phase::Joining;
     let text = "no seed has let this node in; trying again (why no answer in time)".into();
@@ -182,7 +203,7 @@ fn a_member_that_finds_no_seed_is_told_how_to_begin_anew() {
 fn connections_that_run_out_are_named() {
     use crate::report::{ConnectionCounts, FILES, LONG_STREAMS};
     let used = |clients: &str, open| {
-        after(|all: &mut Situation| {
+        after(|all: &mut Survey| {
             let counts = ConnectionCounts { clients: clients.into(), open, max: 1_000 };
             report(all, 1).connections.push(counts);
         })
@@ -196,9 +217,9 @@ fn connections_that_run_out_are_named() {
 
 #[test]
 fn a_member_that_answers_late_is_not_called_unreachable() {
-    let mut late = situation();
+    let mut late = healthy();
     late.members[2].answered = false;
-    late.members[2].report = None;
+    late.members[2].report.basics = None;
     late.members[2].reached_by = [("a".into(), true), ("b".into(), false)].into();
     let problems = late.problems();
     assert!(late.summary(&problems).starts_with("all well"), "{problems:?}");
@@ -207,7 +228,7 @@ fn a_member_that_answers_late_is_not_called_unreachable() {
 
 #[test]
 fn no_member_is_restarted_while_the_application_of_another_one_is_unhealthy() {
-    let mut seen = situation();
+    let mut seen = healthy();
     let front = |app: &str, problem: Option<&str>| crate::report::FrontReport {
         app: Some(app.into()),
         problem: problem.map(Into::into),
@@ -222,14 +243,14 @@ fn no_member_is_restarted_while_the_application_of_another_one_is_unhealthy() {
 
 #[test]
 fn no_member_is_restarted_while_values_move_or_one_is_missing() {
-    let mut moving = situation();
+    let mut moving = healthy();
     report(&mut moving, 1).data.as_mut().unwrap().repairing = 7;
     assert_eq!(moving.restart_blockers(), ["b still moves or copies values (7 steps left)"]);
     assert!(moving.summary(&moving.problems()).starts_with("all well"), "that is no problem by itself");
-    let mut refused = situation();
+    let mut refused = healthy();
     report(&mut refused, 2).authority = "new".into();
     assert_eq!(refused.restart_blockers().len(), 1, "c could not join again");
-    let mut missing = situation();
+    let mut missing = healthy();
     missing.members.pop();
     assert_eq!(missing.restart_blockers(), ["2 of 3 expected members are here"]);
 }

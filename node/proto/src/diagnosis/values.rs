@@ -1,78 +1,22 @@
 //! What is wrong with the values of a cluster: those that died with members, copies that are missing, disks, and full stores.
 
-use super::{DEATH_IS_NEWS_S, NEARLY_FULL, NO_MEMBERS, Problem, Severity, Situation, duration, names, problem};
-use crate::report::{DataCounts, DeathImpact, Report, SavingReport};
+use super::{NEARLY_FULL, Problem, Severity, Survey, duration, names, problem};
+use crate::report::{DataCounts, Report, SavingReport};
 
 /// A disk that has not taken a change after this many seconds is slow.
 const SLOW_DISK_S: u64 = 2;
 
-impl Situation {
+impl Survey {
     pub(super) fn data(&self) -> impl Iterator<Item = &DataCounts> {
-        self.reports().filter_map(|(_, report)| report.data.as_ref())
+        self.basics().filter_map(|(_, report)| report.data.as_ref())
     }
 
-    /// Whether all members have answered, and no value moves or lacks copies.
-    pub fn has_all_copies(&self) -> bool {
-        let is_whole = |data: &DataCounts| data.pending() == 0 && data.missing_copies == 0;
-        self.members.iter().all(|member| member.answered) && self.data().all(is_whole)
-    }
-
-    /// What the last deaths have cost. `None` if no member knows of one, or if there are no values. If members disagree, the
-    /// one that saw no loss counts: it knows that all copies existed again before the next death.
-    fn death_impact(&self) -> Option<&DeathImpact> {
-        if self.data().all(|data| data.entries == 0) {
-            return None;
-        }
-        let impacts = self.data().filter_map(|data| data.toll.as_ref());
-        impacts.filter(|impact| impact.for_s < DEATH_IS_NEWS_S).min_by_key(|impact| impact.loses_values)
-    }
-
-    /// Continues the sentence about a death: whether values are lost, and how many copies are missing.
-    pub(super) fn cost_of_deaths(&self) -> String {
-        let Some(impact) = self.death_impact() else { return String::new() };
-        let missing = self.data().map(|data| data.missing_copies).sum::<usize>();
-        let copies = match missing {
-            _ if self.members.len() == 1 => "no other member has copies of the rest".into(),
-            0 if self.data().any(|data| data.pending() > 0) => "the copies are being checked".into(),
-            0 => "every value has its copies".into(),
-            1 => "1 copy is still missing".into(),
-            _ => format!("{missing} copies are still missing"),
-        };
-        match impact {
-            DeathImpact { loses_values: false, .. } => format!("; no value was lost, and {copies}"),
-            DeathImpact { dead: 1, .. } => {
-                format!("; values that only it had are lost if it has crashed, and {copies}")
-            }
-            DeathImpact { dead, .. } => {
-                format!("; values that only the {dead} dead members had are lost if these have crashed, and {copies}")
-            }
-        }
-    }
-
-    /// Whether the last deaths have cost values.
-    #[doc(hidden)]
-    pub fn has_lost_values(&self) -> bool {
-        self.death_impact().is_some_and(|impact| impact.loses_values)
-    }
-
-    /// Values that are lost although the cluster is complete again. Otherwise, the death is the problem, and says what it has cost.
-    pub(super) fn lost_values(&self) -> Vec<Problem> {
-        let is_over = !self.dead.iter().any(|death| self.is_news(death));
-        let Some(impact) = self.death_impact().filter(|impact| impact.loses_values && is_over) else {
-            return Vec::new();
-        };
-        let ago = duration(impact.for_s);
-        let text = match impact.dead {
-            1 => format!("a member died {ago} ago, and the values that only it had are lost"),
-            dead => format!("{dead} members died at once {ago} ago, and the values that only they had are lost"),
-        };
-        let advice =
-            "store them again if you can; --copies 2, and a --zone for each machine or rack, make this less likely";
-        vec![problem(Severity::Warning, "values_lost", NO_MEMBERS, text, advice)]
+    pub(super) fn has_values(&self) -> bool {
+        self.data().any(|data| data.entries > 0)
     }
 
     fn saving(&self) -> impl Iterator<Item = (&str, &SavingReport)> {
-        self.reports().filter_map(|(name, report)| Some((name, report.data.as_ref()?.saving.as_ref()?)))
+        self.basics().filter_map(|(name, report)| Some((name, report.data.as_ref()?.saving.as_ref()?)))
     }
 
     /// A cluster that starts from saved values, and lacks some.
@@ -136,7 +80,7 @@ impl Situation {
         let is_unsaved = |(_, report): &(&str, &Report)| {
             report.data.as_ref().is_some_and(|data| data.saving.is_none() && data.entries > 0)
         };
-        let unsaved: Vec<&str> = self.reports().filter(is_unsaved).map(|(name, _)| name).collect();
+        let unsaved: Vec<&str> = self.basics().filter(is_unsaved).map(|(name, _)| name).collect();
         if !unsaved.is_empty() && self.saving().next().is_some() {
             let text = format!("some nodes save their values, but not {}", names(&unsaved));
             found.push(problem(
@@ -151,7 +95,7 @@ impl Situation {
     }
 
     pub(super) fn moving_values(&self) -> Vec<Problem> {
-        let moving = self.reports().filter(|(_, report)| report.data.as_ref().is_some_and(|data| data.pending() > 0));
+        let moving = self.basics().filter(|(_, report)| report.data.as_ref().is_some_and(|data| data.pending() > 0));
         let moving: Vec<&str> = moving.map(|(name, _)| name).collect();
         if moving.is_empty() {
             return Vec::new();
@@ -161,7 +105,7 @@ impl Situation {
     }
 
     pub(super) fn full_stores(&self) -> Vec<Problem> {
-        let found = self.reports().filter_map(|(name, report)| {
+        let found = self.basics().filter_map(|(name, report)| {
             let data = report.data.as_ref().filter(|data| !data.evicts)?;
             let part = |held: usize, most: usize| if most == 0 { 0.0 } else { held as f64 / most as f64 };
             let full = part(data.entries, data.entries_max).max(part(data.bytes, data.bytes_max));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Problem, Severity, Survey, duration, names, problem};
-use crate::supplement::WorkReport;
+use crate::member_report::WorkReport;
 
 /// A handover that takes longer than this is reported, in seconds.
 const HANDOVER_MAX_S: u64 = 30;
@@ -52,8 +52,8 @@ impl Survey {
 
     /// Each work of each member, with the member's name.
     fn work(&self) -> impl Iterator<Item = (&str, &WorkReport)> {
-        let members = self.supplements.iter();
-        members.flat_map(|(member, supplement)| supplement.work.iter().map(move |work| (member.as_str(), work)))
+        let members = self.reports();
+        members.flat_map(|(member, report)| report.work.iter().map(move |work| (member.as_str(), work)))
     }
 }
 
@@ -107,9 +107,9 @@ pub fn shard_ranges(shards: &[u32]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::situation;
     use super::*;
-    use crate::supplement::Supplement;
+    use crate::diagnosis::tests::reporting;
+    use crate::member_report::MemberReport;
 
     fn orders() -> WorkReport {
         WorkReport { name: "orders".into(), shards: 16, running: vec![0, 1], ..WorkReport::default() }
@@ -117,9 +117,8 @@ mod tests {
 
     /// The texts of the problems, if a and b report this work.
     fn problems(of_a: WorkReport, of_b: WorkReport) -> Vec<String> {
-        let supplement = |work| Supplement { work: vec![work], ..Supplement::default() };
-        let supplements = [("a".into(), supplement(of_a)), ("b".into(), supplement(of_b))];
-        let survey = Survey { situation: situation(), supplements: supplements.into() };
+        let report = |work| MemberReport { work: vec![work], ..MemberReport::default() };
+        let survey = reporting([report(of_a), report(of_b)]);
         survey.problems().into_iter().map(|problem| problem.text).collect()
     }
 

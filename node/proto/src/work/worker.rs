@@ -9,7 +9,7 @@ use super::claim::Claim;
 use super::message::{Answer, Question};
 use super::plan::Plan;
 use super::task::{State, Task};
-use crate::supplement::WorkReport;
+use crate::member_report::WorkReport;
 use crate::view::View;
 
 /// How long a node lists the work before it takes shards. Meanwhile, nodes that begin at the same time hear of each other.

@@ -20,8 +20,6 @@ use swimring_values::replica::stored::entity::{MARK, is_removed};
 use swimring_values::replica::stored::entries::Entry;
 use swimring_values::replica::{Access, GROUPS_LOG2};
 use swimring_values::store::{Replica, Store};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
 use crate::rdb::Record;
@@ -34,7 +32,7 @@ const PAGE_BYTES: u64 = 4 << 20;
 const PART_BYTES_MIN: u64 = 32 << 10;
 const PART_BYTES_MAX: u64 = 512 << 10;
 /// How long a dead member may still come back with values, in seconds: as long as stores keep tombstones for it.
-const EXPECTED_FOR_S: i64 = 3_600;
+const EXPECTED_FOR_S: u64 = 3_600;
 
 /// A key hash and a stored key. The default is before all values.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
@@ -206,9 +204,7 @@ pub async fn page(values: &Values, from: &Position, allow_dead: bool) -> Result<
 /// The members that are considered dead, and may still come back.
 fn dead_members(node: &Host) -> BTreeSet<String> {
     let view = node.view();
-    let since = unix_ms(&node.calls().clock) / 1_000 - EXPECTED_FOR_S;
-    let is_recent = |at: &str| OffsetDateTime::parse(at, &Rfc3339).ok().is_none_or(|at| at.unix_timestamp() >= since);
-    let lost = node.lost_members().into_iter().filter(|lost| !lost.is_back && is_recent(&lost.at));
+    let lost = node.deaths().into_iter().filter(|death| death.ago_s <= EXPECTED_FOR_S);
     let down = view.members().filter(|member| member.state == State::Down);
     down.map(|member| member.record.profile().name.to_string()).chain(lost.map(|lost| lost.name)).collect()
 }

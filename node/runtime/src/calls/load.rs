@@ -13,7 +13,7 @@ use swimring_forwarder::wire::Scope;
 use swimring_membership::{Formats, Instant, Member, NodeId, codec};
 use swimring_proto::link::Payload;
 use swimring_proto::load::{LoadWindow, Proxied, ProxiedCounts, SampledKey, Stride};
-use swimring_proto::supplement::Load;
+use swimring_proto::member_report::Load;
 
 use super::{CallOptions, Calls};
 use crate::service::Entry;

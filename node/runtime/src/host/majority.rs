@@ -1,6 +1,6 @@
 //! The majority rule as applications use it.
 
-use swimring_proto::supplement::MajorityReport;
+use swimring_proto::member_report::MajorityReport;
 use tokio::sync::oneshot;
 
 use super::Host;

@@ -5,9 +5,8 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use bytes::Bytes;
 use swimring_membership::{NodeId, codec};
 use swimring_proto::footprint::Footprint;
-pub(crate) use swimring_proto::report::SERVICE;
+use swimring_proto::member_report::{Load, MemberReport, Memory};
 use swimring_proto::report::{DataCounts, KeyReport, Question, Report};
-use swimring_proto::supplement::{FullReport, Load, Memory, Supplement};
 use swimring_proto::survey;
 use swimring_proto::view::View;
 use time::OffsetDateTime;
@@ -15,13 +14,16 @@ use time::format_description::well_known::Rfc3339;
 use tokio::sync::oneshot;
 
 use super::renewal::CertificateSummary;
-use super::{Host, Parts};
-pub(crate) use crate::calls::LOAD_SERVICE;
+use super::{Host, Parts, report_json};
 use crate::gossip::ControlRequest;
 use crate::keeper::Keeper;
 use crate::sabotage;
 use crate::service::{self, Request, ServiceError, handler};
 use crate::telemetry::client_places;
+
+pub(crate) use swimring_proto::report::SERVICE;
+
+pub(crate) use crate::calls::LOAD_SERVICE;
 
 /// In larger clusters, round trips are not reported: there would be too many.
 const ROUND_TRIPS_MAX: usize = 12;
@@ -47,7 +49,7 @@ pub(crate) fn service(node: Answering) -> service::Entry {
             let question: Question =
                 serde_json::from_slice(&request.body).map_err(|_| ServiceError::from("this is not a question"))?;
             let report = node.report(&question).await;
-            serde_json::to_vec(&report).map(Bytes::from).map_err(|problem| ServiceError::from(problem.to_string()))
+            Ok(report_json::encode(node.name().to_string(), report).into())
         }
     };
     service::Entry::new(handler(answer)).everywhere()
@@ -91,7 +93,7 @@ impl Host {
         self.0.calls.clock.time_of_day().as_millis() as u64
     }
 
-    pub(super) async fn report(&self, question: &Question) -> FullReport {
+    pub(super) async fn report(&self, question: &Question) -> MemberReport {
         let view = self.view();
         let began = self.unix_ms();
         let (reply, unreached) = oneshot::channel();
@@ -137,22 +139,24 @@ impl Host {
         }
         self.0.reporters.add_to(question, &mut report);
         let replies = self.ask_members(survey::ask_first(&view, question, self.0.probe_period)).await;
-        report.add(&view, question, replies.answers);
-        report.note_late(&view, &replies.late);
-        let mut supplements = replies.supplements;
-        supplements.retain(|name, _| report.asked.contains_key(name));
-        let mut own =
-            Supplement { release: Some(RELEASE.into()), majority: self.majority_report(), ..Supplement::default() };
-        own.memory = report.data.as_ref().and_then(|data| self.memory(data));
-        own.work = self.work().reports().await;
-        own.load = Some(self.load(&view));
+        let mut own = MemberReport {
+            release: Some(RELEASE.into()),
+            majority: self.majority_report(),
+            memory: report.data.as_ref().and_then(|data| self.memory(data)),
+            work: self.work().reports().await,
+            load: Some(self.load(&view)),
+            basics: Some(report),
+            ..MemberReport::default()
+        };
         if let Some(keeper) = self.keeper() {
-            keeper.supplement(&mut own);
+            keeper.add_to(&mut own);
         }
-        supplements.insert(self.name().to_string(), own);
+        own.add(&view, question, replies.answers);
+        let basics = own.basics.get_or_insert_default();
+        basics.note_late(&view, &replies.late);
         // The node that asks compares this with the middle of the time that it has waited.
-        report.clock_ms = began.midpoint(self.unix_ms()) + sabotage::clock_error_ms();
-        FullReport { report, supplements }
+        basics.clock_ms = began.midpoint(self.unix_ms()) + sabotage::clock_error_ms();
+        own
     }
 
     fn load(&self, view: &View) -> Load {
@@ -194,10 +198,11 @@ pub fn timestamp(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use swimring_proto::member_report::Load;
     use swimring_proto::report::{CallCounts, Finding};
-    use swimring_proto::supplement::Load;
 
     use super::*;
+    use crate::host::report_json;
     use crate::telemetry::journal::unix_ms;
 
     #[test]
@@ -239,11 +244,10 @@ mod tests {
             services_digest: u32::MAX,
             services_only_weight: None,
         };
-        let supplement = Supplement { release: Some("10.20.30".into()), load: Some(load), ..Supplement::default() };
-        let report = FullReport { report, supplements: [("sessions-eu-west-999".into(), supplement)].into() };
-        let bytes = serde_json::to_vec(&report).unwrap();
+        let report = MemberReport { release: Some("10.20.30".into()), load: Some(load), ..Some(report).into() };
+        let bytes = report_json::encode("sessions-eu-west-999".into(), report.clone());
         assert!(bytes.len() * 1_000 < 1 << 20, "{} bytes", bytes.len());
-        assert_eq!(serde_json::from_slice::<FullReport>(&bytes).unwrap(), report);
+        assert_eq!(report_json::decode(&bytes).unwrap(), report);
         assert_eq!(serde_json::from_slice::<Report>(b"{\"later\": 1}").unwrap(), Report::default(), "other releases");
     }
 }

@@ -6,23 +6,21 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use swimring_membership::NodeId;
 use swimring_proto::diagnosis::{Death, Survey};
+use swimring_proto::losses::Lost;
+use swimring_proto::member_report::MemberReport;
 use swimring_proto::report::{Entry, KeyReport, Question, Report, SERVICE};
-use swimring_proto::supplement::{FullReport, Supplements};
 use swimring_proto::survey::{self, Answers, Round};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::report::ENTRIES_MAX;
-use super::{CallRequest, Host};
+use super::{CallRequest, Host, report_json};
 
 /// A death is reported for a day.
 const DEATH_REPORTED_FOR_S: u64 = 86_400;
 
-/// The replies to a question to one member, or to a round of questions.
+/// The replies to a round of questions.
 #[derive(Default)]
 pub(super) struct Replies {
     pub(super) answers: Answers,
-    pub(super) supplements: Supplements,
     /// The members that were reached, and answer too late.
     pub(super) late: BTreeSet<NodeId>,
 }
@@ -37,29 +35,23 @@ impl Host {
         }
         let acknowledged = self.0.calls.connections().acknowledged();
         let calls = questions.iter().map(|(id, question)| self.ask_member(*id, question, timeout));
-        let mut replies = Replies::default();
-        for reply in join_all(calls).await {
-            replies.answers.extend(reply.answers);
-            replies.supplements.extend(reply.supplements);
-        }
-        replies.late = self.0.calls.connections().reached_since(&acknowledged);
-        replies.late.retain(|id| questions.contains_key(id) && !replies.answers.contains_key(id));
-        replies
+        let answers: Answers = join_all(calls).await.into_iter().flatten().collect();
+        let mut late = self.0.calls.connections().reached_since(&acknowledged);
+        late.retain(|id| questions.contains_key(id) && !answers.contains_key(id));
+        Replies { answers, late }
     }
 
-    async fn ask_member(&self, id: NodeId, question: &Question, timeout: Duration) -> Replies {
+    async fn ask_member(&self, id: NodeId, question: &Question, timeout: Duration) -> Option<(NodeId, MemberReport)> {
         let body = serde_json::to_vec(question).unwrap_or_default();
         let request = CallRequest::new(SERVICE, "report", body).idempotent().timeout(timeout);
         let sent = self.unix_ms();
         let outcome = self.call_member(id, request).await.outcome;
         let midpoint = sent.midpoint(self.unix_ms());
-        let mut supplements = Supplements::new();
-        let answer = survey::answer_of(&outcome, |body| {
-            let full: FullReport = serde_json::from_slice(body).ok()?;
-            supplements = full.supplements;
-            Some(Report { clock_offset_ms: full.report.clock_ms as i64 - midpoint as i64, ..full.report })
-        });
-        Replies { answers: answer.map(|report| (id, report)).into_iter().collect(), supplements, late: BTreeSet::new() }
+        let mut report = survey::answer_of(&outcome, |body| report_json::decode(body))?;
+        if let Some(basics) = &mut report.basics {
+            basics.clock_offset_ms = basics.clock_ms as i64 - midpoint as i64;
+        }
+        Some((id, report))
     }
 
     /// Puts one question to all other members.
@@ -81,22 +73,21 @@ impl Host {
         let question = survey::question();
         let (own, mut first) = tokio::join!(self.report(&question), self.ask_all(&question));
         let me = self.view().me().node;
-        first.answers.insert(me, Some(own.report));
+        first.answers.insert(me, own);
         let second = match survey::second_round(&self.view(), &first.answers, self.0.probe_period) {
             Some(round) => self.ask_members(round).await,
             None => Replies::default(),
         };
         let view = self.view();
-        if let Some(Some(own)) = first.answers.get_mut(&me) {
+        if let Some(own) = first.answers.get_mut(&me).and_then(|own| own.basics.as_mut()) {
             own.note_late(&view, &(&first.late | &second.late));
         }
-        let mut situation = survey::conclude(&view, first.answers, second.answers, self.deaths(), expected);
-        if self.0.renewal.has_token() && !situation.has_lost_values() {
+        let mut survey = survey::conclude(&view, first.answers, second.answers, self.deaths(), expected);
+        if self.0.renewal.has_token() && !survey.has_lost_values() {
             // Nodes with a token come and go, so none is missed unless the operator expects more, or its values are gone with it.
-            situation.expected = expected.max(situation.members.len());
+            survey.expected = expected.max(survey.members.len());
         }
-        let supplements = [first.supplements, second.supplements, own.supplements].into_iter().flatten();
-        Survey::new(&view, situation, supplements.collect())
+        survey
     }
 
     /// Whether this node can no longer ask others, because it leaves or has ended.
@@ -105,12 +96,12 @@ impl Host {
     }
 
     /// The members that this node declared dead in the last day, and that have not come back.
-    fn deaths(&self) -> Vec<Death> {
-        let now = self.unix_ms() / 1_000;
-        let lost = self.lost_members().into_iter().filter(|lost| !lost.is_back).filter_map(|lost| {
-            let at = OffsetDateTime::parse(&lost.at, &Rfc3339).ok()?.unix_timestamp();
-            let ago_s = now.saturating_sub(u64::try_from(at).ok()?);
-            (ago_s < DEATH_REPORTED_FOR_S).then_some(Death { name: lost.name, ago_s, by: lost.by })
+    pub fn deaths(&self) -> Vec<Death> {
+        let now = self.clock().time_of_day();
+        let lost = self.losses().into_iter().filter(|lost| !lost.is_back).filter_map(|Lost { loss, at, .. }| {
+            let ago_s = now.saturating_sub(at).as_secs();
+            let by = loss.by.iter().map(ToString::to_string).collect();
+            (ago_s < DEATH_REPORTED_FOR_S).then(|| Death { name: loss.name.to_string(), ago_s, by })
         });
         let latest: BTreeMap<String, Death> = lost.map(|death| (death.name.clone(), death)).collect();
         let mut deaths: Vec<Death> = latest.into_values().collect();
@@ -125,7 +116,7 @@ impl Host {
         let view = self.view();
         let mut all = Vec::new();
         for (id, report) in self.ask_all_with_retry(&question).await {
-            let Some(report) = report else { continue };
+            let Some(report) = report.basics else { continue };
             let Some(member) = view.member(id) else { continue };
             let name = &member.record.profile().name;
             all.extend(report.entries.into_iter().map(|entry| (name.to_string(), entry)));
@@ -143,7 +134,7 @@ impl Host {
         let view = self.view();
         for (id, report) in self.ask_all_with_retry(&question).await {
             let name = view.member(id).map(|member| member.record.profile().name.to_string());
-            reports.extend(name.zip(report.and_then(|report| report.key)));
+            reports.extend(name.zip(report.basics.and_then(|basics| basics.key)));
         }
         reports.sort_by(|one, other| one.0.cmp(&other.0));
         reports

@@ -13,8 +13,8 @@ use swimring_forwarder::wire::Refusal as CallRefusal;
 use swimring_forwarder::{AdmissionStats, Outcome, Remembered, Running, Unsent, Why};
 use swimring_membership::{Roster, State, Stats};
 use swimring_proto::hello::{Class, Refusal};
+use swimring_proto::member_report::EffectReport;
 use swimring_proto::report::DataCounts;
-use swimring_proto::supplement::EffectReport;
 
 pub use self::table::*;
 use super::labels::{LABEL_VALUES_MAX, LabelValues};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swimring_forwarder::wire::Scope;
 use swimring_membership::{Instant, NodeId, OfferId, WorkOffer, codec};
-use swimring_proto::supplement::WorkReport;
+use swimring_proto::member_report::WorkReport;
 use swimring_proto::view::View;
 use swimring_proto::work::{Answer, Command, Liveness, Question, SERVICE, Worker};
 use tokio::sync::{mpsc, oneshot};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring::proto::report::FrontReport;
-use swimring::server::overview::MemberOverview;
+use swimring::server::overview::MemberStatus;
 
 use super::{MEMBERS_MAX, plain};
 
@@ -23,10 +23,12 @@ pub(super) struct Proxy<'a> {
 pub(super) type Rates = BTreeMap<String, [f64; 4]>;
 
 /// The members that report a front door or an application.
-pub(super) fn proxies(members: &[MemberOverview]) -> Vec<Proxy<'_>> {
+pub(super) fn proxies(members: &[MemberStatus]) -> Vec<Proxy<'_>> {
     members
         .iter()
-        .filter_map(|member| Some(Proxy { name: &member.line.name, front: member.report.as_ref()?.front.as_ref()? }))
+        .filter_map(|member| {
+            Some(Proxy { name: &member.line.name, front: member.report.basics.as_ref()?.front.as_ref()? })
+        })
         .collect()
 }
 

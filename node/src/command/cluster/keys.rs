@@ -1,7 +1,7 @@
 //! The table of `top --keys`.
 
 use swimring::proto::diagnosis::names;
-use swimring_proto::supplement::Supplements;
+use swimring_proto::member_report::MemberReport;
 
 use super::plain;
 use super::table::Column::{self, Left, Right};
@@ -19,11 +19,11 @@ const COLUMNS: [Column; 7] = [
 ];
 
 /// The hot keys of all members, those with the most calls first.
-pub(super) fn table(supplements: &Supplements) -> Vec<String> {
+pub(super) fn table<'a>(reports: impl IntoIterator<Item = (&'a String, &'a MemberReport)>) -> Vec<String> {
     let mut keys = Vec::new();
     let mut unknown = Vec::new();
-    for (owner, supplement) in supplements {
-        match &supplement.load {
+    for (owner, report) in reports {
+        match &report.load {
             Some(load) => keys.extend(load.hot_keys.iter().map(|hot| (owner, load, hot))),
             None => unknown.push(owner),
         }
@@ -57,20 +57,22 @@ pub(super) fn table(supplements: &Supplements) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use swimring_proto::supplement::{HotKey, Load, Supplement};
+    use std::collections::BTreeMap;
+
+    use swimring_proto::member_report::{HotKey, Load, MemberReport};
 
     use super::*;
 
-    fn owning(key: &str, calls: u64) -> Supplement {
+    fn owning(key: &str, calls: u64) -> MemberReport {
         let hot = HotKey { service: "chat".into(), key: Some(key.into()), hash: "00ff".into(), calls };
         let load = Load { recent_calls: 6_000, recent_s: 60, hot_keys: vec![hot], ..Load::default() };
-        Supplement { load: Some(load), ..Supplement::default() }
+        MemberReport { load: Some(load), ..MemberReport::default() }
     }
 
     #[test]
     fn the_hottest_key_comes_first_and_members_that_do_not_tell_are_named() {
-        let supplements = [("a", owning("warm", 300)), ("b", owning("hot", 4_500)), ("old", Supplement::default())];
-        let lines = table(&supplements.map(|(name, supplement)| (name.into(), supplement)).into());
+        let reports = [("a", owning("warm", 300)), ("b", owning("hot", 4_500)), ("old", MemberReport::default())];
+        let lines = table(&BTreeMap::from(reports.map(|(name, report)| (name.into(), report))));
         let words = |line: usize| Vec::from_iter(lines[line].split_whitespace());
         assert_eq!(words(3), ["b", "4500", "75.0", "75%", "00ff", "chat", "hot"]);
         assert_eq!(words(4), ["a", "300", "5.0", "5%", "00ff", "chat", "warm"]);

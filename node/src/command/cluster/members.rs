@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring::proto::diagnosis::duration;
-use swimring::server::overview::MemberOverview;
-use swimring_proto::supplement::Supplements;
+use swimring::server::overview::MemberStatus;
 use swimring_runtime::options::numbers::readable;
 
+use super::MEMBERS_MAX;
+use super::table;
 use super::table::Column::{self, Left, Right};
-use super::{MEMBERS_MAX, table};
 
 /// The counts of a member that only grow while its process runs. `None`: it does not report this one.
 #[derive(Copy, Clone, Default)]
@@ -28,15 +28,15 @@ pub(super) struct Earlier {
 
 /// A member with its totals, or with their growth a second.
 struct Row<'a> {
-    member: &'a MemberOverview,
+    member: &'a MemberStatus,
     counts: Totals,
 }
 
 impl Totals {
-    fn of(member: &MemberOverview, supplements: &Supplements) -> Self {
-        let load = supplements.get(&member.line.name).and_then(|supplement| supplement.load.as_ref());
+    fn of(member: &MemberStatus) -> Self {
+        let load = member.report.load.as_ref();
         Self {
-            calls: member.report.as_ref().map(|report| report.calls.ok),
+            calls: member.report.basics.as_ref().map(|report| report.calls.ok),
             served: load.map(|load| load.served),
             cpu_ms: load.and_then(|load| load.cpu_ms),
         }
@@ -55,15 +55,15 @@ impl Totals {
     }
 }
 
-pub(super) fn totals(members: &[MemberOverview], supplements: &Supplements) -> BTreeMap<String, Totals> {
-    members.iter().map(|member| (member.line.name.clone(), Totals::of(member, supplements))).collect()
+pub(super) fn totals(members: &[MemberStatus]) -> BTreeMap<String, Totals> {
+    members.iter().map(|member| (member.line.name.clone(), Totals::of(member))).collect()
 }
 
 /// The lines of the table. Without `earlier`, it counts since each member's start.
-pub(super) fn table(members: &[MemberOverview], supplements: &Supplements, earlier: Option<&Earlier>) -> Vec<String> {
+pub(super) fn table(members: &[MemberStatus], earlier: Option<&Earlier>) -> Vec<String> {
     let mut rows = Vec::new();
     for member in members {
-        let mut counts = Totals::of(member, supplements);
+        let mut counts = Totals::of(member);
         if let Some(Earlier { totals, ago }) = earlier {
             counts = counts.per_second_since(totals.get(&member.line.name).copied().unwrap_or_default(), *ago);
         }
@@ -73,7 +73,7 @@ pub(super) fn table(members: &[MemberOverview], supplements: &Supplements, earli
         rows.sort_by_key(Row::rank);
     }
     let has_rates = earlier.is_some();
-    let rows: Vec<_> = rows.iter().map(|row| row.cells(supplements, has_rates)).collect();
+    let rows: Vec<_> = rows.iter().map(|row| row.cells(has_rates)).collect();
     table::lines(columns(has_rates), &rows)
 }
 
@@ -98,18 +98,18 @@ fn columns(has_rates: bool) -> [Column; 13] {
 impl Row<'_> {
     /// Members that are unhealthy come first, then those that serve or make the most calls, then those that see most of them fail.
     fn rank(&self) -> impl Ord + use<> {
-        let MemberOverview { line, report, answered } = self.member;
+        let MemberStatus { line, report, answered, .. } = self.member;
         let is_healthy = *answered && line.state == "alive" && line.phase == "ready";
-        let failed = report.as_ref().map_or(0, |report| report.calls.failed + report.calls.unknown);
+        let failed = report.basics.as_ref().map_or(0, |report| report.calls.failed + report.calls.unknown);
         (is_healthy, Reverse(self.counts.served.max(self.counts.calls)), Reverse(failed))
     }
 
-    fn cells(&self, supplements: &Supplements, has_rates: bool) -> [String; 13] {
-        let MemberOverview { line, report, answered } = self.member;
+    fn cells(&self, has_rates: bool) -> [String; 13] {
+        let MemberStatus { line, report, answered, .. } = self.member;
         let shown = |value: Option<String>| value.unwrap_or_else(|| "-".into());
         let number = |value: Option<u64>| shown(value.map(|value| value.to_string()));
         let cpu = |ms: u64| if has_rates { format!("{:.0}%", ms as f64 / 10.0) } else { cpu_time(ms) };
-        let report = report.as_ref();
+        let report = report.basics.as_ref();
         let calls = report.map(|report| &report.calls);
         let data = report.and_then(|report| report.data.as_ref());
         let state = if *answered || line.state != "alive" { &line.state } else { "silent" };
@@ -127,7 +127,7 @@ impl Row<'_> {
             shown(data.map(|data| data.entries.to_string())),
             shown(data.map(|data| readable(data.bytes))),
             shown(report.map(|report| duration(report.uptime_s))),
-            shown(supplements.get(&line.name).and_then(|supplement| supplement.release.clone())),
+            shown(self.member.report.release.clone()),
         ]
     }
 }
@@ -148,11 +148,11 @@ fn short_time(micros: u64) -> String {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use swimring_proto::supplement::{Load, Supplement};
+    use swimring_proto::member_report::Load;
 
     use super::*;
 
-    fn member(name: &str) -> MemberOverview {
+    fn member(name: &str) -> MemberStatus {
         let member = json!({
             "name": name, "id": "", "state": "alive", "phase": "ready", "incarnation": "1.0", "gossip": "", "calls": "",
             "weight": 1, "tags": {}, "arcs": 1, "share": 0.5, "answered": true, "report": {},
@@ -161,9 +161,10 @@ mod tests {
     }
 
     /// Only the member a reports its load.
-    fn supplements(served: u64, cpu_ms: u64) -> Supplements {
-        let load = Load { served, cpu_ms: Some(cpu_ms), ..Load::default() };
-        [("a".into(), Supplement { load: Some(load), ..Supplement::default() })].into()
+    fn members(served: u64, cpu_ms: u64) -> [MemberStatus; 2] {
+        let mut a = member("a");
+        a.report.load = Some(Load { served, cpu_ms: Some(cpu_ms), ..Load::default() });
+        [a, member("old")]
     }
 
     /// The cells under `SERVED` and `CPU`.
@@ -173,15 +174,14 @@ mod tests {
 
     #[test]
     fn load_is_a_total_then_a_rate_and_a_dash_for_earlier_releases() {
-        let members = [member("a"), member("old")];
-        let first = table(&members, &supplements(4_000, 1_500), None);
+        let first = table(&members(4_000, 1_500), None);
         assert_eq!(
             Vec::from_iter(first.iter().map(|line| load_in(line))),
             [["SERVED", "CPU"], ["4000", "1.5 s"], ["-", "-"]]
         );
 
-        let earlier = Earlier { totals: totals(&members, &supplements(4_000, 1_500)), ago: Duration::from_secs(2) };
-        let next = table(&members, &supplements(5_000, 4_500), Some(&earlier));
+        let earlier = Earlier { totals: totals(&members(4_000, 1_500)), ago: Duration::from_secs(2) };
+        let next = table(&members(5_000, 4_500), Some(&earlier));
         assert_eq!(
             Vec::from_iter(next.iter().map(|line| load_in(line))),
             [["SERVED/S", "CPU"], ["500", "150%"], ["-", "-"]]
@@ -190,8 +190,8 @@ mod tests {
 
     #[test]
     fn a_large_cluster_shows_its_busiest_member_first() {
-        let mut members = vec![member("idle"); MEMBERS_MAX];
-        members.push(member("a"));
-        assert!(table(&members, &supplements(1, 0), None)[1].starts_with("a "));
+        let mut all = vec![member("idle"); MEMBERS_MAX];
+        all.extend(members(1, 0));
+        assert!(table(&all, None)[1].starts_with("a "));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swimring_proto::diagnosis::shard_ranges;
-use swimring_proto::supplement::{Supplements, WorkReport};
+use swimring_proto::member_report::{MemberReport, WorkReport};
 
 use super::MEMBERS_MAX;
 use super::table::Column::{self, Left, Right};
@@ -18,10 +18,10 @@ struct Part<'a> {
 }
 
 /// The lines of the table, after an empty one. Members that offer a work and have none of its shards get no row.
-pub(super) fn table(supplements: &Supplements) -> Vec<String> {
+pub(super) fn table<'a>(reports: impl IntoIterator<Item = (&'a String, &'a MemberReport)>) -> Vec<String> {
     let mut by_work: BTreeMap<&str, Vec<Part<'_>>> = BTreeMap::new();
-    for (member, supplement) in supplements {
-        for work in &supplement.work {
+    for (member, report) in reports {
+        for work in &report.work {
             by_work.entry(&work.name).or_default().push(Part { member, work });
         }
     }
@@ -64,7 +64,7 @@ fn row(&Part { member, work }: &Part<'_>) -> [String; 4] {
 
 #[cfg(test)]
 mod tests {
-    use swimring_proto::supplement::Supplement;
+    use swimring_proto::member_report::MemberReport;
 
     use super::*;
 
@@ -74,8 +74,8 @@ mod tests {
 
     fn table_of(members: impl IntoIterator<Item = (impl Into<String>, Vec<WorkReport>)>) -> Vec<String> {
         let members =
-            members.into_iter().map(|(name, work)| (name.into(), Supplement { work, ..Supplement::default() }));
-        table(&members.collect())
+            members.into_iter().map(|(name, work)| (name.into(), MemberReport { work, ..MemberReport::default() }));
+        table(&BTreeMap::from_iter(members))
     }
 
     #[test]

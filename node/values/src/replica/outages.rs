@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instance, Instant, Name, NodeId};
+use swimring_proto::member_report::LostValues;
 use swimring_proto::report::DeathImpact;
-use swimring_proto::supplement::LostValues;
 use swimring_ring::Ring;
 
 use self::gaps::{Gaps, Lost, OutageReport, Return};

@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use swimring_membership::Instant;
+use swimring_proto::member_report::EffectReport;
 use swimring_proto::shutdown::POLL_EVERY;
-use swimring_proto::supplement::EffectReport;
 
 use super::Store;
 

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::BoxFuture;
 use swimring_membership::Instant;
+use swimring_proto::member_report::{LostWrites, MemberReport};
 use swimring_proto::report::DataCounts;
-use swimring_proto::supplement::{LostWrites, Supplement};
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
 use swimring_runtime::keeper::Keeper;
@@ -156,14 +156,13 @@ impl Keeper for Store {
         found.unwrap_or_default()
     }
 
-    fn supplement(&self, supplement: &mut Supplement) {
-        supplement.gap_members = self.gap_members();
-        supplement.effects = self.effect_reports();
-        supplement.effects.retain(|report| !report.is_idle());
+    fn add_to(&self, report: &mut MemberReport) {
+        report.gap_members = self.gap_members();
+        report.effects = self.effect_reports();
+        report.effects.retain(|effect| !effect.is_idle());
         let lost = self.with(Replica::lost_writes).filter(|lost| lost.count > 0);
         let now = self.now().unwrap_or_default();
-        supplement.lost_values = self.with(|replica| replica.lost_values(now, self.copies())).flatten();
-        supplement.lost_writes =
-            lost.map(|lost| LostWrites { count: lost.count, ago_s: now.since(lost.last).as_secs() });
+        report.lost_values = self.with(|replica| replica.lost_values(now, self.copies())).flatten();
+        report.lost_writes = lost.map(|lost| LostWrites { count: lost.count, ago_s: now.since(lost.last).as_secs() });
     }
 }

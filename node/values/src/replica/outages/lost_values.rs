@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swimring_membership::{Instant, NodeId};
-use swimring_proto::supplement::LostValues;
+use swimring_proto::member_report::LostValues;
 
 use super::gaps::{EndedGap, Lost};
 

@@ -1,4 +1,4 @@
-//! The part of a member's report that may grow. [`Report`] is frozen, because programs can list its fields.
+//! What a member says of itself when another one asks.
 
 #![expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use them")]
 
@@ -8,12 +8,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::report::Report;
 
-/// What a member says of itself beyond its [`Report`]. New fields go here, each with a default for the releases that lack it.
+/// The report of one member. A new field needs a default, for the releases that lack it.
 ///
 /// `swimring status --json` shows the fields in the object of the member.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Supplement {
+pub struct MemberReport {
+    /// What all releases since 0.1.1 report, and applications may add to. `None`: the member has refused to report.
+    #[serde(rename = "report")]
+    pub basics: Option<Report>,
+    /// If asked: what other members have answered to it, by name.
+    #[serde(skip)]
+    pub asked: BTreeMap<String, Self>,
     /// The number of its release. For 0.1.2 and earlier, the node that asks fills it in.
     pub release: Option<String>,
     /// The lost members that may have values which no present one has. Empty: its store has no gap.
@@ -40,6 +46,20 @@ pub struct Supplement {
     /// The effects of the values that it owns.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<EffectReport>,
+}
+
+impl From<Option<Report>> for MemberReport {
+    fn from(mut basics: Option<Report>) -> Self {
+        let asked = basics.as_mut().map(|basics| std::mem::take(&mut basics.asked)).unwrap_or_default();
+        let asked = asked.into_iter().map(|(name, other)| (name, other.into())).collect();
+        Self { basics, asked, ..Self::default() }
+    }
+}
+
+impl From<MemberReport> for Option<Report> {
+    fn from(MemberReport { basics, asked, .. }: MemberReport) -> Self {
+        Some(Report { asked: asked.into_iter().map(|(name, other)| (name, other.into())).collect(), ..basics? })
+    }
 }
 
 /// The effects with one name at one member, or the messages for one method.
@@ -170,74 +190,4 @@ pub struct Memory {
     pub limit_bytes: u64,
     /// The most that it takes with a full store, by the formula of its own release.
     pub peak_bytes: u64,
-}
-
-/// By the names of the members.
-pub type Supplements = BTreeMap<String, Supplement>;
-
-/// A member's answer to a question. It is one JSON object, of which 0.1.1 and 0.1.2 read the [`Report`].
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub struct FullReport {
-    #[serde(flatten)]
-    pub report: Report,
-    /// Those of the member itself, and of the members in [`Report::asked`].
-    #[serde(default)]
-    pub supplements: Supplements,
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{from_value, json, to_value};
-
-    use super::*;
-
-    fn report() -> Report {
-        Report { release: "0.1.3".into(), clock_offset_ms: -7, uptime_s: u64::MAX, ..Report::default() }
-    }
-
-    #[test]
-    fn a_node_without_supplements_reads_the_report_and_is_understood() {
-        let supplements =
-            Supplements::from([("a".into(), Supplement { release: Some("0.1.3".into()), ..Supplement::default() })]);
-        let sent = to_value(FullReport { report: report(), supplements }).unwrap();
-        assert_eq!(from_value::<Report>(sent).unwrap(), report());
-
-        let received: FullReport = from_value(to_value(report()).unwrap()).unwrap();
-        assert_eq!(received, FullReport { report: report(), supplements: Supplements::new() });
-    }
-
-    #[test]
-    fn fields_of_later_releases_are_skipped() {
-        let sent = json!({ "later": 1, "supplements": { "a": { "release": "0.2.0", "later": [2] }, "b": {} } });
-        let supplements = from_value::<FullReport>(sent).unwrap().supplements;
-        assert_eq!(supplements["a"].release.as_deref(), Some("0.2.0"));
-        assert_eq!(supplements["b"], Supplement::default());
-    }
-
-    /// A field that was renamed would be skipped, and then be missing.
-    #[test]
-    fn every_field_of_0_1_3_is_read_and_written() {
-        let supplement = json!({
-            "release": "0.1.3",
-            "gap_members": ["b"],
-            "lost_writes": { "count": 1, "ago_s": 2 },
-            "majority": { "has_majority": true, "voters": 3 },
-            "memory": { "limit_bytes": 5, "peak_bytes": 4 },
-            "load": {
-                "served": 1, "cpu_ms": 2, "recent_calls": 3, "recent_s": 4, "steady_per_s": 5, "services_digest": 6,
-                "services_only_weight": 7, "hot_keys": [{ "service": "s", "key": "k", "hash": "h", "calls": 8 }],
-            },
-            "work": [{
-                "name": "w", "shards": 9, "running": [1], "waiting": [2], "waits_for": ["b"], "waited_s": 3,
-                "stopping": [4], "overdue": [5], "failing": [6],
-            }],
-            "effects": [{ "name": "e", "waiting": 1, "failing": 2, "failed": 3, "late_s": 4, "recent_failures": 5 }],
-        });
-        let sent = json!({ "front": { "running_max": 7 }, "supplements": { "a": supplement } });
-        let received: FullReport = from_value(sent).unwrap();
-        assert_eq!(received.supplements["a"].majority, Some(MajorityReport { has_majority: true, voters: 3 }));
-        let written = to_value(received).unwrap();
-        assert_eq!(written["supplements"]["a"], supplement);
-        assert_eq!(written["front"]["running_max"], 7);
-    }
 }
