@@ -9,7 +9,7 @@ use swimring_membership::Rng;
 use swimring_membership::codec::Slice;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CALL_TIMEOUT_MAX;
-use swimring_runtime::service::{Request, Unfulfilled};
+use swimring_runtime::service::{HandlerError, Request};
 use swimring_values::encode;
 use swimring_values::store::{Copied, Mode, Replica, Retry, Step, Store};
 
@@ -107,7 +107,7 @@ impl Runner {
     }
 
     /// Runs a script, and returns its encoded answer. Its messages are sent once its changes are stored.
-    pub(super) async fn run(self: &Arc<Self>, script: Script, request: &Request) -> Result<Step<Bytes>, Unfulfilled> {
+    pub(super) async fn run(self: &Arc<Self>, script: Script, request: &Request) -> Result<Step<Bytes>, HandlerError> {
         let script = Arc::new(script);
         let mut is_long = script.text.len() > QUICK_TEXT_BYTES_MAX;
         let mut turn = None;
@@ -208,7 +208,7 @@ async fn finish(
     channels: &Arc<Channels>,
     copied: Copied,
     messages: Vec<Message>,
-) -> Result<(), Unfulfilled> {
+) -> Result<(), HandlerError> {
     let channels = Arc::clone(channels);
     let copied = copied.wait();
     if messages.is_empty() {
@@ -217,11 +217,11 @@ async fn finish(
     let Some(calls) = store.calls() else { return copied.await };
     let runtime = calls.runtime().clone();
     let sent = runtime.spawn(async move {
-        tokio::time::timeout(CALL_TIMEOUT_MAX, copied).await.unwrap_or(Err(Unfulfilled::Unknown))?;
+        tokio::time::timeout(CALL_TIMEOUT_MAX, copied).await.unwrap_or(Err(HandlerError::Unknown))?;
         for message in messages {
             _ = channels.send(&calls, message);
         }
         Ok(())
     });
-    sent.await.unwrap_or(Err(Unfulfilled::Unknown))
+    sent.await.unwrap_or(Err(HandlerError::Unknown))
 }

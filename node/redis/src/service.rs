@@ -120,7 +120,7 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
         }
     };
     // A call has the commands of many keys, so each command is counted where it runs.
-    Entry::new(handler(answer)).quick().uncounted()
+    Entry::built_in(answer).quick().uncounted()
 }
 
 /// What operators see as the service of a hot key.
@@ -135,7 +135,7 @@ async fn run_batch(
     batch: &Batch<'_>,
     unix_ms: i64,
     further_clients: &[usize],
-) -> Result<Step<Bytes>, ServiceError> {
+) -> Result<Step<Bytes>, HandlerError> {
     if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
         return Err("there is no key".into());
     }
@@ -286,7 +286,7 @@ fn too_much() -> Reply {
     Reply::Error("TRYAGAIN it has not run: the commands before it have used too much of large values".into())
 }
 
-fn passed_on(answer: Option<Bytes>) -> Result<Bytes, ServiceError> {
+fn passed_on(answer: Option<Bytes>) -> Result<Bytes, HandlerError> {
     answer.ok_or_else(|| "the key has moved to a node without the Redis protocol".into())
 }
 

@@ -56,7 +56,7 @@ use crate::bodies::EndOnDrop;
 use crate::gossip::{Input, ToDial};
 use crate::majority::MajorityState;
 use crate::publisher::Published;
-use crate::service::{self, Services, Unfulfilled};
+use crate::service::{self, HandlerError, HandlerResult, Services, if_run};
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::{metrics, trace};
 use crate::transport::system::Clock;
@@ -134,31 +134,36 @@ pub struct CallResponse {
     pub fence: u64,
 }
 
-fn outcome_of(result: Result<Bytes, Bytes>) -> Outcome<Bytes> {
-    match result {
-        Ok(body) => Outcome::Ok(body),
-        Err(error) if Unfulfilled::NotOwner.is(&error) => {
-            Outcome::NotExecuted(NotExecuted::because(Refusal::NotOwner.into()))
-        }
-        Err(error) => Outcome::Executed(error),
+fn outcome_of(result: HandlerResult) -> Outcome<Bytes> {
+    match if_run(result) {
+        Some(Ok(body)) => Outcome::Ok(body),
+        Some(Err(error)) => Outcome::Executed(error),
+        None => Outcome::NotExecuted(NotExecuted::because(Refusal::NotOwner.into())),
     }
 }
 
 /// The frame and the body that tell a caller what the handler has returned.
-fn reply_of(seq: u64, fence: u64, result: Result<Bytes, Bytes>) -> (Frame<'static>, Bytes) {
+fn reply_of(seq: u64, fence: u64, result: HandlerResult) -> (Frame<'static>, Bytes) {
+    match if_run(result) {
+        Some(result) => inbound_call::reply(seq, fence, result),
+        None => (inbound_call::refusal(seq, (Refusal::NotOwner, None)), Bytes::new()),
+    }
+}
+
+/// The length of the response or of the error.
+fn body_bytes(result: &HandlerResult) -> usize {
     match result {
-        Err(error) if Unfulfilled::NotOwner.is(&error) => {
-            (inbound_call::refusal(seq, (Refusal::NotOwner, None)), Bytes::new())
-        }
-        result => inbound_call::reply(seq, fence, result),
+        Ok(body) | Err(HandlerError::Failed(body)) => body.len(),
+        Err(_) => 0,
     }
 }
 
 /// Applies the response size limit to a handler's result, for local calls as for remote ones.
-fn within_limit(result: Result<Bytes, Bytes>, bytes_max: usize) -> Result<Bytes, Bytes> {
-    match result {
-        Ok(body) | Err(body) if body.len() > bytes_max => Err(Bytes::from_static(ANSWER_TOO_LONG)),
-        fits => fits,
+fn within_limit(result: HandlerResult, bytes_max: usize) -> HandlerResult {
+    if body_bytes(&result) > bytes_max {
+        Err(HandlerError::Failed(Bytes::from_static(ANSWER_TOO_LONG)))
+    } else {
+        result
     }
 }
 

@@ -17,12 +17,13 @@ use swimring_proto::view::View;
 use swimring_ring::{Hashing, KeyHash, KeyHasher, Placement};
 use tower::Service;
 
+pub use self::handler_error::HandlerError;
+pub(crate) use self::handler_error::{HandlerResult, if_run};
 pub(crate) use self::starting::{Begun, Handle, Handles, Remaining, drop_catching, end, is_deep, ready, run};
-pub use self::unfulfilled::Unfulfilled;
 use crate::bodies::Duplex;
 
+mod handler_error;
 mod starting;
-mod unfulfilled;
 
 /// A call, as a service receives it.
 #[derive(Clone, Debug)]
@@ -180,12 +181,20 @@ impl Entry {
     /// Makes a service whose calls each get their own task.
     pub fn new<S>(service: S) -> Self
     where
-        S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send + Sync + 'static,
+        S: Service<Request, Response = Bytes, Error: Into<HandlerError>> + Clone + Send + Sync + 'static,
         S::Future: Send + 'static,
     {
         let make_handle = Box::new(move || starting::handle(service.clone()));
         let counting = Counting::Named(Arc::default());
         Self { make_handle, quick: false, everywhere: false, counting, slow_until: AtomicU64::new(0) }
+    }
+
+    /// The same for a function of Swimring itself, which may end with any [`HandlerError`].
+    pub fn built_in<F>(function: impl Fn(Request) -> F + Clone + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Bytes, HandlerError>> + Send + 'static,
+    {
+        Self::new(tower::service_fn(function))
     }
 
     /// Allows the tasks that read calls to begin them in place.

@@ -25,7 +25,7 @@ use swimring::server::admin::Render;
 use swimring::server::kv::{self, Store};
 use swimring::server::readiness::Departure;
 use swimring::system::{OperatingSystem, System};
-use swimring::{Builder, Member, StartError, Swimring, handler, metrics};
+use swimring::{Builder, Member, StartError, Swimring, metrics};
 use swimring_runtime::host::HostSettings;
 use swimring_runtime::options::variables::UnusedVariable;
 use swimring_runtime::options::{advertise, alone};
@@ -126,9 +126,8 @@ async fn serve(
         tracing::warn!(%address, "other machines can reach the --http address, and read and change all keys without a password: let a \
             firewall or a proxy protect it, or listen on 127.0.0.1");
     }
-    let served = store.clone();
-    let service = handler(move |request| served.clone().serve_as_service(request));
-    let builder = Builder::from(host).journal(logging.journal).store(store.clone()).quick_service(kv::SERVICE, service);
+    host.services.insert(kv::SERVICE.into(), store.clone().service());
+    let builder = Builder::from(host).journal(logging.journal).store(store.clone());
     let (builder, front) = Front::attach(builder, args.front.clone());
     // The start may wait for a seed, to find the address to advertise.
     let node = tokio::select! {

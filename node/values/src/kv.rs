@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
 use swimring_runtime::sabotage;
-use swimring_runtime::service::{Request, ServiceError, Unfulfilled};
+use swimring_runtime::service::{self, HandlerError, Request, ServiceError};
 use sync_wrapper::SyncFuture;
 
 use crate::replica::WriteOptions;
@@ -85,20 +85,23 @@ impl Store {
     /// If the body is not a command, or the store is full.
     pub async fn serve(self, request: Request) -> Result<Bytes, ServiceError> {
         match self.serve_as_service(request).await {
+            Ok(body) => Ok(body),
+            Err(HandlerError::Failed(error)) => Err(ServiceError(error)),
             // The application's handler may have had effects of its own, or may wrap the error. Only the deadline says safely
             // that the outcome is unknown.
-            Err(ServiceError(error)) if Unfulfilled::Unknown.is(&error) || Unfulfilled::NotOwner.is(&error) => {
-                std::future::pending().await
-            }
-            result => result,
+            Err(HandlerError::NotOwner | HandlerError::Unknown) => std::future::pending().await,
         }
     }
 
-    /// Like [`serve`](Self::serve), where it is the whole handler. It may return [`Unfulfilled`].
+    /// The service whose whole handler is [`serve`](Self::serve). It refuses a key that has moved.
     #[doc(hidden)]
-    pub async fn serve_as_service(self, request: Request) -> Result<Bytes, ServiceError> {
+    pub fn service(self) -> service::Entry {
+        service::Entry::built_in(move |request| self.clone().serve_as_service(request)).quick()
+    }
+
+    async fn serve_as_service(self, request: Request) -> Result<Bytes, HandlerError> {
         let Some((command, value)) = Command::decode(&request.body) else {
-            return Err(ServiceError(Bytes::from_static(b"the body is not a command")));
+            return Err("the body is not a command".into());
         };
         let key_hash = request.hash;
         let key = stored_key(SERVICE, &request.key);
@@ -120,10 +123,10 @@ impl Store {
             (Command::Put { ttl_s }, Some(content)) => {
                 let expires = ttl_s.map(|seconds| now + Duration::from_secs(seconds.min(TTL_S_MAX)));
                 let stored = replica.put(now, key_hash, content, WriteOptions { expires, ..options });
-                stored.map(|_| answer(FOUND | flag, &[])).map_err(|_| ServiceError(Bytes::from_static(FULL)))
+                stored.map(|_| answer(FOUND | flag, &[])).map_err(|_| HandlerError::Failed(Bytes::from_static(FULL)))
             }
             _ if replica.refuses(key_hash, &key, options.copies) => {
-                Err(ServiceError(Bytes::from_static(MAY_BE_MISSING)))
+                Err(HandlerError::Failed(Bytes::from_static(MAY_BE_MISSING)))
             }
             (Command::Get, _) => Ok(match replica.get(now, key_hash, &key) {
                 Some(entry) => answer(FOUND | flag, &[&Entry::writes(entry).to_le_bytes(), entry.content().value()]),

@@ -17,7 +17,7 @@ use swimring_ring::KeyHash;
 use swimring_runtime::calls::retries::{Backoff, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, Calls, Cork};
 use swimring_runtime::majority::MajorityState;
-use swimring_runtime::service::{Request, ServiceError, Unfulfilled};
+use swimring_runtime::service::{HandlerError, Request, ServiceError};
 use swimring_runtime::telemetry::event_log::EventLog;
 use swimring_runtime::transport::system::Clock;
 use tokio::sync::{Notify, oneshot};
@@ -303,9 +303,9 @@ impl Store {
         service: &'static str,
         request: &Request,
         idempotent: bool,
-    ) -> Result<Option<Bytes>, ServiceError> {
+    ) -> Result<Option<Bytes>, HandlerError> {
         if self.is_interrupted(request) {
-            return Err(Unfulfilled::NotOwner.into());
+            return Err(HandlerError::NotOwner);
         }
         if self.lock().is_alone {
             return Ok(None);
@@ -320,10 +320,10 @@ impl Store {
         let backoff = Backoff::constant(RETRY_AFTER, request.deadline);
         match calls.call_with_retries(backoff, attempt, is_refused_for_now).await.outcome {
             Outcome::Ok(body) => Ok(Some(body)),
-            Outcome::Executed(error) => Err(ServiceError(error)),
+            Outcome::Executed(error) => Err(HandlerError::Failed(error)),
             Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => Ok(None),
-            Outcome::NotExecuted(_) => Err(Unfulfilled::NotOwner.into()),
-            Outcome::Unknown(_) => Err(Unfulfilled::Unknown.into()),
+            Outcome::NotExecuted(_) => Err(HandlerError::NotOwner),
+            Outcome::Unknown(_) => Err(HandlerError::Unknown),
         }
     }
 }

@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 use super::load::ServedCall;
 use super::{CallOptions, CallResponse, Calls, Report};
 use crate::bodies::DuplexCall;
-use crate::service::{CallParts, Unfulfilled};
-use crate::{sabotage, service};
+use crate::sabotage;
+use crate::service::{self, CallParts, HandlerResult};
 
 /// One outbound call, from its options to its outcome.
 pub(super) struct Driver<'a> {
@@ -174,7 +174,7 @@ impl<'a> Driver<'a> {
         let refusal = self.call.refusal_here(now, calls.is_confirmed(&view, now), &owned);
         let service = match (refusal, service) {
             (None, Some(Ok(service))) => service,
-            (None, Some(Err(error))) => return self.call.ran(Err(error)),
+            (None, Some(Err(error))) => return self.note_result(Err(error)),
             (refusal, _) => return self.call.not_run(&mut self.state(), refusal.unwrap_or(Refusal::Expired)),
         };
         self.call.runs_here(view.fence());
@@ -185,11 +185,15 @@ impl<'a> Driver<'a> {
         self.has_begun = true;
         tokio::select! {
             biased;
-            result = service::run(service, request) => match result {
-                Err(error) if Unfulfilled::NotOwner.is(&error) => self.call.not_run(&mut self.state(), Refusal::NotOwner),
-                result => self.call.ran(result),
-            },
+            result = service::run(service, request) => self.note_result(result),
             () = calls.clock.wait_until(deadline) => self.call.timeout(calls.clock.now().max(deadline)),
+        }
+    }
+
+    fn note_result(&mut self, result: HandlerResult) {
+        match service::if_run(result) {
+            Some(result) => self.call.ran(result),
+            None => self.call.not_run(&mut self.state(), Refusal::NotOwner),
         }
     }
 

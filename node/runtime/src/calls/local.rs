@@ -12,10 +12,10 @@ use swimring_proto::link::Payload;
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
 
+use super::in_flight::InFlight;
 use super::{CallOptions, CallResponse, Calls, outcome_of, within_limit};
-use crate::calls::in_flight::InFlight;
-use crate::service::{Begun, CallParts, Handles, Remaining};
-use crate::{sabotage, service};
+use crate::sabotage;
+use crate::service::{self, Begun, CallParts, HandlerResult, Handles, Remaining};
 
 /// Number of caches. More threads than this share them.
 const CACHES: usize = 32;
@@ -70,7 +70,7 @@ impl ThreadView {
 /// How far a call came without waiting.
 pub(super) enum LocalStart<'a> {
     /// The handler has finished on this node, under this fence.
-    Finished(u64, Result<Bytes, Bytes>),
+    Finished(u64, HandlerResult),
     /// The handler has begun on this node, under this fence, and has to wait. The call ends at the deadline at the
     /// latest.
     Waiting(u64, Remaining, Instant, InFlight<'a>),
@@ -192,9 +192,7 @@ impl Calls {
             }
         }
         match begun {
-            Begun::Done(result) => {
-                LocalStart::Finished(fence, within_limit(result.map_err(|error| error.0), self.body_bytes_max))
-            }
+            Begun::Done(result) => LocalStart::Finished(fence, within_limit(result, self.body_bytes_max)),
             Begun::Waiting(remaining) => LocalStart::Waiting(fence, remaining, deadline, self.counts.begin()),
             Begun::NotReady => {
                 if let Some(request) = request {

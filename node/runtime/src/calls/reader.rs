@@ -3,16 +3,15 @@
 use std::task::Context;
 use std::time::Duration;
 
-use bytes::Bytes;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::Instant;
 
 use super::connections::Session;
 use super::lanes::BATCH;
-use super::reply_of;
 use super::serving::end_in_task;
 use super::waiting::{Ticket, WAITS_MAX, Waiting};
-use crate::service::{self, Begun, Handles, Request};
+use super::{body_bytes, reply_of};
+use crate::service::{self, Begun, HandlerResult, Handles, Request};
 
 /// How long a reading task may begin calls in place before other tasks get a turn.
 const IN_PLACE_MAX: Duration = Duration::from_micros(200);
@@ -81,7 +80,7 @@ impl Reader {
         self.now = Some(now);
         match begun {
             // Completed with the time of its admission: it ran without waiting.
-            Begun::Done(result) => self.respond(from, ticket, result.map_err(|error| error.0)),
+            Begun::Done(result) => self.respond(from, ticket, result),
             Begun::Waiting(rest) if now + WAITS_MAX < ticket.deadline => self.waiting.add(now, ticket, rest),
             Begun::Waiting(rest) => end_in_task(&self.session, ticket, service::end(rest)),
             Begun::NotReady => return Some(ticket),
@@ -90,9 +89,9 @@ impl Reader {
     }
 
     /// Buffers a short response. A long one gets a task.
-    fn respond(&mut self, now: Instant, ticket: Ticket, result: Result<Bytes, Bytes>) {
+    fn respond(&mut self, now: Instant, ticket: Ticket, result: HandlerResult) {
         let calls = &self.session.calls;
-        if result.as_ref().map_or_else(Bytes::len, Bytes::len) > LANE_BODY_BYTES_MAX.min(calls.body_bytes_max) {
+        if body_bytes(&result) > LANE_BODY_BYTES_MAX.min(calls.body_bytes_max) {
             return end_in_task(&self.session, ticket, std::future::ready(result));
         }
         if self.responses.capacity() == 0 {

@@ -27,11 +27,11 @@ use super::load::ServedCall;
 use super::peer_link::PeerLink;
 use super::reader::Reader;
 use super::waiting::Ticket;
-use super::{CALL_TIMEOUT_MAX, Calls, reply_of, within_limit};
-use crate::service::{CallParts, Entry, Handle, Request};
+use super::{CALL_TIMEOUT_MAX, Calls, body_bytes, reply_of, within_limit};
+use crate::sabotage;
+use crate::service::{self, CallParts, Entry, Handle, HandlerError, HandlerResult, Request};
 use crate::telemetry::metrics;
 use crate::telemetry::trace::{self, CallSpan};
-use crate::{sabotage, service};
 
 /// Allowance for clock differences, on top of the longest call timeout.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(10);
@@ -226,7 +226,7 @@ fn admit(
 pub(super) fn end_in_task(
     session: &Session,
     ticket: Ticket,
-    rest: impl Future<Output = Result<Bytes, Bytes>> + Send + 'static,
+    rest: impl Future<Output = HandlerResult> + Send + 'static,
 ) {
     let Ticket { permit, span, fence, deadline, .. } = ticket;
     let seq = permit.seq();
@@ -298,7 +298,7 @@ async fn run(call: Admitted, body: Body) {
 }
 
 /// Runs a duplex call. `service` is ready, or the error that it returned instead.
-async fn run_duplex(slot: CallSlot, mut exchange: Exchange, service: Result<Handle, Bytes>, request: Request) {
+async fn run_duplex(slot: CallSlot, mut exchange: Exchange, service: Result<Handle, HandlerError>, request: Request) {
     let seq = slot.permit().seq();
     let fence = request.fence;
     let bytes_max = slot.calls.body_bytes_max;
@@ -307,18 +307,18 @@ async fn run_duplex(slot: CallSlot, mut exchange: Exchange, service: Result<Hand
         Err(error) => Err(error),
     };
     let Some(result) = exchange.run(seq, run).await else { return };
-    let (frame, body) = inbound_call::reply(seq, fence, within_limit(result, bytes_max));
+    let (frame, body) = reply_of(seq, fence, within_limit(result, bytes_max));
     exchange.answer(&frame, body, slot).await;
 }
 
 /// Sends the response of a call that has run.
-async fn finish(slot: CallSlot, fence: u64, result: Result<Bytes, Bytes>) {
+async fn finish(slot: CallSlot, fence: u64, result: HandlerResult) {
     let calls = Arc::clone(&slot.calls);
     let link = Arc::clone(&slot.link);
     let on = slot.on;
     let seq = slot.permit().seq();
     // The call keeps its slot until the peer reads, because unread responses take memory as well.
-    let bytes = result.as_ref().map_or_else(Bytes::len, Bytes::len).min(calls.body_bytes_max);
+    let bytes = body_bytes(&result).min(calls.body_bytes_max);
     if link.lock().is_over_soft_limit() {
         let Some(_permit) = calls.inbound.try_reserve_unread(bytes) else {
             return metrics::dropped("answer");

@@ -8,14 +8,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use swimring_forwarder::Permit;
 use swimring_membership::Instant;
 use tokio::time::{Sleep, sleep};
 
-use crate::service::{self, Entry, Remaining};
+use crate::service::{self, Entry, HandlerResult, Remaining};
 use crate::telemetry::trace::CallSpan;
 
 /// How long calls wait in the reading task at most. A shorter time starts more tasks, a longer one notices cancellations later.
@@ -31,7 +30,7 @@ pub(super) struct Ticket {
 }
 
 /// A call and what its handler has returned.
-type Ended = (Ticket, Result<Bytes, Bytes>);
+type Ended = (Ticket, HandlerResult);
 
 /// `None` once the call has ended.
 struct Call(Option<(Ticket, Remaining)>);

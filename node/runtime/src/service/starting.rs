@@ -10,9 +10,7 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use tower::Service;
 
-use super::{Entry, Request, ServiceError, Unfulfilled};
-
-type HandlerResult = Result<Bytes, ServiceError>;
+use super::{Entry, HandlerError, HandlerResult, Request};
 
 /// The rest of a call that has to wait.
 pub(crate) type Remaining = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
@@ -23,14 +21,14 @@ pub(crate) type Handle = Box<dyn Starter>;
 /// What a [`Handle`] can do.
 pub(crate) trait Starter: Send {
     /// Whether the layers of the service take a call. After an error the service has failed for good, and the handle must be dropped.
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ServiceError>>;
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), HandlerError>>;
 
     /// Begins a call once the service is ready. Returns its answer, or the rest if it has to wait. Takes the request as late as it can, because
     /// each move copies it.
     fn begin(&mut self, request: &mut Option<Request>, context: &mut Context<'_>) -> Result<HandlerResult, Remaining>;
 
     /// Both of these without waiting, in one dynamic dispatch.
-    fn begin_if_ready(&mut self, request: &mut Option<Request>) -> Result<Begun, ServiceError> {
+    fn begin_if_ready(&mut self, request: &mut Option<Request>) -> Result<Begun, HandlerError> {
         let context = &mut Context::from_waker(Waker::noop());
         if self.poll_ready(context)?.is_pending() {
             return Ok(Begun::NotReady);
@@ -41,7 +39,7 @@ pub(crate) trait Starter: Send {
 
 pub(super) fn handle<S>(service: S) -> Handle
 where
-    S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send + 'static,
+    S: Service<Request, Response = Bytes, Error: Into<HandlerError>> + Clone + Send + 'static,
     S::Future: Send + 'static,
 {
     Box::new(ServiceStarter { service, next: None, slot: None })
@@ -52,14 +50,17 @@ type Slot<F> = Pin<Box<Option<F>>>;
 
 /// Drops the future as soon as it is ready, because a layer may hold a resource until then, or panic then.
 #[inline(always)]
-fn poll_slot<F: Future<Output = HandlerResult>>(slot: &mut Slot<F>, context: &mut Context<'_>) -> Poll<HandlerResult> {
+fn poll_slot<E: Into<HandlerError>>(
+    slot: &mut Slot<impl Future<Output = Result<Bytes, E>>>,
+    context: &mut Context<'_>,
+) -> Poll<HandlerResult> {
     let answer = ready!(slot.as_mut().as_pin_mut().map_or(Poll::Pending, |future| future.poll(context)));
     slot.set(None);
-    if answer.as_ref().is_err_and(|error| Unfulfilled::Unknown.is(&error.0)) {
+    match answer.map_err(Into::into) {
         // The deadline or a cancellation ends the call.
-        return Poll::Pending;
+        Err(HandlerError::Unknown) => Poll::Pending,
+        answer => Poll::Ready(answer),
     }
-    Poll::Ready(answer)
 }
 
 struct ServiceStarter<S: Service<Request>> {
@@ -72,12 +73,12 @@ struct ServiceStarter<S: Service<Request>> {
 
 impl<S> Starter for ServiceStarter<S>
 where
-    S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send,
+    S: Service<Request, Response = Bytes, Error: Into<HandlerError>> + Clone + Send,
     S::Future: Send + 'static,
 {
     #[inline]
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ServiceError>> {
-        self.next.get_or_insert_with(|| self.service.clone()).poll_ready(context)
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), HandlerError>> {
+        self.next.get_or_insert_with(|| self.service.clone()).poll_ready(context).map_err(Into::into)
     }
 
     #[inline(always)]
@@ -131,7 +132,7 @@ impl Handles {
         match begun {
             Ok(Ok(begun)) => begun,
             Ok(Err(error)) => Begun::Done(Err(error)),
-            Err(_) => Begun::Done(Err(ServiceError(PANICKED))),
+            Err(_) => Begun::Done(Err(PANICKED)),
         }
     }
 }
@@ -169,21 +170,21 @@ pub(crate) fn is_deep() -> bool {
 }
 
 /// The error of a call whose handler panicked.
-const PANICKED: Bytes = Bytes::from_static(b"the handler panicked");
+const PANICKED: HandlerError = HandlerError::Failed(Bytes::from_static(b"the handler panicked"));
 
 /// Waits until the service is ready for a call. Its layers may delay that.
-pub(crate) async fn ready(entry: &Entry) -> Result<Handle, Bytes> {
+pub(crate) async fn ready(entry: &Entry) -> Result<Handle, HandlerError> {
     let ready = async {
         // Inside the future, because the service may panic when it is cloned.
         let mut handle = (entry.make_handle)();
         poll_fn(|context| handle.poll_ready(context)).await?;
         Ok(handle)
     };
-    catch_panic(ready).await?.map_err(|error: ServiceError| error.0)
+    catch_panic(ready).await?
 }
 
 /// Begins one call with a handle that is [`ready()`], and runs it to its end.
-pub(crate) async fn run(handle: Handle, request: Request) -> Result<Bytes, Bytes> {
+pub(crate) async fn run(handle: Handle, request: Request) -> HandlerResult {
     let mut call = Some((handle, request));
     // The handle and the future are dropped in here, because a layer may panic then.
     end(async {
@@ -205,12 +206,12 @@ pub(crate) async fn run(handle: Handle, request: Request) -> Result<Bytes, Bytes
 }
 
 /// Runs a call that has begun to its end.
-pub(crate) async fn end(begun: impl Future<Output = Result<Bytes, ServiceError>>) -> Result<Bytes, Bytes> {
-    catch_panic(begun).await?.map_err(|error| error.0)
+pub(crate) async fn end(begun: impl Future<Output = HandlerResult>) -> HandlerResult {
+    catch_panic(begun).await?
 }
 
 /// Catches a panic of a handler: its call fails, and the task that polls it continues.
-async fn catch_panic<F: Future>(future: F) -> Result<F::Output, Bytes> {
+async fn catch_panic<F: Future>(future: F) -> Result<F::Output, HandlerError> {
     let mut future = std::pin::pin!(future);
     let poll = move |context: &mut Context<'_>| match nested(|| future.as_mut().poll(context)) {
         Ok(poll) => poll.map(Ok),

@@ -14,7 +14,7 @@ use swimring_membership::codec::Blob;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::calls::retries::is_transient;
-use swimring_runtime::service::{Entry, Request, ServiceError, Unfulfilled, handler};
+use swimring_runtime::service::{Entry, HandlerError, Request};
 use swimring_runtime::typed::CallError;
 
 pub use super::declared::is_map_name;
@@ -83,16 +83,16 @@ pub struct InspectedEffect {
 }
 
 pub(crate) fn service(store: Store) -> Entry {
-    Entry::new(handler(move |request| serve(store.clone(), request))).uncounted()
+    Entry::built_in(move |request| serve(store.clone(), request)).uncounted()
 }
 
-async fn serve(store: Store, request: Request) -> Result<Bytes, ServiceError> {
+async fn serve(store: Store, request: Request) -> Result<Bytes, HandlerError> {
     let map = std::str::from_utf8(&request.body).ok().filter(|name| is_map_name(name));
     let map = map.ok_or("this is not the name of a map")?;
     let keys = StoredKeys::new(request.hash, map, &request.key);
     let step = store.run(&request, &keys.both, Mode::Normal, |replica, now| look(replica, now, &keys));
     // The caller asks again.
-    let Step::Done((inspection, copied)) = step.await else { return Err(Unfulfilled::NotOwner.into()) };
+    let Step::Done((inspection, copied)) = step.await else { return Err(HandlerError::NotOwner) };
     copied.wait().await?;
     let encoded = Encoding::Named.encode(&inspection).map_err(|failure| failure.summary())?;
     Ok(encoded.into())
@@ -164,7 +164,7 @@ pub async fn inspect(values: &Values, map: &str, key: &[u8]) -> Result<Inspectio
         let timeout = deadline.since(calls.clock.now());
         CallOptions::new(SERVICE, key.to_vec(), map.to_owned(), timeout).idempotent(true)
     };
-    let response = calls.call_with_retries(RawMap::backoff(deadline), attempt, is_transient).await;
+    let response = calls.call_with_retries(RawMap::retries(deadline), attempt, is_transient).await;
     match response.into_result() {
         Ok(body) => Encoding::Named.decode(&body).map_err(|_| CallError::Undecodable.into()),
         Err(error) if is_unknown_service(&error) => value_only(&raw, key).await,

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use swimring_membership::{Formats, Instant, codec};
-use swimring_runtime::service::{Entry, Request, ServiceError, Unfulfilled, handler};
+use swimring_runtime::service::{Entry, HandlerError, Request, ServiceError};
 
 use super::change::{Change, Decision, Write};
 use super::functions::Functions;
@@ -42,7 +42,7 @@ impl Served {
 pub(crate) fn service(store: Store, functions: Functions) -> Entry {
     let key_locks = std::iter::repeat_with(Mutex::default).take(KEY_LOCKS).collect();
     let owner = Arc::new(Owner { store, functions, key_locks });
-    Entry::new(handler(move |request| Arc::clone(&owner).serve(request))).quick().labelled(label)
+    Entry::built_in(move |request| Arc::clone(&owner).serve(request)).quick().labelled(label)
 }
 
 /// What operators see as the service of a hot key. An [`Operation`] begins with the name of its map.
@@ -51,7 +51,7 @@ fn label(operation: &[u8]) -> String {
 }
 
 impl Owner {
-    async fn serve(self: Arc<Self>, request: Request) -> Result<Bytes, ServiceError> {
+    async fn serve(self: Arc<Self>, request: Request) -> Result<Bytes, HandlerError> {
         let (mut operation, mut appended): (Operation<'_>, _) =
             codec::decode_long_prefix(&request.body).map_err(|_| "this is not an operation of a map")?;
         let mut in_gap = codec::decode_appended(&mut appended);
@@ -80,10 +80,10 @@ impl Owner {
             && self.store.with(|replica| replica.has_holders(request.hash, copies)) != Some(true)
         {
             // The nodes for its copies were lost before they had them.
-            return Err(Unfulfilled::Unknown.into());
+            return Err(HandlerError::Unknown);
         }
         reply.or_else(|failure| match operation.action {
-            Action::Update(..) | Action::UpdateNamed(..) => Err(of_update_function(failure)),
+            Action::Update(..) | Action::UpdateNamed(..) => Err(of_update_function(failure).into()),
             _ => Ok(encode(&Reply::Failed(as_caller_knows_it(failure, &request)))),
         })
     }

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 use swimring_runtime::majority::MajorityState;
-use swimring_runtime::service::{Request, Unfulfilled};
+use swimring_runtime::service::{HandlerError, Request};
 use tokio::sync::oneshot;
 
 use super::{Replica, Store, caller};
@@ -81,12 +81,12 @@ impl Copied {
     ///
     /// # Errors
     /// If the node has lost its majority meanwhile. The other side goes on without the change, so it must not be acknowledged.
-    pub async fn wait(self) -> Result<(), Unfulfilled> {
+    pub async fn wait(self) -> Result<(), HandlerError> {
         if let Some(copied) = self.copied {
             _ = copied.await;
         }
         let has_lost_majority = self.majority.is_some_and(|(majority, lapses)| majority.lapses() != lapses);
-        if has_lost_majority { Err(Unfulfilled::Unknown) } else { Ok(()) }
+        if has_lost_majority { Err(HandlerError::Unknown) } else { Ok(()) }
     }
 }
 
