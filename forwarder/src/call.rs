@@ -11,7 +11,7 @@
 
 use core::time::Duration;
 
-use swimring_membership::{Instance, Instant, NodeId, Rng};
+use swimring_membership::{Backoff, Instance, Instant, NodeId, Rng};
 
 use crate::budget::{Budget, Repeat};
 use crate::outcome::{NeverSent, NotExecuted, Outcome, Unknown, Unsent, Why};
@@ -311,7 +311,7 @@ impl<B> Call<B> {
     /// Retries after a pause of at least `least`, if the deadline and the budget allow it. Otherwise ends the call.
     fn retry_or(&mut self, now: Instant, least: Duration, otherwise: Outcome<B>, why: Repeat, budget: &mut Budget) {
         let longest = if why == Repeat::Unreached { self.config.unreached_pause_max } else { self.config.pause_max };
-        let doubled = (self.config.pause_min * (1 << self.repeats().min(10))).min(longest);
+        let doubled = Backoff::new(self.config.pause_min, longest).pause(self.repeats());
         let doubled = doubled.max(least * 2);
         let until = now + self.rng.span(doubled / 2, doubled);
         if until < self.spec.deadline && budget.spend(why) {

@@ -29,6 +29,7 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+mod backoff;
 pub mod codec;
 mod config;
 mod event;
@@ -48,6 +49,7 @@ mod timers;
 mod token_bucket;
 pub mod wire;
 
+pub use backoff::Backoff;
 pub use config::{Config, InvalidConfig, Preset, Settings};
 pub use event::{Event, Stats};
 pub use formats::Formats;

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use super::{Delivery, Membership, Outgoing, Timer};
 use crate::token_bucket::TokenBucket;
-use crate::{Formats, Instant, NodeId, Peer, Rng, State};
+use crate::{Backoff, Formats, Instant, NodeId, Peer, Rng, State};
 
 /// How long a search waits for an answer before it asks more members.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(300);
@@ -21,9 +21,8 @@ const ASKED_IN_A_ROW: u32 = 64;
 const ASKED_EVERY: Duration = Duration::from_secs(1);
 /// How long after a search the next one for the same member may begin.
 const SEARCH_AGAIN_AFTER: Duration = Duration::from_secs(2);
-/// How soon a member with a detour is pinged directly, to find out whether the link works again. The time doubles with each
-/// ping, up to the second value.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
+/// How soon a member with a detour is pinged directly, to find out whether the link works again.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
 /// How long a member must have answered only through others before its link counts as broken. Longer than the time between two
 /// direct pings.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(6);
@@ -128,7 +127,7 @@ impl Membership {
         };
         let seq = self.prober.next_seq();
         if let Some(detour) = self.detours.found.get_mut(&id) {
-            detour.retry_after = (detour.retry_after * 2).min(RETRY_AFTER.1);
+            detour.retry_after = RETRY.after(detour.retry_after);
             self.timers.set(Timer::Detour(id), now + detour.retry_after);
             self.ping_directly(target, seq);
         }
@@ -196,11 +195,11 @@ impl Membership {
         let held = self.detours.found.get(&id);
         if held.is_none_or(|held| held.through != through) {
             let since = held.map_or(now, |held| held.since);
-            self.detours.found.insert(id, Detour { through, since, retry_after: RETRY_AFTER.0 });
+            self.detours.found.insert(id, Detour { through, since, retry_after: RETRY.pause(0) });
             self.detours.version += 1;
         }
         if !self.end_search(now, id) {
-            self.timers.set(Timer::Detour(id), now + RETRY_AFTER.0);
+            self.timers.set(Timer::Detour(id), now + RETRY.pause(0));
         }
     }
 

@@ -11,7 +11,7 @@ use crate::event::Event;
 use crate::roster::{Admitted, Roster};
 use crate::rumours::Rumours;
 use crate::wire::{Message, ROWS_MAX, RowBody};
-use crate::{Config, Incarnation, Instant, NodeId, Peer, Record, Rng, State};
+use crate::{Backoff, Config, Incarnation, Instant, NodeId, Peer, Record, Rng, State};
 
 /// Most bytes of rows in one message. A longer list takes several messages.
 const ROWS_BYTES_MAX: usize = 48 * 1_024;
@@ -163,8 +163,8 @@ impl Membership {
                 self.ask_seed(Destination::Peer(peer));
             }
         }
-        let doubled = self.config.join_retry * (1 << (self.joiner.attempts.max(1) - 1).min(8));
-        let wait = self.joiner.rng.jitter(doubled.min(self.config.join_retry_max));
+        let backoff = Backoff::new(self.config.join_retry, self.config.join_retry_max);
+        let wait = self.joiner.rng.jitter(backoff.pause(self.joiner.attempts.saturating_sub(1)));
         if self.joiner.attempts > 0 {
             self.events.push_back(Event::JoinRetrying { attempts: self.joiner.attempts, wait });
         }

@@ -8,11 +8,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring_forwarder::Unsent;
-use swimring_membership::{Instance, Instant, NodeId, Peer, Rng, Timers};
+use swimring_membership::{Backoff, Instance, Instant, NodeId, Peer, Rng, Timers};
 
 use self::awaited::Awaited;
 use self::window::DialWindow;
-use super::hello::{Class, Hello, Refusal};
+use crate::hello::{Class, Hello, Refusal};
 
 mod awaited;
 mod eviction;
@@ -370,8 +370,8 @@ impl Peers {
         failures.count += 1;
         failures.before_last = failures.last;
         failures.last = now;
-        let doubled = self.config.retry_min * (1 << (failures.count - 1).min(10));
-        let wait = self.rng.jitter(doubled.min(self.config.retry_max));
+        let backoff = Backoff::new(self.config.retry_min, self.config.retry_max);
+        let wait = self.rng.jitter(backoff.pause(failures.count - 1));
         self.waits.set(Wait::Retry(target), now + wait);
         if let Target::Peer(peer, _) = target {
             let there = self.connection(peer).and_then(|conn| self.instance(conn));

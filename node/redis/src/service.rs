@@ -11,9 +11,9 @@ use swimring_forwarder::{Outcome, Why};
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
 use swimring_ring::KeyHash;
-use swimring_runtime::calls::retries::{Backoff, is_refused_for_now};
+use swimring_runtime::calls::retries::{Retries, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, CallResponse, Calls};
-use swimring_runtime::service::{Entry, Request, ServiceError, handler};
+use swimring_runtime::service::{Entry, HandlerError, Request, ServiceError};
 use swimring_runtime::transport::system::Clock;
 use swimring_values::encode;
 use swimring_values::replica::stored::encoding::encode_long;
@@ -313,14 +313,14 @@ pub(crate) async fn ask(
     idempotent: bool,
     body: Bytes,
 ) -> Option<Outcome<Bytes>> {
-    let backoff = Backoff::constant(RETRY_AFTER, calls.clock.now() + ASK_TIMEOUT);
+    let retries = Retries::constant(RETRY_AFTER, calls.clock.now() + ASK_TIMEOUT);
     let attempt = || {
         CallOptions::new(service, "redis", body.clone(), ASK_TIMEOUT).at(member, Scope::Members).idempotent(idempotent)
     };
     let is_present = || calls.view().member(member).is_some_and(|member| member.state.is_present());
     // A member refuses while it joins or leaves.
     let is_retried = |response: &CallResponse| is_refused_for_now(response) && is_present();
-    match calls.call_with_retries(backoff, attempt, is_retried).await.outcome {
+    match calls.call_with_retries(retries, attempt, is_retried).await.outcome {
         Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => None,
         Outcome::NotExecuted(_) | Outcome::Unknown(_) if !is_present() => None,
         outcome => Some(outcome),

@@ -9,6 +9,7 @@ use axum::extract::Request;
 use futures_util::FutureExt;
 use hyper::body::Body as _;
 use hyper::header::EXPECT;
+use swimring_membership::Backoff;
 use swimring_runtime::calls::NotReady;
 use swimring_runtime::calls::long_streams::exchanges::{Exchange, NotOpened};
 use swimring_runtime::calls::long_streams::messages::{Encoded, MessageWriter, NoMessage};
@@ -29,9 +30,8 @@ use crate::proxying::pages::Problem;
 
 /// How long a request waits for an owner that takes it. That is enough to detect that a node has died.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
-/// The pause after the first attempt. It doubles with each further one.
-const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The pauses between attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
 
 /// Where a request has ended up.
 enum Delivery {
@@ -101,7 +101,7 @@ impl Wrapped {
     ) -> Result<Delivery, Problem> {
         let calls = self.ownership.node.host.calls();
         let deadline = Instant::now() + PATIENCE;
-        let mut pause = RETRY_PAUSE_MIN;
+        let mut pause = BACKOFF.pause(0);
         loop {
             let opened =
                 timeout_at(deadline, calls.open_exchange(&self.ownership.service, &request.key, may_run_twice));
@@ -128,7 +128,7 @@ impl Wrapped {
             if retry_at >= deadline {
                 return Err(self.on_refusal(why));
             }
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
+            pause = BACKOFF.after(pause);
         }
     }
 

@@ -14,10 +14,10 @@ use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
-use swimring_runtime::calls::retries::{Backoff, is_refused_for_now};
+use swimring_runtime::calls::retries::{Retries, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, Calls, Cork};
 use swimring_runtime::majority::MajorityState;
-use swimring_runtime::service::{HandlerError, Request, ServiceError};
+use swimring_runtime::service::{HandlerError, Request};
 use swimring_runtime::telemetry::event_log::EventLog;
 use swimring_runtime::transport::system::Clock;
 use tokio::sync::{Notify, oneshot};
@@ -317,8 +317,8 @@ impl Store {
             options.payload.context = request.context.clone();
             options.idempotent(idempotent)
         };
-        let backoff = Backoff::constant(RETRY_AFTER, request.deadline);
-        match calls.call_with_retries(backoff, attempt, is_refused_for_now).await.outcome {
+        let retries = Retries::constant(RETRY_AFTER, request.deadline);
+        match calls.call_with_retries(retries, attempt, is_refused_for_now).await.outcome {
             Outcome::Ok(body) => Ok(Some(body)),
             Outcome::Executed(error) => Err(HandlerError::Failed(error)),
             Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => Ok(None),

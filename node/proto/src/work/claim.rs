@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimring_membership::{Instant, NodeId};
+use swimring_membership::{Backoff, Instant, NodeId};
 
 /// The pause before a member is asked again. It doubles, because most tasks stop at once, and some take seconds.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
 /// Shards that wait until no other member runs them. Answers count only for the claim that has asked.
 #[derive(Debug)]
@@ -34,7 +33,7 @@ struct Holdout {
 
 impl Claim {
     pub(super) fn new(now: Instant, fence: u64, shards: BTreeSet<u32>, peers: &[NodeId]) -> Self {
-        let holdout = || Holdout { runs: None, ask_at: Some(now), pause: PAUSE_MIN };
+        let holdout = || Holdout { runs: None, ask_at: Some(now), pause: BACKOFF.pause(0) };
         Self { fence, shards, holdouts: peers.iter().map(|peer| (*peer, holdout())).collect() }
     }
 
@@ -67,7 +66,7 @@ impl Claim {
     pub(super) fn ask_again(&mut self, now: Instant, peer: NodeId) {
         if let Some(holdout) = self.holdouts.get_mut(&peer) {
             holdout.ask_at = Some(now + holdout.pause);
-            holdout.pause = (holdout.pause * 2).min(PAUSE_MAX);
+            holdout.pause = BACKOFF.after(holdout.pause);
         }
     }
 

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use swimring_membership::Instant;
+use swimring_membership::{Backoff, Instant};
 
 /// The pause before a task that has ended by itself starts again. It doubles while the task keeps ending.
-const REST_MIN: Duration = Duration::from_secs(1);
-const REST_MAX: Duration = Duration::from_secs(30);
+const REST: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// A task that has not ended by itself for this long counts as healthy again.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 
@@ -52,8 +51,8 @@ impl Task {
     /// The task has ended by itself.
     pub(super) fn rest(&mut self, now: Instant) {
         let pause = match self.last_failure {
-            Some((_, last)) if self.is_failing(now) => (last * 2).min(REST_MAX),
-            _ => REST_MIN,
+            Some((_, last)) if self.is_failing(now) => REST.after(last),
+            _ => REST.pause(0),
         };
         self.last_failure = Some((now, pause));
         self.state = State::Resting { until: now + pause };

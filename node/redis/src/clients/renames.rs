@@ -11,10 +11,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{Outcome, Why};
+use swimring_membership::Backoff;
 use swimring_membership::codec::{self, Blob};
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::host::CALL_TIMEOUT;
-use swimring_runtime::service::{Entry, Request, ServiceError, handler};
+use swimring_runtime::service::{Entry, HandlerError, Request};
 use swimring_values::encode;
 use swimring_values::store::{Step, Store};
 use tokio::time::{sleep, timeout};
@@ -29,8 +30,8 @@ use crate::commands::{database_of, tag};
 /// The service that runs a [`Transfer`] at the owner of its source. Since 0.1.3.
 pub(crate) const SERVICE: &str = "swimring.redis.rename";
 
-/// About the time of one attempt to rename a key.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
+/// The first pause is about the time of one attempt to rename a key. The deadline of the call ends the last one.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::MAX);
 
 /// A key of a database.
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
@@ -91,10 +92,10 @@ pub(crate) fn service(store: Store) -> Entry {
             }
             let calls = store.calls().ok_or("the node has ended")?;
             let reply = transfer.rename(&calls).await.unwrap_or_else(|error| error);
-            Ok::<_, ServiceError>(encode(&reply))
+            Ok::<_, HandlerError>(encode(&reply))
         }
     };
-    Entry::new(handler(answer)).uncounted()
+    Entry::built_in(answer).uncounted()
 }
 
 impl Transfer {
@@ -133,12 +134,12 @@ impl Transfer {
     /// Deletes the source once the target has its latest version. Despite the reservation, the source can change: by another rename, after
     /// it has moved to another owner, or at an owner with 0.1.2.
     async fn remove_source(&self, calls: &Arc<Calls>, mut version: u64) -> Result<(), Reply> {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = BACKOFF.pause(0);
         while !self.source.delete_unless_changed(calls, version).await? {
             // Two renames in opposite directions would change each other's source for ever. One lets the other finish.
             if self.source.name.0 > self.target.name.0 {
                 sleep(pause).await;
-                pause *= 2;
+                pause = BACKOFF.after(pause);
             }
             let replaces = true;
             let Copying::Done(later) = self.copy(calls, replaces).await? else { return Err(no_such_key()) };

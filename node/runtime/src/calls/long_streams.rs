@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use quinn::{RecvStream, SendStream};
 use swimring_forwarder::wire::{Refusal, Scope, StreamHeader};
 use swimring_forwarder::{Ownership, Resolution, Unsent, Why};
-use swimring_membership::{Formats, Instance, NodeId};
+use swimring_membership::{Backoff, Formats, Instance, NodeId};
 use swimring_proto::report::{ConnectionCounts, LONG_STREAMS};
 use swimring_proto::view::listed_id;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -40,9 +40,8 @@ const OF_NODE_MAX: usize = 65_536;
 const ALLOWED_MIN: usize = 512;
 /// The buffer between two ends in one process, in bytes.
 const LOCAL_BUFFER_BYTES: usize = 64 << 10;
-/// The pause after the first attempt to open a stream. It doubles with each attempt.
-const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The pauses between attempts to open a stream.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
 
 /// The answers to a [`StreamHeader`].
 const ACCEPTED: u8 = 0;
@@ -173,7 +172,7 @@ impl Calls {
         timeout: Duration,
     ) -> Result<LongStream, Why> {
         let deadline = self.clock.now() + timeout;
-        let mut pause = RETRY_PAUSE_MIN;
+        let mut pause = BACKOFF.pause(0);
         let mut last = Why::Deadline;
         let attempts = async {
             loop {
@@ -182,7 +181,7 @@ impl Calls {
                     opened => return opened,
                 }
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                pause = BACKOFF.after(pause);
             }
         };
         tokio::select! {

@@ -5,32 +5,32 @@ use std::time::Duration;
 
 use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{Outcome, Why};
-use swimring_membership::Instant;
+use swimring_membership::{Backoff, Instant};
 
 use super::{CallOptions, CallResponse, Calls};
 
 /// The pauses between the attempts of one operation.
 #[derive(Debug)]
-pub struct Backoff {
-    next: Duration,
-    longest: Duration,
+pub struct Retries {
+    backoff: Backoff,
+    last_pause: Duration,
     deadline: Instant,
 }
 
-impl Backoff {
-    /// The pauses double from `first` to `longest`. No attempt begins after the deadline.
-    pub fn doubling(first: Duration, longest: Duration, deadline: Instant) -> Self {
-        Self { next: first, longest, deadline }
+impl Retries {
+    /// No attempt begins after the deadline.
+    pub fn new(backoff: Backoff, deadline: Instant) -> Self {
+        Self { backoff, last_pause: Duration::ZERO, deadline }
     }
 
     pub fn constant(pause: Duration, deadline: Instant) -> Self {
-        Self::doubling(pause, pause, deadline)
+        Self::new(Backoff::new(pause, pause), deadline)
     }
 
     /// Waits until the next attempt, on any runtime. Returns false if no time is left for one.
     pub async fn pause(&mut self, calls: &Calls) -> bool {
-        let until = calls.clock.now() + self.next;
-        self.next = (self.next * 2).min(self.longest);
+        self.last_pause = self.backoff.after(self.last_pause);
+        let until = calls.clock.now() + self.last_pause;
         let ending = calls.ending();
         tokio::select! {
             biased;
@@ -46,14 +46,14 @@ impl Calls {
     /// Makes attempts until `is_retried` refuses another one or no time is left, and returns the last response.
     pub async fn call_with_retries(
         self: &Arc<Self>,
-        mut backoff: Backoff,
+        mut retries: Retries,
         mut attempt: impl FnMut() -> CallOptions,
         mut is_retried: impl FnMut(&CallResponse) -> bool,
     ) -> CallResponse {
         loop {
             let response = self.call(attempt()).await;
             // Boxed, which keeps the future of every call small.
-            if !is_retried(&response) || !Box::pin(backoff.pause(self)).await {
+            if !is_retried(&response) || !Box::pin(retries.pause(self)).await {
                 return response;
             }
         }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_forwarder::{NotExecuted, Outcome, Why};
-use swimring_membership::Instant;
 use swimring_membership::codec::Slice;
+use swimring_membership::{Backoff, Instant};
 use swimring_proto::view::View;
-use swimring_runtime::calls::retries::{Backoff, is_transient};
+use swimring_runtime::calls::retries::{Retries, is_transient};
 use swimring_runtime::calls::{CallOptions, CallResponse};
 use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_runtime::telemetry::metrics;
@@ -28,8 +28,7 @@ use crate::replica::stored::entity::CallId;
 /// How many sets of slots a node has. Keys that share one share its limit.
 const SLOT_SETS: usize = 4_096;
 /// The pauses before a call is sent again.
-const FIRST_PAUSE: Duration = Duration::from_millis(4);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(250));
 
 /// What the maps of one node share.
 #[derive(Default)]
@@ -142,8 +141,8 @@ impl RawMap {
         MapError::Call(self.values.calls().explain(NotExecuted::because(why)).into())
     }
 
-    pub(super) fn backoff(deadline: Instant) -> Backoff {
-        Backoff::doubling(FIRST_PAUSE, LONGEST_PAUSE, deadline)
+    pub(super) fn retries(deadline: Instant) -> Retries {
+        Retries::new(BACKOFF, deadline)
     }
 
     pub(super) fn options(&self, key: &[u8], action: Action<'_>) -> CallOptions {
@@ -188,7 +187,7 @@ impl RawMap {
             }
             is_transient(response)
         };
-        let response = calls.call_with_retries(Self::backoff(deadline), attempt, is_retried).await;
+        let response = calls.call_with_retries(Self::retries(deadline), attempt, is_retried).await;
         metrics::method_took(method, calls.clock.now().since(begun));
         // A refusal of the last attempt says nothing about earlier ones.
         let refusal = |error: CallError| unknown.map_or(error, Into::into);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use swimring_membership::Instant;
+use swimring_membership::{Backoff, Instant};
 use swimring_proto::report::SavingReport;
 use swimring_runtime::log_event;
 use swimring_runtime::transport::system::{Clock, spawn_blocking};
@@ -32,8 +32,7 @@ const REWRITE_FROM_BYTES: u64 = 64 << 20;
 /// About how many bytes an entry takes in a file besides its key and value.
 const RECORD_BYTES: usize = 40;
 /// The first and the longest pause after the disk has failed.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// How long a node that ends waits for one write.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -140,9 +139,9 @@ impl Writer {
         loop {
             let is_last = self.saving.closing.is_cancelled();
             self.verify_files(is_last).await;
-            let had_unsaved = self.store.with(|replica| replica.saving.has_unsaved(&replica.stored)) == Some(true);
+            let had_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
             let written = self.write_next(is_last).await;
-            let has_unsaved = self.store.with(|replica| replica.saving.has_unsaved(&replica.stored)) == Some(true);
+            let has_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
             let pause = match written {
                 Err(problem) => self.note_failure(&problem, is_last).await,
                 Ok(is_rewriting) if is_rewriting && (has_unsaved || !is_last) => continue,
@@ -204,7 +203,7 @@ impl Writer {
         let clock = self.clock.clone();
         let begins = store.change(|replica| {
             let begins = replica.saving.needs_rewrite(&replica.stored, self.is_large(replica))
-                && (!is_last || replica.saving.has_unsaved(&replica.stored));
+                && (!is_last || replica.has_unsaved());
             if begins {
                 replica.saving.begin_rewrite(&mut replica.stored);
             }
@@ -256,7 +255,7 @@ impl Writer {
     }
 
     fn note_success(&mut self) {
-        let is_saved = self.store.with(|replica| replica.saving.has_unsaved(&replica.stored)) == Some(false);
+        let is_saved = self.store.with(Replica::has_unsaved) == Some(false);
         let mut state = self.saving.state();
         state.report.file_bytes = self.size.bytes;
         if is_saved {
@@ -294,6 +293,6 @@ impl Writer {
                 tracing::debug!(%problem, "cannot remove a file to make room");
             }
         }
-        *self.retry_after.insert(self.retry_after.map_or(FIRST_PAUSE, |last| (last * 2).min(LONGEST_PAUSE)))
+        *self.retry_after.insert(BACKOFF.after(self.retry_after.unwrap_or_default()))
     }
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::{Instance, Instant, NodeId};
+use swimring_membership::{Backoff, Instance, Instant, NodeId};
 
 use super::Moving;
 use super::message::Request;
@@ -126,12 +126,17 @@ impl<W> Moving<W> {
         self.barrier.since = stored.time(now);
         self.barrier.round += 1;
         // No store finishes before it has made its offers.
-        self.barrier.next_attempt = Some((now + self.offer_pause(), FIRST_PAUSE.max(self.offer_pause() / 2)));
+        self.barrier.next_attempt = Some((now + self.offer_pause(), self.barrier_backoff().pause(0)));
         for peer in self.peers.values_mut() {
             peer.stage = Stage::Busy;
             peer.is_to_be_asked = false;
             peer.coverage = Some(Coverage::ALL);
         }
+    }
+
+    fn barrier_backoff(&self) -> Backoff {
+        let shortest = self.offer_pause() / 2;
+        Backoff::new(FIRST_PAUSE.max(shortest), LONGEST_PAUSE.max(shortest))
     }
 
     /// Whether this store has nothing left to move, apart from the changes that clients are just making.
@@ -160,8 +165,7 @@ impl<W> Moving<W> {
         let Some((_, pause)) = self.barrier.next_attempt.filter(|(at, _)| *at <= now) else { return };
         let until_repeated =
             if self.has_finished(stored) { REPEAT_PER_PEER * self.peers.len() as u32 } else { Duration::ZERO };
-        let longest_pause = LONGEST_PAUSE.max(self.offer_pause() / 2);
-        self.barrier.next_attempt = Some((now + pause.max(until_repeated), longest_pause.min(pause * 2)));
+        self.barrier.next_attempt = Some((now + pause.max(until_repeated), self.barrier_backoff().after(pause)));
         let awaited = self.advance_barrier(now, stored);
         self.ask_about_barrier(awaited);
     }
@@ -269,7 +273,7 @@ impl<W> Moving<W> {
         self.barrier.since = since;
         let is_outdated = self.barrier.is_passed() && self.barrier.finished_at < since;
         if is_outdated || !self.barrier.is_passed() && self.busy_children(&tree).len() > was_waiting_for {
-            self.barrier.next_attempt = Some((now, FIRST_PAUSE.max(self.offer_pause() / 2)));
+            self.barrier.next_attempt = Some((now, self.barrier_backoff().pause(0)));
         }
     }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use swimring_membership::{Instance, Instant};
 
-use super::backoff::Backoff;
 use super::barrier::Stage;
 use super::changes::Changes;
 use super::claims::Seniority;
 use super::group_set::GroupSet;
+use super::hold_off::HoldOff;
 use super::message::{self, Cursor};
 use crate::replica::stored::encoding::bytes_of;
 use crate::replica::stored::entries::{Entry, Lacked, PeerId};
@@ -150,9 +150,9 @@ pub(super) struct Peer {
     round_trip: Option<Duration>,
     in_flight: [u8; Kind::ALL.len()],
     /// Delays all requests after one has failed.
-    pub(super) failed: Backoff,
+    pub(super) failed: HoldOff,
     /// Delays claims after it has answered that it has another ring.
-    pub(super) other_ring: Backoff,
+    pub(super) other_ring: HoldOff,
     /// When the ring has changed, or it has said "later". For a while it is probably still moving the entries that it would be offered.
     pub(super) offers_paused_at: Instant,
 }
@@ -181,8 +181,8 @@ impl Peer {
             answered: Instant::ORIGIN,
             round_trip: None,
             in_flight: Default::default(),
-            failed: Backoff::default(),
-            other_ring: Backoff::default(),
+            failed: HoldOff::default(),
+            other_ring: HoldOff::default(),
             offers_paused_at: Instant::ORIGIN,
         }
     }

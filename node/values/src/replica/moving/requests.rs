@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use swimring_membership::{Instance, Instant, NodeId};
+use swimring_membership::{Backoff, Instance, Instant, NodeId};
 
 use super::Moving;
 use super::claims::{AskedGroup, Seniority};
@@ -267,7 +267,7 @@ impl<W> Moving<W> {
             RequestOutcome::Failed => None,
         };
         let Some((response, appended)) = decoded else {
-            let at = peer.failed.fail(now, RETRY_AFTER, RETRY_AFTER_MAX);
+            let at = peer.failed.fail(now, Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX));
             return self.send_again(at, sent);
         };
         let time = match response {
@@ -277,7 +277,7 @@ impl<W> Moving<W> {
                 if sent.claims.iter().any(|asked| self.claims.is_urgent(asked.group)) {
                     longest_wait = longest_wait.min(URGENT_RETRY_AFTER_MAX);
                 }
-                let at = peer.other_ring.fail(now, OTHER_RING_RETRY_AFTER, longest_wait);
+                let at = peer.other_ring.fail(now, Backoff::new(OTHER_RING_RETRY_AFTER, longest_wait));
                 return self.send_again(at, sent);
             }
             Response::Have { time, .. } | Response::Copied { time, .. } | Response::Offered { time, .. } => time,
@@ -297,7 +297,11 @@ impl<W> Moving<W> {
                 self.outages.hear_missing(now, appended.missing);
                 stored.hear_history(now, appended.history);
                 self.hear_outages(now, appended.outages);
-                self.take_claimed(now, stored, &sent, source, groups, &items, !appended.has_other_ring);
+                for item in &items {
+                    // What does not fit stays with the other process, which offers it again.
+                    _ = self.merge(now, stored, item, source);
+                }
+                self.take_claimed(now, stored, &sent, groups, !appended.has_other_ring);
             }
             Response::Copied { refused, outdated, .. } => {
                 self.note_reported_conflicts(now, stored, &sent, &appended.conflicts);
@@ -367,7 +371,10 @@ impl<W> Moving<W> {
     fn answer(&mut self, now: Instant, stored: &mut Stored<W>, from: Instance, body: &[u8]) -> Vec<u8> {
         let Ok((request, options)) = message::decode_request(body) else { return Vec::new() };
         match request {
-            Request::Claim { ring, time, groups } => self.handle_claim(now, stored, from, ring, time, &groups, options),
+            Request::Claim { ring, time, groups } => {
+                stored.clock.hear(now, time);
+                self.handle_claim(now, stored, from, ring, &groups, options)
+            }
             Request::Copy { time, items } => self.handle_copies(now, stored, from, time, &items, &[]),
             Request::Offer { time, entries } => self.handle_offers(now, stored, from, time, &entries),
             Request::Edits { time, items, bases } => self.handle_copies(now, stored, from, time, &items, &bases),

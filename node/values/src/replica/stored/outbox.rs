@@ -3,13 +3,15 @@
 //! Each item is stored as a timer that is never due. So it moves, is copied and is saved with its value, and an owner that runs 0.1.2
 //! keeps it. All times are readings of the hybrid logical clock, in nanoseconds.
 
-use serde::{Deserialize, Serialize};
-use swimring_membership::Instance;
-use swimring_membership::codec::{self, Slice};
+use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+use swimring_membership::codec::{self, Slice};
+use swimring_membership::{Backoff, Instance};
+
+use super::encoding::encode;
 use super::entity::{Notes, Timer};
 use super::history::Write;
-use crate::replica::stored::encoding::encode;
 
 /// The method of the timers that hold items.
 pub(crate) const ITEM: &str = "swimring.outbox";
@@ -21,9 +23,8 @@ pub(crate) const SECOND: u64 = 1_000_000_000;
 pub(crate) const EFFECTS_MAX: usize = 1_024;
 /// Most senders for which one entity keeps a receipt.
 const RECEIPTS_MAX: usize = 4_096;
-/// The pause after the first error of an effect. It doubles with each further one.
-const FIRST_PAUSE: u64 = SECOND;
-const LONGEST_PAUSE: u64 = 60 * SECOND;
+/// The pauses after the errors of an effect.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// For how long after its start an attempt to deliver a message is accepted. A closed receipt is kept for as long.
 pub(crate) const DELIVERY_VALID_FOR: u64 = 5 * SECOND;
 /// When a sender that still has a message, or does not answer, is asked again.
@@ -280,8 +281,7 @@ impl<'a> StoredEffect<'a> {
 
     /// Lets it wait for its next attempt. Up to a quarter is added to the pause, so that effects which failed together spread out.
     pub(crate) fn postponed(self, time: u64, error: &'a str) -> Self {
-        let doublings = self.attempts.saturating_sub(1).min(16);
-        let pause = (FIRST_PAUSE << doublings).min(LONGEST_PAUSE);
+        let pause = BACKOFF.pause(self.attempts.saturating_sub(1)).as_nanos() as u64;
         let jitter = self.number.time.wrapping_mul(0x9e37_79b9_7f4a_7c15) % (pause / 4);
         Self { stage: Stage::Waiting { due: time + pause + jitter }, last_error: Some(error), ..self }
     }

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use swimring_membership::Instant;
+use swimring_membership::{Backoff, Instant};
 
 #[derive(Debug, Default)]
-pub(super) struct Backoff {
+pub(super) struct HoldOff {
     not_before: Instant,
     /// The last wait. Zero if the last request has succeeded.
     wait: Duration,
 }
 
-impl Backoff {
+impl HoldOff {
     pub(super) fn is_over(&self, now: Instant) -> bool {
         self.not_before <= now
     }
@@ -21,9 +21,9 @@ impl Backoff {
     }
 
     /// Notes a failure, and returns when to ask again. Requests that were sent together fail together, and count once.
-    pub(super) fn fail(&mut self, now: Instant, first: Duration, longest: Duration) -> Instant {
+    pub(super) fn fail(&mut self, now: Instant, backoff: Backoff) -> Instant {
         if self.is_over(now) {
-            self.wait = (self.wait * 2).clamp(first, longest);
+            self.wait = backoff.after(self.wait);
             self.not_before = now + self.wait;
         }
         self.not_before
