@@ -253,11 +253,21 @@ impl<'a> Round<'a> {
     }
 
     /// The lower median of the machines' estimates, so that clocks which are ahead count only if most are.
+    /// Machines without files may only lower it: nothing says that their clocks were ever right.
     fn estimate_time(&self) -> u64 {
-        let mut estimates: Vec<u64> = self.others().chain([self.own]).filter_map(StartStatus::estimate_time).collect();
-        estimates.sort_unstable();
-        estimates.get(estimates.len().saturating_sub(1) / 2).copied().unwrap_or(0)
+        let all = || self.others().chain([self.own]);
+        let by_clock_alone =
+            |status: &StartStatus| Moment::default().time_at(status.addendum.time_of_day_ms).filter(|time| *time > 0);
+        let of_all = lower_median(all().filter_map(|status| status.estimate_time().or_else(|| by_clock_alone(status))));
+        lower_median(all().filter_map(StartStatus::estimate_time)).min(of_all)
     }
+}
+
+/// 0 if there are no times.
+fn lower_median(times: impl Iterator<Item = u64>) -> u64 {
+    let mut times = Vec::from_iter(times);
+    times.sort_unstable();
+    times.get(times.len().saturating_sub(1) / 2).copied().unwrap_or(0)
 }
 
 impl Start {
@@ -415,6 +425,17 @@ mod tests {
 
     fn awaits(names: &str) -> Result<Resumption, Awaited> {
         Err(Awaited::Nodes(names.chars().map(String::from).collect()))
+    }
+
+    #[test]
+    fn the_wrong_clock_of_the_only_machine_with_files_does_not_decide_the_time() {
+        let at = |time_of_day_ms| StartStatus {
+            addendum: Addendum { time_of_day_ms, ..Addendum::default() },
+            ..StartStatus::default()
+        };
+        let own = StartStatus { saved: vec![saved("a", 100, "abc", 1)], ..at(7_200_005) };
+        let answers = ["b", "c"].map(|name| (name.into(), Some(at(5))));
+        assert_eq!(Round { own: &own, answers: &answers }.estimate_time(), 5_000_000);
     }
 
     #[test]
