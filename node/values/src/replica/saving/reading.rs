@@ -44,7 +44,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Nothing is read yet. `seed` and `allocate` are as in [`StoreConfig`](crate::replica::StoreConfig).
+    /// Nothing is read yet. `seed` and `allocate` are as in [`StoreConfig`](crate::replica::stored::StoreConfig).
     pub fn new(now: Instant, time_of_day: Duration, seed: u64, allocate: fn(&[u8], &[u8]) -> KeyValue) -> Self {
         let limits = StoreLimits { entries_max: usize::MAX, bytes_max: usize::MAX };
         let entries = Entries::new(Layout::new(GROUPS_LOG2, 0), limits, seed);
