@@ -1,11 +1,16 @@
 //! The names and types of earlier releases, kept so that existing programs compile.
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
 use swimring_membership::{Instant, NodeId};
 
 use crate::link::Link;
 use crate::peers::{ConnId, DialId, Peers};
 
 pub mod survey;
+
+// The released bounds. Because of a `BTreeMap`, the automatic ones would also require `T: RefUnwindSafe`.
+impl<T: UnwindSafe, B: UnwindSafe + RefUnwindSafe> UnwindSafe for Link<T, B> {}
 
 #[doc(hidden)]
 impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {

@@ -5,6 +5,7 @@
 //! ([`NeverSent`]). It knows no streams: the driver writes what [`Link::take`], [`Link::take_large`] and
 //! [`Link::take_duplex`] return.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring_forwarder::wire::{Frame, Prefix};
@@ -15,7 +16,6 @@ use swimring_membership::{Instance, Instant};
 pub use self::attempts::{Arrival, CutOff, Opening, Outbound, Payload};
 use self::connection::{Connection, SILENT_AFTER};
 use self::queues::{Queued, Queues, StreamKind};
-use self::sequence_map::SequenceMap;
 pub use self::upkeep::UPKEEP_EVERY;
 use super::backlog::{Backlog, Large, SOFT_LIMIT_BYTES};
 use super::breaker::ASKED_AFTER;
@@ -27,7 +27,6 @@ mod connection;
 mod dequeue;
 mod invariants;
 mod queues;
-mod sequence_map;
 mod upkeep;
 
 /// After this much silence on a connection, the other end is asked for its clock before it gets a call that must not run
@@ -89,7 +88,7 @@ pub struct Link<T, B> {
     /// Whether a call or an answer goes next, if large frames of both kinds wait. Alternates.
     calls_first: bool,
     queued: Queues<T, B>,
-    pending: SequenceMap<Pending<T>>,
+    pending: BTreeMap<u64, Pending<T>>,
     /// The earliest time at which a deadline passes or a connection has to be checked.
     earliest: Option<Instant>,
     /// Steps since the invariants were last checked.
@@ -115,7 +114,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             next_seq: now.as_nanos() / 1_000 + 1,
             calls_first: false,
             queued: Queues::default(),
-            pending: SequenceMap::default(),
+            pending: BTreeMap::new(),
             earliest: None,
             unchecked_steps: 0,
         }
@@ -297,12 +296,12 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
 
     /// Whether this attempt was handed over and waits for its answer.
     pub fn is_pending(&self, seq: u64) -> bool {
-        self.pending.get(seq).is_some()
+        self.pending.contains_key(&seq)
     }
 
     /// The token of an attempt that waits for its answer.
     pub fn pending(&self, seq: u64) -> Option<&T> {
-        self.pending.get(seq).map(|pending| &pending.token)
+        self.pending.get(&seq).map(|pending| &pending.token)
     }
 
     /// Queues an attempt and returns its number.
@@ -329,7 +328,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     /// Ends an attempt whose caller no longer waits: removes it from the queue, or cancels it at the other end.
     pub fn abandon(&mut self, seq: u64) {
         self.queued.remove(seq);
-        if self.pending.remove(seq).is_some() {
+        if self.pending.remove(&seq).is_some() {
             self.cancel(seq);
         }
         self.after_step();
@@ -354,9 +353,9 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         }
         let why = if self.is_broken() { Unsent::Silent } else { Unsent::Late };
         over.unsent.extend(self.queued.take_expired(now).into_iter().map(|token| (token, NeverSent::testify(why))));
-        let late = self.pending.iter().filter(|(_, pending)| pending.deadline <= now).map(|(seq, _)| seq);
+        let late = self.pending.iter().filter(|(_, pending)| pending.deadline <= now).map(|(seq, _)| *seq);
         for seq in late.collect::<Vec<_>>() {
-            over.lost.extend(self.pending.remove(seq).map(|pending| pending.token));
+            over.lost.extend(self.pending.remove(&seq).map(|pending| pending.token));
             self.cancel(seq);
         }
         let (silent, due) = self.check(now);
@@ -473,7 +472,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
 
     #[inline]
     fn on_frame<'a, P>(&mut self, now: Instant, on: ConnId, frame: Frame<'a>, body: P) -> Arrival<'a, T, P> {
-        let mut end = |seq: u64| self.pending.remove(seq).map(|pending| pending.token);
+        let mut end = |seq: u64| self.pending.remove(&seq).map(|pending| pending.token);
         match frame {
             Frame::Call(header) => Arrival::Call(header, body),
             Frame::Ok { seq, fence } => end(seq).map_or(Arrival::Nothing, |token| Arrival::Ran(token, Ok(body), fence)),
@@ -484,7 +483,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
                 end(seq).map_or(Arrival::Nothing, |token| Arrival::Refused(token, why, owner, record))
             }
             Frame::Cancel { seq } => Arrival::Cancel(seq),
-            Frame::Begun { seq } if self.pending.get(seq).is_some_and(|held| held.duplex) => Arrival::Begun(seq),
+            Frame::Begun { seq } if self.pending.get(&seq).is_some_and(|held| held.duplex) => Arrival::Begun(seq),
             // Pieces come on a stream of their own, not here.
             Frame::Begun { .. } | Frame::Piece => Arrival::Nothing,
             // A process that does not read its answers is not told the clock either.
@@ -519,8 +518,8 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     /// A connection has ended. The attempts that were handed over on it are lost. The queued ones are returned as unsent
     /// if no other connection is left.
     pub fn closed(&mut self, now: Instant, conn: ConnId, why: Unsent) -> CutOff<T> {
-        let lost: Vec<u64> = self.pending.iter().filter(|(_, held)| held.on == conn).map(|(seq, _)| seq).collect();
-        let lost = lost.into_iter().filter_map(|seq| self.pending.remove(seq)).map(|held| held.token).collect();
+        let lost: Vec<u64> = self.pending.iter().filter(|(_, held)| held.on == conn).map(|(seq, _)| *seq).collect();
+        let lost = lost.into_iter().filter_map(|seq| self.pending.remove(&seq)).map(|held| held.token).collect();
         self.leaving.retain(|held| *held != conn);
         let unsent = self.remove_connection(now, conn, why);
         self.after_step();

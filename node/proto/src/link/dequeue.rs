@@ -80,7 +80,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         }
         let Queued { seq, token, call } = queued;
         // Queued attempts have numbers too, and those must not fall below the floor.
-        let lowest = self.queued.lowest().into_iter().chain(self.pending.first()).min();
+        let lowest = self.queued.lowest().into_iter().chain(self.pending.keys().next().copied()).min();
         let header = CallHeader {
             seq,
             floor: lowest.map_or(seq, |lowest| lowest.min(seq)),

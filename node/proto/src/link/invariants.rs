@@ -25,21 +25,11 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             self.assert_attempt(queued.seq, queued.call.deadline);
             assert!(!self.is_pending(queued.seq), "an attempt that was handed over cannot be returned as unsent");
         }
-        self.assert_pending();
-    }
-
-    fn assert_pending(&self) {
-        let mut count = 0;
-        let mut previous = None;
-        for (seq, pending) in self.pending.iter() {
+        for (&seq, pending) in &self.pending {
             self.assert_attempt(seq, pending.deadline);
             let is_open = self.conns.iter().any(|conn| conn.id == pending.on) || self.leaving.contains(&pending.on);
             assert!(is_open, "an attempt ends with its connection");
-            assert!(previous < Some(seq), "pending attempts are sorted, so that the first is the floor");
-            previous = Some(seq);
-            count += 1;
         }
-        assert_eq!(count, self.pending_count(), "each pending attempt counts");
     }
 
     fn assert_attempt(&self, seq: u64, deadline: Instant) {
