@@ -1,13 +1,14 @@
 //! Pub/sub at one node: which clients have subscribed to which channels, and the messages that wait for them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Blob, Slice};
 use swimring_membership::{Instance, NodeId};
+use swimring_runtime::lock::Lock;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -65,10 +66,10 @@ pub(crate) struct PubSubResponse {
 /// The subscriptions of a node's clients, and what is sent to those of other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
-    subscriptions: Mutex<Subscriptions>,
-    outboxes: Mutex<Outboxes>,
-    interest: Mutex<Interest>,
-    audiences: Mutex<Audiences>,
+    subscriptions: Lock<Subscriptions>,
+    outboxes: Lock<Outboxes>,
+    interest: Lock<Interest>,
+    audiences: Lock<Audiences>,
 }
 
 /// The members with messages in flight.
@@ -121,37 +122,25 @@ fn cost(message: &Reply) -> usize {
 }
 
 impl Channels {
-    fn lock(&self) -> MutexGuard<'_, Subscriptions> {
-        self.subscriptions.lock().expect("nothing panics while it holds the lock")
-    }
-
-    fn interest(&self) -> MutexGuard<'_, Interest> {
-        self.interest.lock().expect("nothing panics while it holds the lock")
-    }
-
-    fn audiences(&self) -> MutexGuard<'_, Audiences> {
-        self.audiences.lock().expect("nothing panics while it holds the lock")
-    }
-
     /// Other members may hold its messages back until it is [announced](Self::announce).
     pub(crate) fn subscribe(&self, client: u64, inbox: &Inbox, kind: Kind, name: &[u8], bucket: Bucket) {
         let pattern = || (kind == Kind::Pattern).then(|| Pattern::new(name));
         let new = || {
-            self.interest().add(bucket);
+            self.interest.lock().add(bucket);
             Subscribers { bucket, pattern: pattern(), clients: BTreeMap::new() }
         };
-        let mut subscriptions = self.lock();
+        let mut subscriptions = self.subscriptions.lock();
         let subscribers = subscriptions.entry((kind, name.to_vec())).or_insert_with(new);
         subscribers.clients.insert(client, inbox.subscriber.clone());
     }
 
     pub(crate) fn unsubscribe(&self, client: u64, kind: Kind, name: &[u8]) {
-        let mut subscriptions = self.lock();
+        let mut subscriptions = self.subscriptions.lock();
         let key = (kind, name.to_vec());
         let Some(subscribers) = subscriptions.get_mut(&key) else { return };
         subscribers.clients.remove(&client);
         if subscribers.clients.is_empty() {
-            self.interest().remove(subscribers.bucket);
+            self.interest.lock().remove(subscribers.bucket);
             subscriptions.remove(&key);
         }
     }
@@ -159,7 +148,7 @@ impl Channels {
     /// Gives a message to the clients of this node. Returns how many get it.
     fn deliver(&self, kind: Kind, name: &[u8], text: &[u8]) -> u64 {
         let mut receivers = 0;
-        for (pattern, clients) in audience(&self.lock(), kind, name) {
+        for (pattern, clients) in audience(&self.subscriptions.lock(), kind, name) {
             let words = match (pattern, kind) {
                 (Some(pattern), _) => vec![&b"pmessage"[..], pattern, name, text],
                 (None, Kind::Shard) => vec![b"smessage", name, text],
@@ -180,12 +169,15 @@ impl Channels {
 
     /// How many clients of this node would get a message.
     pub(crate) fn receivers(&self, kind: Kind, name: &[u8]) -> usize {
-        audience(&self.lock(), kind, name).map(|(_, clients)| clients.len()).sum()
+        audience(&self.subscriptions.lock(), kind, name).map(|(_, clients)| clients.len()).sum()
     }
 
     fn handle(&self, from: Instance, request: &PubSubRequest<'_>) -> PubSubResponse {
         let count = |kind: Kind, name: &[u8]| {
-            self.lock().get(&(kind, name.to_vec())).map_or(0, |subscribers| subscribers.clients.len() as u64)
+            self.subscriptions
+                .lock()
+                .get(&(kind, name.to_vec()))
+                .map_or(0, |subscribers| subscribers.clients.len() as u64)
         };
         match request {
             PubSubRequest::Publish(kind, name, text) => {
@@ -196,14 +188,14 @@ impl Channels {
                 PubSubResponse { counts: messages.iter().map(deliver).collect(), names: Vec::new() }
             }
             PubSubRequest::Revoke => {
-                self.audiences().revoke(from);
+                self.audiences.lock().revoke(from);
                 PubSubResponse::default()
             }
             PubSubRequest::Count(kind, names) => {
                 PubSubResponse { counts: names.iter().map(|name| count(*kind, name.0)).collect(), names: Vec::new() }
             }
             PubSubRequest::Names(kind, pattern) => {
-                let subscriptions = self.lock();
+                let subscriptions = self.subscriptions.lock();
                 let pattern = Pattern::new(pattern.0);
                 let names = subscriptions.keys().filter(|(of, name)| of == kind && pattern.matches(name));
                 PubSubResponse { counts: Vec::new(), names: names.map(|(_, name)| Blob(name.clone())).collect() }
@@ -231,7 +223,7 @@ pub(crate) fn service(channels: Arc<Channels>) -> Entry {
         let response = codec::decode_long_prefix(&request.body).map(|(decoded, mut appended)| {
             let response = channels.handle(request.caller, &decoded);
             let wants_summary: bool = codec::decode_appended(&mut appended);
-            let summary = wants_summary.then(|| channels.interest().grant(request.received, request.caller));
+            let summary = wants_summary.then(|| channels.interest.lock().grant(request.received, request.caller));
             encode(&(response, summary))
         });
         std::future::ready(response.map_err(|_| ServiceError::from("this is not a notice")))
@@ -276,6 +268,6 @@ mod tests {
         assert_eq!(channels.deliver(Kind::Channel, b"c", &text), 1);
         assert!(slow.next().await.is_none());
         channels.unsubscribe(1, Kind::Channel, b"c");
-        assert_eq!(channels.lock().len(), 1);
+        assert_eq!(channels.subscriptions.lock().len(), 1);
     }
 }

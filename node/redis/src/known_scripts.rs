@@ -1,11 +1,12 @@
 //! The scripts that Redis clients have sent to this node, by their SHA-1, and what other nodes ask about them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Blob, Slice};
+use swimring_runtime::lock::Lock;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
 
@@ -35,7 +36,7 @@ pub(crate) struct ScriptsResponse {
 
 /// The scripts that clients of this node have sent.
 #[derive(Debug, Default)]
-pub(crate) struct KnownScripts(Mutex<Known>);
+pub(crate) struct KnownScripts(Lock<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
@@ -50,13 +51,9 @@ pub(crate) fn name_of(text: &[u8]) -> String {
 }
 
 impl KnownScripts {
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().expect("nothing panics while it holds the lock")
-    }
-
     pub(crate) fn add(&self, text: &Bytes) -> String {
         let name = name_of(text);
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         if known.by_name.contains_key(&name) {
             return name;
         }
@@ -71,15 +68,15 @@ impl KnownScripts {
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<Bytes> {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-        self.lock().by_name.get(&name).cloned()
+        self.0.lock().by_name.get(&name).cloned()
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.lock().by_name.len()
+        self.0.lock().by_name.len()
     }
 
     pub(crate) fn forget(&self) {
-        *self.lock() = Known::default();
+        *self.0.lock() = Known::default();
     }
 
     fn answer(&self, question: &ScriptsRequest<'_>) -> ScriptsResponse {

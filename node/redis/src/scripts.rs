@@ -1,7 +1,7 @@
 //! Runs a script on copies of its keys, without the lock of the store. Its changes are stored in one step, if nothing else has changed
 //! those keys meanwhile. Otherwise it runs again, while other commands on them wait.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use swimring_membership::Rng;
 use swimring_membership::codec::Slice;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CALL_TIMEOUT_MAX;
+use swimring_runtime::lock::Lock;
 use swimring_runtime::service::{HandlerError, Request};
 use swimring_values::encode;
 use swimring_values::store::{Copied, Mode, Replica, Retry, Step, Store};
@@ -64,7 +65,7 @@ pub(super) struct Runner {
     channels: Arc<Channels>,
     turns: Turns,
     /// Draws the seed of each script. Seeded by the node's `System` when the first script arrives.
-    seeds: Mutex<Option<Rng>>,
+    seeds: Lock<Option<Rng>>,
 }
 
 /// What became of the changes of a script.
@@ -78,7 +79,7 @@ enum Commit {
 
 impl Runner {
     pub(super) fn new(store: Store, channels: Arc<Channels>) -> Self {
-        Self { store, channels, turns: Turns::new(), seeds: Mutex::default() }
+        Self { store, channels, turns: Turns::new(), seeds: Lock::default() }
     }
 
     /// The script in the batch of a request, if it is one: `EVAL text number-of-keys key... argument...`.
@@ -102,7 +103,7 @@ impl Runner {
 
     fn draw_seed(&self) -> u64 {
         let first_seed = || self.store.calls().map_or(0, |calls| calls.clock.system().seed());
-        let mut seeds = self.seeds.lock().expect("nothing panics while it holds the lock");
+        let mut seeds = self.seeds.lock();
         seeds.get_or_insert_with(|| Rng::new(first_seed())).next_u64()
     }
 

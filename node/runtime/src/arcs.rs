@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use arc_swap::ArcSwap;
@@ -17,6 +17,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::lock::Lock;
 use crate::publisher::{Published, RingChange, listen};
 use crate::transport::system::spawn_blocking;
 
@@ -24,13 +25,13 @@ use crate::transport::system::spawn_blocking;
 /// come first, as won.
 ///
 /// Rings are compared on tokio's blocking threads, because that takes milliseconds for a million arcs.
-pub struct ArcEvents(Mutex<BoxStream<'static, ArcEvent>>);
+pub struct ArcEvents(Lock<BoxStream<'static, ArcEvent>>);
 
 impl ArcEvents {
     pub(crate) fn new(published: &Published, has_threads: bool) -> Self {
         let next = |mut follower: Follower| async move { Some((follower.next().await?, follower)) };
         // The mutex is never locked. It keeps the type `Sync`.
-        Self(Mutex::new(unfold(Follower::new(published, has_threads), next).fuse().boxed()))
+        Self(Lock::new(unfold(Follower::new(published, has_threads), next).fuse().boxed()))
     }
 
     /// Waits for the next event. Returns `None` once the node has ended. Cancel-safe.
@@ -46,7 +47,7 @@ impl Stream for ArcEvents {
     type Item = ArcEvent;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<ArcEvent>> {
-        self.0.get_mut().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(context)
+        self.0.get_mut().poll_next_unpin(context)
     }
 }
 
@@ -58,7 +59,7 @@ impl fmt::Debug for ArcEvents {
 
 /// Follows rings and views, and compares them.
 struct Follower {
-    arcs: Arc<Mutex<Arcs>>,
+    arcs: Arc<Lock<Arcs>>,
     rings: broadcast::Receiver<RingChange>,
     /// The fence of the last ring that was received.
     fence: u64,
@@ -78,7 +79,7 @@ impl Follower {
         changed.mark_changed();
         let arcs = Arcs::new(view.load().me().node, view.load().ring());
         Self {
-            arcs: Arc::new(Mutex::new(arcs)),
+            arcs: Arc::new(Lock::new(arcs)),
             rings,
             fence: 0,
             changed,
@@ -132,7 +133,7 @@ impl Follower {
 
     fn compare(&mut self, compare: impl FnOnce(&mut Arcs) -> Vec<ArcEvent> + Send + 'static) {
         let arcs = Arc::clone(&self.arcs);
-        let compare = move || compare(&mut arcs.lock().unwrap_or_else(PoisonError::into_inner));
+        let compare = move || compare(&mut arcs.lock());
         self.comparing = Some(spawn_blocking(self.has_threads, &Handle::current(), compare));
     }
 }

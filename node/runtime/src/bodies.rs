@@ -2,8 +2,8 @@
 //! response chunks that precede the final response. A [`LongStream`] has one for each direction.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::{fmt, io};
 
@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 pub use self::async_io::StreamIo;
+use crate::lock::Lock;
 
 mod async_io;
 
@@ -141,25 +142,25 @@ impl Stream for BodyReader {
 /// The handler's side of a duplex call: a reader for the request chunks, and a writer for the response chunks. Empty
 /// for other calls.
 #[derive(Clone, Default)]
-pub struct Duplex(Option<Arc<Mutex<Ends>>>);
+pub struct Duplex(Option<Arc<Lock<Ends>>>);
 
 /// `None` once they were taken.
 type Ends = Option<(BodyReader, BodyWriter)>;
 
 impl Duplex {
     pub(crate) fn new(reader: BodyReader, writer: BodyWriter) -> Self {
-        Self(Some(Arc::new(Mutex::new(Some((reader, writer))))))
+        Self(Some(Arc::new(Lock::new(Some((reader, writer))))))
     }
 
     /// Takes the reader and the writer. Only the first `take` gets them, also among clones. If a handler never takes
     /// them, both bodies are cut off.
     pub fn take(&self) -> Option<(BodyReader, BodyWriter)> {
-        self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.as_ref()?.lock().take()
     }
 
     /// Whether the reader and the writer were taken.
     fn is_taken(&self) -> bool {
-        self.0.as_ref().is_some_and(|ends| ends.lock().unwrap_or_else(PoisonError::into_inner).is_none())
+        self.0.as_ref().is_some_and(|ends| ends.lock().is_none())
     }
 }
 

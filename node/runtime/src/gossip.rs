@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quinn::Connection;
@@ -33,6 +33,7 @@ use super::majority::MajorityState;
 use super::publisher::{self, Behind, Publication, Published};
 use super::state::State as StateDirectory;
 use crate::liveness_lease::{LivenessLease, renew_after};
+use crate::lock::Lock;
 use crate::log_event;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
@@ -101,7 +102,7 @@ pub(crate) struct Gossip {
     /// Whether a dial has ever failed because of a certificate, or of the cluster's secret or constants.
     pub(crate) has_met_other_cluster: Arc<AtomicBool>,
     /// When the application has cordoned the node, if it has.
-    pub(crate) cordoned_since: Mutex<Option<Instant>>,
+    pub(crate) cordoned_since: Lock<Option<Instant>>,
 }
 
 /// Members that ask this node to dial their port for calls, because they want to know whether it can be reached.
@@ -143,7 +144,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         losses: Arc::clone(&losses),
         name_lost,
         has_met_other_cluster: Arc::default(),
-        cordoned_since: Mutex::default(),
+        cordoned_since: Lock::default(),
     };
     let runtime = DriverRuntime::new(has_threads)?;
     let port =

@@ -25,6 +25,8 @@ pub mod keeper;
 #[cfg(unix)]
 mod liveness_lease;
 #[cfg(unix)]
+pub mod lock;
+#[cfg(unix)]
 pub mod losses;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
 #[cfg(unix)]

@@ -1,6 +1,5 @@
 //! The members that this node recently declared dead. `health` lists them long after `members` has dropped them.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -8,6 +7,7 @@ use swimring_membership::{Event, Loss};
 use swimring_proto::losses as proto;
 
 use crate::host::timestamp;
+use crate::lock::Lock;
 
 /// A member that this node declared dead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,25 +32,21 @@ impl LostMember {
 
 /// The remembered members, each with the time of day at which it was declared dead.
 #[derive(Debug, Default)]
-pub(crate) struct Losses(Mutex<proto::Losses<Duration>>);
+pub(crate) struct Losses(Lock<proto::Losses<Duration>>);
 
 impl Losses {
-    fn lock(&self) -> MutexGuard<'_, proto::Losses<Duration>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the remembered members, the latest last.
     pub(crate) fn all(&self) -> Vec<proto::Lost<Duration>> {
-        self.lock().iter().cloned().collect()
+        self.0.lock().iter().cloned().collect()
     }
 
     /// Notes that a member was declared dead just now, at this time of day.
     pub(crate) fn note(&self, time_of_day: Duration, loss: Loss) {
-        self.lock().note(time_of_day, loss);
+        self.0.lock().note(time_of_day, loss);
     }
 
     /// Notes whether a member has come back.
     pub(crate) fn handle_event(&self, event: &Event) {
-        self.lock().handle_event(event);
+        self.0.lock().handle_event(event);
     }
 }

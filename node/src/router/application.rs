@@ -4,7 +4,7 @@ use std::any::Any;
 use std::convert::Infallible;
 use std::future::ready;
 use std::mem::{replace, take};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
@@ -12,6 +12,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use futures_util::FutureExt;
 use hyper::StatusCode;
+use swimring_runtime::lock::Lock;
 use swimring_runtime::telemetry::trace;
 use tower::layer::layer_fn;
 use tower::util::MapResponseLayer;
@@ -34,7 +35,7 @@ pub(super) struct Application {
 
 /// The body of a response on its way out of the router. axum would add its length as a header, which the outer layers do not expect.
 #[derive(Clone)]
-struct HiddenBody(Arc<Mutex<Body>>);
+struct HiddenBody(Arc<Lock<Body>>);
 
 impl Application {
     pub(super) fn new(router: Router) -> Self {
@@ -59,13 +60,13 @@ impl Application {
 
 fn hide_body(mut response: Response) -> Response {
     let body = replace(response.body_mut(), Body::new(Withheld::UNKNOWN));
-    response.extensions_mut().insert(HiddenBody(Arc::new(Mutex::new(body))));
+    response.extensions_mut().insert(HiddenBody(Arc::new(Lock::new(body))));
     response
 }
 
 fn reveal_body(mut response: Response) -> Response {
     if let Some(HiddenBody(body)) = response.extensions_mut().remove() {
-        *response.body_mut() = take(&mut body.lock().unwrap_or_else(PoisonError::into_inner));
+        *response.body_mut() = take(&mut body.lock());
     }
     response
 }

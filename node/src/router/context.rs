@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::mem::take;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use axum::body::Body;
 use axum::extract::{
@@ -21,6 +20,7 @@ use hyper::http::request::Parts;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::Blob;
+use swimring_runtime::lock::Lock;
 use swimring_runtime::telemetry::trace;
 use tower::{ServiceExt, service_fn};
 
@@ -146,7 +146,7 @@ fn fill_in(pattern: &str, parameters: &RawPathParams) -> String {
 
 /// For each pattern, a router that responds with the extensions that axum gives to a service that is nested there.
 #[derive(Default)]
-pub(super) struct NestedRouters(Mutex<BTreeMap<String, Router>>);
+pub(super) struct NestedRouters(Lock<BTreeMap<String, Router>>);
 
 impl NestedRouters {
     fn extensions(&self, nesting: &Nesting) -> Option<Extensions> {
@@ -157,7 +157,7 @@ impl NestedRouters {
     }
 
     fn router(&self, pattern: &str) -> Router {
-        let mut routers = self.lock();
+        let mut routers = self.0.lock();
         if let Some(router) = routers.get(pattern) {
             return router.clone();
         }
@@ -167,9 +167,5 @@ impl NestedRouters {
             routers.insert(pattern.to_owned(), router.clone());
         }
         router
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Router>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,12 +1,12 @@
 //! The limits of WebSockets and event streams, which are too high to reach through the API in a short test.
 
 use std::convert::Infallible;
-use std::sync::Mutex;
 
 use axum::body::Body;
 use axum::routing::get;
 use bytes::Bytes;
 use hyper::{Request, StatusCode};
+use swimring_runtime::lock::Lock;
 use tower::ServiceExt;
 
 use super::*;
@@ -20,7 +20,7 @@ struct Instance {
 }
 
 async fn start(sim: &Sim) -> Instance {
-    let started = Arc::new(Mutex::new(None));
+    let started = Arc::new(Lock::new(None));
     let slot = Arc::clone(&started);
     sim.start_with(1, move |builder| {
         let slot = Arc::clone(&slot);
@@ -30,12 +30,12 @@ async fn start(sim: &Sim) -> Instance {
             let node = builder.http_service(&service).start().await?;
             let app = service.wrap(&node, Router::new().route("/{key}", get(endless)));
             let wrapped = service.slot.wrapped().await.unwrap();
-            *slot.lock().unwrap() = Some(Instance { app, wrapped });
+            *slot.lock() = Some(Instance { app, wrapped });
             Ok(node)
         }
     })
     .await;
-    started.lock().unwrap().take().unwrap()
+    started.lock().take().unwrap()
 }
 
 /// Leaves one of the permits that `limit` picks, of the node that accepts the requests or of their owner.

@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::service::{Service, service_fn};
 use hyper::{Request, Response};
 use hyper_util::service::TowerToHyperService;
+use swimring_runtime::lock::Lock;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -25,7 +26,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// Whether a request is being answered on a connection, and how long the connection has been idle.
 #[derive(Clone, Debug)]
-pub(crate) struct Usage(Arc<Mutex<State>>);
+pub(crate) struct Usage(Arc<Lock<State>>);
 
 #[derive(Debug)]
 struct State {
@@ -47,11 +48,11 @@ impl State {
 impl Usage {
     /// Makes the state of a new connection.
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Mutex::new(State { is_answering: false, has_answered: false, idle_since: Instant::now() })))
+        Self(Arc::new(Lock::new(State { is_answering: false, has_answered: false, idle_since: Instant::now() })))
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Wraps `router` to track when requests are answered.

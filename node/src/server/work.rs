@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
@@ -14,6 +14,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get};
 use serde::{Deserialize, Serialize};
+use swimring_runtime::lock::Lock;
 use swimring_runtime::work::{Assignment, InvalidWork, Offer, Runner, WorkSettings};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -84,18 +85,14 @@ impl Event {
 struct Clients {
     node: Swimring,
     /// By the name of their work.
-    offers: Mutex<BTreeMap<String, Offer>>,
+    offers: Lock<BTreeMap<String, Offer>>,
     /// Where the end of each run is awaited.
-    runs: Mutex<BTreeMap<u64, oneshot::Sender<Result<(), String>>>>,
+    runs: Lock<BTreeMap<u64, oneshot::Sender<Result<(), String>>>>,
     last_run: AtomicU64,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 pub(super) fn router(node: Swimring) -> Router {
-    let clients = Clients { node, offers: Mutex::default(), runs: Mutex::default(), last_run: AtomicU64::new(0) };
+    let clients = Clients { node, offers: Lock::default(), runs: Lock::default(), last_run: AtomicU64::new(0) };
     Router::new()
         .route("/work/{name}", get(offer).delete(withdraw))
         .route("/runs/{run}", delete(end_run))
@@ -128,7 +125,7 @@ async fn offer(
 }
 
 async fn withdraw(State(clients): State<Arc<Clients>>, Path(name): Path<String>) -> Response {
-    match lock(&clients.offers).get(&name).filter(|offer| !offer.is_withdrawn()) {
+    match clients.offers.lock().get(&name).filter(|offer| !offer.is_withdrawn()) {
         Some(offer) => {
             offer.withdraw();
             StatusCode::NO_CONTENT.into_response()
@@ -144,7 +141,7 @@ struct EndQuery {
 }
 
 async fn end_run(State(clients): State<Arc<Clients>>, Path(run): Path<u64>, Query(query): Query<EndQuery>) -> Response {
-    match lock(&clients.runs).remove(&run) {
+    match clients.runs.lock().remove(&run) {
         Some(ended) => {
             // This fails only if the node has ended.
             _ = ended.send(query.failure.map_or(Ok(()), Err));
@@ -170,7 +167,7 @@ impl Clients {
         let _is_gone_on_drop = gone.drop_guard();
         let offer = self.node.host.work().offer(settings, runner, withdrawing).await?;
 
-        let mut offers = lock(&self.offers);
+        let mut offers = self.offers.lock();
         offers.retain(|_, offer| !offer.is_withdrawn());
         offers.insert(name, offer.clone());
         Ok(EventStream { node: self.node.clone(), events, offer, _is_gone_on_drop })
@@ -208,7 +205,7 @@ impl Client {
         }
         let run = self.clients.last_run.fetch_add(1, Ordering::Relaxed) + 1;
         let (report, ended) = oneshot::channel();
-        lock(&self.clients.runs).insert(run, report);
+        self.clients.runs.lock().insert(run, report);
         let Assignment { shard, shards, fence, .. } = assignment;
         self.tell(Event::Start(Run { run, shard, shards, fence, due_ms: due.map(|due| due.as_millis() as u64) }));
 
@@ -231,7 +228,7 @@ impl Client {
             () = is_gone => None,
             () = pass_on_orders => None,
         };
-        lock(&self.clients.runs).remove(&run);
+        self.clients.runs.lock().remove(&run);
         result.filter(|_| assignment.is_valid())
     }
 

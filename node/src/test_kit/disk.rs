@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 
+use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::system::{SaveDirectory, StateDirectory};
 
 /// How the disk of a node fails when it saves values.
@@ -19,7 +20,7 @@ pub enum DiskFault {
 
 /// The files of one node. Clones are the same disk.
 #[derive(Clone, Debug, Default)]
-pub struct Disk(Arc<Mutex<Content>>);
+pub struct Disk(Arc<Lock<Content>>);
 
 #[derive(Debug, Default)]
 struct Content {
@@ -32,47 +33,43 @@ struct Content {
 }
 
 impl Disk {
-    fn lock(&self) -> MutexGuard<'_, Content> {
-        self.0.lock().expect("nothing panics while it holds the lock")
-    }
-
     /// Another disk with the same files.
     pub fn copy(&self) -> Self {
-        Self(Arc::new(Mutex::new(Content { files: self.lock().files.clone(), ..Content::default() })))
+        Self(Arc::new(Lock::new(Content { files: self.0.lock().files.clone(), ..Content::default() })))
     }
 
     pub(super) fn set_fault(&self, fault: Option<DiskFault>) {
-        self.lock().fault = fault;
+        self.0.lock().fault = fault;
     }
 
     /// Lets `change` have the files with saved values.
     pub(super) fn change_saved(&self, change: impl FnOnce(Vec<&mut Vec<u8>>)) {
         let is_saved = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "values");
-        change(self.lock().files.iter_mut().filter(|(path, _)| is_saved(path)).map(|(_, bytes)| bytes).collect());
+        change(self.0.lock().files.iter_mut().filter(|(path, _)| is_saved(path)).map(|(_, bytes)| bytes).collect());
     }
 
     pub(super) fn saved_files(&self) -> BTreeMap<String, Vec<u8>> {
-        let content = self.lock();
+        let content = self.0.lock();
         let name_of = |path: &Path| Some(path.strip_prefix(content.saved_in.as_ref()?).ok()?.to_str()?.to_owned());
         content.files.iter().filter_map(|(path, bytes)| Some((name_of(path)?, bytes.clone()))).collect()
     }
 
     pub(super) fn replace_saved_files(&self, files: BTreeMap<String, Vec<u8>>) {
-        let saved_in = self.lock().saved_in.clone();
+        let saved_in = self.0.lock().saved_in.clone();
         let directory = saved_in.expect("the node has saved values on this disk");
-        let mut content = self.lock();
+        let mut content = self.0.lock();
         content.files.retain(|path, _| !path.starts_with(&directory));
         content.files.extend(files.into_iter().map(|(name, bytes)| (directory.join(name), bytes)));
     }
 
     /// Like [`open`](Self::open), for the directory with the saved values.
     pub(super) fn open_saved(&self, directory: &Path) -> io::Result<OpenDirectory> {
-        self.lock().saved_in = Some(directory.into());
+        self.0.lock().saved_in = Some(directory.into());
         self.open(directory)
     }
 
     pub(super) fn open(&self, directory: &Path) -> io::Result<OpenDirectory> {
-        let mut content = self.lock();
+        let mut content = self.0.lock();
         if content.open.iter().any(|open| open == directory) {
             return Err(io::Error::new(io::ErrorKind::WouldBlock, "another running node uses it"));
         }
@@ -89,16 +86,16 @@ pub(super) struct OpenDirectory {
 
 impl StateDirectory for OpenDirectory {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        self.disk.lock().files.get(&self.path.join(name)).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.disk.0.lock().files.get(&self.path.join(name)).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        self.disk.lock().files.insert(self.path.join(name), bytes.into());
+        self.disk.0.lock().files.insert(self.path.join(name), bytes.into());
         Ok(())
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut content = self.disk.lock();
+        let mut content = self.disk.0.lock();
         let bytes = content.files.remove(&self.path.join(from)).ok_or(io::ErrorKind::NotFound)?;
         content.files.insert(self.path.join(to), bytes);
         Ok(())
@@ -107,7 +104,7 @@ impl StateDirectory for OpenDirectory {
 
 impl OpenDirectory {
     fn writable(&self) -> io::Result<MutexGuard<'_, Content>> {
-        let content = self.disk.lock();
+        let content = self.disk.0.lock();
         if content.fault == Some(DiskFault::ReadOnly) {
             return Err(io::ErrorKind::ReadOnlyFilesystem.into());
         }
@@ -117,7 +114,7 @@ impl OpenDirectory {
 
 impl SaveDirectory for OpenDirectory {
     fn list(&self) -> io::Result<Vec<String>> {
-        let content = self.disk.lock();
+        let content = self.disk.0.lock();
         Ok(content.files.keys().filter_map(|path| Some(path.strip_prefix(&self.path).ok()?.to_str()?.into())).collect())
     }
 
@@ -150,6 +147,6 @@ impl SaveDirectory for OpenDirectory {
 
 impl Drop for OpenDirectory {
     fn drop(&mut self) {
-        self.disk.lock().open.retain(|open| *open != self.path);
+        self.disk.0.lock().open.retain(|open| *open != self.path);
     }
 }

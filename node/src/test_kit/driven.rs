@@ -5,7 +5,7 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use futures_util::task::AtomicWaker;
 use swimring_membership::{Name, Rng};
 use swimring_proto::compat::survey::Situation;
 use swimring_proto::diagnosis::Problem;
+use swimring_runtime::lock::Lock;
 use tokio::runtime::Runtime;
 
 use super::host::Clock;
@@ -77,7 +78,7 @@ impl Process {
             network: network.clone(),
             clock: Clock::new(&runtime, now),
             quic_runtime: Arc::new(quinn::TokioRuntime),
-            random: Mutex::new(machine.random),
+            random: Lock::new(machine.random),
             disk: machine.disk,
             ahead_ms: Arc::default(),
         };

@@ -4,11 +4,12 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
+use swimring_runtime::lock::Lock;
 use tokio::runtime::{Handle, Runtime};
 use tokio::time::{Instant, advance, sleep_until};
 
@@ -125,20 +126,20 @@ pub(super) struct Test<'a> {
 /// Wakes the runtime of the test, and notes that it is the test that was woken.
 struct Alarm {
     rang: AtomicBool,
-    runtime: Mutex<Waker>,
+    runtime: Lock<Waker>,
 }
 
 impl<'a> Test<'a> {
     pub(super) fn new(future: Pin<&'a mut dyn Future<Output = ()>>) -> Self {
         Self {
             future,
-            alarm: Arc::new(Alarm { rang: AtomicBool::new(true), runtime: Mutex::new(Waker::noop().clone()) }),
+            alarm: Arc::new(Alarm { rang: AtomicBool::new(true), runtime: Lock::new(Waker::noop().clone()) }),
         }
     }
 
     /// `None` if it was not woken.
     fn poll(&mut self, context: &Context<'_>) -> Option<Poll<()>> {
-        self.alarm.runtime.lock().expect("nothing panics while it holds the lock").clone_from(context.waker());
+        self.alarm.runtime.lock().clone_from(context.waker());
         let rang = self.alarm.rang.swap(false, Ordering::Relaxed);
         rang.then(|| self.future.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(&self.alarm)))))
     }
@@ -147,6 +148,6 @@ impl<'a> Test<'a> {
 impl Wake for Alarm {
     fn wake(self: Arc<Self>) {
         self.rang.store(true, Ordering::Relaxed);
-        self.runtime.lock().expect("nothing panics while it holds the lock").wake_by_ref();
+        self.runtime.lock().wake_by_ref();
     }
 }

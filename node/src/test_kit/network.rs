@@ -8,13 +8,14 @@ use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use swimring_membership::Rng;
+use swimring_runtime::lock::Lock;
 
 use super::host::Clock;
 use super::router::{Ends, Router};
@@ -81,7 +82,7 @@ pub struct Datagram {
 
 /// What has arrived at a socket and was not read yet.
 #[derive(Default)]
-struct Inbox(Mutex<Arrived>);
+struct Inbox(Lock<Arrived>);
 
 #[derive(Default)]
 struct Arrived {
@@ -91,11 +92,11 @@ struct Arrived {
 
 /// The network. Clones are the same one.
 #[derive(Clone)]
-pub(super) struct Network(Arc<Mutex<State>>);
+pub(super) struct Network(Arc<Lock<State>>);
 
 impl Network {
     pub(super) fn new(random: Rng, trace: Trace) -> Self {
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Lock::new(State {
             sockets: BTreeMap::new(),
             routes: BTreeMap::new(),
             routers: BTreeMap::new(),
@@ -113,34 +114,30 @@ impl Network {
     /// A network that carries nothing itself, and only has the sockets of one process.
     pub(super) fn with_outbox() -> Self {
         let network = Self::new(Rng::new(0), Trace::default());
-        network.lock().outbox = Some(Vec::new());
+        network.0.lock().outbox = Some(Vec::new());
         network
     }
 
     pub(super) fn take_outbox(&self) -> Vec<Datagram> {
-        self.lock().outbox.as_mut().map(std::mem::take).unwrap_or_default()
+        self.0.lock().outbox.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Puts a datagram into its socket at once.
     pub(super) fn receive(&self, datagram: Datagram) {
-        let Some(inbox) = self.lock().sockets.get(&datagram.to).cloned() else { return };
-        let mut arrived = inbox.0.lock().expect("nothing panics while it holds the lock");
+        let Some(inbox) = self.0.lock().sockets.get(&datagram.to).cloned() else { return };
+        let mut arrived = inbox.0.lock();
         arrived.datagrams.push_back(datagram);
         if let Some(reader) = arrived.reader.take() {
             reader.wake();
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("nothing panics while it holds the lock")
-    }
-
     pub(super) fn set_latency(&self, latency: Range<Duration>) {
-        self.lock().latency = latency;
+        self.0.lock().latency = latency;
     }
 
     pub(super) fn set_loss(&self, loss_ppm: u32) {
-        self.lock().loss_ppm = loss_ppm;
+        self.0.lock().loss_ppm = loss_ppm;
     }
 
     /// Sets the latency from one node to another.
@@ -165,16 +162,16 @@ impl Network {
 
     /// Puts a router without mappings in front of a node.
     pub(super) fn set_router(&self, number: usize, lifetime: Duration) {
-        self.lock().routers.insert(address_of(number), Router::new(lifetime));
+        self.0.lock().routers.insert(address_of(number), Router::new(lifetime));
     }
 
     fn change(&self, from: usize, to: usize, change: impl FnOnce(&mut Route)) {
-        change(self.lock().routes.entry((address_of(from), address_of(to))).or_default());
+        change(self.0.lock().routes.entry((address_of(from), address_of(to))).or_default());
     }
 
     /// Ends all cuts and losses. Latencies stay.
     pub(super) fn heal(&self) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.loss_ppm = 0;
         for route in state.routes.values_mut() {
             *route = Route { latency: route.latency.take(), ..Route::default() };
@@ -183,23 +180,23 @@ impl Network {
 
     /// Whether datagrams get from one node to another.
     pub(super) fn connects(&self, from: usize, to: usize) -> bool {
-        !self.lock().routes.get(&(address_of(from), address_of(to))).is_some_and(|route| route.is_cut)
+        !self.0.lock().routes.get(&(address_of(from), address_of(to))).is_some_and(|route| route.is_cut)
     }
 
     /// Removes the sockets of a node that was killed. What is in flight from it still arrives.
     pub(super) fn unplug(&self, number: usize) {
         let address = address_of(number);
-        self.lock().sockets.retain(|socket, _| socket.ip() != address);
+        self.0.lock().sockets.retain(|socket, _| socket.ip() != address);
     }
 
     /// Hands over everything that has arrived by `now`. Returns whether anything was or is in flight.
     pub(super) fn deliver(&self, now: Duration) -> bool {
         let mut readers = BTreeSet::new();
         let mut woken: Vec<Waker> = Vec::new();
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         while let Some(first) = state.in_flight.first_entry().filter(|first| first.key().0 <= now) {
             let InFlight { to, datagram } = first.remove();
-            let mut arrived = to.0.lock().expect("nothing panics while it holds the lock");
+            let mut arrived = to.0.lock();
             arrived.datagrams.push_back(datagram);
             if readers.insert(Arc::as_ptr(&to) as usize) {
                 woken.extend(arrived.reader.take());
@@ -215,7 +212,7 @@ impl Network {
 
     /// What was sent so far.
     pub(super) fn take_trace(&self) -> Trace {
-        std::mem::take(&mut self.lock().trace)
+        std::mem::take(&mut self.0.lock().trace)
     }
 
     /// Binds a socket of the node at `host`.
@@ -223,7 +220,7 @@ impl Network {
         if !address.ip().is_unspecified() && address.ip() != host {
             return Err(io::ErrorKind::AddrNotAvailable.into());
         }
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let port = match address.port() {
             0 => {
                 state.next_port += 1;
@@ -243,7 +240,7 @@ impl Network {
     fn send(&self, socket: &SimulatedSocket, to: SocketAddr, bytes: &[u8]) {
         let now = socket.clock.now();
         let from = socket.address;
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let state = &mut *state;
         if let Some(outbox) = &mut state.outbox {
             return outbox.push(Datagram { from, to, bytes: bytes.to_vec() });
@@ -295,7 +292,7 @@ impl fmt::Debug for SimulatedSocket {
 
 impl Drop for SimulatedSocket {
     fn drop(&mut self) {
-        let mut state = self.network.lock();
+        let mut state = self.network.0.lock();
         if state.sockets.get(&self.address).is_some_and(|inbox| Arc::ptr_eq(inbox, &self.inbox)) {
             state.sockets.remove(&self.address);
         }
@@ -330,7 +327,7 @@ impl AsyncUdpSocket for SimulatedSocket {
         buffers: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let mut arrived = self.inbox.0.lock().expect("nothing panics while it holds the lock");
+        let mut arrived = self.inbox.0.lock();
         let mut count = 0;
         for (buffer, meta) in buffers.iter_mut().zip(metas) {
             let Some(Datagram { from, bytes, .. }) = arrived.datagrams.pop_front() else { break };

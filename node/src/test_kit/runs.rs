@@ -1,7 +1,9 @@
 //! Records what an application has done, to find what it did more than once.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
+
+use swimring_runtime::lock::Lock;
 
 /// Counts how often something ran. Give a clone to the application, which calls [`note`](Self::note) where it has an effect.
 ///
@@ -13,16 +15,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// payments.assert_at_most_once();
 /// ```
 #[derive(Clone, Debug, Default)]
-pub struct Runs(Arc<Mutex<BTreeMap<String, u64>>>);
+pub struct Runs(Arc<Lock<BTreeMap<String, u64>>>);
 
 impl Runs {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.0.lock().expect("nothing panics while it holds the lock")
-    }
-
     /// Notes that `what` has run. Returns how often it has run.
     pub fn note(&self, what: impl Into<String>) -> u64 {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let count = all.entry(what.into()).or_default();
         *count += 1;
         *count
@@ -30,12 +28,12 @@ impl Runs {
 
     /// How often `what` has run.
     pub fn count(&self, what: &str) -> u64 {
-        self.lock().get(what).copied().unwrap_or_default()
+        self.0.lock().get(what).copied().unwrap_or_default()
     }
 
     /// Everything that has run, in order, and how often.
     pub fn all(&self) -> Vec<(String, u64)> {
-        self.lock().iter().map(|(what, count)| (what.clone(), *count)).collect()
+        self.0.lock().iter().map(|(what, count)| (what.clone(), *count)).collect()
     }
 
     /// Checks that nothing was repeated.

@@ -372,7 +372,7 @@ impl Sim {
 
     /// Random numbers from the seed of the test, for its own decisions.
     pub fn random(&self) -> Rng {
-        let mut random = self.0.random.lock().expect("nothing panics while it holds the lock");
+        let mut random = self.0.random.lock();
         Rng::new(random.next_u64())
     }
 

@@ -3,11 +3,12 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use swimring_membership::{Instant, Name, Rng};
+use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::identity::{Identity, IdentityError};
 use swimring_runtime::transport::simulated_identity::identity_of;
 use swimring_runtime::transport::system::{Resolving, SaveDirectory, Socket, StateDirectory, System};
@@ -28,16 +29,10 @@ pub(super) struct SimulatedSystem {
     pub(super) network: Network,
     pub(super) clock: Clock,
     pub(super) quic_runtime: Arc<dyn quinn::Runtime>,
-    pub(super) random: Mutex<Rng>,
+    pub(super) random: Lock<Rng>,
     pub(super) disk: Disk,
     /// How many milliseconds the time of day is ahead of the right one.
     pub(super) ahead_ms: Arc<AtomicI64>,
-}
-
-impl SimulatedSystem {
-    fn draw(&self) -> MutexGuard<'_, Rng> {
-        self.random.lock().expect("nothing panics while it holds the lock")
-    }
 }
 
 impl System for SimulatedSystem {
@@ -55,7 +50,7 @@ impl System for SimulatedSystem {
     }
 
     fn seed(&self) -> u64 {
-        self.draw().next_u64()
+        self.random.lock().next_u64()
     }
 
     fn time_of_day(&self) -> Duration {
@@ -66,7 +61,7 @@ impl System for SimulatedSystem {
     }
 
     fn random(&self, bytes: &mut [u8]) {
-        let mut random = self.draw();
+        let mut random = self.random.lock();
         for part in bytes.chunks_mut(8) {
             part.copy_from_slice(&random.next_u64().to_le_bytes()[..part.len()]);
         }

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use swimring_membership::Rng;
+use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::simulated_identity::{cluster, name_of, token_of};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -60,8 +61,8 @@ pub(super) struct Running {
 pub(super) struct Shared {
     pub(super) seed: u64,
     pub(super) network: Network,
-    pub(super) random: Mutex<Rng>,
-    state: Mutex<State>,
+    pub(super) random: Lock<Rng>,
+    state: Lock<State>,
 }
 
 #[derive(Default)]
@@ -96,11 +97,11 @@ impl Shared {
     pub(super) fn new(seed: u64, trace: Trace) -> Arc<Self> {
         let random = Rng::new(seed);
         let network = Network::new(random.fork(1), trace);
-        Arc::new(Self { seed, network, random: Mutex::new(random.fork(2)), state: Mutex::default() })
+        Arc::new(Self { seed, network, random: Lock::new(random.fork(2)), state: Lock::default() })
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics while it holds the lock")
+        self.state.lock()
     }
 }
 
@@ -212,7 +213,7 @@ impl World {
             network: self.shared.network.clone(),
             clock: host.clock().clone(),
             quic_runtime: Arc::new(QuicRuntime),
-            random: Mutex::new(random),
+            random: Lock::new(random),
             disk: slot.disk.clone(),
             ahead_ms: Arc::clone(&slot.ahead_ms),
         };

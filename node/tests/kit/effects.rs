@@ -1,11 +1,12 @@
 //! Effects and messages: the application that these tests share.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring::test_kit::Sim;
 use swimring::{Builder, DeclaredMap, Effect, Failed, MapError, MapOf, Method};
+use swimring_runtime::lock::Lock;
 use tokio::time::sleep;
 
 mod declared;
@@ -45,7 +46,7 @@ enum Act {
 
 /// What the effects change.
 #[derive(Clone, Default)]
-struct Service(Arc<Mutex<ServiceState>>);
+struct Service(Arc<Lock<ServiceState>>);
 
 #[derive(Default)]
 struct ServiceState {
@@ -61,7 +62,7 @@ struct ServiceState {
 
 impl Service {
     fn state(&self) -> MutexGuard<'_, ServiceState> {
-        self.0.lock().expect("nothing panics under the lock")
+        self.0.lock()
     }
 
     /// The arguments of all attempts, sorted.

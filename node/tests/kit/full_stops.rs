@@ -1,13 +1,14 @@
 //! All nodes that save stop while clients write, or start again as a different cluster.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use swimring::test_kit::Sim;
 use swimring::{Copies, Map, Store, StoreLimits};
+use swimring_runtime::lock::Lock;
 use tokio::time::sleep;
 
 use crate::saving::saving;
@@ -38,7 +39,7 @@ struct AcknowledgedWrite {
 
 /// A task on each node that writes new keys until its process ends.
 #[derive(Clone, Default)]
-struct Writers(Arc<Mutex<Vec<AcknowledgedWrite>>>);
+struct Writers(Arc<Lock<Vec<AcknowledgedWrite>>>);
 
 impl Writers {
     /// Starts the nodes, and lets them write for a few seconds.
@@ -58,7 +59,7 @@ impl Writers {
             let key = format!("n{node}.{number}");
             if map.put(&key, &number).await.is_ok() {
                 let write = AcknowledgedWrite { key, at: sim.elapsed() };
-                self.0.lock().expect("nothing panics under the lock").push(write);
+                self.0.lock().push(write);
             }
             sleep(SECOND / 10).await;
         }
@@ -66,7 +67,7 @@ impl Writers {
 
     /// Expects the cluster to have every write that was acknowledged up to the time `until`.
     async fn assert_kept(&self, sim: &Sim, until: Duration) {
-        let mut writes = self.0.lock().expect("nothing panics under the lock").clone();
+        let mut writes = self.0.lock().clone();
         writes.retain(|write| write.at <= until);
         assert!(writes.len() >= 50, "only {} writes were acknowledged", writes.len());
         for AcknowledgedWrite { key, at } in writes {

@@ -1,6 +1,6 @@
 //! What becomes of calls when a node closes, leaves, or gives up its keys.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use swimring::server::kv::{ABSENT, Command, FOUND, Store};
 use swimring::test_kit::Sim;
 use swimring::{CallRequest, NodeId, Outcome, Request, ServiceError, Swimring, handler};
+use swimring_runtime::lock::Lock;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
@@ -56,7 +57,7 @@ fn hundreds_of_idempotent_calls_are_retried_on_the_successor_of_a_dead_owner() {
 /// Starts two nodes whose service `kv` holds each call with the body `held` until `gate` has a permit. The receiver announces those calls.
 async fn start_behind_gate(sim: &Sim, held: Bytes, gate: &Arc<Semaphore>) -> (Pair, mpsc::UnboundedReceiver<()>) {
     let (started, starts) = mpsc::unbounded_channel();
-    let stores = Arc::new(Mutex::new(Vec::new()));
+    let stores = Arc::new(Lock::new(Vec::new()));
     let behind = Arc::clone(gate);
     let made = Arc::clone(&stores);
     let pair = Pair::start(sim, move |builder| {
@@ -64,7 +65,7 @@ async fn start_behind_gate(sim: &Sim, held: Bytes, gate: &Arc<Semaphore>) -> (Pa
         let gate = Arc::clone(&behind);
         let held = held.clone();
         let store = Store::default();
-        made.lock().expect("no thread panics").push(store.clone());
+        made.lock().push(store.clone());
         let store_behind_gate = handler(move |request: Request| {
             let is_held = request.body == held;
             let started = started.clone();
@@ -81,7 +82,7 @@ async fn start_behind_gate(sim: &Sim, held: Bytes, gate: &Arc<Semaphore>) -> (Pa
         builder.service("kv", store_behind_gate)
     })
     .await;
-    let stores = stores.lock().expect("no thread panics").clone();
+    let stores = stores.lock().clone();
     sim.spawn_on(0, stores[0].clone().follow(pair.one.clone()));
     sim.spawn_on(1, stores[1].clone().follow(pair.two.clone()));
     (pair, starts)
@@ -136,18 +137,18 @@ fn a_write_that_its_owner_has_accepted_before_a_pause_does_not_replace_a_later_o
 #[test]
 fn a_second_store_of_a_node_drops_the_values_whose_keys_move_away() {
     crate::seeds(0..3).run(async |sim| {
-        let stores = Arc::new(Mutex::new(Vec::new()));
+        let stores = Arc::new(Lock::new(Vec::new()));
         let made = Arc::clone(&stores);
         let pair = Pair::start(&sim, move |mut builder| {
             for name in ["kv", "second"] {
                 let store = Store::default();
-                made.lock().expect("no thread panics").push(store.clone());
+                made.lock().push(store.clone());
                 builder = builder.service(name, handler(move |request| store.clone().serve(request)));
             }
             builder
         })
         .await;
-        let stores = stores.lock().expect("no thread panics").clone();
+        let stores = stores.lock().clone();
         for (number, store) in stores.into_iter().enumerate() {
             let node = if number < 2 { &pair.one } else { &pair.two };
             sim.spawn_on(number / 2, store.follow(node.clone()));

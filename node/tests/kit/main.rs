@@ -36,11 +36,12 @@ mod values;
 mod work;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use swimring::test_kit::{self, Seeds, Sim};
 use swimring::{Builder, Copies, Map, Store};
+use swimring_runtime::lock::Lock;
 
 /// Denies all panics, because a bug of a node can also panic in `std` or in a library. A handler that panics on purpose
 /// calls `resume_unwind`, which the kit does not see.
@@ -54,7 +55,7 @@ fn app(builder: Builder) -> Builder {
 
 /// The store of the latest process of each node.
 #[derive(Clone, Default)]
-struct Stores(Arc<Mutex<BTreeMap<usize, Store>>>);
+struct Stores(Arc<Lock<BTreeMap<usize, Store>>>);
 
 impl Stores {
     async fn start(sim: &Sim, count: usize, new: fn() -> Store) -> Self {
@@ -62,7 +63,7 @@ impl Stores {
         let made = stores.clone();
         let app = move |number, builder: Builder| {
             let store = new();
-            made.0.lock().expect("nothing panics under the lock").insert(number, store.clone());
+            made.0.lock().insert(number, store.clone());
             builder.store(store)
         };
         sim.launch(count, app).await;
@@ -71,7 +72,7 @@ impl Stores {
     }
 
     fn of(&self, number: usize) -> Store {
-        self.0.lock().expect("nothing panics under the lock")[&number].clone()
+        self.0.lock()[&number].clone()
     }
 }
 

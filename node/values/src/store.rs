@@ -16,6 +16,7 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::retries::{Retries, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, Calls, Cork};
+use swimring_runtime::lock::Lock;
 use swimring_runtime::majority::MajorityState;
 use swimring_runtime::service::{HandlerError, Request};
 use swimring_runtime::telemetry::event_log::EventLog;
@@ -80,7 +81,7 @@ impl RefUnwindSafe for Store {}
 struct Shared {
     limits: StoreLimits,
     copies: u8,
-    settings: Mutex<Settings>,
+    settings: Lock<Settings>,
     held: Mutex<Held>,
     /// Whether all members know sets, sorted sets, and the commands that came with them.
     has_collections: AtomicBool,
@@ -148,7 +149,7 @@ impl Store {
         Self(Arc::new(Shared {
             limits,
             copies,
-            settings: Mutex::default(),
+            settings: Lock::default(),
             held: Mutex::default(),
             has_collections: AtomicBool::new(false),
             awaits_nodes: AtomicBool::new(false),
@@ -203,7 +204,7 @@ impl Store {
     }
 
     fn settings(&self) -> MutexGuard<'_, Settings> {
-        self.0.settings.lock().expect("nothing panics while it holds the lock")
+        self.0.settings.lock()
     }
 
     /// Looks at the entries, if there are any.

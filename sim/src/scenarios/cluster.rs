@@ -1,11 +1,12 @@
 //! The nodes of a scenario, and what their stores tell an operator.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use swimring::test_kit::Sim;
 use swimring::{Builder, Store};
+use swimring_runtime::lock::Lock;
 use tokio::time::sleep;
 
 use super::MILLISECOND;
@@ -18,7 +19,7 @@ const ARCS_LOG2: u32 = 10;
 pub(super) struct Cluster {
     pub(super) sim: Sim,
     /// The store of each process that has ever started, with the number of its node.
-    stores: Arc<Mutex<Vec<(usize, Store)>>>,
+    stores: Arc<Lock<Vec<(usize, Store)>>>,
 }
 
 impl Cluster {
@@ -28,13 +29,13 @@ impl Cluster {
 
     /// Gives a starting node its store.
     pub(super) fn equip(&self, node: usize, builder: Builder, store: Store) -> Builder {
-        lock(&self.stores).push((node, store.clone()));
+        self.stores.lock().push((node, store.clone()));
         builder.arcs_log2(ARCS_LOG2).store(store)
     }
 
     /// The stores of the running processes.
     pub(super) fn stores(&self) -> Vec<Store> {
-        let all = lock(&self.stores);
+        let all = self.stores.lock();
         let latest = |node| all.iter().rfind(|(of, _)| *of == node).map(|(_, store)| store.clone());
         self.sim.numbers().into_iter().filter_map(latest).collect()
     }
@@ -46,12 +47,12 @@ impl Cluster {
 
     /// The lost writes that all processes have counted, also those that have ended.
     pub(super) fn lost_writes(&self) -> u64 {
-        lock(&self.stores).iter().map(|(_, store)| store.lost_writes()).sum()
+        self.stores.lock().iter().map(|(_, store)| store.lost_writes()).sum()
     }
 
     /// The nodes at which any process has dropped tombstones of deletions which a missing member needed.
     pub(super) fn nodes_that_dropped_tombstones(&self) -> Vec<usize> {
-        let all = lock(&self.stores);
+        let all = self.stores.lock();
         all.iter().filter(|(_, store)| store.dropped_tombstones().deletions > 0).map(|(node, _)| *node).collect()
     }
 
@@ -68,8 +69,4 @@ impl Cluster {
         }
         is_true()
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

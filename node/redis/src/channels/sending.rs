@@ -1,7 +1,7 @@
 //! Sends messages to the subscribers of all nodes. A member that does not answer delays only its own messages.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::interest::{Grant, Summary};
-use super::{Bucket, Channels, Kind, Outboxes, PubSubRequest, PubSubResponse, SERVICE};
+use super::{Bucket, Channels, Kind, PubSubRequest, PubSubResponse, SERVICE};
 use crate::commands::outbox::{LATE_AFTER, Outbox};
 use crate::counts;
 use crate::service::ask;
@@ -39,10 +39,6 @@ pub(super) struct QueuedMessage {
 }
 
 impl Channels {
-    fn outboxes(&self) -> MutexGuard<'_, Outboxes> {
-        self.outboxes.lock().expect("nothing panics while it holds the lock")
-    }
-
     /// Sends a message. Returns how many subscribers have got it, without those at members that are late.
     pub(crate) async fn publish(self: &Arc<Self>, calls: &Arc<Calls>, message: Message) -> u64 {
         let (mut receivers, answers) = self.send(calls, message);
@@ -65,10 +61,10 @@ impl Channels {
         let me = view.me().node;
         let bucket = Bucket::of(message.kind, calls.hash(&message.name));
         let others = view.members().filter(|member| member.state.is_present() && member.record.id() != me);
-        let audiences = self.audiences();
+        let audiences = self.audiences.lock();
         let members = others.filter(|member| audiences.may_want(now, member.record.instance(), message.kind, bucket));
         let mut answers = Vec::new();
-        let mut outboxes = self.outboxes();
+        let mut outboxes = self.outboxes.lock();
         for member in members.map(|member| member.record.id()) {
             let (sender, answer) = oneshot::channel();
             let outbox = outboxes.entry(member).or_insert_with(|| {
@@ -100,7 +96,7 @@ impl Channels {
 
     /// Takes the next messages for a member, or removes its outbox if there are none.
     fn next_batch(&self, calls: &Calls, member: NodeId) -> Option<Vec<QueuedMessage>> {
-        let mut outboxes = self.outboxes();
+        let mut outboxes = self.outboxes.lock();
         let batch = outboxes.get_mut(&member)?.take(calls.clock.now());
         if batch.is_empty() {
             outboxes.remove(&member);
@@ -134,7 +130,7 @@ impl Channels {
         let Some(process) = calls.view().member(member).map(|member| member.record.instance()) else {
             return Some(Vec::new());
         };
-        let wants_summary = self.audiences().begin_request(calls.clock.now(), process);
+        let wants_summary = self.audiences.lock().begin_request(calls.clock.now(), process);
         let body = match ask(calls, member, SERVICE, false, encode(&(request, wants_summary))).await {
             Some(Outcome::Executed(_)) => return None,
             Some(Outcome::Ok(body)) => body,
@@ -142,14 +138,14 @@ impl Channels {
         };
         let (response, appended): (PubSubResponse, _) = codec::decode_long_prefix(&body).unwrap_or_default();
         if let Ok(Some(summary)) = codec::decode_long::<Option<Summary>>(appended) {
-            self.audiences().note_summary(process, summary);
+            self.audiences.lock().note_summary(process, summary);
         }
         Some(response.counts)
     }
 
     /// Waits until no member holds back messages for these buckets.
     pub(crate) async fn announce(&self, calls: &Arc<Calls>, buckets: &BTreeSet<Bucket>) {
-        let outdated = self.interest().to_revoke(calls.clock.now(), buckets);
+        let outdated = self.interest.lock().to_revoke(calls.clock.now(), buckets);
         join_all(outdated.into_iter().map(|grant| self.revoke(calls, grant))).await;
     }
 
@@ -157,7 +153,7 @@ impl Channels {
     async fn revoke(&self, calls: &Arc<Calls>, grant: Grant) {
         tokio::select! {
             biased;
-            () = ask_to_revoke(calls, grant) => self.interest().note_revoked(grant),
+            () = ask_to_revoke(calls, grant) => self.interest.lock().note_revoked(grant),
             () = calls.clock.wait_until(grant.until) => {}
         }
     }

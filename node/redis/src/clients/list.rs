@@ -4,9 +4,10 @@ use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
+use swimring_runtime::lock::Lock;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -34,7 +35,7 @@ pub(super) struct Clients {
     so_far: AtomicU64,
     /// The number of the [`Stage`].
     stage: AtomicU8,
-    connected: Mutex<BTreeMap<u64, Arc<Client>>>,
+    connected: Lock<BTreeMap<u64, Arc<Client>>>,
 }
 
 /// What other connections can see of a client, and how they end its connection.
@@ -48,7 +49,7 @@ pub(super) struct Client {
     is_killed: AtomicBool,
     /// Wakes its task when it is killed, or the stage changes. A client waits before each command, and a channel would take locks for that.
     task: AtomicWaker,
-    state: Mutex<ClientState>,
+    state: Lock<ClientState>,
 }
 
 /// A client's library, as `CLIENT SETINFO` has named it.
@@ -74,10 +75,6 @@ pub(super) struct ClientState {
 }
 
 impl Clients {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Client>>> {
-        self.connected.lock().expect("nothing panics while it holds the lock")
-    }
-
     /// How many clients have connected since the start.
     pub(super) fn so_far(&self) -> u64 {
         self.so_far.load(Ordering::Relaxed)
@@ -90,7 +87,7 @@ impl Clients {
 
     pub(super) fn set_stage(&self, stage: Stage) {
         self.stage.store(stage as u8, Ordering::Release);
-        for client in self.lock().values() {
+        for client in self.connected.lock().values() {
             client.task.wake();
         }
     }
@@ -112,19 +109,19 @@ impl Clients {
             since: Instant::now(),
             is_killed: AtomicBool::new(false),
             task: AtomicWaker::new(),
-            state: Mutex::default(),
+            state: Lock::default(),
         });
-        self.lock().insert(client.id, Arc::clone(&client));
+        self.connected.lock().insert(client.id, Arc::clone(&client));
         client
     }
 
     pub(super) fn remove(&self, id: u64) {
-        self.lock().remove(&id);
+        self.connected.lock().remove(&id);
     }
 
     /// The clients at this moment, the oldest first.
     fn all(&self) -> Vec<Arc<Client>> {
-        self.lock().values().cloned().collect()
+        self.connected.lock().values().cloned().collect()
     }
 
     /// `CLIENT LIST`, with `TYPE` or `ID`.
@@ -221,12 +218,12 @@ fn client_id(id: &Bytes) -> Result<u64, Reply> {
 
 impl Client {
     pub(super) fn note(&self, state: ClientState) {
-        *self.state.lock().expect("nothing panics while it holds the lock") = state;
+        *self.state.lock() = state;
     }
 
     /// Like [`note`](Self::note), for a command that changes nothing of the client.
     pub(super) fn note_command(&self, command: &'static str) {
-        let mut state = self.state.lock().expect("nothing panics while it holds the lock");
+        let mut state = self.state.lock();
         state.command = command;
         state.at = Some(Instant::now());
     }
@@ -241,7 +238,7 @@ impl Client {
     }
 
     fn state(&self) -> ClientState {
-        self.state.lock().expect("nothing panics while it holds the lock").clone()
+        self.state.lock().clone()
     }
 
     fn kind(&self) -> &'static str {

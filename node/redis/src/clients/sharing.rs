@@ -3,7 +3,6 @@
 //! The calls that leave together are a *round*. Commands wait for other tasks that are ready, and on a busy node for the [turn] of their round.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -11,6 +10,7 @@ use smallvec::SmallVec;
 use swimring_forwarder::{Outcome, Unknown};
 use swimring_membership::NodeId;
 use swimring_runtime::calls::lanes::yield_once;
+use swimring_runtime::lock::Lock;
 use swimring_values::store::Store;
 use tokio::sync::oneshot;
 
@@ -57,7 +57,7 @@ struct Call {
 /// The calls of a node that still take commands.
 #[derive(Default)]
 pub(crate) struct Sharing {
-    open: Mutex<Open>,
+    open: Lock<Open>,
     turns: Turns,
 }
 
@@ -66,12 +66,6 @@ struct Open {
     calls: BTreeMap<Route, Vec<Call>>,
     /// How often a client has added commands.
     added: usize,
-}
-
-impl Sharing {
-    fn lock(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().expect("nothing panics while it holds the lock")
-    }
 }
 
 /// Whether commands may share a call.
@@ -90,7 +84,7 @@ pub(super) fn ask<'a>(
     let (client, replies) = oneshot::channel();
     let count = commands.len();
     let mut commands = commands.peekable();
-    let mut open = redis.common.sharing.lock();
+    let mut open = redis.common.sharing.open.lock();
     let calls = open.calls.entry(route).or_default();
     if calls.last().is_none_or(|call| call.batch.len() + count > COMMANDS_MAX || call.batch.bytes() >= BYTES_MAX) {
         let tag = commands.peek().map(|first| Bytes::copy_from_slice(tag(&first[1]))).unwrap_or_default();
@@ -115,7 +109,7 @@ async fn send_all(redis: Redis) {
     yield_once().await;
     let turn = sharing.turns.next().await;
     for _ in 0..POLLS_MAX {
-        let added_now = sharing.lock().added;
+        let added_now = sharing.open.lock().added;
         if added_now == added {
             break;
         }
@@ -124,7 +118,7 @@ async fn send_all(redis: Redis) {
         tokio::task::yield_now().await;
         yield_once().await;
     }
-    let Open { calls, added } = std::mem::take(&mut *sharing.lock());
+    let Open { calls, added } = std::mem::take(&mut *sharing.open.lock());
     let me = redis.host().id();
     let mut others: SmallVec<[NodeId; 4]> =
         calls.keys().map(|route| route.owner).filter(|owner| *owner != me).collect();

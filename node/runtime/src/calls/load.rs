@@ -3,8 +3,8 @@
 //! Calls are counted where they begin: in `local.rs`, `drive.rs` and `serving.rs`. Redis counts its commands, and a proxy its requests.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use swimring_proto::load::{LoadWindow, Proxied, ProxiedCounts, SampledKey, Strid
 use swimring_proto::member_report::Load;
 
 use super::{CallOptions, Calls};
+use crate::lock::Lock;
 use crate::service::Entry;
 
 /// The service that takes the [`ProxiedCounts`] of other members.
@@ -34,9 +35,9 @@ pub(super) struct LoadMeter {
     stride: SharedStride,
     /// The calls that no caller thread has counted in its cache.
     served: AtomicU64,
-    window: Mutex<LoadWindow>,
+    window: Lock<LoadWindow>,
     /// The requests that this node has sent to each member as a proxy, since the last tick.
-    proxied: Mutex<BTreeMap<NodeId, Proxied>>,
+    proxied: Lock<BTreeMap<NodeId, Proxied>>,
 }
 
 /// A call that the stride has picked.
@@ -50,8 +51,8 @@ impl LoadMeter {
         Self {
             stride: SharedStride(AtomicU32::new(0)),
             served: AtomicU64::new(0),
-            window: Mutex::new(LoadWindow::new(now)),
-            proxied: Mutex::default(),
+            window: Lock::new(LoadWindow::new(now)),
+            proxied: Lock::default(),
         }
     }
 
@@ -68,7 +69,7 @@ impl LoadMeter {
     }
 
     fn change_window(&self, change: impl FnOnce(&mut LoadWindow)) {
-        let mut window = lock(&self.window);
+        let mut window = self.window.lock();
         let before = window.stride();
         change(&mut window);
         // Each store takes the cache line from all other CPUs.
@@ -76,10 +77,6 @@ impl LoadMeter {
             self.stride.0.store(window.stride().0, Ordering::Relaxed);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Counts served calls, and adds them to the node's count in one step when it is dropped.
@@ -149,7 +146,7 @@ impl Calls {
         if member == self.me.node {
             self.served_counter().count(key, || service.into());
         } else {
-            lock(&self.load.proxied).entry(member).or_default().handle_request(|| self.sampled_key(service, key));
+            self.load.proxied.lock().entry(member).or_default().handle_request(|| self.sampled_key(service, key));
         }
     }
 
@@ -163,7 +160,7 @@ impl Calls {
     pub(super) fn tick_load(self: &Arc<Self>) {
         let now = self.clock.now();
         self.load.change_window(|window| window.handle_timeout(now));
-        let proxied = std::mem::take(&mut *lock(&self.load.proxied));
+        let proxied = std::mem::take(&mut *self.load.proxied.lock());
         let view = self.view();
         let takes_counts =
             |member: &Member| member.state.is_present() && member.record.formats().contains(HAS_LOAD_SERVICE);
@@ -188,7 +185,7 @@ impl Calls {
     pub(crate) fn load_report(&self, secret: &[u8; 32]) -> Load {
         let conceal = |hash: u64| blake3::keyed_hash(secret, &hash.to_le_bytes()).to_hex()[..12].to_owned();
         let now = self.clock.now();
-        let recent = lock(&self.load.window).report(now, conceal);
+        let recent = self.load.window.lock().report(now, conceal);
         let served = self.load.served.load(Ordering::Relaxed).wrapping_add(self.threads.served());
         let cpu_ms = self.clock.system().cpu_time().map(|time| time.as_millis() as u64);
         Load { served, cpu_ms, ..recent }

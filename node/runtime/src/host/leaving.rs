@@ -1,6 +1,6 @@
 //! How a node gives up its keys and ends: cordoning, leaving gracefully, and closing at once. [`Shutdown`] decides the steps.
 
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join};
@@ -41,7 +41,7 @@ impl Host {
     }
 
     fn cordoned_since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.gossip.cordoned_since.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.gossip.cordoned_since.lock()
     }
 
     pub async fn leave(&self, grace: Duration) -> Unfinished {

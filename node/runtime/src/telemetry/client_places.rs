@@ -1,12 +1,14 @@
 //! How many clients each listener of this process serves, so that operators hear when connections run out.
 
 use std::fs::File;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use swimring_proto::report::{ConnectionCounts, FILES};
 use tokio::sync::Semaphore;
+
+use crate::lock::Lock;
 
 struct Listener {
     clients: &'static str,
@@ -15,13 +17,13 @@ struct Listener {
 }
 
 /// The listeners of this process. They are gone once their permits are.
-static LISTENERS: Mutex<Vec<Listener>> = Mutex::new(Vec::new());
+static LISTENERS: Lock<Vec<Listener>> = Lock::new(Vec::new());
 
 /// Makes the permits for the clients of a listener: each connection takes one. `swimring status` says when they run out.
 pub fn open(clients: &'static str, max: usize) -> Arc<Semaphore> {
     let max = max.min(Semaphore::MAX_PERMITS);
     let free = Arc::new(Semaphore::new(max));
-    let mut listeners = LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut listeners = LISTENERS.lock();
     listeners.retain(|listener| listener.free.strong_count() > 0);
     listeners.push(Listener { clients, max, free: Arc::downgrade(&free) });
     free
@@ -29,7 +31,7 @@ pub fn open(clients: &'static str, max: usize) -> Arc<Semaphore> {
 
 /// The listeners that have more than half of their permits taken now. The same for the files of this process.
 pub(crate) fn counts() -> Vec<ConnectionCounts> {
-    let listeners = LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let listeners = LISTENERS.lock();
     let counts = listeners.iter().filter_map(|Listener { clients, max, free }| {
         let open = max - free.upgrade()?.available_permits();
         (open > max / 2).then(|| ConnectionCounts { clients: (*clients).into(), open, max: *max })

@@ -1,10 +1,12 @@
 //! The recent log entries of a node, for other members that ask. The `swimring` command fills it from its log.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use swimring_proto::report::{Entry, Finding};
+
+use crate::lock::Lock;
 
 /// How many entries are kept.
 const ENTRIES_MAX: usize = 2_000;
@@ -25,19 +27,15 @@ const FINDINGS_MAX: usize = 8;
 
 /// The latest entries of a node's log. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Journal(Arc<Mutex<VecDeque<Entry>>>);
+pub struct Journal(Arc<Lock<VecDeque<Entry>>>);
 
 impl Journal {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds an entry. Its time is set, and its text is cut if it is long.
     pub fn note(&self, mut entry: Entry) {
         entry.at_ms = unix_ms();
         let end = (0..=TEXT_BYTES_MAX).rev().find(|end| entry.text.is_char_boundary(*end));
         entry.text.truncate(end.unwrap_or_default());
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         if entries.len() >= ENTRIES_MAX {
             entries.pop_front();
         }
@@ -46,7 +44,7 @@ impl Journal {
 
     /// The latest entries after a time, at most `count`, the latest last.
     pub fn after(&self, at_ms: u64, count: usize) -> Vec<Entry> {
-        let entries = self.lock();
+        let entries = self.0.lock();
         let new = entries.iter().rev().take(count).take_while(|entry| entry.at_ms > at_ms);
         let mut new: Vec<Entry> = new.cloned().collect();
         new.reverse();
@@ -56,7 +54,7 @@ impl Journal {
     /// The problems that still last, as far as the log says.
     pub fn problems(&self) -> Vec<Finding> {
         let now = unix_ms();
-        let entries = self.lock();
+        let entries = self.0.lock();
         let mut found: Vec<Finding> = Vec::new();
         for (number, entry) in entries.iter().enumerate().rev().filter(|(_, entry)| entry.is_problem) {
             let since = now.saturating_sub(entry.at_ms);

@@ -1,25 +1,26 @@
 //! Bounds the number of series of a metric whose label comes from clients or applications.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
+
+use crate::lock::Lock;
 
 /// Most different values of one label.
 pub(super) const LABEL_VALUES_MAX: usize = 100;
 
 /// The values that one label has had so far.
 #[derive(Debug, Default)]
-pub struct LabelValues(Mutex<BTreeSet<String>>);
+pub struct LabelValues(Lock<BTreeSet<String>>);
 
 impl LabelValues {
     /// An empty set, for a `static`.
     pub const fn new() -> Self {
-        Self(Mutex::new(BTreeSet::new()))
+        Self(Lock::new(BTreeSet::new()))
     }
 
     /// Returns `name` if it is well-formed and among the first hundred, and otherwise `other`.
     pub fn admit(&self, name: &str) -> String {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b" -._".contains(&byte);
-        let mut values = self.0.lock().expect("nothing panics while it holds the lock");
+        let mut values = self.0.lock();
         let is_admitted = name.len() <= 32
             && name.bytes().all(is_allowed)
             && (values.contains(name) || values.len() < LABEL_VALUES_MAX && values.insert(name.into()));

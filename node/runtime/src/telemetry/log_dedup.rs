@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use swimring_membership::Instant;
+
+use crate::lock::Lock;
 
 /// How long a repeated line is not logged again.
 const REPEAT_AFTER: Duration = Duration::from_secs(600);
@@ -14,12 +15,12 @@ const LINES_MAX: usize = 1_024;
 
 /// The lines that were logged, and when.
 #[derive(Debug, Default)]
-pub struct Once(Mutex<HashMap<String, Instant>>);
+pub struct Once(Lock<HashMap<String, Instant>>);
 
 impl Once {
     /// Whether `line` should be logged now. If so, it is remembered.
     pub fn is_new(&self, now: Instant, line: impl Into<String>) -> bool {
-        let mut logged = self.0.lock().expect("nothing panics while it holds the lock");
+        let mut logged = self.0.lock();
         logged.retain(|_, at| now.since(*at) < REPEAT_AFTER);
         if logged.len() >= LINES_MAX {
             return false;

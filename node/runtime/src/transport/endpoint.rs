@@ -5,8 +5,8 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quinn::{Connection, Endpoint, EndpointConfig, RecvStream, Runtime, SendStream, VarInt};
@@ -23,6 +23,7 @@ use super::relay::Relay;
 use super::socket_watch::SocketWatch;
 use super::system::{Clock, Socket, System};
 use super::tls::{Tls, certified};
+use crate::lock::Lock;
 use crate::telemetry::log_dedup::Once;
 use crate::telemetry::metrics;
 use crate::transport::handshake_limiter::{Decision, HandshakeLimiter, HandshakePermit};
@@ -88,7 +89,7 @@ impl TransportKeys {
 pub(crate) struct Port {
     class: Class,
     /// `None` once the port is closed, so that clones of this value do not keep the address in use.
-    endpoint: Arc<Mutex<Option<Endpoint>>>,
+    endpoint: Arc<Lock<Option<Endpoint>>>,
     tls: Tls,
     clock: Clock,
     log_dedup: Arc<Once>,
@@ -143,7 +144,7 @@ impl Port {
         let server = tls.server(class, address.ip());
         let endpoint =
             Endpoint::new_with_abstract_socket(config, Some(server), Arc::new(socket), Arc::clone(&runtime))?;
-        let endpoint = Arc::new(Mutex::new(Some(endpoint)));
+        let endpoint = Arc::new(Lock::new(Some(endpoint)));
         let weak = Arc::downgrade(&endpoint);
         let watch = SocketWatch { class, address, ids, relay, system: Arc::clone(system), endpoint: weak };
         tokio::spawn(watch.run(failure));
@@ -153,7 +154,7 @@ impl Port {
     }
 
     fn endpoint(&self) -> Option<Endpoint> {
-        self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.endpoint.lock().clone()
     }
 
     /// Whether this problem with the peer at `address` should be logged, because it was not logged recently.
@@ -293,7 +294,7 @@ impl Port {
     /// Closes the port for new connections, and returns its endpoint. The address is free once the endpoint and all
     /// connections are dropped.
     pub(crate) fn take(&self) -> Option<Endpoint> {
-        self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.endpoint.lock().take()
     }
 }
 

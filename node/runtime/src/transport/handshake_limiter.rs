@@ -3,7 +3,9 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use crate::lock::Lock;
 
 /// The most handshakes at once.
 const HANDSHAKES_MAX: usize = 256;
@@ -13,7 +15,7 @@ const PROOF_FROM: usize = HANDSHAKES_MAX / 2;
 
 /// The number of handshakes in progress for each address. All peers with an unproven address count as one (`None`).
 #[derive(Debug, Default)]
-pub(crate) struct HandshakeLimiter(Mutex<HashMap<Option<IpAddr>, usize>>);
+pub(crate) struct HandshakeLimiter(Lock<HashMap<Option<IpAddr>, usize>>);
 
 /// What to do with a new connection attempt.
 #[derive(Debug)]
@@ -38,7 +40,7 @@ impl HandshakeLimiter {
     /// address is its own.
     pub(crate) fn decide(self: &Arc<Self>, from: IpAddr, has_proven: bool) -> Decision {
         let network = has_proven.then(|| network(from));
-        let mut in_progress = self.0.lock().expect("nothing panics while it holds the lock");
+        let mut in_progress = self.0.lock();
         let total: usize = in_progress.values().sum();
         let from_network = in_progress.get(&network).copied().unwrap_or_default();
         if total >= HANDSHAKES_MAX {
@@ -57,7 +59,7 @@ impl HandshakeLimiter {
 
 impl Drop for HandshakePermit {
     fn drop(&mut self) {
-        let mut in_progress = self.limiter.0.lock().expect("nothing panics while it holds the lock");
+        let mut in_progress = self.limiter.0.lock();
         match in_progress.get_mut(&self.network) {
             Some(held) if *held > 1 => *held -= 1,
             _ => _ = in_progress.remove(&self.network),
@@ -116,6 +118,6 @@ mod tests {
         }
         assert!(is_started(&limiter, "10.0.1.0", &mut permits), "a few addresses cannot take all handshakes");
         permits.clear();
-        assert!(limiter.0.lock().unwrap().is_empty());
+        assert!(limiter.0.lock().is_empty());
     }
 }

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quinn::AsyncUdpSocket;
 use quinn::udp::{RecvMeta, Transmit};
@@ -15,6 +15,7 @@ use swimring_proto::detours::packet::{Envelopes, Header};
 use swimring_proto::detours::{Detour, Detours};
 
 use super::system::Clock;
+use crate::lock::Lock;
 use crate::telemetry::metrics;
 
 /// Most packets that wait for quinn. It reads them before it reads the socket again.
@@ -22,7 +23,7 @@ const ARRIVED_MAX: usize = 1_024;
 
 /// The detours of the packets for calls of one node.
 pub(crate) struct Relay {
-    detours: Mutex<Detours>,
+    detours: Lock<Detours>,
     /// Whether any packet takes a detour, so that the others need no lock.
     is_active: AtomicBool,
     envelopes: Envelopes,
@@ -30,7 +31,7 @@ pub(crate) struct Relay {
     /// Whether the socket has IPv6 forms of IPv4 addresses.
     is_ipv6: bool,
     /// Packets that came through other members, with the address of their sender.
-    arrived: Mutex<VecDeque<(SocketAddr, Vec<u8>)>>,
+    arrived: Lock<VecDeque<(SocketAddr, Vec<u8>)>>,
     has_arrived: AtomicBool,
 }
 
@@ -39,23 +40,19 @@ impl Relay {
     /// `fingerprint`.
     pub(crate) fn new(fingerprint: &[u8; 16], clock: Clock, local: SocketAddr) -> Arc<Self> {
         Arc::new(Self {
-            detours: Mutex::default(),
+            detours: Lock::default(),
             is_active: AtomicBool::new(false),
             envelopes: Envelopes::new(&blake3::derive_key("swimring 1 relayed packets", fingerprint)),
             clock,
             is_ipv6: local.is_ipv6(),
-            arrived: Mutex::default(),
+            arrived: Lock::default(),
             has_arrived: AtomicBool::new(false),
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Detours> {
-        self.detours.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets what membership knows: this node's own address for calls, and the relay for each member that does not answer directly.
     pub(crate) fn set(&self, own: SocketAddr, relays: BTreeMap<SocketAddr, SocketAddr>) {
-        let mut detours = self.lock();
+        let mut detours = self.detours.lock();
         detours.set(own, relays);
         self.is_active.store(!detours.is_empty(), Ordering::Relaxed);
     }
@@ -67,7 +64,7 @@ impl Relay {
         }
         let to = canonical(transmit.destination);
         let (from, detour) = {
-            let mut detours = self.lock();
+            let mut detours = self.detours.lock();
             let detour = detours.of(self.clock.now(), to);
             self.is_active.store(!detours.is_empty(), Ordering::Relaxed);
             detours.own().zip(detour)?
@@ -83,7 +80,7 @@ impl Relay {
         let Some((header, packet)) = self.envelopes.open(datagram) else { return false };
         let now = self.clock.now();
         match header.to {
-            Some(to) if self.lock().may_relay(now, packet.len()) => {
+            Some(to) if self.detours.lock().may_relay(now, packet.len()) => {
                 let onwards = self.envelopes.seal(Header { to: None, ..header }, packet);
                 // A packet that does not leave is sent again by its sender, like any lost one.
                 let is_sent = self.send_to(socket, to, &onwards).is_ok();
@@ -91,9 +88,13 @@ impl Relay {
             }
             Some(_) => metrics::relayed("above_limit"),
             None => {
-                self.lock().hear(now, header.from, Detour { relay: canonical(relay), is_answer: header.is_answer });
+                self.detours.lock().hear(
+                    now,
+                    header.from,
+                    Detour { relay: canonical(relay), is_answer: header.is_answer },
+                );
                 self.is_active.store(true, Ordering::Relaxed);
-                let mut arrived = self.arrived.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut arrived = self.arrived.lock();
                 if arrived.len() < ARRIVED_MAX {
                     arrived.push_back((self.in_socket_family(header.from), packet.to_vec()));
                     self.has_arrived.store(true, Ordering::Relaxed);
@@ -108,7 +109,7 @@ impl Relay {
         if !self.has_arrived.load(Ordering::Relaxed) {
             return 0;
         }
-        let mut arrived = self.arrived.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut arrived = self.arrived.lock();
         let mut taken = 0;
         for (buffer, meta) in buffers.iter_mut().zip(metas) {
             let Some((sender, packet)) = arrived.pop_front() else { break };

@@ -7,7 +7,7 @@ use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::endpoint::close_code;
 use super::relay::Relay;
 use super::system::System;
+use crate::lock::Lock;
 use crate::telemetry::metrics;
 use crate::transport::udp_filter::{Ids, UdpFilter};
 
@@ -50,11 +51,11 @@ pub(crate) struct SocketHealth {
     /// Polls without a packet.
     polls: AtomicU32,
     /// When `polls` last reached a multiple of [`POLLS_MAX`].
-    checked: Mutex<Instant>,
+    checked: Lock<Instant>,
     /// Whether a packet has arrived since `checked`.
     has_received: AtomicBool,
     has_failed: AtomicBool,
-    report: Mutex<Option<oneshot::Sender<String>>>,
+    report: Lock<Option<oneshot::Sender<String>>>,
 }
 
 impl SocketHealth {
@@ -63,10 +64,10 @@ impl SocketHealth {
         let health = Self {
             errors: AtomicU32::new(0),
             polls: AtomicU32::new(0),
-            checked: Mutex::new(Instant::now()),
+            checked: Lock::new(Instant::now()),
             has_received: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
-            report: Mutex::new(Some(report)),
+            report: Lock::new(Some(report)),
         };
         (health, failure)
     }
@@ -95,7 +96,7 @@ impl SocketHealth {
             return;
         }
         let has_received = self.has_received.swap(false, Ordering::Relaxed);
-        let mut checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checked = self.checked.lock();
         if checked.elapsed() < SPIN_PERIOD && !has_received {
             self.fail("it keeps waking the endpoint without a packet".into());
         }
@@ -104,7 +105,7 @@ impl SocketHealth {
 
     fn fail(&self, problem: String) {
         self.has_failed.store(true, Ordering::Relaxed);
-        let report = self.report.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let report = self.report.lock().take();
         if let Some(report) = report {
             // This fails only while the endpoint is being closed.
             _ = report.send(problem);
@@ -121,7 +122,7 @@ pub(crate) struct SocketWatch {
     pub(crate) relay: Option<Arc<Relay>>,
     pub(crate) system: Arc<dyn System>,
     /// Weak, so that the watch ends with the endpoint.
-    pub(crate) endpoint: Weak<Mutex<Option<Endpoint>>>,
+    pub(crate) endpoint: Weak<Lock<Option<Endpoint>>>,
 }
 
 impl SocketWatch {
@@ -144,7 +145,7 @@ impl SocketWatch {
     }
 
     fn endpoint(&self) -> Option<Endpoint> {
-        self.endpoint.upgrade()?.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.endpoint.upgrade()?.lock().clone()
     }
 
     /// Opens another socket at the same address, and hands it to the endpoint. Returns `None` if that fails.

@@ -4,8 +4,8 @@
 //! puts that may still take effect, and whether the owner has changed since.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -16,6 +16,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use swimring::membership::Rng;
+use swimring_runtime::lock::Lock;
 use tokio::task::JoinHandle;
 
 /// Keys of each worker.
@@ -34,11 +35,11 @@ pub(super) struct Entry {
 
 /// The nodes in use, and the results so far.
 pub(super) struct Load {
-    entries: Mutex<Vec<Entry>>,
-    dead: Mutex<Vec<String>>,
+    entries: Lock<Vec<Entry>>,
+    dead: Lock<Vec<String>>,
     /// Counts how often processes have left or joined.
     epoch: AtomicU64,
-    tally: Mutex<Tally>,
+    tally: Lock<Tally>,
     over: AtomicBool,
 }
 
@@ -96,20 +97,20 @@ impl Tally {
 impl Load {
     pub(super) fn new(entries: Vec<Entry>) -> Self {
         Self {
-            entries: Mutex::new(entries),
-            dead: Mutex::default(),
+            entries: Lock::new(entries),
+            dead: Lock::default(),
             epoch: AtomicU64::new(0),
-            tally: Mutex::default(),
+            tally: Lock::default(),
             over: AtomicBool::new(false),
         }
     }
 
     pub(super) fn replace_entries(&self, entries: Vec<Entry>) {
-        *lock(&self.entries) = entries;
+        *self.entries.lock() = entries;
     }
 
     pub(super) fn mark_dead(&self, name: &str) {
-        lock(&self.dead).push(name.to_owned());
+        self.dead.lock().push(name.to_owned());
     }
 
     /// A process is about to leave, or has joined: keys may move away and back.
@@ -123,30 +124,26 @@ impl Load {
     }
 
     fn is_dead(&self, name: &str) -> bool {
-        lock(&self.dead).iter().any(|dead| dead == name)
+        self.dead.lock().iter().any(|dead| dead == name)
     }
 
     pub(super) fn progress(&self) -> CallCounts {
-        let tally = lock(&self.tally);
+        let tally = self.tally.lock();
         CallCounts { answered: tally.ok, failed: tally.failed() }
     }
 
     pub(super) fn tally(&self) -> Tally {
-        lock(&self.tally).clone()
+        self.tally.lock().clone()
     }
 
     fn count(&self, change: impl FnOnce(&mut Tally)) {
-        change(&mut lock(&self.tally));
+        change(&mut self.tally.lock());
     }
 
     fn entry(&self, draws: &mut Rng) -> Entry {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         entries[draws.index(entries.len())].clone()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("nothing panics while it holds the lock")
 }
 
 /// Starts the load for `span`.

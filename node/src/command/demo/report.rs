@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use swimring_runtime::lock::Lock;
 use tokio::task::JoinHandle;
 
 use super::load::{CallCounts, Load, Tally};
@@ -191,7 +192,7 @@ pub(super) struct Screen {
     begun: Instant,
     live: bool,
     /// The length of the line that is updated, which the next output has to overwrite.
-    line: Arc<Mutex<usize>>,
+    line: Arc<Lock<usize>>,
 }
 
 impl Screen {
@@ -201,7 +202,7 @@ impl Screen {
 
     /// Prints a permanent line. Progress goes to standard error, so that standard output contains only the result.
     pub(super) fn say(&self, text: &str) {
-        let mut length = self.line.lock().expect("nothing panics while it holds the lock");
+        let mut length = self.line.lock();
         let clear = " ".repeat(std::mem::take(&mut *length));
         let wipe = if clear.is_empty() { String::new() } else { format!("\r{clear}\r") };
         errln!("{wipe}{:>6.1} s  {text}", self.begun.elapsed().as_secs_f64());
@@ -226,7 +227,7 @@ impl Screen {
     }
 
     fn show(&self, text: &str) {
-        let mut length = self.line.lock().expect("nothing panics while it holds the lock");
+        let mut length = self.line.lock();
         let line = format!("{:>6.1} s  {text}", self.begun.elapsed().as_secs_f64());
         let mut terminal = std::io::stderr();
         _ = write!(terminal, "\r{line:<width$}", width = *length).and_then(|()| terminal.flush());

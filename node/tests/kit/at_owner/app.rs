@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
@@ -19,6 +19,7 @@ use hyper_util::service::TowerToHyperService;
 use swimring::Builder;
 use swimring::router::{AtOwner, KeyFrom, Owned};
 use swimring::test_kit::Sim;
+use swimring_runtime::lock::Lock;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio_tungstenite::{WebSocketStream, tungstenite};
 use tower::ServiceExt;
@@ -30,7 +31,7 @@ pub(super) const FLOOD_MESSAGES: usize = 50;
 /// What the handlers of all nodes have done.
 #[derive(Clone, Default)]
 struct Record {
-    runs: Arc<Mutex<Vec<Run>>>,
+    runs: Arc<Lock<Vec<Run>>>,
     /// Each handler and body that waits holds a clone.
     waiting: Arc<()>,
 }
@@ -50,7 +51,7 @@ struct App {
 
 impl App {
     fn note_run(&self, label: String) {
-        self.record.runs.lock().expect("nothing panics under the lock").push(Run { label, node: self.name.clone() });
+        self.record.runs.lock().push(Run { label, node: self.name.clone() });
     }
 }
 
@@ -141,7 +142,7 @@ struct Instance {
 pub(super) struct Cluster {
     sim: Sim,
     record: Arc<Record>,
-    instances: Arc<Mutex<BTreeMap<String, Instance>>>,
+    instances: Arc<Lock<BTreeMap<String, Instance>>>,
 }
 
 impl Cluster {
@@ -161,7 +162,7 @@ impl Cluster {
                 let node = configure(builder).http_service(&service).start().await?;
                 let name = node.name().to_string();
                 let app = service.wrap(&node, router(App { name: name.clone(), record }));
-                instances.lock().expect("nothing panics under the lock").insert(name, Instance { service, app });
+                instances.lock().insert(name, Instance { service, app });
                 Ok(node)
             }
         };
@@ -170,15 +171,15 @@ impl Cluster {
     }
 
     pub(super) fn app(&self, number: usize) -> Router {
-        self.instances.lock().expect("nothing panics under the lock")[&format!("n{number}")].app.clone()
+        self.instances.lock()[&format!("n{number}")].app.clone()
     }
 
     pub(super) fn end_streams(&self, number: usize) {
-        self.instances.lock().expect("nothing panics under the lock")[&format!("n{number}")].service.end_streams();
+        self.instances.lock()[&format!("n{number}")].service.end_streams();
     }
 
     pub(super) fn runs(&self) -> Vec<Run> {
-        self.record.runs.lock().expect("nothing panics under the lock").clone()
+        self.record.runs.lock().clone()
     }
 
     /// The nodes at which a request has run, in order.

@@ -1,16 +1,17 @@
 //! A job runs once in each period, wherever it runs.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use swimring::{Builder, Tick};
+use swimring_runtime::lock::Lock;
 use tokio::time::sleep;
 
 use super::SECOND;
 
 /// The second in which each run was due, in the order in which the runs began.
 #[derive(Clone, Default)]
-struct Began(Arc<Mutex<Vec<u64>>>);
+struct Began(Arc<Lock<Vec<u64>>>);
 
 impl Began {
     /// An application whose job is due each `period`, and takes `run_time`. Some of its runs fail.
@@ -20,7 +21,7 @@ impl Began {
             let began = began.clone();
             builder.every("report", period, move |tick: Tick| {
                 let second = tick.due().duration_since(UNIX_EPOCH).expect("it is after 1970").as_secs();
-                began.0.lock().expect("nothing panics under the lock").push(second);
+                began.0.lock().push(second);
                 async move {
                     sleep(run_time).await;
                     if second.is_multiple_of(7) { Err("the mail server is down") } else { Ok(()) }
@@ -30,12 +31,12 @@ impl Began {
     }
 
     fn count(&self) -> usize {
-        self.0.lock().expect("nothing panics under the lock").len()
+        self.0.lock().len()
     }
 
     /// The seconds from each run to the next.
     fn steps(&self) -> Vec<u64> {
-        self.0.lock().expect("nothing panics under the lock").windows(2).map(|pair| pair[1] - pair[0]).collect()
+        self.0.lock().windows(2).map(|pair| pair[1] - pair[0]).collect()
     }
 }
 

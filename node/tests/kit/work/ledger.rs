@@ -1,11 +1,12 @@
 //! Records the tasks of all nodes, and notes each one that acts beside another task of its shard.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use swimring::test_kit::Sim;
 use swimring::{Builder, Shard, Shards, Swimring};
+use swimring_runtime::lock::Lock;
 use tokio::time::sleep;
 
 /// How often a task acts.
@@ -23,7 +24,7 @@ pub(super) enum Overlap {
 pub(super) struct Ledger {
     sim: Sim,
     overlap: Overlap,
-    state: Arc<Mutex<State>>,
+    state: Arc<Lock<State>>,
 }
 
 #[derive(Default)]
@@ -53,7 +54,7 @@ struct Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        let mut state = self.ledger.lock();
+        let mut state = self.ledger.state.lock();
         state.tasks.remove(&self.id);
         state.dropped += usize::from(!self.has_ended);
     }
@@ -67,10 +68,6 @@ fn considers_present(node: &Swimring, other: &Swimring) -> bool {
 impl Ledger {
     pub(super) fn new(sim: &Sim, overlap: Overlap) -> Self {
         Self { sim: sim.clone(), overlap, state: Arc::default() }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics under the lock")
     }
 
     /// An application whose tasks go on for `stop_time` after they are asked to stop.
@@ -108,7 +105,7 @@ impl Ledger {
     }
 
     fn enter(&self, number: usize, shard: &Shard) -> Entry {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.started += 1;
         let id = state.started;
         if self.overlap == Overlap::Never
@@ -123,7 +120,7 @@ impl Ledger {
     }
 
     fn act(&self, id: u64) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.tasks.get_mut(&id).expect("it runs").is_paused = false;
         let Task { number, shard, .. } = &state.tasks[&id];
         let now = self.sim.elapsed();
@@ -149,14 +146,14 @@ impl Ledger {
     /// Pauses a node. Its tasks count as running again only if they act.
     pub(super) fn pause(&self, number: usize) {
         self.sim.pause(number);
-        for task in self.lock().tasks.values_mut().filter(|task| task.number == number) {
+        for task in self.state.lock().tasks.values_mut().filter(|task| task.number == number) {
             task.is_paused = true;
         }
     }
 
     /// Whether each of `count` shards has exactly one task, and none is stopping.
     pub(super) fn runs_all(&self, count: u32) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         let settled =
             state.tasks.values().filter(|task| !task.shard.stopping().is_cancelled() && task.shard.count() == count);
         let numbers: BTreeSet<u32> = settled.map(|task| task.shard.number()).collect();
@@ -170,7 +167,7 @@ impl Ledger {
     /// How many tasks each node has that has any, sorted.
     pub(super) fn loads(&self) -> Vec<usize> {
         let mut by_node: BTreeMap<usize, usize> = BTreeMap::new();
-        for task in self.lock().tasks.values() {
+        for task in self.state.lock().tasks.values() {
             *by_node.entry(task.number).or_default() += 1;
         }
         let mut loads: Vec<usize> = by_node.into_values().collect();
@@ -180,21 +177,22 @@ impl Ledger {
 
     /// The node that has started the shard last.
     pub(super) fn node_of(&self, shard: u32) -> usize {
-        let last = self.lock().tasks.values().rev().find(|task| task.shard.number() == shard).map(|task| task.number);
+        let last =
+            self.state.lock().tasks.values().rev().find(|task| task.shard.number() == shard).map(|task| task.number);
         last.expect("the shard runs")
     }
 
     /// The fences of all tasks.
     pub(super) fn fences(&self) -> Vec<u64> {
-        self.lock().tasks.values().map(|task| task.shard.fence()).collect()
+        self.state.lock().tasks.values().map(|task| task.shard.fence()).collect()
     }
 
     pub(super) fn dropped(&self) -> usize {
-        self.lock().dropped
+        self.state.lock().dropped
     }
 
     pub(super) fn assert_clean(&self) {
-        let violations = std::mem::take(&mut self.lock().violations);
+        let violations = std::mem::take(&mut self.state.lock().violations);
         assert!(violations.is_empty(), "{} violations, the first: {}", violations.len(), violations[0]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,13 +13,13 @@ use swimring_proto::view::View;
 use swimring_runtime::calls::retries::{Retries, is_transient};
 use swimring_runtime::calls::{CallOptions, CallResponse};
 use swimring_runtime::host::CALL_TIMEOUT;
+use swimring_runtime::lock::Lock;
 use swimring_runtime::telemetry::metrics;
 use swimring_runtime::telemetry::trace::MethodSpan;
 use swimring_runtime::typed::CallError;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::upgrade::EarlierMembers;
-use super::waits::lock;
 use super::wire::{Action, Policy, SERVICE};
 use super::{Encoding, MapError};
 use crate::node::Values;
@@ -35,7 +35,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_m
 pub(crate) struct Sending {
     /// The version of the last view in which all members understood entities, plus 1.
     upgraded_view: AtomicU64,
-    earlier: Mutex<EarlierMembers>,
+    earlier: Lock<EarlierMembers>,
     calls_so_far: AtomicU64,
     slots: OnceLock<Box<[Slots]>>,
 }
@@ -43,7 +43,7 @@ pub(crate) struct Sending {
 /// Notes the members of 0.1.1 or earlier in every view, because they may be gone from it at the next write.
 pub(crate) async fn follow_releases(values: Values) {
     let observe = |view: &View| {
-        lock(&values.sending().earlier).observe(values.calls().clock.now(), view);
+        values.sending().earlier.lock().observe(values.calls().clock.now(), view);
         false
     };
     values.host().wait_for(observe).await;
@@ -106,7 +106,7 @@ impl RawMap {
         // A node that has not joined knows only itself.
         let joined = self.until(self.deadline(), Why::NoOwner, self.values.host().wait_for(View::has_joined));
         let view = Box::pin(joined).await?.ok_or_else(|| not_executed(Why::Leaving))?;
-        if let Some(earlier) = lock(&self.shared.earlier).observe(self.values.calls().clock.now(), &view) {
+        if let Some(earlier) = self.shared.earlier.lock().observe(self.values.calls().clock.now(), &view) {
             return Err(MapError::EarlierRelease(earlier.to_string()));
         }
         self.shared.upgraded_view.store(view.version() + 1, Ordering::Relaxed);

@@ -1,9 +1,10 @@
 //! Runs the operations of maps at the owner of their key.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use swimring_membership::{Formats, Instant, codec};
+use swimring_runtime::lock::Lock;
 use swimring_runtime::service::{Entry, HandlerError, Request, ServiceError};
 
 use super::change::{Change, Decision, Write};
@@ -24,7 +25,7 @@ struct Owner {
     store: Store,
     functions: Functions,
     /// Held from the read of an entry to its write, so that methods run one at a time for a key, and a slow one does not starve.
-    key_locks: Box<[Mutex<()>]>,
+    key_locks: Box<[Lock<()>]>,
 }
 
 /// What an attempt has led to.
@@ -40,7 +41,7 @@ impl Served {
 }
 
 pub(crate) fn service(store: Store, functions: Functions) -> Entry {
-    let key_locks = std::iter::repeat_with(Mutex::default).take(KEY_LOCKS).collect();
+    let key_locks = std::iter::repeat_with(Lock::default).take(KEY_LOCKS).collect();
     let owner = Arc::new(Owner { store, functions, key_locks });
     Entry::built_in(move |request| Arc::clone(&owner).serve(request)).quick().labelled(label)
 }
@@ -141,7 +142,7 @@ impl Owner {
         operation: &Operation<'_>,
         keys: &StoredKeys,
     ) -> Result<(Served, Copied), Retry> {
-        let _turn = self.key_locks[keys.key_hash.0 as usize % KEY_LOCKS].lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.key_locks[keys.key_hash.0 as usize % KEY_LOCKS].lock();
         let mut bytes = Vec::new();
         let time_of_day = self.store.time_of_day();
         let member_without_effects = || {

@@ -4,7 +4,6 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use swimring_membership::{Instant, NodeId};
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::calls::retries::is_transient;
 use swimring_runtime::host::CALL_TIMEOUT;
+use swimring_runtime::lock::Lock;
 use tokio::sync::{Semaphore, broadcast};
 
 use super::sending::{RawMap, not_executed};
@@ -37,7 +37,7 @@ type Ended = (u64, Result<Bytes, MapError>);
 
 /// The waits of one node.
 pub(crate) struct Waits {
-    running: Mutex<BTreeMap<Question, broadcast::Sender<Ended>>>,
+    running: Lock<BTreeMap<Question, broadcast::Sender<Ended>>>,
     questions_so_far: AtomicU64,
     /// Chosen by the owner, so that a dead one delays few waits for others.
     questions: [Semaphore; 64],
@@ -47,16 +47,12 @@ pub(crate) struct Waits {
 impl Default for Waits {
     fn default() -> Self {
         Self {
-            running: Mutex::default(),
+            running: Lock::default(),
             questions_so_far: AtomicU64::new(0),
             questions: std::array::from_fn(|_| Semaphore::new(QUESTIONS_MAX)),
             streams: Streams::default(),
         }
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl RawMap {
@@ -79,7 +75,7 @@ impl RawMap {
     /// Joins the task for this question, or starts it. In a task, a caller that is not polled holds up neither others nor `leave`.
     fn join(&self, options: &CallOptions) -> Result<broadcast::Receiver<Ended>, MapError> {
         let question = (options.payload.key.clone(), options.payload.body.clone());
-        let mut running = lock(&self.values.waits().running);
+        let mut running = self.values.waits().running.lock();
         if let Some(callers) = running.get(&question) {
             return Ok(callers.subscribe());
         }
@@ -92,7 +88,7 @@ impl RawMap {
         running.insert(question.clone(), callers.clone());
         self.values.calls().spawn(Box::pin(async move {
             let ended = map.ask_after_each_change(&options, &callers).await;
-            lock(&map.values.waits().running).remove(&question);
+            map.values.waits().running.lock().remove(&question);
             // A caller that has joined after the last one left finds the channel closed, and begins again.
             if let Some(ended) = ended {
                 _ = callers.send(ended);

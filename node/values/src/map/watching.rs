@@ -3,7 +3,6 @@
 //! Each message has its length in 2 bytes, little endian, before it. The owner's messages are the numbers of the watches that have ended.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -17,10 +16,11 @@ use swimring_membership::codec::{self, Blob};
 use swimring_runtime::bodies::{BodyReader, LongStream};
 use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::host::StreamRequest;
+use swimring_runtime::lock::Lock;
 use tokio::sync::{mpsc, oneshot};
 
 use super::stored::{StoredKeys, version_of};
-use super::waits::{WAITS_MAX, lock};
+use super::waits::WAITS_MAX;
 use crate::node::Values;
 use crate::replica::{Access, WatcherId};
 use crate::store::{Caller, Store, caller};
@@ -71,7 +71,7 @@ type Queued = (Message, Option<oneshot::Sender<()>>);
 /// The streams of this node's watchers: one to each owner.
 #[derive(Default)]
 pub(super) struct Streams {
-    queues: Mutex<BTreeMap<NodeId, mpsc::Sender<Queued>>>,
+    queues: Lock<BTreeMap<NodeId, mpsc::Sender<Queued>>>,
     watches_so_far: AtomicU64,
 }
 
@@ -100,7 +100,7 @@ impl Streams {
     }
 
     fn queue(&self, values: &Values, owner: NodeId) -> mpsc::Sender<Queued> {
-        let mut queues = lock(&self.queues);
+        let mut queues = self.queues.lock();
         if let Some(queue) = queues.get(&owner).filter(|queue| !queue.is_closed()) {
             return queue.clone();
         }
@@ -118,12 +118,12 @@ async fn watch_at(values: Values, owner: NodeId, mut queued: mpsc::Receiver<Queu
     let Ok(LongStream { mut reader, mut writer, .. }) = values.host().open_stream(request).await else {
         return tokio::time::sleep(RETRY_AFTER).await;
     };
-    let watchers = Mutex::new(BTreeMap::new());
+    let watchers = Lock::new(BTreeMap::new());
     let mut buffer = BytesMut::new();
     let mut batch = Vec::new();
     let receiving = async {
         while let Some(number) = next::<u64>(&mut reader, &mut buffer).await {
-            lock(&watchers).remove(&number);
+            watchers.lock().remove(&number);
         }
     };
     let sending = async {
@@ -132,8 +132,8 @@ async fn watch_at(values: Values, owner: NodeId, mut queued: mpsc::Receiver<Queu
             for (message, watcher) in batch.drain(..) {
                 append(&message, &mut out);
                 match message {
-                    Message::Watch { number, .. } => lock(&watchers).insert(number, watcher),
-                    Message::Forget(number) => lock(&watchers).remove(&number),
+                    Message::Watch { number, .. } => watchers.lock().insert(number, watcher),
+                    Message::Forget(number) => watchers.lock().remove(&number),
                 };
             }
             if writer.write(out).await.is_err() {

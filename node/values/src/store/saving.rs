@@ -2,11 +2,12 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use swimring_membership::{Backoff, Instant};
 use swimring_proto::report::SavingReport;
+use swimring_runtime::lock::Lock;
 use swimring_runtime::log_event;
 use swimring_runtime::transport::system::{Clock, spawn_blocking};
 use tokio::runtime::Handle;
@@ -40,7 +41,7 @@ const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Saving {
     pub(super) directory: PathBuf,
-    state: Mutex<State>,
+    state: Lock<State>,
     /// Cancelled when the node ends, and when everything is written then.
     pub(super) closing: CancellationToken,
     pub(super) closed: CancellationToken,
@@ -62,11 +63,11 @@ pub(super) struct State {
 
 impl Saving {
     pub(super) fn new(directory: PathBuf) -> Self {
-        Self { directory, state: Mutex::default(), closing: CancellationToken::new(), closed: CancellationToken::new() }
+        Self { directory, state: Lock::default(), closing: CancellationToken::new(), closed: CancellationToken::new() }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn report(&self, now: Instant) -> SavingReport {
@@ -104,7 +105,7 @@ pub(super) struct Writer {
     clock: Clock,
     /// See [`Checkpoint::hash_sample`].
     hash_sample: u64,
-    files: Arc<Mutex<Files>>,
+    files: Arc<Lock<Files>>,
     size: Size,
     /// Of the last batch.
     batch_bytes: usize,
@@ -119,7 +120,7 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn new(store: Store, saving: Arc<Saving>, clock: Clock, files: Files, hash_sample: u64) -> Self {
         let size = files.size();
-        let files = Arc::new(Mutex::new(files));
+        let files = Arc::new(Lock::new(files));
         Self {
             store,
             saving,
@@ -163,7 +164,7 @@ impl Writer {
         work: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let files = Arc::clone(&self.files);
-        let work = move || work(&mut files.lock().unwrap_or_else(PoisonError::into_inner));
+        let work = move || work(&mut files.lock());
         self.saving.state().writing_since = Some(self.clock.now());
         let done = spawn_blocking(self.clock.system().has_threads(), &Handle::current(), work).await;
         self.saving.state().writing_since = None;

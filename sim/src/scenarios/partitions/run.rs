@@ -1,18 +1,19 @@
 //! Carries out the steps of a scenario with partitions, and records what its clients see.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use swimring::Store;
 use swimring::test_kit::Sim;
 use swimring_membership::Rng;
+use swimring_runtime::lock::Lock;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::history::{Action, History, Key, KeyHistory, Kind, Operation, Outcome, Partition, Sighting, Value};
 use super::{Cut, Load, Mode, Scenario, Setup, Shape, Step, checks, client, majority};
-use crate::scenarios::cluster::{Cluster, lock};
+use crate::scenarios::cluster::Cluster;
 use crate::scenarios::report::{Property, Report};
 use crate::scenarios::{MILLISECOND, SECOND, percent, pick};
 
@@ -25,8 +26,8 @@ const RECOVERS_WITHIN: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 struct Clients {
     sim: Sim,
-    history: Arc<Mutex<History>>,
-    last_number: Arc<Mutex<u64>>,
+    history: Arc<Lock<History>>,
+    last_number: Arc<Lock<u64>>,
 }
 
 struct Run<'a> {
@@ -89,7 +90,7 @@ impl Run<'_> {
             let builder = if setup.mode == Mode::Majority { builder.majority(setup.nodes) } else { builder };
             let clients = clients.clone();
             client::app(builder, move || {
-                lock(&clients.history).timers.push(Sighting { node, at: clients.sim.elapsed() })
+                clients.history.lock().timers.push(Sighting { node, at: clients.sim.elapsed() })
             })
         };
         self.cluster.sim.launch(count, app).await;
@@ -113,7 +114,7 @@ impl Run<'_> {
         }
         self.before = self.read_all().await;
         self.lost_before = self.cluster.lost_writes();
-        *lock(&self.clients.history) = History::default();
+        *self.clients.history.lock() = History::default();
     }
 
     async fn read_all(&mut self) -> BTreeMap<Key, Value> {
@@ -156,14 +157,14 @@ impl Run<'_> {
             sim.partition(first, &third.nodes);
             sim.partition(second, &third.nodes);
         }
-        lock(&self.clients.history).partitions.push(Partition { cut: cut.clone(), time: sim.elapsed()..Duration::MAX });
+        self.clients.history.lock().partitions.push(Partition { cut: cut.clone(), time: sim.elapsed()..Duration::MAX });
         self.report.count("cuts", 1);
     }
 
     fn heal(&mut self) {
         self.report.count("cuts with gaps", usize::from(!self.cluster.gap_members().is_empty()));
         self.cluster.sim.heal();
-        let mut history = lock(&self.clients.history);
+        let mut history = self.clients.history.lock();
         history.partitions.last_mut().expect("a cut comes first").time.end = self.cluster.sim.elapsed();
     }
 
@@ -175,7 +176,7 @@ impl Run<'_> {
         let is_whole = cluster.wait_until(RECOVERS_WITHIN, || cluster.gap_members().is_empty()).await;
         self.report.check(Property::GapsClose, is_whole, || format!("{:?} are still awaited", cluster.gap_members()));
         let after = self.read_all().await;
-        let history = std::mem::take(&mut *lock(&self.clients.history));
+        let history = std::mem::take(&mut *self.clients.history.lock());
         let of_key = |key| {
             let writes = history.operations.iter().filter(|write| write.key == key && write.may_have_written());
             Some(KeyHistory { key, before: self.before.get(&key)?, after: after.get(&key)?, writes: writes.collect() })
@@ -200,12 +201,12 @@ impl Clients {
         let number = self.next_number();
         let now = self.sim.elapsed();
         let time = now..now + 2 * client::TIMEOUT;
-        lock(&self.history).operations.push(Operation { number, node, action, key, time, outcome: Outcome::Unknown });
+        self.history.lock().operations.push(Operation { number, node, action, key, time, outcome: Outcome::Unknown });
         let clients = self.clone();
         let process = self.sim.node(node);
         self.sim.spawn_on(node, async move {
             let outcome = client::run(&process, key, action, number).await;
-            let mut history = lock(&clients.history);
+            let mut history = clients.history.lock();
             if let Some(operation) = history.operations.iter_mut().rfind(|operation| operation.number == number) {
                 operation.time.end = clients.sim.elapsed() + MILLISECOND;
                 operation.outcome = outcome;
@@ -214,7 +215,7 @@ impl Clients {
     }
 
     fn next_number(&self) -> u64 {
-        let mut last = lock(&self.last_number);
+        let mut last = self.last_number.lock();
         *last += 1;
         *last
     }
@@ -232,7 +233,7 @@ impl Clients {
             let nodes = self.sim.numbers();
             let ready = nodes.iter().filter(|node| self.sim.node(**node).is_ready());
             let sightings: Vec<Sighting> = ready.map(|node| Sighting { node: *node, at }).collect();
-            lock(&self.history).ready.extend(sightings);
+            self.history.lock().ready.extend(sightings);
             let node = pick(&mut random, &nodes);
             let key = pick(&mut random, &keys);
             let is_spared = at > overwrites_end && key.is_overwritten();
