@@ -4,19 +4,14 @@ use swimring_values::replica::Basis;
 
 use super::expiry::TimeFormat;
 use super::reply::Reply;
-use super::run::{CommandResult, Database, VERSION, kind_of, syntax_error};
+use super::run::{CommandResult, Database, KeyCommand, VERSION, kind_of, syntax_error};
 
 /// What `TTL` answers if the key does not exist, and if it never expires.
 const NO_KEY: i64 = -2;
 const NO_EXPIRY: i64 = -1;
 
-pub(super) fn dispatch<W>(
-    database: &mut Database<'_, W>,
-    name: &str,
-    key: &[u8],
-    arguments: &[&[u8]],
-    basis: Basis,
-) -> CommandResult {
+pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>, basis: Basis) -> CommandResult {
+    let KeyCommand { name, key, arguments } = command;
     match (name, arguments) {
         ("DEL" | "UNLINK", []) => Ok(Reply::Integer(database.delete(key, basis).into())),
         ("EXISTS" | "TOUCH", []) => Ok(Reply::Integer(database.entry(key).is_some().into())),

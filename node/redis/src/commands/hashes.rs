@@ -6,17 +6,13 @@ use swimring_values::replica::stored::collection::{Edit, Kind, encode_edits};
 use super::collections::{count, name_of, value_of};
 use super::number::{add, float};
 use super::reply::Reply;
-use super::run::{CommandResult, Database, integer, syntax_error, too_many_repetitions, wrong_number};
+use super::run::{CommandResult, Database, KeyCommand, integer, syntax_error, too_many_repetitions, wrong_number};
 
 /// Most bytes of values in an answer that can repeat them. No hash is longer.
 const REPEATED_BYTES_MAX: usize = 16 << 20;
 
-pub(super) fn dispatch<W>(
-    database: &mut Database<'_, W>,
-    name: &str,
-    key: &[u8],
-    arguments: &[&[u8]],
-) -> CommandResult {
+pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>) -> CommandResult {
+    let KeyCommand { name, key, arguments } = command;
     match (name, arguments) {
         ("HSET" | "HMSET", pairs) if pairs.is_empty() || pairs.len() % 2 == 1 => return Err(wrong_number(name)),
         ("HDEL", names) => return database.remove_names(key, Kind::Hash, names),

@@ -5,14 +5,10 @@ use swimring_values::replica::stored::collection::{Collection, Edit, Kind, encod
 
 use super::collections::{count, how_many, positions, value_of};
 use super::reply::Reply;
-use super::run::{CommandResult, Database, integer, syntax_error, wrong_number};
+use super::run::{CommandResult, Database, KeyCommand, integer, syntax_error, wrong_number};
 
-pub(super) fn dispatch<W>(
-    database: &mut Database<'_, W>,
-    name: &str,
-    key: &[u8],
-    arguments: &[&[u8]],
-) -> CommandResult {
+pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>) -> CommandResult {
+    let KeyCommand { name, key, arguments } = command;
     // Redis looks at these arguments before the key.
     match (name, arguments) {
         ("LRANGE" | "LTRIM", [first, last]) => {

@@ -6,19 +6,15 @@ use swimring_values::replica::Basis;
 use swimring_values::replica::stored::collection::count_elements;
 
 use super::reply::Reply;
-use super::run::{CommandResult, Database, integer, syntax_error};
+use super::run::{CommandResult, Database, KeyCommand, integer, syntax_error};
 
 /// The command that reads all of a key: the value, the milliseconds until it expires or -1, and the version.
 pub const DUMP: &str = "SWIMRING.DUMP";
 /// The command that stores what [`DUMP`] has read under another key. With `NX` at the end, only if it has no value. The answer is its new version, or 0.
 pub const RESTORE: &str = "SWIMRING.RESTORE";
 
-pub(super) fn dispatch<W>(
-    database: &mut Database<'_, W>,
-    name: &str,
-    key: &[u8],
-    arguments: &[&[u8]],
-) -> CommandResult {
+pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>) -> CommandResult {
+    let KeyCommand { name, key, arguments } = command;
     if name == RESTORE {
         return restore(database, key, arguments);
     }

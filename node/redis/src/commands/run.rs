@@ -28,6 +28,16 @@ pub(crate) fn is_internal(name: &[u8]) -> bool {
 /// The reply to a command, or the error that ends it early. Both go to the client.
 pub(crate) type CommandResult = Result<Reply, Reply>;
 
+/// A command, split at its first key.
+#[derive(Copy, Clone)]
+pub(super) struct KeyCommand<'a> {
+    /// In upper case, as in the table.
+    pub(super) name: &'a str,
+    pub(super) key: &'a [u8],
+    /// What follows the key.
+    pub(super) arguments: &'a [&'a [u8]],
+}
+
 /// The keys of one database that this node owns at one key hash.
 #[derive(Debug)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
@@ -66,14 +76,15 @@ impl<W> Database<'_, W> {
         for key in command[1..].iter().take(count_keys(name.as_bytes())) {
             self.check_key(key)?;
         }
+        let command = KeyCommand { name, key, arguments };
         match definition.family {
-            Family::Generic => generic::dispatch(self, name, key, arguments, basis),
-            Family::Renames => renames::dispatch(self, name, key, arguments),
-            Family::Strings => strings::dispatch(self, name, key, arguments, basis),
-            Family::Hashes => hashes::dispatch(self, name, key, arguments),
-            Family::Lists => lists::dispatch(self, name, key, arguments),
-            Family::Sets => sets::dispatch(self, name, key, arguments),
-            Family::SortedSets => sorted_sets::dispatch(self, name, key, arguments),
+            Family::Generic => generic::dispatch(self, command, basis),
+            Family::Renames => renames::dispatch(self, command),
+            Family::Strings => strings::dispatch(self, command, basis),
+            Family::Hashes => hashes::dispatch(self, command),
+            Family::Lists => lists::dispatch(self, command),
+            Family::Sets => sets::dispatch(self, command),
+            Family::SortedSets => sorted_sets::dispatch(self, command),
             Family::Connection
             | Family::Server
             | Family::Transactions

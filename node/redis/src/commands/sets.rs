@@ -8,18 +8,14 @@ use swimring_values::replica::stored::collection::{Edit, Kind, encode_edits};
 
 use super::collections::{count, how_many, name_of};
 use super::reply::Reply;
-use super::run::{CommandResult, Database, integer, syntax_error};
+use super::run::{CommandResult, Database, KeyCommand, integer, syntax_error};
 
 /// The longest answer with members that may repeat, in members and in bytes.
 const DRAWN_MAX: u64 = 1 << 20;
 const DRAWN_BYTES_MAX: usize = 15 << 20;
 
-pub(super) fn dispatch<W>(
-    database: &mut Database<'_, W>,
-    name: &str,
-    key: &[u8],
-    arguments: &[&[u8]],
-) -> CommandResult {
+pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>) -> CommandResult {
+    let KeyCommand { name, key, arguments } = command;
     match (name, arguments) {
         ("SREM", members) => return database.remove_names(key, Kind::Set, members),
         ("SSCAN", _) => return database.scan(key, Kind::Set, arguments, |member| [name_of(member)]),

@@ -10,16 +10,12 @@ use self::ranges::{Bounds, By};
 use super::collections::{count, how_many, name_of};
 use super::number::float;
 use super::reply::Reply;
-use super::run::{CommandResult, Database, integer, syntax_error, wrong_number};
+use super::run::{CommandResult, Database, KeyCommand, integer, syntax_error, wrong_number};
 
 mod ranges;
 
-pub(super) fn dispatch<W>(
-    database: &mut Database<'_, W>,
-    name: &str,
-    key: &[u8],
-    arguments: &[&[u8]],
-) -> CommandResult {
+pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>) -> CommandResult {
+    let KeyCommand { name, key, arguments } = command;
     let score =
         |set: &Collection, member: &[u8]| set.get(member).map_or(Reply::Null, |held| Reply::Double(held.score()));
     match (name, arguments) {

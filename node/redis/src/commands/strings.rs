@@ -10,15 +10,10 @@ use super::inline_key;
 use super::number::add;
 use super::parser::number;
 use super::reply::Reply;
-use super::run::{CommandResult, Database, STRING, integer, syntax_error, wrong_kind};
+use super::run::{CommandResult, Database, KeyCommand, STRING, integer, syntax_error, wrong_kind};
 
-pub(super) fn dispatch<W>(
-    database: &mut Database<'_, W>,
-    name: &str,
-    key: &[u8],
-    arguments: &[&[u8]],
-    basis: Basis,
-) -> CommandResult {
+pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>, basis: Basis) -> CommandResult {
+    let KeyCommand { name, key, arguments } = command;
     match (name, arguments) {
         ("GET", []) => database.get(key),
         ("SET", [value, options @ ..]) => database.set(key, value, options, basis),
