@@ -17,7 +17,9 @@ pub mod control {
     pub use swimring_proto::control::{Control, ControlEvent, Sending};
 }
 pub mod hello {
-    pub use swimring_proto::hello::{Answer, Class, HELLO_BYTES_MAX, Hello, HelloReply, OLDEST, Refusal, VERSION};
+    pub use swimring_proto::hello::{
+        Class, HELLO_BYTES_MAX, Hello, HelloReply as Answer, HelloReply, OLDEST, Refusal, VERSION,
+    };
 }
 pub mod link {
     pub use swimring_proto::link::{Arrival, CutOff, Link, LinkLimits, Opening, Outbound, Payload, UPKEEP_EVERY};
@@ -56,16 +58,16 @@ pub mod losses {
     pub use swimring_proto::losses::{Losses, Lost};
 }
 pub mod reach {
-    pub use swimring_proto::reach::{Ports, Reach, ReachEvent, ReachMessage, Surroundings};
+    pub use swimring_proto::reach::{ClusterState as Surroundings, Ports, Reach, ReachEvent, ReachMessage};
 }
 pub mod report {
     pub use swimring_proto::report::{
-        CallCounts, ConnectionCounts, DataCounts, DeathImpact, Entry, FILES, Finding, FrontReport, KeyReport, Question,
-        Report, SERVICE, SavingReport, Toll, Unreachable,
+        CallCounts, ConnectionCounts, DataCounts, DeathImpact, DeathImpact as Toll, Entry, FILES, Finding, FrontReport,
+        KeyReport, Question, Report, SERVICE, SavingReport, Unreachable,
     };
 }
 pub mod shutdown {
-    pub use swimring_proto::shutdown::{LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
+    pub use swimring_proto::shutdown::{POLL_EVERY as LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
 }
 pub mod survey {
     pub use swimring_proto::compat::survey::{Answers, answer_of, ask_missing, conclude, second_round, unfold};

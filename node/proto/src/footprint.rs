@@ -17,7 +17,6 @@ const LOG_COPIES: u64 = 4;
 const STEPS: usize = 128;
 
 /// The most bytes of changes that wait for the disk, in a store with this limit of bytes.
-#[doc(hidden)]
 pub fn log_bytes_max(bytes_max: usize) -> usize {
     (bytes_max / 4).clamp(32 << 20, 256 << 20)
 }

@@ -84,10 +84,6 @@ pub enum HelloReply {
     Refused(Refusal),
 }
 
-/// The name in earlier releases.
-#[doc(hidden)]
-pub use self::HelloReply as Answer;
-
 impl Hello {
     /// Appends the hello, preceded by its length.
     pub fn encode(&self, out: &mut Vec<u8>) {

@@ -117,10 +117,6 @@ pub struct ClusterState {
     pub is_owned: bool,
 }
 
-/// The name in earlier releases.
-#[doc(hidden)]
-pub use self::ClusterState as Surroundings;
-
 impl Reach {
     /// The state of a node that has just started.
     pub fn new(now: Instant) -> Self {

@@ -261,10 +261,6 @@ pub struct DeathImpact {
     pub for_s: u64,
 }
 
-/// The name in earlier releases.
-#[doc(hidden)]
-pub use self::DeathImpact as Toll;
-
 impl DataCounts {
     /// How much still has to move or to be copied, besides the changes that clients are just making.
     pub fn pending(&self) -> usize {

@@ -20,10 +20,6 @@ const GOODBYE_RESERVE_MAX: Duration = Duration::from_millis(1_500);
 /// The longest grace period.
 const GRACE_MAX: Duration = Duration::from_secs(86_400);
 
-/// The name in earlier releases.
-#[doc(hidden)]
-pub use self::POLL_EVERY as LOOK_EVERY;
-
 /// The work that is still in flight on a node.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]

@@ -105,7 +105,6 @@ pub fn encode(value: &impl Serialize) -> Result<Vec<u8>, Unencodable> {
 }
 
 /// How much memory the elements of a value may take that is decoded from `body`.
-#[doc(hidden)]
 pub fn memory_for(body: &[u8]) -> Cell<usize> {
     Cell::new(ELEMENT_BYTES_FREE + body.len() * ELEMENT_BYTES_EACH)
 }

@@ -21,7 +21,6 @@ pub const SERVICE: &str = "kv";
 const TTL_S_MAX: u64 = 3_155_760_000;
 
 /// What is encoded in a listed key: everything that could end it in a URL, a line or a shell.
-#[doc(hidden)]
 pub const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':').remove(b'/').remove(b'@');
 
@@ -165,8 +164,6 @@ fn answer(first: u8, rest: &[&[u8]]) -> Bytes {
 }
 
 /// The error for a key in a gap, under the majority rule.
-#[doc(hidden)]
 pub const MAY_BE_MISSING: &[u8] = b"the value may be at members that cannot be reached";
 /// The error for a value that does not fit.
-#[doc(hidden)]
 pub const FULL: &[u8] = b"the store is full";

@@ -20,7 +20,6 @@ pub use self::table::*;
 use super::labels::{LABEL_VALUES_MAX, LabelValues};
 
 /// How often the gauges are updated.
-#[doc(hidden)]
 pub const OBSERVE_EVERY: Duration = Duration::from_secs(1);
 
 /// Describes each metric to the recorder, and creates the series that alerts use.
@@ -144,7 +143,6 @@ pub(crate) fn dropped(reason: &'static str) {
 }
 
 /// Counts a refused HTTP request.
-#[doc(hidden)]
 pub fn http_refused(reason: &'static str) {
     counter!(HTTP_REFUSED, "reason" => reason).increment(1);
 }
@@ -184,7 +182,6 @@ pub(crate) fn call_took(service: &str, took: Duration) {
 }
 
 /// Records how long the call of a method took.
-#[doc(hidden)]
 pub fn method_took(method: &str, took: Duration) {
     static BY_METHOD: LabelledHistogram = LabelledHistogram::new(METHOD_SECONDS, "method");
     BY_METHOD.record(method, took);
@@ -193,13 +190,11 @@ pub fn method_took(method: &str, took: Duration) {
 static EFFECT_NAMES: LabelValues = LabelValues::new();
 
 /// Counts an attempt of an effect. Outcomes: `done`, `error`, and `failed` for good.
-#[doc(hidden)]
 pub fn effect_attempt(effect: &str, outcome: &'static str) {
     counter!(EFFECT_ATTEMPTS, "effect" => EFFECT_NAMES.admit(effect), "outcome" => outcome).increment(1);
 }
 
 /// Updates the gauges of effects.
-#[doc(hidden)]
 pub fn observe_effects(reports: &[EffectReport]) {
     for report in reports {
         for (state, count) in [("waiting", report.waiting), ("failing", report.failing), ("failed", report.failed)] {
@@ -359,7 +354,6 @@ pub(crate) fn observe_majority(has_majority: bool) {
 }
 
 /// Counts acknowledged writes that have lost in a merge.
-#[doc(hidden)]
 pub fn lost_writes(count: u64) {
     counter!(LOST_WRITES).increment(count);
 }
@@ -370,13 +364,11 @@ pub fn value_losses(count: u64) {
 }
 
 /// Notes how many tombstones the store has dropped while a missing member needed them.
-#[doc(hidden)]
 pub fn observe_dropped_tombstones(total: u64) {
     counter!(DROPPED_TOMBSTONES).absolute(total);
 }
 
 /// Updates the gauges of the key-value store.
-#[doc(hidden)]
 pub fn observe_store(counts: &DataCounts, gap_members: usize) {
     gauge!(GAP_MEMBERS).set(gap_members as f64);
     gauge!(ENTRIES_LIMIT).set(counts.entries_max as f64);

@@ -34,7 +34,6 @@ pub fn prepare(stream: &TcpStream) {
 
 /// Lets the last answer wait for the end of the connection, so that both arrive in one packet. A client that looks at its
 /// connection before it sends the next command then always sees that it is closed.
-#[doc(hidden)]
 pub fn send_with_end(stream: &TcpStream) {
     #[cfg(target_os = "linux")]
     if let Err(problem) = sockopt::set_tcp_cork(stream, true) {

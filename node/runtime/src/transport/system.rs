@@ -211,7 +211,6 @@ impl System for OperatingSystem {
 }
 
 /// Runs work that takes long or waits for a disk, where it does not hold up the tasks of `runtime`.
-#[doc(hidden)]
 pub fn spawn_blocking<T: Send + 'static>(
     has_threads: bool,
     runtime: &Handle,

@@ -61,7 +61,6 @@ impl From<rcgen::Error> for InvalidToken {
 }
 
 /// Whether a text contains a token or the beginning of one, so that it must not be shown.
-#[doc(hidden)]
 pub fn contains_token(text: &str) -> bool {
     text.contains(MARKER) || text.contains(MARKER_ENCODED)
 }

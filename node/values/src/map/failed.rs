@@ -23,7 +23,6 @@ use crate::store::{Replica, Store};
 
 pub(crate) const SERVICE: &str = "swimring.effects";
 /// Most effects that one owner lists.
-#[doc(hidden)]
 pub const LISTED_MAX: usize = 500;
 
 /// An effect or a message that has failed for good, and stays with its value.
