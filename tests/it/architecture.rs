@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in the workspace").into()
-}
+use crate::root;
 
 /// The names of `package` and of all its normal dependencies, direct and indirect.
 fn dependencies(package: &str, more: &[&str]) -> BTreeSet<String> {

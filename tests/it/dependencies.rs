@@ -1,11 +1,8 @@
 //! What the workspace is built from: allowed licenses, and the public registry alone.
 
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in the workspace").into()
-}
+use crate::root;
 
 /// The licenses that `deny.toml` allows.
 fn allowed_licenses() -> Vec<String> {

@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 
 use swimring_runtime::options::table::ROWS;
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in the workspace").into()
-}
+use crate::root;
 
 fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|problem| panic!("{}: {problem}", path.display()))

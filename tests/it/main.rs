@@ -8,3 +8,9 @@ mod golden;
 mod reference;
 mod releases;
 mod scenarios;
+
+use std::path::{Path, PathBuf};
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in the workspace").into()
+}

@@ -3,21 +3,16 @@
 use std::net::UdpSocket;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use swimring_runtime::options::variables;
 
+use crate::harness::process::outcome;
 use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, swimring, text, wait_for_agreement};
 
 fn free_port() -> u16 {
     let free = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port is free");
     free.port()
-}
-
-/// Runs a command, and returns its exit code and everything that it printed.
-fn exit_code_and_output(command: &mut Command) -> (Option<i32>, String) {
-    let output = command.stdin(Stdio::null()).output().expect("it runs");
-    (output.status.code(), text(&output.stdout) + &text(&output.stderr))
 }
 
 /// Starts a node with these environment variables, and without `--seed`.
@@ -39,7 +34,7 @@ fn an_empty_environment_variable_counts_as_unset_for_every_option() {
             command.envs(variables::OF_OTHER_COMMANDS.iter().map(|name| (name, empty)));
             command
         };
-        let (code, output) = exit_code_and_output(&mut with_empty(&["node", "--identity", "/nowhere"]));
+        let (code, output) = outcome(&mut with_empty(&["node", "--identity", "/nowhere"]));
         assert!(
             code == Some(3) && output.contains("ca.pem"),
             "the command complains about something other than the missing identity: {code:?} {output}"
@@ -49,12 +44,12 @@ fn an_empty_environment_variable_counts_as_unset_for_every_option() {
         let node = Node::start(command, testbed.path.join("a.log")).expect("the node starts");
         wait_for_agreement(&[&node], 1);
         node.wait_for_log("SWIMRING_SEED is empty");
-        let (code, output) = exit_code_and_output(with_empty(&["members", "--admin"]).arg(&node.admin));
+        let (code, output) = outcome(with_empty(&["members", "--admin"]).arg(&node.admin));
         assert_eq!(code, Some(0), "{output}");
     }
-    let (code, output) = exit_code_and_output(swimring().arg("node").env("SWIMRING_IDENTITY", ""));
+    let (code, output) = outcome(swimring().arg("node").env("SWIMRING_IDENTITY", ""));
     assert!(code == Some(2) && output.contains("--identity"), "the missing option is not named: {code:?} {output}");
-    let (code, output) = exit_code_and_output(swimring().args(["node", "--help"]).env("SWIMRING_ZONE", ""));
+    let (code, output) = outcome(swimring().args(["node", "--help"]).env("SWIMRING_ZONE", ""));
     assert!(code == Some(0) && output.contains("SWIMRING_ZONE"), "the help does not list the variable: {output}");
 }
 
@@ -71,8 +66,7 @@ fn seeds_can_be_separated_by_commas_spaces_or_line_breaks() {
     });
     wait_for_agreement(&[&a, &joined[0], &joined[1]], 3);
     for wrong in ["a:7946;b:7946", "http://a:7946", "\"a:7946\"", "a:7946 b"] {
-        let (code, output) =
-            exit_code_and_output(swimring().args(["node", "--identity", &testbed.path_to("a"), "--seed", wrong]));
+        let (code, output) = outcome(swimring().args(["node", "--identity", &testbed.path_to("a"), "--seed", wrong]));
         assert!(code == Some(2) && output.contains("commas or spaces separate several"), "{wrong}: {code:?} {output}");
     }
 }
@@ -84,8 +78,7 @@ fn a_misspelled_environment_variable_is_reported_with_a_suggestion() {
     node.wait_for_log("the variable SWIMRING_SEEDS has no effect: no option reads it; did you mean SWIMRING_SEED?");
     node.wait_for_log("SWIMRING_SEEDS seems to hold seeds");
     wait_for_agreement(&[&node], 1);
-    let (code, output) =
-        exit_code_and_output(swimring().args(["health", "--admin"]).arg(&node.admin).env("SWIMRING_JSN", "1"));
+    let (code, output) = outcome(swimring().args(["health", "--admin"]).arg(&node.admin).env("SWIMRING_JSN", "1"));
     assert!(code == Some(0) && output.contains("did you mean SWIMRING_JSON?"), "{code:?} {output}");
 }
 
@@ -133,10 +126,10 @@ fn a_secret_given_instead_of_a_path_or_name_is_not_printed() {
         (&["certs", "ca", "--out", "/nowhere"], "SWIMRING_CLUSTER", &*key, &*line),
         (&["members", "--admin", "/nowhere"], "SWIMRING_SECRET", token, token),
     ] {
-        let (_, output) = exit_code_and_output(swimring().args(arguments).env(variable, value));
+        let (_, output) = outcome(swimring().args(arguments).env(variable, value));
         assert!(!output.is_empty() && !output.contains(secret), "{arguments:?} with {variable}: {output}");
     }
-    let (code, output) = exit_code_and_output(swimring().args(members).args(["--admin-token", token]));
+    let (code, output) = outcome(swimring().args(members).args(["--admin-token", token]));
     assert!(code == Some(2) && output.contains("--admin-token") && !output.contains(token), "{code:?} {output}");
 }
 
@@ -170,9 +163,7 @@ fn the_only_owner_of_keys_can_be_cordoned_only_with_force() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
     wait_for_agreement(&[&a], 1);
-    let ask = |node: &Node, arguments: &[&str]| {
-        exit_code_and_output(swimring().args(arguments).arg("--admin").arg(&node.admin))
-    };
+    let ask = |node: &Node, arguments: &[&str]| outcome(swimring().args(arguments).arg("--admin").arg(&node.admin));
     let assert_cordon_is_refused = |node: &Node| {
         let (code, output) = ask(node, &["cordon"]);
         assert!(code == Some(3) && output.contains("no other live member takes keys"), "{code:?} {output}");
@@ -228,7 +219,7 @@ fn the_error_for_an_unusable_admin_address_says_why_it_is_unusable() {
         (&*testbed.path_to("nothing.sock"), "there is no such socket"),
         ("127.0.0.1:1", "no process listens at this port"),
     ] {
-        let (code, output) = exit_code_and_output(swimring().args(["members", "--admin", path]));
+        let (code, output) = outcome(swimring().args(["members", "--admin", path]));
         assert!(code == Some(3) && output.contains(why) && output.contains(path), "{code:?} {output}");
     }
 }
@@ -242,7 +233,7 @@ fn the_error_for_a_port_in_use_mentions_that_a_node_needs_two_ports() {
     for listen in [port, port - 1] {
         let listen = format!("127.0.0.1:{listen}");
         let (code, output) =
-            exit_code_and_output(swimring().args(["node", "--identity", &testbed.path_to("a"), "--listen", &listen]));
+            outcome(swimring().args(["node", "--identity", &testbed.path_to("a"), "--listen", &listen]));
         assert!(code == Some(3) && output.contains("one for gossip and the next one for calls"), "{code:?} {output}");
     }
 }
@@ -264,8 +255,7 @@ fn the_error_for_an_unusable_state_directory_names_its_option() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");
     let state = testbed.path_to("a/node.pem/state");
-    let (code, output) =
-        exit_code_and_output(swimring().args(["node", "--identity", &testbed.path_to("a"), "--state", &state]));
+    let (code, output) = outcome(swimring().args(["node", "--identity", &testbed.path_to("a"), "--state", &state]));
     assert!(code == Some(3) && output.contains("--state") && !Path::new(&state).exists(), "{code:?} {output}");
 }
 

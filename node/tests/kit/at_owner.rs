@@ -21,7 +21,8 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tower::ServiceExt;
 
-use self::app::{Cluster, FLOOD_MESSAGES, close_code, key_of, request};
+use self::app::{Cluster, FLOOD_MESSAGES, close_code, request};
+use crate::key_of;
 
 mod app;
 mod transparency;

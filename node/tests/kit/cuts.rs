@@ -7,6 +7,7 @@ use swimring::test_kit::Sim;
 use swimring::{Builder, Copies, Event, Map, Swimring};
 
 use super::app;
+use crate::key_of;
 use crate::pair::Pair;
 
 /// Shorter than the cuts, so that connections from before do not survive them.
@@ -60,7 +61,7 @@ fn both_halves_of_a_partition_serve_and_merge_without_removing_a_healthy_member(
 /// Breaks the link between two of three nodes for longer than a connection may be silent.
 async fn call_around_a_cut(sim: Sim, relayed: impl Fn() -> u64) {
     let nodes = sim.start(3, impatient).await;
-    let key = (0..).map(|number| format!("k{number}")).find(|key| sim.owner(key) == 1).expect("it owns a third");
+    let key = key_of(&sim, 1);
     let values = values(&nodes[0]);
     let before = relayed();
     sim.cut(0, 1);

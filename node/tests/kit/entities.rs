@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use swimring::test_kit::Sim;
 use swimring::{Builder, Map, Method};
 
+use crate::key_of;
+
 mod keys;
 mod merges;
 mod methods;
@@ -77,10 +79,6 @@ fn app(builder: Builder) -> Builder {
 
 fn map(sim: &Sim, node: usize, name: &'static str) -> Map<str, Tally> {
     sim.node(node).map(name).timeout(120 * SECOND)
-}
-
-fn key_of(sim: &Sim, owner: usize) -> String {
-    (0..1_000).map(|n| format!("k{n}")).find(|key| sim.owner(key) == owner).expect("it owns keys")
 }
 
 async fn read(map: &Map<str, Tally>, key: &str) -> Tally {

@@ -5,10 +5,13 @@ use std::time::Duration;
 use swimring::test_kit::Sim;
 use swimring::{Eviction, Map, Store, StoreLimits};
 
+use crate::Stores;
+
 /// Each of three nodes has room for 100 values, so the cluster has room for about 150 with their copies.
+const LIMITS: StoreLimits = StoreLimits { entries_max: 100, bytes_max: 1 << 20 };
+
 async fn start(sim: &Sim, policy: Eviction) -> Map<str, u64> {
-    let limits = StoreLimits { entries_max: 100, bytes_max: 1 << 20 };
-    sim.start(3, move |builder| builder.store(Store::with_limits(limits).evicting(policy))).await[0].map("cache")
+    sim.start(3, move |builder| builder.store(Store::with_limits(LIMITS).evicting(policy))).await[0].map("cache")
 }
 
 async fn count(map: &Map<str, u64>, prefix: &str, numbers: std::ops::Range<u64>) -> usize {
@@ -88,11 +91,7 @@ fn a_cache_that_keeps_evicting_remembers_its_deletions_for_a_node_that_is_cut_of
 #[test]
 fn a_store_counts_the_tombstones_that_it_drops_only_while_a_member_needs_them() {
     crate::seeds([0]).run(async |sim| {
-        let limits = StoreLimits { entries_max: 100, bytes_max: 1 << 20 };
-        let stores = [(); 3].map(|()| Store::with_limits(limits));
-        let given = stores.clone();
-        sim.launch(3, move |number, builder| builder.store(given[number].clone())).await;
-        sim.settled().await;
+        let stores = Stores::start(&sim, 3, || Store::with_limits(LIMITS)).await;
         let map: Map<str, u64> = sim.node(0).map("sessions");
         let delete_too_many = async || {
             for number in 0..300 {
@@ -103,12 +102,12 @@ fn a_store_counts_the_tombstones_that_it_drops_only_while_a_member_needs_them() 
         };
 
         delete_too_many().await;
-        assert_eq!(stores[0].dropped_tombstones().deletions, 0);
+        assert_eq!(stores.of(0).dropped_tombstones().deletions, 0);
 
         sim.partition(&[0, 1], &[2]);
         sim.settled().await;
         delete_too_many().await;
-        assert_eq!(stores[0].dropped_tombstones().deletions, 200);
+        assert_eq!(stores.of(0).dropped_tombstones().deletions, 200);
     });
 }
 
@@ -139,11 +138,7 @@ fn a_value_that_expires_among_too_many_tombstones_does_not_come_back_after_a_sho
 #[test]
 fn a_busy_cache_counts_the_tombstones_of_evictions_that_a_missing_member_needs() {
     crate::seeds([0]).run(async |sim| {
-        let limits = StoreLimits { entries_max: 100, bytes_max: 1 << 20 };
-        let stores = [(); 3].map(|()| Store::with_limits(limits).evicting(Eviction::AllKeysLru));
-        let given = stores.clone();
-        sim.launch(3, move |number, builder| builder.store(given[number].clone())).await;
-        sim.settled().await;
+        let stores = Stores::start(&sim, 3, || Store::with_limits(LIMITS).evicting(Eviction::AllKeysLru)).await;
         let map: Map<str, u64> = sim.node(0).map("pages");
         let evict_many = async |name: &str| {
             for number in 0..400 {
@@ -153,12 +148,12 @@ fn a_busy_cache_counts_the_tombstones_of_evictions_that_a_missing_member_needs()
         };
 
         evict_many("early").await;
-        assert_eq!(stores[0].dropped_tombstones().evictions, 0);
+        assert_eq!(stores.of(0).dropped_tombstones().evictions, 0);
 
         sim.partition(&[0, 1], &[2]);
         sim.settled().await;
         evict_many("late").await;
-        let dropped = stores[0].dropped_tombstones();
+        let dropped = stores.of(0).dropped_tombstones();
         assert!(dropped.evictions >= 300, "{dropped:?}");
         assert_eq!(dropped.deletions, 0);
     });

@@ -7,9 +7,10 @@ use swimring::test_kit::{Runs, Sim};
 use swimring::{CallRequest, Outcome, Request, Swimring, handler};
 
 use super::app;
+use crate::key_of;
 
 /// How many members a node sees.
-fn present(node: &Swimring) -> usize {
+pub(crate) fn present(node: &Swimring) -> usize {
     node.members().iter().filter(|member| member.state.is_present()).count()
 }
 
@@ -19,7 +20,7 @@ async fn echoing(sim: &Sim, count: usize) -> Vec<Swimring> {
 
 /// Calls a key that node `owner` owns.
 async fn call(sim: &Sim, caller: &Swimring, owner: usize) -> Outcome<Bytes> {
-    let key = (0..).map(|n| format!("k{n}")).find(|key| sim.owner(key) == owner).expect("each node owns keys");
+    let key = key_of(sim, owner);
     caller.call(CallRequest::new("echo", key, "x").timeout(Duration::from_secs(2))).await.outcome
 }
 

@@ -21,7 +21,7 @@ fn map(sim: &Sim, node: usize) -> Map<str, u64> {
     sim.node(node).map("numbers").timeout(30 * SECOND)
 }
 
-async fn kill_all(sim: &Sim) {
+pub(crate) async fn kill_all(sim: &Sim) {
     join_all(sim.numbers().into_iter().map(|node| sim.kill(node))).await;
 }
 

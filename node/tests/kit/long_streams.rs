@@ -9,6 +9,8 @@ use swimring::test_kit::Sim;
 use swimring::{Builder, CallRequest, LONG_STREAMS_MAX, LongStream, Request, StreamRequest, Why, handler};
 use tokio::time::{sleep, timeout};
 
+use crate::key_of;
+
 const SECOND: Duration = Duration::from_secs(1);
 
 fn app(builder: Builder) -> Builder {
@@ -22,7 +24,7 @@ fn app(builder: Builder) -> Builder {
 }
 
 fn to(sim: &Sim, owner: usize) -> (String, StreamRequest) {
-    let key = (0..1_000).map(|n| format!("k{n}")).find(|key| sim.owner(key) == owner).expect("it owns keys");
+    let key = key_of(sim, owner);
     (key.clone(), StreamRequest::new("echo", key))
 }
 

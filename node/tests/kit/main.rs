@@ -53,6 +53,10 @@ fn app(builder: Builder) -> Builder {
     builder.store(Store::default())
 }
 
+fn key_of(sim: &Sim, owner: usize) -> String {
+    (0..1_000).map(|number| format!("k{number}")).find(|key| sim.owner(key) == owner).expect("it owns keys")
+}
+
 /// The store of the latest process of each node.
 #[derive(Clone, Default)]
 struct Stores(Arc<Lock<BTreeMap<usize, Store>>>);

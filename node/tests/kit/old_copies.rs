@@ -8,6 +8,7 @@ use swimring::{Map, Store};
 use tokio::time::sleep;
 
 use super::Stores;
+use crate::full_stops::kill_all;
 
 const KEYS: usize = 30;
 const SECOND: Duration = Duration::from_secs(1);
@@ -34,10 +35,6 @@ async fn put_all(map: Map<str, u64>) {
 async fn count(sim: &Sim) -> usize {
     let found = join_all(keys().map(async |key| map(sim).get(&key).await.expect("it answers"))).await;
     found.into_iter().flatten().count()
-}
-
-async fn kill_all(sim: &Sim) {
-    join_all(sim.numbers().into_iter().map(|number| sim.kill(number))).await;
 }
 
 #[test]

@@ -9,6 +9,7 @@ use swimring::{Builder, Map, Method, Swimring};
 use tokio::time::sleep;
 
 use super::app;
+use crate::faults::present;
 
 const SECOND: Duration = Duration::from_secs(1);
 const KEYS: u64 = 10;
@@ -78,10 +79,6 @@ struct Symptoms {
     was_avoided: bool,
     /// A node has removed a member.
     was_removed: bool,
-}
-
-fn present(node: &Swimring) -> usize {
-    node.members().iter().filter(|member| member.state.is_present()).count()
 }
 
 /// Watches three nodes until the faults have caused the `expected` symptoms, and no others.

@@ -12,6 +12,8 @@ use swimring::{Builder, CallRequest, LongStream, Map, Outcome, Request, Store, S
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+use crate::key_of;
+
 const KEYS: usize = 60;
 
 /// Registers a service that answers with the number of its node.
@@ -162,7 +164,7 @@ fn a_stream_goes_to_a_member_with_its_service_and_ends_when_its_key_moves() {
         };
         let nodes = sim.launch(3, move |number, builder| if number > 0 { holds(builder) } else { builder }).await;
         sim.settled().await;
-        let key = (0..).map(|key| format!("k{key}")).find(|key| sim.owner(key) == 0).unwrap();
+        let key = key_of(&sim, 0);
         let stream = nodes[0].open_stream(StreamRequest::new("hold", key.clone())).await.unwrap();
         let server = nodes.iter().find(|node| node.id() == stream.peer).unwrap();
         assert_eq!(nodes[0].owner_of("hold", key.as_bytes()), Some(server.id()));

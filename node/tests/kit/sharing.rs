@@ -6,6 +6,8 @@ use swimring::membership::codec::{self, Slice};
 use swimring::proto::redis::reply::Reply;
 use swimring::{CallRequest, Outcome, Swimring};
 
+use crate::key_of;
+
 /// Sends one command for each client to the owner of the first key, as the node of Redis clients does. `None`: there is no answer in time.
 pub(super) async fn ask(node: &Swimring, commands: &[&[&str]]) -> Option<Vec<Option<Reply>>> {
     send(node, commands, Vec::from_iter(1..commands.len())).await
@@ -50,7 +52,7 @@ fn a_shared_call_leaves_out_a_key_whose_value_has_not_arrived() {
     crate::seeds([0]).run(async |sim| {
         sim.start(3, crate::app).await;
         sim.settled().await;
-        let key = (0..).map(|number| format!("k{number}")).find(|key| sim.owner(key) == 2).unwrap();
+        let key = key_of(&sim, 2);
         let get = &["GET", &key][..];
         assert_eq!(ask(&sim.node(0), &[get, get]).await, Some(vec![Some(Reply::Null); 2]));
         // The next owner cannot ask the other node for its copies.

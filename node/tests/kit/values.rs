@@ -8,12 +8,13 @@ use swimring::test_kit::Sim;
 use swimring::{Copies, Map};
 
 use super::app;
+use crate::key_of;
 
 #[test]
 fn a_write_that_needs_a_copy_does_not_succeed_because_the_node_for_it_was_removed() {
     crate::seeds([1]).run(async |sim| {
         let nodes = sim.start(2, app).await;
-        let key = (0..).map(|n| format!("k{n}")).find(|key| sim.owner(key) == 0).unwrap();
+        let key = key_of(&sim, 0);
         sim.cut(0, 1);
         // Begins while n0 still counts on n1, and waits until long after it does not.
         let map: Map<str, u64> = nodes[0].map("exact").copies(Copies::Exactly(1)).timeout(Duration::from_secs(60));

@@ -44,15 +44,26 @@ fn take(link: &mut TestLink) -> Vec<Frame<'static>> {
 
 /// The frames that the link writes at this time. Leaks their bytes.
 fn take_at(link: &mut TestLink, at: Instant) -> Vec<Frame<'static>> {
-    let mut bytes = Vec::new();
-    link.take(at, ConnId(1), 1 << 20, &mut bytes);
     let mut frames = Vec::new();
-    let mut rest: &[u8] = bytes.leak();
+    let mut rest: &[u8] = take_bytes(link, at, ConnId(1)).leak();
     while let Some(length) = Frame::length(rest, 1 << 20).unwrap() {
         frames.push(Frame::decode(&rest[..length]).unwrap().unwrap().0);
         rest = &rest[length..];
     }
     frames
+}
+
+fn take_bytes(link: &mut TestLink, at: Instant, conn: ConnId) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    link.take(at, conn, 1 << 20, &mut bytes);
+    bytes
+}
+
+/// Answers a clock request without delay, from a clock that shows the same time.
+fn answer_clock(link: &mut TestLink, at: Instant, conn: ConnId) {
+    let mut answer = Vec::new();
+    Frame::ClockIs { sent: at.as_nanos(), clock: at.as_nanos() }.encode(&[], &mut answer);
+    link.handle_frame(at, conn, &answer).unwrap();
 }
 
 #[test]
@@ -197,11 +208,7 @@ fn no_call_is_sent_on_a_connection_that_has_ended_or_is_not_preferred() {
     link.connected(NOW, ConnId(2), Some(NOW), NOW);
     link.prefer(Some(ConnId(1)));
     link.enqueue(outbound(NOW), "a").unwrap();
-    let taken = |link: &mut TestLink, conn| {
-        let mut bytes = Vec::new();
-        link.take(NOW, ConnId(conn), 1 << 20, &mut bytes);
-        !bytes.is_empty()
-    };
+    let taken = |link: &mut TestLink, conn| !take_bytes(link, NOW, ConnId(conn)).is_empty();
     assert!(!taken(&mut link, 2), "the other one is preferred");
     link.closed(NOW, ConnId(1), Unsent::Unreachable);
     assert!(!taken(&mut link, 1), "this one has ended");
@@ -213,11 +220,7 @@ fn a_reply_goes_back_on_the_connection_of_its_request() {
     let mut link = link();
     link.connected(NOW, ConnId(2), Some(NOW), NOW);
     link.prefer(Some(ConnId(1)));
-    let taken = |link: &mut TestLink, conn| {
-        let mut bytes = Vec::new();
-        link.take(NOW, ConnId(conn), 1 << 20, &mut bytes);
-        bytes.len()
-    };
+    let taken = |link: &mut TestLink, conn| take_bytes(link, NOW, ConnId(conn)).len();
     let answer = Frame::Ok { seq: 1, fence: 1 };
     let long = vec![0; LANE_BODY_BYTES_MAX + 1];
     link.answer(ConnId(2), &answer, b"late".to_vec());
@@ -244,8 +247,7 @@ fn a_reply_goes_back_on_the_connection_of_its_request() {
 fn a_clock_request_that_was_lost_with_its_connection_is_repeated() {
     let mut link = TestLink::new(NOW, TO, LinkLimits::default());
     link.connected(NOW, ConnId(2), None, NOW);
-    let mut lost = Vec::new();
-    link.take(NOW, ConnId(2), 1 << 20, &mut lost);
+    let _lost = take_bytes(&mut link, NOW, ConnId(2));
     link.connected(NOW, ConnId(1), None, NOW);
     take(&mut link);
     link.closed(NOW, ConnId(2), Unsent::Unreachable);
@@ -261,9 +263,7 @@ fn a_call_that_needs_the_clock_repeats_an_unanswered_request() {
     assert!(link.has_work() && matches!(take(&mut link)[..], [Frame::Clock { .. }]));
     assert!(!link.has_work(), "calls wait for the answer");
     assert_eq!(link.earliest(), Some(NOW + ASKED_AFTER), "the link soon checks for the answer");
-    let mut answer = Vec::new();
-    Frame::ClockIs { sent: NOW.as_nanos(), clock: NOW.as_nanos() }.encode(&[], &mut answer);
-    link.handle_frame(NOW, ConnId(1), &answer).unwrap();
+    answer_clock(&mut link, NOW, ConnId(1));
     assert!(matches!(take(&mut link)[..], [Frame::Call(_)]));
 }
 
@@ -273,9 +273,7 @@ fn an_old_clock_comparison_is_renewed_before_any_call() {
     let later = NOW + Duration::from_secs(3_600);
     link.enqueue(Outbound { idempotent: true, ..outbound(later) }, "a").unwrap();
     let taken = |link: &mut TestLink, now| {
-        let mut bytes = Vec::new();
-        link.take(now, ConnId(1), 1 << 20, &mut bytes);
-        Frame::decode(bytes.leak()).unwrap().map(|(frame, _)| frame)
+        Frame::decode(take_bytes(link, now, ConnId(1)).leak()).unwrap().map(|(frame, _)| frame)
     };
     let Some(Frame::Clock { sent }) = taken(&mut link, later) else { panic!("the link first asks for the clock") };
     let mut answer = Vec::new();
@@ -372,18 +370,14 @@ fn a_silent_connection_is_checked_before_it_gets_a_call_that_must_not_run_twice(
     let mut link = link();
     let later = NOW + TRUSTED_SILENCE * 2;
     let take = |link: &mut TestLink| {
-        let mut bytes = Vec::new();
-        link.take(later, ConnId(1), 1 << 20, &mut bytes);
-        Frame::decode(bytes.leak()).ok().flatten().map(|(frame, _)| frame)
+        Frame::decode(take_bytes(link, later, ConnId(1)).leak()).ok().flatten().map(|(frame, _)| frame)
     };
     link.enqueue(Outbound { idempotent: true, ..outbound(later) }, "may run twice").unwrap();
     assert!(matches!(take(&mut link), Some(Frame::Call(_))));
     link.enqueue(outbound(later), "may not").unwrap();
     assert!(matches!(take(&mut link), Some(Frame::Clock { .. })));
     assert!(take(&mut link).is_none() && !link.has_work());
-    let mut answer = Vec::new();
-    Frame::ClockIs { sent: later.as_nanos(), clock: later.as_nanos() }.encode(&[], &mut answer);
-    link.handle_frame(later, ConnId(1), &answer).unwrap();
+    answer_clock(&mut link, later, ConnId(1));
     assert!(link.has_work() && matches!(take(&mut link), Some(Frame::Call(_))));
 }
 
@@ -419,9 +413,7 @@ fn an_unanswered_clock_request_is_repeated() {
     let later = NOW + TRUSTED_SILENCE * 2;
     link.enqueue(outbound(later), "may not run twice").unwrap();
     let take = |link: &mut TestLink| {
-        let mut bytes = Vec::new();
-        link.take(later, ConnId(1), 1 << 20, &mut bytes);
-        Frame::decode(bytes.leak()).ok().flatten().map(|(frame, _)| frame)
+        Frame::decode(take_bytes(link, later, ConnId(1)).leak()).ok().flatten().map(|(frame, _)| frame)
     };
     assert!(matches!(take(&mut link), Some(Frame::Clock { .. })));
     assert!(take(&mut link).is_none(), "calls wait for the answer");
@@ -476,9 +468,7 @@ fn a_process_that_does_not_answer_gets_no_calls_until_it_does() {
     assert_eq!(over.unsent.len(), WAITING_FOR_SILENT_MAX);
 
     link.enqueue(outbound(later + TRUSTED_SILENCE), "third").unwrap();
-    let mut answer = Vec::new();
-    Frame::ClockIs { sent: later.as_nanos(), clock: later.as_nanos() }.encode(&[], &mut answer);
-    link.handle_frame(later, ConnId(1), &answer).unwrap();
+    answer_clock(&mut link, later, ConnId(1));
     assert!(matches!(take_at(&mut link, later)[..], [.., Frame::Call(_)]) && !link.is_broken());
 }
 
@@ -510,12 +500,8 @@ fn of_two_connections_calls_use_the_one_that_answers() {
     link.connected(NOW, ConnId(2), Some(NOW), NOW);
     link.prefer(Some(ConnId(1)));
     let answers = |link: &mut TestLink, at: Instant| {
-        let mut bytes = Vec::new();
-        link.take(at, ConnId(2), 1 << 20, &mut bytes);
-        if !bytes.is_empty() {
-            let mut answer = Vec::new();
-            Frame::ClockIs { sent: at.as_nanos(), clock: at.as_nanos() }.encode(&[], &mut answer);
-            link.handle_frame(at, ConnId(2), &answer).unwrap();
+        if !take_bytes(link, at, ConnId(2)).is_empty() {
+            answer_clock(link, at, ConnId(2));
         }
     };
     let later = NOW + Duration::from_secs(60);
@@ -533,9 +519,7 @@ fn of_two_connections_calls_use_the_one_that_answers() {
     assert!(!link.has_calls(StreamKind::Lane), "the second connection is checked first");
     answers(&mut link, at);
     assert!(link.has_calls(StreamKind::Lane));
-    let mut bytes = Vec::new();
-    link.take(at, ConnId(2), 1 << 20, &mut bytes);
-    assert!(matches!(Frame::decode(bytes.leak()), Ok(Some((Frame::Call(_), _)))));
+    assert!(matches!(Frame::decode(take_bytes(&mut link, at, ConnId(2)).leak()), Ok(Some((Frame::Call(_), _)))));
 
     let checks = std::iter::successors(Some(at), |at| Some(*at + Duration::from_millis(100)));
     let mut checks = checks.map(|at| {

@@ -255,10 +255,6 @@ pub(super) fn request(method: &str, target: &str) -> Request {
     Request::builder().method(method).uri(target).body(Body::empty()).expect("the request is valid")
 }
 
-pub(super) fn key_of(sim: &Sim, owner: usize) -> String {
-    (0..1_000).map(|number| format!("k{number}")).find(|key| sim.owner(key) == owner).expect("it owns keys")
-}
-
 /// The code of the next message, which has to be a close frame.
 pub(super) async fn close_code(socket: &mut WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>) -> u16 {
     match socket.next().await {
