@@ -81,6 +81,26 @@ fn the_status_of_each_node_tells_of_a_loss_exactly_if_values_are_gone() {
 }
 
 #[test]
+fn a_loss_is_still_told_after_any_one_node_has_restarted() {
+    for restarted in 0..5 {
+        crate::seeds([0]).run(async |sim| {
+            let nodes = sim.start(5, app).await;
+            add_to_all(&nodes[0], "wallets", BALANCE).await;
+            sim.settled().await;
+            join_all([3, 4].map(|number| sim.kill(number))).await;
+            sim.settled().await;
+            join_all([3, 4].map(|number| sim.restart(number))).await;
+            sim.settled().await;
+            sim.restart(restarted).await;
+            sim.settled().await;
+
+            let problems = driven::problems(&sim.node(0)).await;
+            assert!(problems.iter().any(|problem| problem.kind == "values_lost"), "n{restarted}: {problems:?}");
+        });
+    }
+}
+
+#[test]
 fn a_booking_on_either_side_of_any_partition_erases_no_balance() {
     crate::seeds([0]).run(async |sim| {
         let mut random = sim.random();

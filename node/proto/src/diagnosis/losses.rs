@@ -23,7 +23,7 @@ impl Survey {
     /// Continues the sentence about a death: whether values are lost, and how many copies are missing.
     pub(super) fn cost_of_deaths(&self, problems: &[Problem]) -> String {
         let about = |kind| problems.iter().find(|problem| problem.kind == kind).filter(|_| self.has_values());
-        if let Some(loss) = about("values_lost") {
+        if let Some(loss) = about("values_lost").or(about("gaps")) {
             return format!("; {}", loss.text);
         }
         let Some(impact) = self.death_impact() else { return String::new() };
@@ -36,16 +36,9 @@ impl Survey {
             _ => format!("{missing} copies are still missing"),
         };
         match impact {
-            DeathImpact { loses_values: false, .. } => match about("gaps") {
-                Some(gap) => format!("; {}", gap.text),
-                None => format!("; no value was lost, and {copies}"),
-            },
-            DeathImpact { dead: 1, .. } => {
-                format!("; values that only it had are lost if it has crashed, and {copies}")
-            }
-            DeathImpact { dead, .. } => {
-                format!("; values that only the {dead} dead members had are lost if these have crashed, and {copies}")
-            }
+            DeathImpact { loses_values: false, .. } => format!("; no value was lost, and {copies}"),
+            DeathImpact { dead: 1, .. } => "; the values that only it had may be missing".into(),
+            DeathImpact { dead, .. } => format!("; the values that only the {dead} dead members had may be missing"),
         }
     }
 
@@ -60,7 +53,7 @@ impl Survey {
         let ago = duration(losses.clone().map(|lost| lost.ago_s).min()?);
         let members = Vec::from_iter(losses.flat_map(|lost| &lost.members).collect::<BTreeSet<_>>());
         let who = if members.is_empty() { "the dead members".into() } else { names(&members) };
-        let text = format!("the values that only {who} had are lost, since {ago} ago");
+        let text = format!("the values that only {who} had are lost (noticed {ago} ago)");
         let advice = "store them again if you can; --save, --copies 2, and a --zone for each machine or rack make this less likely";
         // A cluster without any value has probably had none to lose.
         let severity = if self.has_values() { Severity::Warning } else { Severity::Note };

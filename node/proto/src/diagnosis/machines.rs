@@ -14,13 +14,15 @@ struct Logged<'a> {
     members: Vec<&'a str>,
 }
 
+/// Events of the log that other rules report, with more detail.
+const WITH_OWN_RULE: [&str; 2] = ["join_failed", "values_lost"];
+
 impl Survey {
     /// Findings of several members count as one problem if they have the same kind and subject.
     pub(super) fn logged_problems(&self) -> Vec<Problem> {
         let mut by_kind_and_subject = BTreeMap::new();
         for (name, report) in self.basics() {
-            // The rule for joining members reports why a join has failed.
-            for finding in report.findings.iter().filter(|finding| finding.kind != "join_failed") {
+            for finding in report.findings.iter().filter(|finding| !WITH_OWN_RULE.contains(&&*finding.kind)) {
                 let entry = by_kind_and_subject.entry((&finding.kind, &finding.about));
                 entry.or_insert_with(|| Logged { first: finding, members: Vec::new() }).members.push(name);
             }

@@ -155,12 +155,12 @@ fn the_first_line_after_a_crash_says_what_it_has_cost() {
     assert_eq!(dead(false, 4, 3), text("no value was lost, and 12 copies are still missing"));
     assert_eq!(dead(false, 0, 3), text("no value was lost, and every value has its copies"));
     assert_eq!(dead(false, 0, 1), text("no value was lost, and no other member has copies of the rest"));
-    let lost = "values that only the 2 dead members had are lost if these have crashed, and every value has its copies";
+    let lost = "the values that only the 2 dead members had may be missing";
     assert_eq!(dead(true, 0, 3), text(lost));
     let are_back = |all: &mut Survey| {
         all.members[0].report.lost_values = Some(LostValues { members: ["b".into(), "c".into()].into(), ago_s: 200 });
     };
-    assert_eq!(after(are_back), "the values that only b and c had are lost, since 3 min ago");
+    assert_eq!(after(are_back), "the values that only b and c had are lost (noticed 3 min ago)");
 }
 
 #[test]

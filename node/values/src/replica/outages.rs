@@ -215,6 +215,11 @@ impl Outages {
         &self.gaps
     }
 
+    /// Whether a node is lost, or belongs to a recent loss of values.
+    pub(super) fn is_or_was_lost(&self, node: NodeId) -> bool {
+        self.gaps.is_lost(node) || self.recent_losses.include(node)
+    }
+
     pub(super) fn missing(&self) -> &Missing {
         &self.missing
     }

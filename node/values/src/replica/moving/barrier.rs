@@ -65,7 +65,8 @@ pub(crate) struct StageReport {
     stage: Stage,
     /// The sides of a partition may meet without claims, which would carry these.
     outages: Vec<OutageReport>,
-    /// Of the sender and the stores below it. Once it has passed, of the present members that it still counts as lost. `None`: the member saves nothing.
+    /// Of the sender and the stores below it. Once it has passed, of the present members that have not brought their
+    /// values back. `None`: the member saves nothing.
     coverages: Vec<(NodeId, Option<Coverage>)>,
 }
 
@@ -256,7 +257,7 @@ impl<W> Moving<W> {
         let Some(stage) = passed.or_else(|| self.subtree_finished_at(now, stored).map(Stage::Finished)) else {
             return encode(&StageReport::default());
         };
-        let is_told = |node: NodeId| !self.barrier.is_passed() || self.outages.gaps().is_lost(node);
+        let is_told = |node: NodeId| !self.barrier.is_passed() || self.outages.is_or_was_lost(node);
         let coverages = self.peers.iter().map(|(node, peer)| (*node, peer.coverage));
         let coverages = coverages.filter(|(node, coverage)| *coverage != Some(Coverage::ALL) && is_told(*node));
         let coverages = coverages.chain([(self.config.me, stored.past.coverage)]).collect();

@@ -39,6 +39,10 @@ impl RecentLosses {
         known.gap.members.extend(gap.members);
     }
 
+    pub(super) fn include(&self, node: NodeId) -> bool {
+        self.0.iter().any(|loss| loss.gap.members.contains_key(&node))
+    }
+
     pub(super) fn expire(&mut self, now: Instant) {
         self.0.retain(|loss| now.since(loss.at) < REPORTED_FOR);
     }
