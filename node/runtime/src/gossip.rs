@@ -127,6 +127,8 @@ pub(crate) struct GossipStart {
 pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
     let rings = Arc::new(Rings::default());
     let has_threads = start.system.has_threads();
+    let stand_in = start.system.gossip_runtime();
+    let _within = stand_in.as_ref().map(tokio::runtime::Handle::enter);
     let membership = start.control.membership();
     let first = View::of(membership, start.placement, &rings);
     let publishing = Publishing::new(membership.id(), start.placement, rings);

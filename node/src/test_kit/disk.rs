@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard};
 
+use swimring_membership::Rng;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::system::{SaveDirectory, StateDirectory};
 
@@ -30,6 +31,18 @@ struct Content {
     fault: Option<DiskFault>,
     /// The directory in which the node last saved values.
     saved_in: Option<PathBuf>,
+    /// Whether a fault has hit the last write of saved values.
+    has_failed_last_write: bool,
+    power: Power,
+}
+
+#[derive(Debug, Default)]
+enum Power {
+    #[default]
+    On,
+    /// It fails before the next write is synced. The random numbers decide how much of that write survives.
+    Failing(Rng),
+    Off,
 }
 
 impl Disk {
@@ -40,6 +53,22 @@ impl Disk {
 
     pub(super) fn set_fault(&self, fault: Option<DiskFault>) {
         self.0.lock().fault = fault;
+    }
+
+    pub(super) fn has_failed_last_write(&self) -> bool {
+        self.0.lock().has_failed_last_write
+    }
+
+    pub(super) fn fail_power_in_next_write(&self, random: Rng) {
+        self.0.lock().power = Power::Failing(random);
+    }
+
+    pub(super) fn has_power(&self) -> bool {
+        !matches!(self.0.lock().power, Power::Off)
+    }
+
+    pub(super) fn restore_power(&self) {
+        self.0.lock().power = Power::On;
     }
 
     /// Lets `change` have the files with saved values.
@@ -104,8 +133,9 @@ impl StateDirectory for OpenDirectory {
 
 impl OpenDirectory {
     fn writable(&self) -> io::Result<MutexGuard<'_, Content>> {
-        let content = self.disk.0.lock();
-        if content.fault == Some(DiskFault::ReadOnly) {
+        let mut content = self.disk.0.lock();
+        content.has_failed_last_write = content.fault.is_some();
+        if content.fault == Some(DiskFault::ReadOnly) || matches!(content.power, Power::Off) {
             return Err(io::ErrorKind::ReadOnlyFilesystem.into());
         }
         Ok(content)
@@ -125,13 +155,18 @@ impl SaveDirectory for OpenDirectory {
 
     fn append(&self, name: &str, length: u64, bytes: &[u8]) -> io::Result<()> {
         let mut content = self.writable()?;
-        let is_full = content.fault == Some(DiskFault::Full);
+        let mut stored = if content.fault == Some(DiskFault::Full) { bytes.len() / 2 } else { bytes.len() };
+        if let Power::Failing(random) = &mut content.power {
+            stored = random.index(stored + 1);
+            content.power = Power::Off;
+        }
+        let is_synced = content.fault.is_none() && matches!(content.power, Power::On);
         let file = content.files.entry(self.path.join(name)).or_default();
         if file.len() as u64 != length {
             return Err(io::Error::other("the file is not as long as what was written to it"));
         }
-        file.extend_from_slice(&bytes[..if is_full { bytes.len() / 2 } else { bytes.len() }]);
-        if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        file.extend_from_slice(&bytes[..stored]);
+        if is_synced { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

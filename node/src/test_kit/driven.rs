@@ -78,6 +78,7 @@ impl Process {
             network: network.clone(),
             clock: Clock::new(&runtime, now),
             quic_runtime: Arc::new(quinn::TokioRuntime),
+            gossip_runtime: None,
             random: Lock::new(machine.random),
             disk: machine.disk,
             ahead_ms: Arc::default(),
@@ -136,6 +137,13 @@ impl Process {
 /// Asks all members for their reports, as `swimring status` does.
 pub async fn survey(node: &Swimring, expected: usize) -> Situation {
     node.host.survey(expected).await.into()
+}
+
+/// Like [`survey`], and the first line of `swimring status`, which knows more than a `Situation` holds.
+pub async fn survey_with_summary(node: &Swimring, expected: usize) -> (Situation, String) {
+    let survey = node.host.survey(expected).await;
+    let summary = survey.summary(&survey.problems());
+    (survey.into(), summary)
 }
 
 /// The problems that `swimring status` lists.

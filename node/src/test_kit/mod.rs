@@ -29,7 +29,11 @@ mod disk;
 #[doc(hidden)]
 pub mod driven;
 mod epoch;
+mod failure;
 mod host;
+#[doc(hidden)]
+pub mod incident;
+mod links;
 mod network;
 mod panics;
 mod quic_runtime;

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -18,11 +17,15 @@ use swimring_membership::Rng;
 use swimring_runtime::lock::Lock;
 
 use super::host::Clock;
+use super::incident::script::Port;
+use super::links::{LinkRules, Path};
 use super::router::{Ends, Router};
 use super::trace::{Packet, Trace};
 
-/// The default delays between two nodes: those of a busy local network.
-const LATENCY: Range<Duration> = Duration::from_millis(1)..Duration::from_millis(3);
+/// The port on which each node listens for gossip. It listens for calls on the next one.
+pub(super) const PORT: u16 = 7_946;
+/// The headers of IPv4 and UDP.
+const HEADER_BYTES: usize = 28;
 /// The first port that is given to a socket which asks for any.
 const FREE_PORTS_FROM: u16 = 40_000;
 
@@ -37,22 +40,16 @@ pub(super) fn number_of(address: IpAddr) -> Option<usize> {
     u32::from(address).checked_sub(0x0a00_0001).map(|number| number as usize)
 }
 
-/// What happens to datagrams that one node sends to another.
-#[derive(Clone, Default)]
-struct Route {
-    latency: Option<Range<Duration>>,
-    loss_ppm: Option<u32>,
-    is_cut: bool,
-    /// A port of the receiver that nothing reaches.
-    cut_port: Option<u16>,
+fn path_of(ends: &Ends) -> Path {
+    let number = |end: SocketAddr| number_of(end.ip()).unwrap_or(usize::MAX);
+    let is_gossip = ends.from.port() == PORT || ends.to.port() == PORT;
+    Path { from: number(ends.from), to: number(ends.to), port: if is_gossip { Port::Gossip } else { Port::Calls } }
 }
 
 struct State {
     sockets: BTreeMap<SocketAddr, Arc<Inbox>>,
-    routes: BTreeMap<(IpAddr, IpAddr), Route>,
+    links: LinkRules,
     routers: BTreeMap<IpAddr, Router>,
-    latency: Range<Duration>,
-    loss_ppm: u32,
     /// By the time of their arrival, and then in the order in which they were sent.
     in_flight: BTreeMap<(Duration, u64), InFlight>,
     sent: u64,
@@ -98,10 +95,8 @@ impl Network {
     pub(super) fn new(random: Rng, trace: Trace) -> Self {
         Self(Arc::new(Lock::new(State {
             sockets: BTreeMap::new(),
-            routes: BTreeMap::new(),
+            links: LinkRules::new(),
             routers: BTreeMap::new(),
-            latency: LATENCY,
-            loss_ppm: 0,
             in_flight: BTreeMap::new(),
             sent: 0,
             random,
@@ -132,32 +127,9 @@ impl Network {
         }
     }
 
-    pub(super) fn set_latency(&self, latency: Range<Duration>) {
-        self.0.lock().latency = latency;
-    }
-
-    pub(super) fn set_loss(&self, loss_ppm: u32) {
-        self.0.lock().loss_ppm = loss_ppm;
-    }
-
-    /// Sets the latency from one node to another.
-    pub(super) fn set_latency_of(&self, from: usize, to: usize, latency: Range<Duration>) {
-        self.change(from, to, |route| route.latency = Some(latency));
-    }
-
-    /// Sets the loss from one node to another.
-    pub(super) fn set_loss_of(&self, from: usize, to: usize, loss_ppm: u32) {
-        self.change(from, to, |route| route.loss_ppm = Some(loss_ppm));
-    }
-
-    /// Loses everything that one node sends to another. What is in flight still arrives.
-    pub(super) fn cut(&self, from: usize, to: usize) {
-        self.change(from, to, |route| route.is_cut = true);
-    }
-
-    /// Loses what one node sends to one port of another.
-    pub(super) fn cut_port(&self, from: usize, to: usize, port: u16) {
-        self.change(from, to, |route| route.cut_port = Some(port));
+    /// What is in flight when the rules change still arrives.
+    pub(super) fn links<T>(&self, change: impl FnOnce(&mut LinkRules) -> T) -> T {
+        change(&mut self.0.lock().links)
     }
 
     /// Puts a router without mappings in front of a node.
@@ -165,22 +137,9 @@ impl Network {
         self.0.lock().routers.insert(address_of(number), Router::new(lifetime));
     }
 
-    fn change(&self, from: usize, to: usize, change: impl FnOnce(&mut Route)) {
-        change(self.0.lock().routes.entry((address_of(from), address_of(to))).or_default());
-    }
-
-    /// Ends all cuts and losses. Latencies stay.
-    pub(super) fn heal(&self) {
-        let mut state = self.0.lock();
-        state.loss_ppm = 0;
-        for route in state.routes.values_mut() {
-            *route = Route { latency: route.latency.take(), ..Route::default() };
-        }
-    }
-
     /// Whether datagrams get from one node to another.
     pub(super) fn connects(&self, from: usize, to: usize) -> bool {
-        !self.0.lock().routes.get(&(address_of(from), address_of(to))).is_some_and(|route| route.is_cut)
+        !self.0.lock().links.quality(Path { from, to, port: Port::Gossip }).drops_all()
     }
 
     /// Removes the sockets of a node that was killed. What is in flight from it still arrives.
@@ -250,23 +209,28 @@ impl Network {
         if let Some(router) = state.routers.get_mut(&from.ip()) {
             ends = router.outwards(now, ends, &mut state.next_port);
         }
-        let route = state.routes.get(&(ends.from.ip(), ends.to.ip()));
-        let latency = route.and_then(|route| route.latency.clone()).unwrap_or_else(|| state.latency.clone());
-        let loss = route.and_then(|route| route.loss_ppm).unwrap_or(state.loss_ppm);
+        let path = path_of(&ends);
+        state.links.note_packet(path);
+        let quality = state.links.quality(path);
+        let latency = quality.latency.unwrap_or_default();
         // Always drawn, so that a cut does not change what happens on other routes.
         let delay = state.random.span(latency.start, latency.end);
-        let is_lost = state.random.chance(loss);
+        let is_lost = state.random.chance(quality.loss.unwrap_or(0));
+        let is_too_long = quality.mtu.is_some_and(|mtu| bytes.len() + HEADER_BYTES > mtu);
         let is_bound = state.sockets.get(&socket.address).is_some_and(|inbox| Arc::ptr_eq(inbox, &socket.inbox));
-        if is_lost || !is_bound || route.is_some_and(|route| route.is_cut || route.cut_port == Some(ends.to.port())) {
+        if is_lost || !is_bound || is_too_long {
             return;
         }
         if let Some(router) = state.routers.get_mut(&ends.to.ip()) {
             ends = router.inwards(now, ends);
         }
         let Some(target) = state.sockets.get(&ends.to) else { return };
-        state.sent += 1;
-        let datagram = Datagram { from: ends.from, to: ends.to, bytes: bytes.to_vec() };
-        state.in_flight.insert((now + delay, state.sent), InFlight { to: Arc::clone(target), datagram });
+        let is_doubled = quality.duplicates.is_some_and(|share| state.random.chance(share));
+        for arrival in 1..=1 + u32::from(is_doubled) {
+            state.sent += 1;
+            let datagram = Datagram { from: ends.from, to: ends.to, bytes: bytes.to_vec() };
+            state.in_flight.insert((now + delay * arrival, state.sent), InFlight { to: Arc::clone(target), datagram });
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Notices panics in simulated processes. tokio catches those of tasks, and a node those of handlers, so only a panic
 //! hook sees them.
 
-use std::cell::RefCell;
+use std::any::Any;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::panic::{self, PanicHookInfo};
 use std::path::Path;
@@ -10,6 +11,8 @@ use std::sync::Once;
 thread_local! {
     /// The panics on this thread that its [`PanicWatch`] has not returned yet. `None` while there is no watch.
     static PANICS: RefCell<Option<Vec<Panic>>> = const { RefCell::new(None) };
+    /// Whether the watch keeps them from being printed.
+    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Which panics fail a run.
@@ -27,12 +30,15 @@ pub(super) struct Panic {
     line: u32,
 }
 
+pub(super) fn message_of(payload: &dyn Any) -> String {
+    let literal = payload.downcast_ref::<&str>().map(|text| (*text).to_owned());
+    literal.or_else(|| payload.downcast_ref().cloned()).unwrap_or_default()
+}
+
 impl Panic {
     fn new(info: &PanicHookInfo<'_>) -> Self {
-        let literal = info.payload().downcast_ref::<&str>().map(|text| (*text).to_owned());
-        let formatted = info.payload().downcast_ref::<String>().cloned();
         Self {
-            message: literal.or(formatted).unwrap_or_default(),
+            message: message_of(info.payload()),
             file: info.location().map_or("", |location| location.file()).to_owned(),
             line: info.location().map_or(0, |location| location.line()),
         }
@@ -58,6 +64,15 @@ impl PanicWatch {
         Self { fatal }
     }
 
+    pub(super) fn silence(&self) {
+        IS_QUIET.set(true);
+    }
+
+    /// The file and line of the last panic, unless [`take_fatal`](Self::take_fatal) has seen it.
+    pub(super) fn last_place(&self) -> Option<String> {
+        PANICS.with_borrow(|panics| panics.as_ref()?.last().map(|panic| format!("{}:{}", panic.file, panic.line)))
+    }
+
     /// The first fatal panic since the last call. Later ones often follow from it.
     pub(super) fn take_fatal(&self) -> Option<Panic> {
         let panics = PANICS.replace(Some(Vec::new()))?;
@@ -68,6 +83,7 @@ impl PanicWatch {
 impl Drop for PanicWatch {
     fn drop(&mut self) {
         PANICS.set(None);
+        IS_QUIET.set(false);
     }
 }
 
@@ -80,7 +96,9 @@ fn install_hook() {
                 panics.push(Panic::new(info));
             }
         });
-        print(info);
+        if !IS_QUIET.get() {
+            print(info);
+        }
     }));
 }
 

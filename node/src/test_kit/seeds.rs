@@ -1,10 +1,15 @@
 //! Runs a test with many seeds, and says how to repeat the one that failed.
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::panics::Fatal;
+use super::failure::shrink_and_save;
+use super::incident::history::History;
+use super::incident::script::Script;
+use super::panics::{Fatal, message_of};
 use super::sim::Sim;
 use super::trace::Trace;
 use super::world::{Shared, World};
@@ -79,7 +84,8 @@ impl Seeds {
     ///
     /// # Panics
     /// If the test or Swimring's own code panics, or the test is not over at the time limit. Standard error then names
-    /// the seed, the virtual time, the faults so far, and the command that runs the seed again.
+    /// the seed, the virtual time, the faults so far, and the command that runs the seed again. A test with
+    /// [`Sim::play`] or [`Sim::random_faults`] first runs up to 40 more times, to find the fewest faults that fail it.
     pub fn run(self, test: impl AsyncFn(Sim)) {
         for seed in &self.seeds {
             let trace = self.run_once(*seed, &test);
@@ -96,25 +102,90 @@ impl Seeds {
 
     fn run_once(&self, seed: u64, test: &impl AsyncFn(Sim)) -> Trace {
         let shared = Shared::new(seed, if self.twice { Trace::complete() } else { Trace::default() });
+        let (ending, panic) = self.run_in(&shared, test);
+        if let Some(panic) = panic {
+            eprintln!("{}", describe_failure(&shared));
+            self.shrink(&shared, ending, test);
+            resume_unwind(panic);
+        }
+        if std::env::var_os(TRACE).is_some() {
+            eprintln!("seed {seed}: {}", ending.trace);
+        }
+        ending.trace
+    }
+
+    fn run_in(&self, shared: &Arc<Shared>, test: &impl AsyncFn(Sim)) -> (Ending, Option<Box<dyn Any + Send>>) {
         let mut world = World::new(shared.clone(), self.fatal);
+        if shared.lock().is_quiet {
+            world.panics.silence();
+        }
         let ended = catch_unwind(AssertUnwindSafe(|| {
             let test = pin!(test(Sim::new(shared.clone())));
             let is_over = world.run(test, self.time_limit);
             assert!(is_over, "the test is not over after {} s of virtual time", self.time_limit.as_secs());
         }));
-        if let Err(panic) = ended {
-            eprintln!("{}", describe_failure(&shared));
-            // Nodes that end in the middle of something may panic as well, and hide what went wrong.
-            _ = catch_unwind(AssertUnwindSafe(|| drop(world)));
-            resume_unwind(panic);
-        }
-        drop(world);
-        let trace = shared.network.take_trace();
-        if std::env::var_os(TRACE).is_some() {
-            eprintln!("seed {seed}: {trace}");
-        }
-        trace
+        let place = world.panics.last_place();
+        // Nodes that end in the middle of something may panic as well. The first panic says what went wrong.
+        let panic = ended.and(catch_unwind(AssertUnwindSafe(|| drop(world)))).err();
+        let history = std::mem::take(&mut *shared.history.lock());
+        let message = panic.as_deref().map(|payload| message_of(payload));
+        (Ending { history, panic: message, place, trace: shared.network.take_trace() }, panic)
     }
+
+    /// Shrinks the last script of a failed test, if it has one.
+    fn shrink(&self, failed: &Shared, ending: Ending, test: &impl AsyncFn(Sim)) {
+        let mut played = std::mem::take(&mut failed.lock().played);
+        let Some(last) = played.pop() else { return };
+        let run_with = |smaller: &Script| {
+            let shared = quiet(failed.seed);
+            shared.lock().replacement = Some((played.len(), smaller.clone()));
+            self.run_in(&shared, test).0
+        };
+        eprintln!("{}", shrink_and_save(failed.seed, last, ending, run_with));
+    }
+}
+
+/// What is left of a run.
+#[derive(Debug)]
+pub struct Ending {
+    /// Empty unless a script was played.
+    pub history: History,
+    /// The message of the panic that has ended it.
+    pub panic: Option<String>,
+    place: Option<String>,
+    trace: Trace,
+}
+
+impl Ending {
+    /// How many packets the nodes have sent.
+    pub fn packets(&self) -> u64 {
+        self.trace.count
+    }
+
+    /// Covers the time, the ends and the length of each packet.
+    pub fn hash(&self) -> u64 {
+        self.trace.hash
+    }
+
+    /// Whether both have panicked at the same place. The kit reports many failures from one, so the beginnings of the
+    /// messages count too.
+    pub(super) fn fails_like(&self, other: &Self) -> bool {
+        let beginning =
+            |ending: &Self| Some(ending.panic.as_ref()?.split([':', '\n']).next()?.replace(char::is_numeric, ""));
+        self.place == other.place && beginning(self) == beginning(other)
+    }
+}
+
+fn quiet(seed: u64) -> Arc<Shared> {
+    let shared = Shared::new(seed, Trace::default());
+    shared.lock().is_quiet = true;
+    shared
+}
+
+/// Runs a test once, whatever the environment says. Any panic ends it, and none is printed.
+pub fn run_quietly(seed: u64, test: impl AsyncFn(Sim)) -> Ending {
+    let settings = Seeds { seeds: vec![seed], time_limit: Duration::MAX, twice: false, fatal: Fatal::All };
+    settings.run_in(&quiet(seed), &test).0
 }
 
 fn describe_failure(shared: &Shared) -> String {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::panic::resume_unwind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use swimring_membership::{Member, NodeId, Phase, Rng, State};
@@ -14,10 +14,14 @@ use tokio::task::JoinHandle;
 
 pub use self::random_faults::Faults;
 use super::disk::{Disk, DiskFault};
+use super::incident::history::Process;
+use super::incident::script::{CERTAIN, Port, Quality};
+use super::links::Rule;
 use super::registry::DiscoveryFault;
 use super::world::{App, Request, Running, Shared, Slot};
 use crate::{Builder, StartError, Swimring};
 
+mod plans;
 mod random_faults;
 
 /// How long [`Sim::settled`] and [`Sim::eventually`] wait, in virtual time.
@@ -45,6 +49,10 @@ impl std::fmt::Debug for Sim {
 impl Sim {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self(shared)
+    }
+
+    pub(super) fn shared(&self) -> &Shared {
+        &self.0
     }
 
     /// Starts `count` more nodes, and waits until all nodes are [settled](Self::settled). `app` configures each as in
@@ -108,19 +116,26 @@ impl Sim {
         self.0.lock().discovery_fault = fault;
     }
 
-    async fn add(&self, count: usize, app_of: impl Fn(usize) -> App) -> Vec<Swimring> {
-        let first = self.0.lock().slots.len();
-        let slot = |number| Slot {
-            app: app_of(number),
-            disk: Disk::default(),
-            ahead_ms: Arc::new(AtomicI64::new(0)),
-            is_paused: false,
-            is_leaving: false,
-            running: None,
-        };
-        self.0.lock().slots.extend((first..first + count).map(slot));
+    /// Replaces what [`leave`](Self::leave) and deploys do at a node with the application's own handler of SIGTERM.
+    /// It gets the number of the node and runs on its runtime. The process ends when it returns, or after 30 s.
+    pub fn on_shutdown<F>(&self, shutdown: impl Fn(usize, Swimring) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.0.lock().shutdown = Some(Arc::new(move |number, node| Box::pin(shutdown(number, node))));
+    }
+
+    /// Returns the numbers of the new nodes, which do not run yet.
+    pub(super) fn add_slots(&self, count: usize, app_of: impl Fn(usize) -> App) -> Range<usize> {
+        let slots = &mut self.0.lock().slots;
+        let numbers = slots.len()..slots.len() + count;
+        slots.extend(numbers.clone().map(app_of).map(Slot::new));
+        numbers
+    }
+
+    pub(super) async fn add(&self, count: usize, app_of: impl Fn(usize) -> App) -> Vec<Swimring> {
         // All nodes start in the same step.
-        let starting: Vec<Starting> = (first..first + count).map(|number| self.begin(number)).collect();
+        let starting: Vec<Starting> = self.add_slots(count, app_of).map(|number| self.begin(number)).collect();
         let mut nodes = Vec::new();
         for node in starting {
             nodes.push(node.finish().await);
@@ -128,7 +143,7 @@ impl Sim {
         nodes
     }
 
-    fn begin(&self, number: usize) -> Starting {
+    pub(super) fn begin(&self, number: usize) -> Starting {
         let (done, started) = oneshot::channel();
         self.0.lock().requests.push(Request::Start { number, done });
         Starting { number, started }
@@ -166,7 +181,7 @@ impl Sim {
     fn available(&self) -> Vec<usize> {
         let state = self.0.lock();
         let mut numbers = state.running_numbers();
-        numbers.retain(|number| !state.slots[*number].is_paused && !state.slots[*number].is_leaving);
+        numbers.retain(|number| state.slots[*number].process() == Process::Running);
         numbers
     }
 
@@ -181,7 +196,14 @@ impl Sim {
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        let Running { node, runtime } = self.running(self.any_node());
+        self.on_node(self.any_node(), request).await
+    }
+
+    async fn on_node<F>(&self, number: usize, request: impl FnOnce(Swimring) -> F) -> Option<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let Running { node, runtime } = self.running(number);
         match runtime.spawn(request(node)).await {
             Ok(result) => Some(result),
             Err(ended) if ended.is_panic() => resume_unwind(ended.into_panic()),
@@ -201,7 +223,7 @@ impl Sim {
         self.running(number).runtime.spawn(task)
     }
 
-    fn note(&self, fault: String) {
+    pub(super) fn note(&self, fault: String) {
         let mut state = self.0.lock();
         let now = state.now;
         state.faults.push((now, fault));
@@ -217,6 +239,7 @@ impl Sim {
         let (done, ended) = oneshot::channel();
         self.0.lock().requests.push(Request::Kill { number, done });
         ended.await.expect("the loop answers each request");
+        self.stage().observe();
     }
 
     /// Lets a node leave the cluster, as a deploy does, and ends its process.
@@ -227,8 +250,23 @@ impl Sim {
         self.note(format!("n{number} leaves"));
         let Running { node, runtime } = self.running(number);
         self.0.lock().slots[number].is_leaving = true;
-        _ = runtime.spawn(async move { node.leave(GRACE).await }).await;
-        self.end(number).await;
+        self.stage().observe();
+        let shutdown = self.0.lock().shutdown.clone();
+        let leaving = runtime.spawn(async move {
+            match shutdown {
+                Some(shutdown) => _ = tokio::time::timeout(GRACE, shutdown(number, node)).await,
+                None => _ = node.leave(GRACE).await,
+            }
+        });
+        match leaving.await {
+            Ok(()) => {
+                self.0.lock().slots[number].afterwards = Process::Left;
+                self.end(number).await;
+            }
+            Err(ended) if ended.is_panic() => resume_unwind(ended.into_panic()),
+            // It was killed, and may have started again.
+            Err(_) => {}
+        }
     }
 
     /// Starts a node again, with the state directory that it had. Kills it first if it runs.
@@ -303,13 +341,14 @@ impl Sim {
     /// Loses everything between the nodes of `one` and those of `other`. Nodes in neither reach both.
     pub fn partition(&self, one: &[usize], other: &[usize]) {
         self.note(format!("partition {one:?} from {other:?}"));
-        let network = &self.0.network;
-        for &a in one {
-            for &b in other {
-                network.cut(a, b);
-                network.cut(b, a);
-            }
-        }
+        let [from, to] = [one, other].map(|side| side.iter().copied().collect());
+        self.0.network.links(|links| links.add(Rule { from, to, is_one_way: false, quality: Quality::cut() }));
+    }
+
+    fn set_link(&self, from: usize, to: usize, quality: Quality) {
+        self.0
+            .network
+            .links(|links| links.add(Rule { from: [from].into(), to: [to].into(), is_one_way: true, quality }));
     }
 
     /// Loses everything between two nodes. Other nodes may relay it.
@@ -320,16 +359,13 @@ impl Sim {
     /// Loses what one node sends to another, but nothing in the other direction.
     pub fn cut_one_way(&self, from: usize, to: usize) {
         self.note(format!("cut from n{from} to n{to}"));
-        self.0.network.cut(from, to);
+        self.set_link(from, to, Quality::cut());
     }
 
     /// Loses the calls and answers that one node sends to another, but not its gossip.
-    ///
-    /// # Panics
-    /// If the node `to` does not run.
     pub fn cut_calls_one_way(&self, from: usize, to: usize) {
         self.note(format!("cut calls from n{from} to n{to}"));
-        self.0.network.cut_port(from, to, self.node(to).calls_address().port());
+        self.set_link(from, to, Quality { port: Some(Port::Calls), ..Quality::cut() });
     }
 
     /// Puts a node behind a NAT router that forwards its ports. Connections that the node opens get other source ports, which the
@@ -342,32 +378,33 @@ impl Sim {
     /// Loses this share of all packets, from 0 to 1.
     pub fn lose(&self, share: f64) {
         self.note(format!("lose {} % of all packets", share * 100.0));
-        self.0.network.set_loss(per_million(share));
+        let loss = Some(per_million(share));
+        self.0.network.links(|links| links.usual.loss = loss);
     }
 
     /// Loses this share of the packets from one node to another.
     pub fn lose_from(&self, from: usize, to: usize, share: f64) {
         self.note(format!("lose {} % of the packets from n{from} to n{to}", share * 100.0));
-        self.0.network.set_loss_of(from, to, per_million(share));
+        self.set_link(from, to, Quality { loss: Some(per_million(share)), ..Quality::default() });
     }
 
     /// Sets how long packets travel. At first, that is 1 to 3 ms. They arrive at the next
     /// whole millisecond, and up to 4 ms later if nothing else is in flight.
     pub fn latency(&self, latency: Range<Duration>) {
         self.note(format!("packets travel for {latency:?}"));
-        self.0.network.set_latency(latency);
+        self.0.network.links(|links| links.usual.latency = Some(latency));
     }
 
     /// Sets how long packets travel from one node to another.
     pub fn latency_from(&self, from: usize, to: usize, latency: Range<Duration>) {
         self.note(format!("packets travel for {latency:?} from n{from} to n{to}"));
-        self.0.network.set_latency_of(from, to, latency);
+        self.set_link(from, to, Quality { latency: Some(latency), ..Quality::default() });
     }
 
     /// Ends all partitions, cuts and losses. Latencies stay, and so do paused nodes and wrong clocks.
     pub fn heal(&self) {
         self.note("heal the network".into());
-        self.0.network.heal();
+        self.0.network.links(|links| links.heal());
     }
 
     /// Random numbers from the seed of the test, for its own decisions.
@@ -469,7 +506,7 @@ impl Sim {
     }
 
     /// Why the nodes are not settled yet.
-    fn unsettled(&self) -> Option<String> {
+    pub(super) fn unsettled(&self) -> Option<String> {
         let parts = self.parts();
         let has_stopped =
             |part: &[usize]| parts.len() > 1 && !part.iter().any(|number| self.node(*number).has_majority());
@@ -484,7 +521,7 @@ impl Sim {
 }
 
 /// Why a node is not settled yet, if it reaches the members `part`.
-fn unsettled(node: &Swimring, part: &BTreeSet<NodeId>) -> Option<String> {
+pub(super) fn unsettled(node: &Swimring, part: &BTreeSet<NodeId>) -> Option<String> {
     let view = node.view();
     let alive: BTreeSet<NodeId> = view
         .members()
@@ -510,23 +547,27 @@ fn unsettled(node: &Swimring, part: &BTreeSet<NodeId>) -> Option<String> {
 }
 
 /// A node whose start has been requested.
-struct Starting {
+pub(super) struct Starting {
     number: usize,
     started: oneshot::Receiver<Result<Swimring, String>>,
 }
 
 impl Starting {
+    pub(super) async fn result(self) -> Result<Swimring, String> {
+        let number = self.number;
+        self.started
+            .await
+            .unwrap_or_else(|_| panic!("n{number} does not start: the application has panicked, or was killed"))
+    }
+
     async fn finish(self) -> Swimring {
         let number = self.number;
-        match self.started.await {
-            Ok(Ok(node)) => node,
-            Ok(Err(problem)) => panic!("n{number} does not start: {problem}"),
-            Err(_) => panic!("n{number} does not start: the application has panicked, or was killed"),
-        }
+        self.result().await.unwrap_or_else(|problem| panic!("n{number} does not start: {problem}"))
     }
 }
 
 fn per_million(share: f64) -> u32 {
     assert!((0.0..=1.0).contains(&share), "{share} is no share from 0 to 1");
-    (share * 1e6) as u32
+    // A loss of all packets is no cut: a later call can lower it.
+    ((share * 1e6) as u32).min(CERTAIN - 1)
 }

@@ -12,6 +12,7 @@ use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::identity::{Identity, IdentityError};
 use swimring_runtime::transport::simulated_identity::identity_of;
 use swimring_runtime::transport::system::{Resolving, SaveDirectory, Socket, StateDirectory, System};
+use tokio::runtime::Handle;
 
 use super::disk::Disk;
 use super::host::Clock;
@@ -29,6 +30,7 @@ pub(super) struct SimulatedSystem {
     pub(super) network: Network,
     pub(super) clock: Clock,
     pub(super) quic_runtime: Arc<dyn quinn::Runtime>,
+    pub(super) gossip_runtime: Option<Handle>,
     pub(super) random: Lock<Rng>,
     pub(super) disk: Disk,
     /// How many milliseconds the time of day is ahead of the right one.
@@ -69,6 +71,10 @@ impl System for SimulatedSystem {
 
     fn has_threads(&self) -> bool {
         false
+    }
+
+    fn gossip_runtime(&self) -> Option<Handle> {
+        self.gossip_runtime.clone()
     }
 
     fn identity(&self, _: &Path) -> Result<Identity, IdentityError> {

@@ -28,12 +28,12 @@ impl Display for Packet {
 }
 
 /// The datagrams of a run.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Trace {
     /// All of them, if they are to be compared.
     packets: Option<Vec<Packet>>,
-    count: u64,
-    hash: u64,
+    pub(super) count: u64,
+    pub(super) hash: u64,
 }
 
 impl Trace {

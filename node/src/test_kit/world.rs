@@ -15,7 +15,10 @@ use tokio::sync::oneshot;
 use super::disk::Disk;
 use super::epoch::Epoch;
 use super::host::{Host, QUIET_STEP, STEP, Test, TestStatus};
-use super::network::{Network, address_of};
+use super::incident::history::{History, Process};
+use super::incident::player::StageState;
+use super::incident::script::Script;
+use super::network::{Network, PORT, address_of};
 use super::panics::{Fatal, PanicWatch};
 use super::quic_runtime::QuicRuntime;
 use super::registry::{DiscoveryFault, list_seeds};
@@ -23,8 +26,6 @@ use super::system::SimulatedSystem;
 use super::trace::Trace;
 use crate::{Builder, StartError, Swimring};
 
-/// The port on which each node listens for gossip. It listens for calls on the next one.
-const PORT: u16 = 7_946;
 /// A small ring, unless the application sets another size. With the default of a million arcs, building rings would take most of the time.
 const ARCS_LOG2: u32 = 12;
 /// How many of the first nodes are the seeds of all.
@@ -33,6 +34,9 @@ const SEEDS: usize = 3;
 pub(super) type Starting = Pin<Box<dyn Future<Output = Result<Swimring, StartError>> + Send>>;
 /// Starts the application's process.
 pub(super) type App = Arc<dyn Fn(Builder) -> Starting + Send + Sync>;
+
+/// The application's handler of SIGTERM.
+pub(super) type Shutdown = Arc<dyn Fn(usize, Swimring) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 /// What the test asks of the loop, which alone can begin and end processes.
 pub(super) enum Request {
@@ -47,7 +51,36 @@ pub(super) struct Slot {
     pub(super) ahead_ms: Arc<AtomicI64>,
     pub(super) is_paused: bool,
     pub(super) is_leaving: bool,
+    /// Whether only its gossip runs.
+    pub(super) is_stuck: bool,
     pub(super) running: Option<Running>,
+    /// Its state while it does not run.
+    pub(super) afterwards: Process,
+}
+
+impl Slot {
+    pub(super) fn new(app: App) -> Self {
+        Self {
+            app,
+            disk: Disk::default(),
+            ahead_ms: Arc::default(),
+            is_paused: false,
+            is_leaving: false,
+            is_stuck: false,
+            running: None,
+            afterwards: Process::Spare,
+        }
+    }
+
+    pub(super) fn process(&self) -> Process {
+        match self {
+            Self { running: None, .. } => self.afterwards,
+            Self { is_paused: true, .. } => Process::Paused,
+            Self { is_stuck: true, .. } => Process::Stuck,
+            Self { is_leaving: true, .. } => Process::Leaving,
+            _ => Process::Running,
+        }
+    }
 }
 
 /// A node that runs, with its tokio runtime.
@@ -62,6 +95,7 @@ pub(super) struct Shared {
     pub(super) seed: u64,
     pub(super) network: Network,
     pub(super) random: Lock<Rng>,
+    pub(super) history: Lock<History>,
     state: Lock<State>,
 }
 
@@ -80,6 +114,20 @@ pub(super) struct State {
     /// Whether they get their seeds from the registry.
     pub(super) uses_discovery: bool,
     pub(super) discovery_fault: Option<DiscoveryFault>,
+    pub(super) shutdown: Option<Shutdown>,
+    /// The number in the name of the first node.
+    pub(super) first: usize,
+    /// The script that has the options and zones of the nodes.
+    pub(super) started_for: Option<Script>,
+    pub(super) stage: StageState,
+    /// The lost writes that processes have counted before they ended.
+    pub(super) lost_writes_of_ended: u64,
+    /// The scripts that the test has played or drawn.
+    pub(super) played: Vec<Script>,
+    /// While a failure is shrunk: a script, after the index of the one that it replaces.
+    pub(super) replacement: Option<(usize, Script)>,
+    /// Whether the run prints neither panics nor its impact.
+    pub(super) is_quiet: bool,
 }
 
 impl State {
@@ -97,11 +145,37 @@ impl Shared {
     pub(super) fn new(seed: u64, trace: Trace) -> Arc<Self> {
         let random = Rng::new(seed);
         let network = Network::new(random.fork(1), trace);
-        Arc::new(Self { seed, network, random: Lock::new(random.fork(2)), state: Lock::default() })
+        Arc::new(Self {
+            seed,
+            network,
+            random: Lock::new(random.fork(2)),
+            history: Lock::default(),
+            state: Lock::default(),
+        })
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+}
+
+/// The runtimes of a process.
+struct Runtimes {
+    application: Host,
+    /// Only if a script lets the other one get stuck, because it doubles the cost of a step.
+    gossip: Option<Host>,
+}
+
+impl Runtimes {
+    fn step(&self, until: Duration, is_paused: bool, is_stuck: bool) {
+        if is_paused || is_stuck {
+            self.application.skip(until)
+        } else {
+            self.application.step(until)
+        }
+        if let Some(gossip) = self.gossip.as_ref().filter(|_| !is_paused) {
+            gossip.step(until);
+        }
     }
 }
 
@@ -111,8 +185,8 @@ pub(super) struct World {
     epoch: Epoch,
     /// Where the test runs.
     test: Host,
-    nodes: Vec<Option<Host>>,
-    panics: PanicWatch,
+    nodes: Vec<Option<Runtimes>>,
+    pub(super) panics: PanicWatch,
 }
 
 impl World {
@@ -142,12 +216,8 @@ impl World {
             }
             for (number, node) in self.nodes.iter().enumerate() {
                 let Some(node) = node else { continue };
-                let is_paused = self.shared.lock().slots[number].is_paused;
-                if is_paused {
-                    node.skip(until)
-                } else {
-                    node.step(until)
-                }
+                let Slot { is_paused, is_stuck, .. } = self.shared.lock().slots[number];
+                node.step(until, is_paused, is_stuck);
                 self.fail_after_panic(format_args!("n{number}"));
             }
             now = until;
@@ -166,8 +236,9 @@ impl World {
 
     fn end_processes(&mut self) {
         let slots = std::mem::take(&mut self.shared.lock().slots);
+        let shutdown = self.shared.lock().shutdown.take();
         self.nodes.clear();
-        drop(slots);
+        drop((slots, shutdown));
     }
 
     fn carry_out(&mut self, request: Request, now: Duration) {
@@ -176,7 +247,10 @@ impl World {
             Request::Kill { number, done } => {
                 self.shared.network.unplug(number);
                 let running = self.shared.lock().slots[number].running.take();
-                self.nodes[number] = None;
+                let store = running.as_ref().and_then(|running| running.node.values.store());
+                let lost_writes = store.map_or(0, |store| store.lost_writes());
+                self.shared.lock().lost_writes_of_ended += lost_writes;
+                drop(self.nodes.get_mut(number).and_then(Option::take));
                 drop(running);
                 self.fail_after_panic(format_args!("n{number}"));
                 _ = done.send(());
@@ -185,9 +259,13 @@ impl World {
     }
 
     /// A builder with the credentials and the seeds of the next process.
-    fn builder(&self, state: &State) -> Builder {
-        let builder =
+    fn builder(&self, state: &State, number: usize) -> Builder {
+        let mut builder =
             if state.uses_token { Builder::from_token(token_of(&cluster())) } else { Builder::new("identity") };
+        if let Some(script) = &state.started_for {
+            builder = script.options.apply(builder);
+            builder.host.zone = script.nodes.get(number).and_then(|machine| machine.zone.clone());
+        }
         if state.uses_discovery {
             let shared = Arc::downgrade(&self.shared);
             return builder.discover(move || list_seeds(shared.clone()));
@@ -202,13 +280,18 @@ impl World {
         let mut state = self.shared.lock();
         state.started += 1;
         let random = Rng::new(self.shared.seed).fork(2 + state.started);
-        let builder = self.builder(&state);
+        let builder = self.builder(&state, number);
+        let name = name_of(state.first + number);
+        let may_get_stuck = state.started_for.as_ref().is_some_and(Script::has_stuck_runtimes);
+        let gossip = may_get_stuck.then(|| Host::new(self.epoch.runtime_at(now), now));
         let slot = &mut state.slots[number];
         slot.is_paused = false;
         slot.is_leaving = false;
+        slot.is_stuck = false;
         let system = SimulatedSystem {
             cluster: cluster(),
-            name: name_of(number),
+            name,
+            gossip_runtime: gossip.as_ref().map(|gossip| gossip.handle().clone()),
             address: address_of(number),
             network: self.shared.network.clone(),
             clock: host.clock().clone(),
@@ -226,14 +309,16 @@ impl World {
         host.handle().spawn(async move {
             let started = app(builder).await.map_err(|problem| problem.to_string());
             if let Ok(node) = &started {
-                shared.lock().slots[number].running = Some(Running { node: node.clone(), runtime });
+                let slot = &mut shared.lock().slots[number];
+                slot.afterwards = Process::Crashed;
+                slot.running = Some(Running { node: node.clone(), runtime });
             }
             _ = done.send(started);
         });
         if self.nodes.len() <= number {
             self.nodes.resize_with(number + 1, || None);
         }
-        self.nodes[number] = Some(host);
+        self.nodes[number] = Some(Runtimes { application: host, gossip });
     }
 }
 

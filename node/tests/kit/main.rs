@@ -14,6 +14,7 @@ mod eviction;
 mod faults;
 mod full_stops;
 mod gaps;
+mod incidents;
 mod lifecycle;
 mod load;
 mod long_streams;

@@ -98,6 +98,12 @@ pub trait System: Send + Sync + 'static {
         true
     }
 
+    /// Without threads: a runtime that stands in for those of gossip and views.
+    #[doc(hidden)]
+    fn gossip_runtime(&self) -> Option<Handle> {
+        None
+    }
+
     /// Reads the identity in `directory`. The node does so when it starts, and every minute.
     ///
     /// # Errors

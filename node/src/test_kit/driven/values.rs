@@ -103,3 +103,8 @@ impl Key {
 pub fn is_at_rest(node: &Swimring) -> bool {
     node.values.store().is_none_or(|store| store.progress() == Progress::default())
 }
+
+/// The lost writes that a node has counted.
+pub fn lost_writes(node: &Swimring) -> u64 {
+    node.values.store().map_or(0, |store| store.lost_writes())
+}

@@ -6,6 +6,7 @@ use swimring_membership::{NodeId, Rng};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::{POLL_EVERY, Sim};
+use crate::test_kit::incident::script::{Action, Link, ProcessAction, Script, Start, Step, Who};
 
 /// The longest time between a cluster that has settled and the next fault.
 const MAX_CALM: Duration = Duration::from_secs(2);
@@ -103,12 +104,11 @@ impl Sim {
     /// # Panics
     /// If a fault is due while fewer than two nodes run, if a node does not start again, or if the cluster does not settle.
     pub async fn random_faults(&self, faults: Faults, duration: Duration) {
-        let end = Instant::now() + duration;
-        let mut injector = Injector { sim: self, random: self.random(), faults, round: Vec::new(), end };
-        self.settled().await;
-        while let Some(kind) = injector.next_kind().await {
-            injector.inject(kind).await;
-            self.settled().await;
+        let began = Instant::now();
+        let end = began + duration;
+        match self.replacement() {
+            Some(script) => self.play_script(&script).await,
+            None => Injector { sim: self, random: self.random(), faults, round: Vec::new(), began, end }.run().await,
         }
         sleep_until(end).await;
         self.settled().await;
@@ -122,11 +122,36 @@ struct Injector<'a> {
     faults: Faults,
     /// The kinds that occur before any is repeated.
     round: Vec<Kind>,
+    began: Instant,
     /// No fault begins after this, and the last one ends then.
     end: Instant,
 }
 
 impl Injector<'_> {
+    async fn run(&mut self) {
+        self.sim.0.lock().played.push(Script { counts_from_zero: true, ..Script::default() });
+        self.sim.settled().await;
+        while let Some(kind) = self.next_kind().await {
+            self.inject(kind).await;
+            self.sim.settled().await;
+        }
+    }
+
+    /// Adds a fault that begins now to the script, with which a failed test is shrunk.
+    fn record(&self, action: Action) {
+        let step = Step::new(Start::At(self.began.elapsed()), action, Some(self.end - Instant::now()));
+        self.sim.0.lock().played.last_mut().expect("`run` has added it").steps.push(step);
+    }
+
+    fn record_end(&self) {
+        let played = &mut self.sim.0.lock().played;
+        if let Some(Step { start: Start::At(at), lasts, .. }) =
+            played.last_mut().and_then(|script| script.steps.last_mut())
+        {
+            *lasts = Some(self.began.elapsed() - *at);
+        }
+    }
+
     /// Waits until the next fault is due. `None` if there are no more.
     async fn next_kind(&mut self) -> Option<Kind> {
         self.wait(Duration::ZERO, MAX_CALM).await;
@@ -152,32 +177,38 @@ impl Injector<'_> {
             Kind::Partition if self.random.index(4) == 0 => self.cut(nodes[0], nodes[1]).await,
             Kind::Partition => self.split(&mut nodes).await,
         }
+        self.record_end();
     }
 
     async fn crash(&mut self, victim: usize, others: &[usize]) {
         let id = self.sim.id(victim);
+        self.record(Action::Process(ProcessAction::Crash, Who::Nodes(vec![victim])));
         self.sim.kill(victim).await;
         self.outage(id, others).await;
         self.sim.restart(victim).await;
     }
 
     async fn deploy(&mut self, victim: usize) {
+        self.record(Action::Process(ProcessAction::Leave, Who::Nodes(vec![victim])));
         self.sim.leave(victim).await;
         self.wait(Duration::ZERO, BRIEF).await;
         self.sim.restart(victim).await;
     }
 
     async fn pause(&mut self, victim: usize, others: &[usize]) {
+        self.record(Action::Process(ProcessAction::Pause, Who::Nodes(vec![victim])));
         self.sim.pause(victim);
         self.outage(self.sim.id(victim), others).await;
         self.sim.resume(victim);
     }
 
     async fn cut(&mut self, from: usize, to: usize) {
-        if self.random.index(2) == 0 {
-            self.sim.cut(from, to);
-        } else {
+        let is_one_way = self.random.index(2) != 0;
+        self.record(Action::Link(Link { is_one_way, ..Link::cut(Who::Nodes(vec![from]), Who::Nodes(vec![to])) }));
+        if is_one_way {
             self.sim.cut_one_way(from, to);
+        } else {
+            self.sim.cut(from, to);
         }
         // Other nodes relay around a cut, so no node is declared dead.
         self.wait(Duration::ZERO, DETECTED + MAX_DEAD).await;
@@ -189,6 +220,7 @@ impl Injector<'_> {
         let (smaller, larger) = nodes.split_at_mut(size);
         smaller.sort_unstable();
         larger.sort_unstable();
+        self.record(Action::Link(Link::cut(Who::Nodes(smaller.into()), Who::Nodes(larger.into()))));
         self.sim.partition(smaller, larger);
         self.outage(self.sim.id(smaller[0]), larger).await;
         self.sim.heal();

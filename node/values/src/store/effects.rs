@@ -42,7 +42,8 @@ impl Store {
     }
 
     /// One for each name that this node has had effects of.
-    pub(super) fn effect_reports(&self) -> Vec<EffectReport> {
+    #[doc(hidden)]
+    pub fn effect_reports(&self) -> Vec<EffectReport> {
         let now = self.now().unwrap_or_default();
         let counts = self.with(|replica| replica.stored.effect_counts(now)).unwrap_or_default();
         let recent = self.0.recent_failures.at(now);

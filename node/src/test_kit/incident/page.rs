@@ -1,0 +1,112 @@
+//! Draws a history as HTML that has no script, and loads nothing else.
+
+use super::history::History;
+use super::impact::{Cost, Impact, seconds};
+
+mod timeline;
+
+/// The most operations that are listed.
+const LISTED_MAX: usize = 1_000;
+const STYLE: &str = "
+body { margin: 0 auto; max-width: 1240px; padding: 20px 24px 60px; font: 14px/1.45 system-ui, sans-serif; color: #1b1f24; background: #fff; }
+h1 { font-size: 21px; margin: 0 0 4px; } h2 { font-size: 15px; margin: 28px 0 6px; } p { margin: 4px 0; }
+pre { background: #f6f7f9; padding: 10px; overflow: auto; border-radius: 4px; }
+table { border-collapse: collapse; width: 100%; font-variant-numeric: tabular-nums; }
+th, td { text-align: left; padding: 3px 10px 3px 0; border-bottom: 1px solid #d9dde3; vertical-align: top; }
+th, .faint { color: #667; } .bad { color: #b00020; } .scroll { max-height: 460px; overflow: auto; }";
+
+/// What the page says besides the history.
+#[derive(Debug)]
+pub struct Heading<'a> {
+    pub verdict: &'a str,
+    pub seed: u64,
+    pub plan: &'a str,
+    pub violations: Vec<String>,
+    /// Each rule that was used: its name, how often, and what it allows.
+    pub rules: Vec<[String; 3]>,
+}
+
+pub fn page(heading: &Heading<'_>, history: &History) -> String {
+    let violations = heading.violations.iter().map(|violation| [violation.clone()]);
+    [
+        "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">".into(),
+        "<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">".into(),
+        format!("<title>Swimring: simulated incident</title>\n<style>{STYLE}</style>"),
+        format!("<h1>Simulated incident: {}</h1>", escape(heading.verdict)),
+        format!(
+            "<p class=\"faint\">seed {}, {} nodes, {} s</p>",
+            heading.seed,
+            history.zones.len(),
+            history.end.as_secs()
+        ),
+        impact(history),
+        format!("<div class=\"bad\">{}</div>", table("Violations", ["what did not hold"], violations)),
+        table("Rules that allow this impact", ["rule", "used", "what it allows"], heading.rules.iter().cloned()),
+        statuses(history),
+        operations(history),
+        format!("<h2>The plan</h2>\n<pre>{}</pre>\n", escape(heading.plan)),
+    ]
+    .join("\n")
+}
+
+/// The table of the impact, and the timeline.
+pub fn impact(history: &History) -> String {
+    let impact = Impact::of(history);
+    let row = |fault: String, callers: &str, cost: &Cost| {
+        let [operations, failed, stale, lost] =
+            [cost.operations, cost.failed, cost.stale_reads, cost.lost_writes].map(|count| count.to_string());
+        [fault, callers.into(), operations, failed, seconds(cost.unavailable_ms), stale, lost, seconds(cost.slowest_ms)]
+    };
+    let mut rows = vec![row("the whole run".into(), "all callers", &impact.total)];
+    for fault in &impact.faults {
+        let mut label = format!("at {}: {}", seconds(fault.at_ms), fault.fault);
+        rows.extend(fault.groups.iter().map(|group| row(std::mem::take(&mut label), &group.callers, &group.cost)));
+        if fault.groups.is_empty() {
+            rows.push(row(
+                label,
+                if fault.has_hit { "none before the next fault" } else { "it hit nothing" },
+                &Cost::default(),
+            ));
+        }
+    }
+    let columns = ["fault", "callers", "operations", "failed", "unavailable", "stale reads", "lost writes", "slowest"];
+    let remarks = Vec::from_iter(impact.remarks().iter().map(|remark| format!("<p>{}</p>", escape(remark)))).concat();
+    format!(
+        "{}{remarks}\n<h2>Faults and operations over time</h2>\n{}",
+        table("Impact", columns, rows),
+        timeline::draw(history)
+    )
+}
+
+/// The list of the operations that went wrong.
+pub fn operations(history: &History) -> String {
+    let rows = history.operations.iter().enumerate().filter_map(|(number, operation)| {
+        let fate = timeline::Fate::of(operation).filter(|fate| *fate != timeline::Fate::Succeeded)?;
+        Some([history.describe(number), fate.look().label.into(), operation.rule.clone().unwrap_or_default()])
+    });
+    let count = rows.clone().count();
+    let title = format!("Operations that went wrong ({} of {count})", count.min(LISTED_MAX));
+    table(&title, ["operation", "what went wrong", "rule that allows it"], rows.take(LISTED_MAX))
+}
+
+fn statuses(history: &History) -> String {
+    let rows = history.statuses.iter().map(|status| {
+        [seconds(status.time.start.as_millis() as u64), history.name(status.node), status.summary.clone()]
+    });
+    table("What swimring status said", ["at", "node", "first line"], rows)
+}
+
+/// Nothing if there are no rows.
+fn table<const N: usize>(title: &str, columns: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let cell = |text: String| format!("<td>{}</td>", escape(&text));
+    let rows = Vec::from_iter(rows.into_iter().map(|row| format!("<tr>{}</tr>\n", row.map(cell).concat()))).concat();
+    if rows.is_empty() {
+        return rows;
+    }
+    let head = columns.map(|column| format!("<th>{column}</th>")).concat();
+    format!("<h2>{title}</h2>\n<div class=\"scroll\"><table><tr>{head}</tr>\n{rows}</table></div>")
+}
+
+fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}

@@ -1,0 +1,71 @@
+//! What the faults of a directory do to its files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use swimring_membership::Rng;
+
+use crate::test_kit::incident::history::marks_in;
+use crate::test_kit::incident::script::DiskAction;
+
+/// The marker, the length and the checksum before the content of a block. See docs/saving.md.
+const HEADER_BYTES: usize = 16;
+const LENGTH_AT: usize = 8;
+/// The share of the blocks that damage wipes, in millionths.
+const DAMAGED: u32 = 400_000;
+
+/// The content of each file in a directory, by its name.
+pub(super) type Files = BTreeMap<String, Vec<u8>>;
+
+/// `None` if there are no files, or if it needs a backup and has none.
+pub(super) fn spoil(mut files: Files, action: DiskAction, backup: Option<&Files>, random: &mut Rng) -> Option<Files> {
+    let names: Vec<String> = files.keys().filter(|name| is_read(name)).cloned().collect();
+    names.first()?;
+    match action {
+        DiskAction::Empty => files.clear(),
+        DiskAction::Old => files.clone_from(backup?),
+        DiskAction::CopiedTwice => files = backup?.clone().into_iter().chain(files).collect(),
+        DiskAction::Damaged => {
+            for (_, bytes) in files.iter_mut().filter(|(name, _)| is_read(name)) {
+                damage(bytes, random);
+            }
+        }
+        DiskAction::FileRemoved => _ = files.remove(&names[random.index(names.len())]),
+        other => unreachable!("{other:?} changes no single files"),
+    }
+    Some(files)
+}
+
+/// Whether a starting node reads a file.
+fn is_read(name: &str) -> bool {
+    name.ends_with(".values")
+}
+
+/// Wipes whole blocks, so that a value is readable if its bytes are still there.
+fn damage(bytes: &mut [u8], random: &mut Rng) {
+    for content in blocks(bytes) {
+        if random.chance(DAMAGED) {
+            bytes[content].fill(0);
+        }
+    }
+}
+
+/// Where the contents of the complete blocks are.
+fn blocks(bytes: &[u8]) -> Vec<Range<usize>> {
+    let mut blocks = Vec::new();
+    let mut at = 0;
+    while let Some(length) = bytes.get(at + LENGTH_AT..).and_then(<[u8]>::first_chunk) {
+        let content = at + HEADER_BYTES..at + HEADER_BYTES + u32::from_be_bytes(*length) as usize;
+        at = content.end;
+        if content.end <= bytes.len() {
+            blocks.push(content);
+        }
+    }
+    blocks
+}
+
+/// The writes that a starting node finds in these files.
+pub(super) fn writes_in(files: &Files) -> BTreeSet<usize> {
+    let read = files.iter().filter(|(name, _)| is_read(name));
+    read.flat_map(|(_, bytes)| blocks(bytes).into_iter().flat_map(|block| marks_in(&bytes[block]))).collect()
+}

@@ -1,0 +1,155 @@
+//! Writes the state of the cluster into the history.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swimring_membership::{Member, NodeId, Phase};
+use swimring_proto::diagnosis::Severity;
+use swimring_redis::commands::tag;
+use tokio::time::{sleep, timeout};
+
+use super::actions::COMMAND_TIMEOUT;
+use super::{POLL_EVERY, Stage};
+use crate::test_kit::incident::history::{Key, Links, NodeState, Process, Snapshot, Status};
+use crate::test_kit::incident::script::Script;
+use crate::test_kit::sim::unsettled;
+use crate::{Store, Swimring, View};
+
+impl Stage {
+    pub(super) fn begin_history(&self, script: &Script) {
+        self.history().first = script.first();
+        self.history().zones = script.nodes.iter().map(|machine| machine.zone.clone()).collect();
+        let now = self.sim.elapsed();
+        if !self.has_begun() {
+            self.sim.shared().lock().stage.origin = Some(now);
+            tokio::spawn(self.clone().keep_observing());
+        }
+        self.observe();
+    }
+
+    pub(in crate::test_kit) fn has_begun(&self) -> bool {
+        self.sim.shared().lock().stage.origin.is_some()
+    }
+
+    async fn keep_observing(self) {
+        loop {
+            sleep(POLL_EVERY).await;
+            self.observe();
+        }
+    }
+
+    /// Adds a snapshot if a script has begun, and anything has changed.
+    pub fn observe(&self) {
+        if !self.has_begun() {
+            return;
+        }
+        let count = self.sim.shared().lock().slots.len();
+        let nodes: Vec<NodeState> = (0..count).map(|number| self.state_of(number, count)).collect();
+        let running: Vec<Swimring> = self.sim.numbers().into_iter().map(|number| self.sim.node(number)).collect();
+        let counted: u64 = running.iter().filter_map(|node| node.values.store()).map(Store::lost_writes).sum();
+        let reported_lost_writes = counted + self.sim.shared().lock().lost_writes_of_ended;
+        let at = self.now();
+        let snapshot = Snapshot { at, is_settled: is_settled(&nodes, &running), nodes, reported_lost_writes };
+        let mut history = self.history();
+        history.zones.resize(count, None);
+        history.add_snapshot(snapshot);
+        history.reported_lost_writes = reported_lost_writes;
+        history.end = at;
+    }
+
+    fn state_of(&self, number: usize, count: usize) -> NodeState {
+        let process = self.sim.shared().lock().slots[number].process();
+        let links = self.sim.shared().network.links(|links| links.of(number, count));
+        if !process.exists() {
+            return NodeState { process, links, ..NodeState::default() };
+        }
+        let node = self.sim.node(number);
+        let view = node.view();
+        let store = node.values.store();
+        NodeState {
+            process,
+            links,
+            is_ready: node.is_ready(),
+            is_cordoned: view.member(node.id()).is_some_and(|own| own.record.phase() == Phase::Draining),
+            present: self.present_in(&view).into_values().collect(),
+            ring: Some(self.record_ring(&node)),
+            has_gap: store.is_some_and(|store| !store.gap_members().is_empty()),
+            awaits_nodes: store.is_some_and(Store::is_awaiting_nodes),
+            has_dropped_tombstones: store.is_some_and(|store| store.dropped_tombstones().deletions > 0),
+        }
+    }
+
+    fn present_in(&self, view: &View) -> BTreeMap<NodeId, usize> {
+        let first = self.sim.shared().lock().first;
+        let number_of =
+            |member: &Member| member.record.profile().name.as_str().strip_prefix('n')?.parse::<usize>().ok();
+        let present = view.members().filter(|member| member.state.is_present());
+        present.filter_map(|member| Some((member.record.id(), number_of(member)? - first))).collect()
+    }
+
+    /// Returns the index of the ring of a node.
+    fn record_ring(&self, node: &Swimring) -> usize {
+        let view = node.view();
+        let next = self.history().rings.len();
+        let index = *self.sim.shared().lock().stage.rings.entry(view.ring().digest()).or_insert(next);
+        if index == next {
+            let numbers = self.present_in(&view);
+            let count = 1 + usize::from(node.values.store().map_or(0, Store::copies));
+            let holders_of = |key: &Key| {
+                let owners = view.ring().owners(node.hash(tag(key.name.as_bytes())), count);
+                owners.iter().filter_map(|owner| numbers.get(&owner.id).copied()).collect()
+            };
+            let mut history = self.history();
+            let holders = history.keys.iter().map(holders_of).collect();
+            history.rings.push(holders);
+        }
+        index
+    }
+
+    /// For each running member in the view of a node: whether it says that a key is in a gap.
+    pub fn gap_reports(&self, caller: &Swimring, key: &str) -> Vec<bool> {
+        let hash = caller.hash(tag(key.as_bytes()));
+        let running = self.sim.numbers();
+        let members = self.present_in(&caller.view()).into_values().filter(|member| running.contains(member));
+        let has_gap = |store: &Store| !store.awaited_members(Some(hash)).is_empty();
+        members.map(|member| self.sim.node(member).values.store().is_some_and(has_gap)).collect()
+    }
+
+    /// Whether no effect and no message waits at any node.
+    pub fn are_outboxes_empty(&self) -> bool {
+        let is_empty = |store: &Store| store.effect_reports().iter().all(|effects| effects.waiting == 0);
+        self.sim.numbers().into_iter().all(|number| self.sim.node(number).values.store().is_none_or(is_empty))
+    }
+
+    /// Runs `swimring status` at a running node. Returns whether it has answered.
+    pub async fn ask_status(&self, number: usize, is_probe: bool) -> bool {
+        let expected =
+            self.sim.shared().lock().started_for.as_ref().map_or(1, |script| script.options.values().0.expect);
+        let node = self.sim.node(number);
+        let began = self.now();
+        let asking = self.sim.spawn_on(number, async move { node.host.survey(expected).await });
+        let Ok(Ok(survey)) = timeout(COMMAND_TIMEOUT, asking).await else { return false };
+        let problems = survey.problems();
+        let summary = survey.summary(&problems);
+        let problems = problems
+            .into_iter()
+            .filter(|problem| problem.severity < Severity::Note)
+            .map(|problem| problem.kind)
+            .collect();
+        let status = Status { node: number, time: began..self.now(), summary, problems, is_probe };
+        self.history().statuses.push(status);
+        true
+    }
+}
+
+fn is_settled(states: &[NodeState], running: &[Swimring]) -> bool {
+    let mut existing = states.iter().filter(|state| state.process.exists()).peekable();
+    let Some(ring) = existing.peek().map(|first| first.ring) else { return false };
+    let ids: BTreeSet<NodeId> = running.iter().map(Swimring::id).collect();
+    let is_well = |state: &NodeState| {
+        state.process == Process::Running
+            && state.links == Links::default()
+            && state.ring == ring
+            && !state.awaits_nodes
+    };
+    existing.all(is_well) && running.iter().all(|node| unsettled(node, &ids).is_none())
+}

@@ -1,0 +1,127 @@
+//! What actions do to processes. Steps overlap, so each action takes only the processes whose state allows it.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::Player;
+use crate::test_kit::disk::Disk;
+use crate::test_kit::host::STEP;
+use crate::test_kit::incident::history::{Nodes, Process, Status};
+use crate::test_kit::incident::script::ProcessAction;
+
+/// How long a power cut waits for a write to tear. A store with changes writes more often.
+const WRITE_AWAITED: Duration = Duration::from_millis(300);
+
+fn applies(action: ProcessAction, process: Process) -> bool {
+    match action {
+        ProcessAction::Crash | ProcessAction::PowerCut => process.exists(),
+        ProcessAction::Start => !process.exists(),
+        _ => process == Process::Running,
+    }
+}
+
+impl Player<'_> {
+    fn those_for(&self, action: ProcessAction, nodes: &Nodes) -> Nodes {
+        &self.stage.nodes_with(|process| applies(action, process)) & nodes
+    }
+
+    /// Returns the nodes that it has hit.
+    pub(super) async fn change_processes(&self, action: ProcessAction, nodes: &Nodes) -> Nodes {
+        let nodes = self.those_for(action, nodes);
+        match action {
+            ProcessAction::Crash => self.crash(&nodes).await,
+            ProcessAction::PowerCut => self.cut_power(&nodes).await,
+            ProcessAction::Leave => self.leave(&nodes).await,
+            ProcessAction::Start => return self.start(&nodes).await,
+            ProcessAction::Deploy => self.deploy(&nodes).await,
+            ProcessAction::Pause | ProcessAction::Stuck | ProcessAction::Cordon => self.switch(action, &nodes, true),
+        }
+        nodes
+    }
+
+    pub(super) async fn restore_processes(&self, action: ProcessAction, nodes: &Nodes) {
+        match action {
+            ProcessAction::Pause | ProcessAction::Stuck | ProcessAction::Cordon => self.switch(action, nodes, false),
+            _ => _ = self.start(nodes).await,
+        }
+    }
+
+    fn switch(&self, action: ProcessAction, nodes: &Nodes, is_on: bool) {
+        for number in &self.stage.nodes_with(Process::exists) & nodes {
+            let node = self.sim.node(number);
+            match action {
+                ProcessAction::Pause if is_on => self.sim.pause(number),
+                ProcessAction::Pause => self.sim.resume(number),
+                ProcessAction::Stuck => self.sim.shared().lock().slots[number].is_stuck = is_on,
+                _ => drop(self.sim.spawn_on(number, async move { node.cordon(is_on).await })),
+            }
+        }
+    }
+
+    fn disk(&self, node: usize) -> Disk {
+        self.sim.shared().lock().slots[node].disk.clone()
+    }
+
+    async fn crash(&self, nodes: &Nodes) {
+        join_all(self.those_for(ProcessAction::Crash, nodes).into_iter().map(|node| self.sim.kill(node))).await;
+        self.record_unsaved(nodes);
+    }
+
+    async fn leave(&self, nodes: &Nodes) {
+        join_all(nodes.iter().map(|node| self.sim.leave(*node))).await;
+        self.record_unsaved(nodes);
+    }
+
+    fn record_unsaved(&self, ended: &Nodes) {
+        for node in ended.iter().filter(|node| self.disk(**node).has_failed_last_write()) {
+            self.record_disk_loss(*node);
+        }
+    }
+
+    async fn cut_power(&self, nodes: &Nodes) {
+        let disks: Vec<Disk> = nodes.iter().map(|node| self.disk(*node)).collect();
+        for disk in &disks {
+            disk.fail_power_in_next_write(self.sim.random());
+        }
+        let latest = Instant::now() + WRITE_AWAITED;
+        while disks.iter().all(Disk::has_power) && Instant::now() < latest {
+            sleep(STEP).await;
+        }
+        self.crash(nodes).await;
+        for disk in &disks {
+            disk.restore_power();
+        }
+    }
+
+    /// Returns the nodes that have started.
+    async fn start(&self, nodes: &Nodes) -> Nodes {
+        let nodes = &self.those_for(ProcessAction::Start, nodes) - &self.starting.lock();
+        self.starting.lock().extend(&nodes);
+        let started = join_all(nodes.iter().map(async |node| self.start_one(*node).await.then_some(*node))).await;
+        self.starting.lock().retain(|node| !nodes.contains(node));
+        started.into_iter().flatten().collect()
+    }
+
+    async fn start_one(&self, node: usize) -> bool {
+        self.sim.note(format!("start n{node}"));
+        let Err(problem) = self.sim.begin(node).result().await else { return true };
+        let now = self.stage.now();
+        let summary = format!("it does not start: {problem}");
+        let status = Status { node, time: now..now, summary, problems: vec!["start".into()], is_probe: false };
+        self.stage.history().statuses.push(status);
+        false
+    }
+
+    async fn deploy(&self, nodes: &Nodes) {
+        for (place, node) in nodes.iter().enumerate() {
+            if place > 0 {
+                self.settle().await;
+            }
+            let node = self.those_for(ProcessAction::Leave, &[*node].into());
+            self.leave(&node).await;
+            self.start(&node).await;
+        }
+    }
+}

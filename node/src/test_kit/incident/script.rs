@@ -1,0 +1,393 @@
+//! A plan of version 2, as a value. `docs/incidents.md` describes its text. Printing and parsing gives the same script.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::options::Options;
+pub use self::parse::ScriptError;
+use crate::test_kit::DiskFault;
+
+mod options;
+mod parse;
+mod print;
+mod validate;
+pub mod words;
+
+/// A share of 100 %, in millionths.
+pub const CERTAIN: u32 = 1_000_000;
+
+/// An enum whose variants are words of the plan language.
+macro_rules! keywords {
+    ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)+ }) => {
+        $(#[$meta])*
+        #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+        pub enum $name {
+            $($(#[$doc])* #[serde(rename = $word)] $variant,)+
+        }
+
+        impl $name {
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+
+            pub fn word(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $word,)+
+                }
+            }
+        }
+
+        impl std::str::FromStr for $name {
+            type Err = String;
+
+            fn from_str(word: &str) -> Result<Self, String> {
+                let known = Self::ALL.iter().find(|known| known.word() == word);
+                known.copied().ok_or_else(|| words::unknown(word, &[$($word),+]))
+            }
+        }
+    };
+}
+
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Script {
+    /// Whether the first node is `n0`, as in tests, instead of `n1`.
+    pub counts_from_zero: bool,
+    /// Empty: a test has started its own.
+    pub nodes: Vec<Machine>,
+    pub options: Options,
+    /// Whether the seeds are all running nodes, instead of the first three.
+    pub discovers_seeds: bool,
+    /// How packets travel without a fault.
+    pub links: Vec<Link>,
+    pub data: Data,
+    pub work: Vec<Work>,
+    pub steps: Vec<Step>,
+    pub limits: Vec<Limit>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Machine {
+    pub zone: Option<String>,
+    /// Whether it is off until a step starts it.
+    pub is_spare: bool,
+}
+
+/// The keys of the workload, and its first rate.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Data {
+    pub rate: u32,
+    pub keys: usize,
+    /// Keys get these in turn.
+    pub kinds: Vec<Kind>,
+    pub deadline: Duration,
+}
+
+keywords! {
+    /// What clients keep under a key.
+    Kind {
+        /// A value of a map, with `get`, `put`, `put_if` and `delete`.
+        Register = "registers",
+        /// A value of a map that expires after 13 hours.
+        Session = "sessions",
+        /// A value of a map that a method appends to.
+        Booking = "bookings",
+        /// A Redis list.
+        List = "lists",
+        /// `SET NX PX`.
+        Lock = "locks",
+        /// A number that `put_if` decrements, so two sides can compute equal bytes.
+        Stock = "stocks",
+        /// `INCR`, which adds up the two sides of a partition.
+        Counter = "counters",
+        /// Three Redis lists with one tag. A transaction changes two of them.
+        Transfer = "transfers",
+        /// A method that also asks for an effect and sends a message.
+        Order = "orders",
+    }
+}
+
+keywords! {
+    /// What an operation does.
+    Verb {
+        Read = "read",
+        /// Builds on the value, or begins one.
+        Update = "update",
+        /// Replaces any value.
+        Put = "put",
+        Delete = "delete",
+    }
+}
+
+/// What clients do from a step on.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Load {
+    pub rate: u32,
+    pub verbs: Vec<Verb>,
+    /// The clients at other nodes only read.
+    pub writers: Who,
+    /// Further writes a second, of new keys that expire. They make stores evict.
+    pub churn: u32,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub enum Work {
+    Shards { name: String, count: u32 },
+    Job { name: String, period: Duration },
+    Timers(usize),
+}
+
+/// Some nodes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Who {
+    All,
+    /// All nodes that are not on the other side of the same step.
+    Others,
+    Zone(String),
+    /// By the numbers in their names.
+    Nodes(Vec<usize>),
+    /// So many running nodes, chosen by the seed.
+    Random(usize),
+    Owner(String),
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct Link {
+    pub quality: Quality,
+    pub from: Who,
+    pub to: Who,
+    pub is_one_way: bool,
+}
+
+/// What happens to packets. What is `None` stays as it is.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Quality {
+    /// In millionths.
+    pub loss: Option<u32>,
+    pub latency: Option<Range<Duration>>,
+    /// The share of packets that arrive twice, in millionths.
+    pub duplicates: Option<u32>,
+    /// Longer packets are lost.
+    pub mtu: Option<usize>,
+    /// Only packets to this port are affected.
+    pub port: Option<Port>,
+}
+
+keywords! {
+    Port {
+        Gossip = "gossip",
+        Calls = "calls",
+    }
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct Step {
+    pub start: Start,
+    pub action: Action,
+    /// After this time the action is undone.
+    pub lasts: Option<Duration>,
+    pub repeat: Option<Repeat>,
+}
+
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub enum Start {
+    At(Duration),
+    /// So long after the previous step has ended.
+    Then(Duration),
+}
+
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub struct Repeat {
+    pub every: Duration,
+    pub times: u32,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub enum Action {
+    Link(Link),
+    Process(ProcessAction, Who),
+    Disk(DiskAction, Who),
+    Clock {
+        who: Who,
+        ahead_ms: i64,
+    },
+    Run(Command, Who),
+    Load(Load),
+    /// Ends the faults that have no duration.
+    Heal,
+    Settle,
+}
+
+keywords! {
+    ProcessAction {
+        Crash = "crash",
+        /// A crash in the middle of a write to the disk.
+        PowerCut = "power-cut",
+        Leave = "leave",
+        Start = "start",
+        /// One node after the other leaves and starts again.
+        Deploy = "deploy",
+        Pause = "pause",
+        /// The application blocks all workers of its runtime. Gossip goes on.
+        Stuck = "stuck",
+        Cordon = "cordon",
+    }
+}
+
+keywords! {
+    DiskAction {
+        Full = "full",
+        ReadOnly = "read-only",
+        Backup = "backup",
+        /// The state directory is gone too.
+        Wiped = "wiped",
+        Empty = "empty",
+        /// The backup replaces the saved values.
+        Old = "old",
+        /// The files of the backup lie beside the present ones.
+        CopiedTwice = "copied-twice",
+        Damaged = "damaged",
+        FileRemoved = "file-removed",
+    }
+}
+
+keywords! {
+    /// A command of `swimring`.
+    Command {
+        Status = "status",
+        Resume = "data resume",
+        GiveUp = "data give-up",
+        ResetMajority = "majority reset",
+    }
+}
+
+/// An `expect` statement.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Limit {
+    pub measure: Measure,
+    /// A count, or milliseconds. The least number of operations, and the most of all else.
+    pub bound: u64,
+    pub callers: Who,
+}
+
+keywords! {
+    Measure {
+        Operations = "operations",
+        Failed = "failed",
+        Stale = "stale",
+        Lost = "lost",
+        Unavailable = "unavailable",
+        Slowest = "slowest",
+    }
+}
+
+impl Script {
+    /// The number in the name of the first node.
+    pub fn first(&self) -> usize {
+        usize::from(!self.counts_from_zero)
+    }
+
+    pub fn has_stuck_runtimes(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.action, Action::Process(ProcessAction::Stuck, _)))
+    }
+}
+
+impl Default for Data {
+    fn default() -> Self {
+        let kinds = vec![Kind::Register, Kind::Booking, Kind::List];
+        Self { rate: 20, keys: 100, kinds, deadline: Duration::from_secs(5) }
+    }
+}
+
+impl Load {
+    pub fn at_rate(rate: u32) -> Self {
+        Self { rate, verbs: Verb::ALL.into(), writers: Who::All, churn: 0 }
+    }
+}
+
+impl Link {
+    pub fn cut(from: Who, to: Who) -> Self {
+        Self { quality: Quality::cut(), from, to, is_one_way: false }
+    }
+
+    pub fn firewall(who: Who, port: Port) -> Self {
+        Self { quality: Quality { port: Some(port), ..Quality::cut() }, from: Who::All, to: who, is_one_way: true }
+    }
+}
+
+impl Quality {
+    /// From this loss or latency on, or below this MTU, calls may miss their deadlines.
+    const POOR_LOSS: u32 = CERTAIN / 20;
+    const POOR_LATENCY: Duration = Duration::from_millis(200);
+    const QUIC_MTU: usize = 1_228;
+
+    pub fn cut() -> Self {
+        Self { loss: Some(CERTAIN), ..Self::default() }
+    }
+
+    pub fn drops_all(&self) -> bool {
+        self.loss == Some(CERTAIN)
+    }
+
+    pub fn is_poor(&self) -> bool {
+        self.loss >= Some(Self::POOR_LOSS)
+            || self.latency.as_ref().is_some_and(|latency| latency.end >= Self::POOR_LATENCY)
+            || self.mtu.is_some_and(|mtu| mtu < Self::QUIC_MTU)
+    }
+}
+
+impl Step {
+    pub fn new(start: Start, action: Action, lasts: Option<Duration>) -> Self {
+        Self { start, action, lasts, repeat: None }
+    }
+}
+
+impl Action {
+    /// Whether it lasts until `heal`, if it has no duration.
+    pub fn is_healed(&self) -> bool {
+        match self {
+            Self::Link(_) | Self::Process(ProcessAction::Pause | ProcessAction::Stuck, _) => true,
+            Self::Disk(action, _) => action.fault().is_some(),
+            _ => false,
+        }
+    }
+
+    pub fn may_last(&self) -> bool {
+        use ProcessAction::{Cordon, Crash, Leave, PowerCut};
+        self.is_healed() || matches!(self, Self::Process(Crash | PowerCut | Leave | Cordon, _) | Self::Clock { .. })
+    }
+
+    /// Whether callers may notice it.
+    pub fn is_fault(&self) -> bool {
+        let only_looks = matches!(self, Self::Run(Command::Status, _) | Self::Disk(DiskAction::Backup, _));
+        !only_looks && !matches!(self, Self::Load(_) | Self::Heal | Self::Settle)
+    }
+
+    pub fn selections(&mut self) -> Vec<&mut Who> {
+        match self {
+            Self::Link(link) => vec![&mut link.from, &mut link.to],
+            Self::Process(_, who) | Self::Disk(_, who) | Self::Clock { who, .. } | Self::Run(_, who) => vec![who],
+            Self::Load(load) => vec![&mut load.writers],
+            Self::Heal | Self::Settle => Vec::new(),
+        }
+    }
+}
+
+impl DiskAction {
+    pub fn fault(self) -> Option<DiskFault> {
+        match self {
+            Self::Full => Some(DiskFault::Full),
+            Self::ReadOnly => Some(DiskFault::ReadOnly),
+            _ => None,
+        }
+    }
+}
+
+impl Measure {
+    pub fn is_time(self) -> bool {
+        matches!(self, Self::Unavailable | Self::Slowest)
+    }
+
+    pub fn relation(self) -> &'static str {
+        if self == Self::Operations { ">=" } else { "<=" }
+    }
+}
