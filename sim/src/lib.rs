@@ -14,9 +14,9 @@ macro_rules! say {
 pub mod checks;
 mod compat;
 pub mod experiments;
+mod incident;
 pub mod network;
 pub mod plan;
-mod scenarios;
 pub mod tools;
 pub mod world;
 

@@ -4,13 +4,16 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use swimring_sim::experiments::{self, Experiment};
 use swimring_sim::plan::Plan;
-use swimring_sim::plan::profile::{self, Profile};
+use swimring_sim::plan::profile::Profile;
 use swimring_sim::say;
+use swimring_sim::tools::incidents::{self, Run, Script, Scripts, Sweep};
 use swimring_sim::tools::mutants::{Mutant, Trial};
 use swimring_sim::tools::scenarios;
+use swimring_sim::tools::shrink::Reduction;
 use swimring_sim::tools::sweep::{Extent, Source};
 use swimring_sim::tools::{determinism, report, text};
 use swimring_sim::world::recording::Recording;
@@ -32,7 +35,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs one plan with one seed.
+    /// Runs one plan with one seed, and prints what it has cost the callers.
     Run {
         /// The plan file, or `-` for standard input.
         plan: PathBuf,
@@ -69,7 +72,7 @@ enum Command {
         #[arg(long)]
         progress: Option<PathBuf>,
     },
-    /// Runs one scenario on whole nodes for each seed in a range, and checks what becomes of their values.
+    /// The earlier name of `sweep` for the profiles partitions, majority and disks.
     Scenarios {
         /// The family of scenarios. Each seed generates its own.
         #[arg(long, value_enum)]
@@ -85,7 +88,7 @@ enum Command {
         until_failure: bool,
     },
     /// Checks that runs are reproducible: runs each seed here and in a second process, or compares with the hashes of another
-    /// build. Also checks that one flipped bit or one extra random draw changes the hash.
+    /// build. For plan 1, also checks that one flipped bit or one extra random draw changes the hash.
     Determinism {
         #[command(flatten)]
         plans: Plans,
@@ -109,8 +112,8 @@ enum Command {
         #[arg(long, default_value_t = 2_000)]
         seeds: u64,
         /// The family of plans for bugs whose patch names neither plans nor a test.
-        #[arg(long, value_enum, default_value = "pr")]
-        profile: Profile,
+        #[arg(long, value_parser = profiles(), default_value = "pr")]
+        profile: String,
     },
     /// Reduces a failing plan to as few faults, nodes, calls and seconds as still break the same property.
     Shrink {
@@ -119,6 +122,9 @@ enum Command {
         /// The seed with which the plan fails.
         #[arg(long)]
         seed: u64,
+        /// The property that a plan of version 2 must still violate. `run` names them. The default is the first.
+        #[arg(long)]
+        oracle: Option<String>,
         /// How long to search, such as `60s`.
         #[arg(long, default_value = "60s", value_parser = span)]
         budget: Duration,
@@ -161,8 +167,8 @@ enum Command {
     /// Prints the plan that a profile generates from a seed.
     Plan {
         /// The family of plans.
-        #[arg(long, value_enum)]
-        profile: Profile,
+        #[arg(long, value_parser = profiles())]
+        profile: String,
         /// The seed from which the plan is generated.
         #[arg(long)]
         seed: u64,
@@ -173,8 +179,8 @@ enum Command {
 #[derive(Args)]
 struct Plans {
     /// The family of plans. Each seed generates its own plan.
-    #[arg(long, value_enum, default_value = "pr", conflicts_with = "plan")]
-    profile: Profile,
+    #[arg(long, value_parser = profiles(), default_value = "pr", conflicts_with = "plan")]
+    profile: String,
     /// Runs this plan file with every seed, instead of generated plans.
     #[arg(long)]
     plan: Option<PathBuf>,
@@ -186,13 +192,39 @@ struct Plans {
     jobs: usize,
 }
 
+/// Something that belongs to a plan of version 1 or 2.
+enum Version<A, B> {
+    One(A),
+    Two(B),
+}
+
 impl Plans {
-    fn extent(&self) -> Result<Extent, String> {
-        let source = match &self.plan {
-            Some(path) => Source::File(path.clone(), Box::new(read(path)?)),
-            None => Source::Profile(self.profile),
-        };
-        Ok(Extent { source, seeds: self.seeds.clone(), jobs: self.jobs })
+    fn extent(&self) -> Result<Version<Extent, Sweep>, String> {
+        let seeds = self.seeds.clone();
+        Ok(match self.source()? {
+            Version::One(source) => Version::One(Extent { source, seeds, jobs: self.jobs }),
+            Version::Two(scripts) => Version::Two(Sweep { scripts, seeds, jobs: self.jobs }),
+        })
+    }
+
+    fn source(&self) -> Result<Version<Source, Scripts>, String> {
+        let Some(path) = &self.plan else { return Ok(source_of(&self.profile)) };
+        Ok(match read(path)? {
+            Version::One(plan) => Version::One(Source::File(path.clone(), Box::new(plan))),
+            Version::Two(script) => Version::Two(Scripts::File(path.clone(), Box::new(script))),
+        })
+    }
+}
+
+fn profiles() -> PossibleValuesParser {
+    let of_version_1 = Profile::value_variants().iter().filter_map(Profile::to_possible_value);
+    PossibleValuesParser::new(of_version_1.chain(incidents::PROFILES.iter().map(PossibleValue::new)))
+}
+
+fn source_of(profile: &str) -> Version<Source, Scripts> {
+    match Profile::from_str(profile, false) {
+        Ok(profile) => Version::One(Source::Profile(profile)),
+        Err(_) => Version::Two(Scripts::Profile(profile.into())),
     }
 }
 
@@ -232,44 +264,36 @@ fn main() -> ExitCode {
 fn run(cli: &Cli) -> Result<ExitCode, String> {
     match &cli.command {
         Command::Run { plan, seed, trace, report } => {
-            let mut world = World::new(read(plan)?, *seed);
-            if trace.is_some() || report.is_some() {
-                world.record();
+            let is_plan = |output: &PathBuf| {
+                output.canonicalize().is_ok_and(|output| plan.canonicalize().is_ok_and(|plan| plan == output))
+            };
+            if trace.iter().chain(report).any(is_plan) {
+                return Err(format!("{} is the plan: name another file for the results", plan.display()));
             }
-            let verdict = world.run(None);
-            // Print the verdict first, so that it is not lost if a file cannot be written.
-            let code = print_verdict(cli.json, &world, &verdict);
-            let written = world.recording().map_or(Ok(()), |recording| {
-                if let Some(path) = trace {
-                    recording.write(path).map_err(|problem| problem.to_string())?;
-                }
-                if let Some(path) = report {
-                    write_page(&recording, path)?;
-                }
-                Ok(())
-            });
-            Ok(written.map_or_else(not_written, |()| code))
+            let outputs = Outputs { json: cli.json, trace: trace.as_deref(), report: report.as_deref() };
+            let code = match read(plan)? {
+                Version::One(plan) => outputs.run_plan(plan, *seed),
+                Version::Two(script) => outputs.run_script(&script, *seed),
+            };
+            Ok(code.unwrap_or_else(not_written))
         }
         Command::Report { trace, out } => {
-            let recording = Recording::read(trace).map_err(|problem| problem.to_string())?;
-            Ok(write_page(&recording, out).map_or_else(not_written, |()| ExitCode::SUCCESS))
+            let page = match Run::read(trace) {
+                Some(run) => run.page(),
+                None => report::page(&Recording::read(trace).map_err(|problem| problem.to_string())?),
+            };
+            Ok(write(out, &page).map_or_else(not_written, |()| ExitCode::SUCCESS))
         }
-        Command::Replay { plan, seed, until } => {
-            let mut world = World::new(read(plan)?, *seed);
-            world.keep_log();
-            let verdict = world.run(*until);
-            for line in world.log() {
-                if cli.json {
-                    say!("{}", serde_json::json!({ "event": line }));
-                } else {
-                    say!("{line}");
-                }
-            }
-            Ok(print_verdict(cli.json, &world, &verdict))
+        Command::Replay { plan, seed, until } => Ok(replay(read(plan)?, *seed, *until, cli.json)),
+        Command::Shrink { plan, seed, oracle, budget, out } => {
+            let reduction = shrink(&read(plan)?, *seed, oracle.as_deref(), *budget)?;
+            Ok(print_reduction(&reduction, *seed, out.as_deref(), cli.json))
         }
-        Command::Shrink { plan, seed, budget, out } => shrink(&read(plan)?, *seed, *budget, out.as_deref(), cli.json),
         Command::Plan { profile, seed } => {
-            let plan = profile::plan(*profile, *seed).to_string();
+            let plan = match source_of(profile) {
+                Version::One(source) => source.plan(*seed).to_string(),
+                Version::Two(scripts) => scripts.script(*seed).to_string(),
+            };
             if cli.json {
                 say!("{}", serde_json::json!({ "seed": seed, "plan": plan }));
             } else {
@@ -278,8 +302,13 @@ fn run(cli: &Cli) -> Result<ExitCode, String> {
             Ok(ExitCode::SUCCESS)
         }
         Command::Sweep { plans, until_failure, progress } => {
-            swimring_sim::tools::sweep::run(&plans.extent()?, *until_failure, progress.as_deref(), cli.json)
-                .map_err(|problem| problem.to_string())
+            let code = match plans.extent()? {
+                Version::One(extent) => {
+                    swimring_sim::tools::sweep::run(&extent, *until_failure, progress.as_deref(), cli.json)
+                }
+                Version::Two(sweep) => sweep.run(*until_failure, progress.as_deref(), cli.json),
+            };
+            code.map_err(|problem| problem.to_string())
         }
         Command::Scenarios { family, seeds, jobs, until_failure } => {
             Ok(scenarios::sweep(*family, seeds.clone(), *jobs, *until_failure).print(cli.json))
@@ -307,20 +336,88 @@ fn run(cli: &Cli) -> Result<ExitCode, String> {
     }
 }
 
+/// Where `run` puts its results. It prints the verdict first, so that this is not lost if a file cannot be written.
+struct Outputs<'a> {
+    json: bool,
+    trace: Option<&'a Path>,
+    report: Option<&'a Path>,
+}
+
+impl Outputs<'_> {
+    fn run_plan(&self, plan: Plan, seed: u64) -> Result<ExitCode, String> {
+        let mut world = World::new(plan, seed);
+        world.keep_history();
+        if self.trace.or(self.report).is_some() {
+            world.record();
+        }
+        let verdict = world.run(None);
+        let code = print_verdict(self.json, &world, &verdict);
+        let Some(recording) = world.recording() else { return Ok(code) };
+        if let Some(path) = self.trace {
+            recording.write(path).map_err(|problem| problem.to_string())?;
+        }
+        if let Some(path) = self.report {
+            write(path, &report::page(&recording))?;
+        }
+        Ok(code)
+    }
+
+    fn run_script(&self, script: &Script, seed: u64) -> Result<ExitCode, String> {
+        let run = Run::new(script, seed);
+        let code = run.print(self.json);
+        if let Some(path) = self.trace {
+            write(path, &run.trace())?;
+        }
+        if let Some(path) = self.report {
+            write(path, &run.page())?;
+        }
+        Ok(code)
+    }
+}
+
+fn replay(plan: Version<Plan, Script>, seed: u64, until: Option<Duration>, json: bool) -> ExitCode {
+    let print_log = |lines: &[String]| {
+        for line in lines {
+            if json { say!("{}", serde_json::json!({ "event": line })) } else { say!("{line}") }
+        }
+    };
+    match plan {
+        Version::One(plan) => {
+            let mut world = World::new(plan, seed);
+            world.keep_log();
+            world.keep_history();
+            let verdict = world.run(until);
+            print_log(world.log());
+            print_verdict(json, &world, &verdict)
+        }
+        Version::Two(script) => {
+            let run = Run::new(&script, seed);
+            print_log(&run.log(until));
+            run.print(json)
+        }
+    }
+}
+
 /// Reports that results were printed but could not be written.
 fn not_written(problem: String) -> ExitCode {
     eprintln!("swimring-sim: {problem}");
     ExitCode::from(NOT_WRITTEN)
 }
 
-fn compare(extent: &Extent, write: Option<&Path>, expect: Option<&Path>, json: bool) -> Result<ExitCode, String> {
+fn compare(
+    extent: &Version<Extent, Sweep>,
+    write: Option<&Path>,
+    expect: Option<&Path>,
+    json: bool,
+) -> Result<ExitCode, String> {
     let text = |problem: determinism::DeterminismError| problem.to_string();
-    match write {
-        Some(path) => {
-            Ok(determinism::write(extent, path).map_err(text).map_or_else(not_written, |()| ExitCode::SUCCESS))
-        }
-        None => determinism::compare(extent, expect, json).map_err(text),
-    }
+    let written = match (extent, write) {
+        (Version::One(extent), None) => return determinism::compare(extent, expect, json).map_err(text),
+        (Version::Two(sweep), None) => return sweep.compare_hashes(expect, json).map_err(text),
+        (Version::One(extent), Some(path)) => determinism::write(extent, path),
+        (Version::Two(sweep), Some(path)) => sweep.write_hashes(path),
+    };
+    Ok(written.map_err(text).map_or_else(not_written, |()| ExitCode::SUCCESS))
 }
 
 fn try_mutants(trial: &Trial, only: Option<&str>, patch: Option<&Path>, json: bool) -> Result<ExitCode, String> {
@@ -339,60 +436,69 @@ fn try_mutants(trial: &Trial, only: Option<&str>, patch: Option<&Path>, json: bo
     })
 }
 
-fn read(path: &PathBuf) -> Result<Plan, String> {
+fn read(path: &PathBuf) -> Result<Version<Plan, Script>, String> {
     let text = if path.as_os_str() == "-" {
         text::read(std::io::stdin())
     } else {
         std::fs::File::open(path).and_then(text::read)
     };
     let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
-    Plan::parse(&text).map_err(|error| format!("{}: {error}", path.display()))
+    let plan = if Script::is_version_of(&text) {
+        incidents::parse(&text).map(Version::Two)
+    } else {
+        Plan::parse(&text).map(Version::One).map_err(|error| error.to_string())
+    };
+    plan.map_err(|error| format!("{}: {error}", path.display()))
 }
 
 #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "the budget is wall time; no world sees it")]
-fn shrink(plan: &Plan, seed: u64, budget: Duration, out: Option<&Path>, json: bool) -> Result<ExitCode, String> {
+fn shrink(
+    plan: &Version<Plan, Script>,
+    seed: u64,
+    oracle: Option<&str>,
+    budget: Duration,
+) -> Result<Reduction, String> {
     let until = std::time::Instant::now() + budget;
     let is_time_up = || std::time::Instant::now() >= until;
-    let Some(shrunk) = swimring_sim::tools::shrink::shrink(plan, seed, &is_time_up) else {
-        return Err(format!("the plan does not fail with seed {seed}, so there is nothing to shrink"));
+    let reduction = match plan {
+        Version::One(_) if oracle.is_some() => return Err("--oracle needs a plan of version 2".into()),
+        Version::One(plan) => swimring_sim::tools::shrink::shrink(plan, seed, &is_time_up).map(|shrunk| Reduction {
+            faults_before: plan.steps.len(),
+            faults_after: shrunk.plan.steps.len(),
+            nodes_before: plan.world.nodes,
+            nodes_after: shrunk.plan.world.nodes,
+            oracle: shrunk.failure.to_string(),
+            runs: shrunk.runs as usize,
+            minimal: shrunk.is_minimal,
+            plan: shrunk.plan.to_string(),
+        }),
+        Version::Two(script) => incidents::shrink(script, seed, oracle, &is_time_up),
     };
-    let small = shrunk.plan.to_string();
-    let written = out.map_or(Ok(()), |path| {
-        std::fs::write(path, &small).map_err(|problem| format!("{}: {problem}", path.display()))
-    });
+    let fail = oracle.map_or("fail".into(), |oracle| format!("violate {oracle}"));
+    reduction.ok_or_else(|| format!("the plan does not {fail} with seed {seed}, so there is nothing to shrink"))
+}
+
+fn print_reduction(reduction: &Reduction, seed: u64, out: Option<&Path>, json: bool) -> ExitCode {
+    let Reduction { faults_before, faults_after, nodes_before, nodes_after, oracle, runs, minimal, plan } = reduction;
+    let written = out.map_or(Ok(()), |path| write(path, plan));
     if json {
-        let answer = serde_json::json!({
-            "faults_before": plan.steps.len(),
-            "faults_after": shrunk.plan.steps.len(),
-            "nodes_before": plan.world.nodes,
-            "nodes_after": shrunk.plan.world.nodes,
-            "oracle": shrunk.failure.to_string(),
-            "runs": shrunk.runs,
-            "minimal": shrunk.is_minimal,
-            "plan": small,
-        });
-        say!("{answer}");
-        return Ok(written.map_or_else(not_written, |()| ExitCode::SUCCESS));
+        say!("{}", serde_json::json!(reduction));
+        return written.map_or_else(not_written, |()| ExitCode::SUCCESS);
     }
     eprintln!(
-        "{}: reduced from {} faults to {}, and from {} nodes to {}, in {} runs{}",
-        shrunk.failure,
-        plan.steps.len(),
-        shrunk.plan.steps.len(),
-        plan.world.nodes,
-        shrunk.plan.world.nodes,
-        shrunk.runs,
-        if shrunk.is_minimal { "" } else { "; stopped by the time limit, so a smaller plan may exist" }
+        "{oracle}: reduced from {faults_before} faults to {faults_after}, and from {nodes_before} nodes to \
+         {nodes_after}, in {runs} runs{}",
+        if *minimal { "" } else { "; stopped by the time limit, so a smaller plan may exist" }
     );
     match out {
         Some(path) if written.is_ok() => eprintln!("replay: swimring-sim run {} --seed {seed}", path.display()),
-        _ => say!("{}", small.trim_end()),
+        _ => say!("{}", plan.trim_end()),
     }
-    Ok(written.map_or_else(not_written, |()| ExitCode::SUCCESS))
+    written.map_or_else(not_written, |()| ExitCode::SUCCESS)
 }
 
-fn write_page(recording: &Recording, path: &Path) -> Result<(), String> {
-    std::fs::write(path, report::page(recording)).map_err(|e| format!("{}: {e}", path.display()))
+fn write(path: &Path, text: &str) -> Result<(), String> {
+    std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 fn print_verdict(json: bool, world: &World, verdict: &Verdict) -> ExitCode {
@@ -402,6 +508,7 @@ fn print_verdict(json: bool, world: &World, verdict: &Verdict) -> ExitCode {
         let answer = serde_json::json!({
             "hash": world.trace.hash(),
             "verdict": name,
+            "impact": world.impact(),
             "violations": world.findings.violations,
             "node_seconds": world.node_seconds(),
             "events": world.trace.events,
@@ -420,6 +527,9 @@ fn print_verdict(json: bool, world: &World, verdict: &Verdict) -> ExitCode {
             world.node_seconds(),
             world.trace.hash()
         );
+        if let Some(impact) = world.impact() {
+            say!("{impact}");
+        }
         if let Some(panic) = &world.panic {
             say!("the code panicked: {panic}");
         }

@@ -228,6 +228,21 @@ impl Network {
         }
     }
 
+    pub(crate) fn layers_so_far(&self) -> usize {
+        self.layers.len()
+    }
+
+    /// Whether a fault has affected packets since the last [`Self::take_hits`].
+    pub(crate) fn has_hit(&self, layer: usize) -> bool {
+        self.layers[layer].has_hit
+    }
+
+    /// The hosts that a fault separates from the first one.
+    pub(crate) fn cut_off_by(&self, layer: usize, hosts: usize) -> impl Iterator<Item = usize> {
+        let layer = &self.layers[layer].layer;
+        (1..hosts).filter(|host| layer.blocks(0, *host) || layer.blocks(*host, 0))
+    }
+
     /// The kinds of the faults that have affected packets since the last call.
     pub(crate) fn take_hits(&mut self) -> Vec<&'static str> {
         let hit = |applied: &mut AppliedLayer| std::mem::take(&mut applied.has_hit).then(|| applied.layer.kind());

@@ -2,6 +2,8 @@
 
 pub mod bench;
 pub mod determinism;
+#[doc(hidden)]
+pub mod incidents;
 pub mod mutants;
 pub(crate) mod parallel;
 pub(crate) mod progress;

@@ -31,6 +31,7 @@ pub(crate) mod draws;
 mod event;
 pub(crate) mod faults;
 mod handshakes;
+pub(crate) mod history;
 pub mod host;
 pub(crate) mod identities;
 pub(crate) mod leaving;
@@ -61,7 +62,7 @@ const EVENTS_PER_MS_PER_NODE: usize = 500;
 const DECODE_EVERY: u64 = 4;
 /// First retransmission timeout of a handshake packet. It doubles with each retry.
 const HANDSHAKE_RETRY: Duration = Duration::from_millis(60);
-/// Idle timeout of a connection, before the addition for each node.
+/// Idle timeout of a connection with tight limits, before the addition for each node.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Addition to the idle timeout for each node. In a larger cluster, a pair of nodes exchanges probes less often.
 const IDLE_TIMEOUT_PER_NODE: Duration = Duration::from_secs(3);
@@ -130,6 +131,7 @@ pub struct World {
     /// The same, under its name in 0.1.0.
     pub hasty: bool,
     pub(crate) recorder: Option<Box<recording::Recorder>>,
+    history: Option<Box<history::HistoryWriter>>,
     /// A deliberate change to the run, to test that the hash detects it.
     pub flip: Option<Flip>,
     pub(crate) dials: crate::network::dials::Dials,
@@ -187,6 +189,7 @@ impl World {
             stop_at_first_violation: false,
             hasty: false,
             recorder: None,
+            history: None,
             flip: None,
             dials: crate::network::dials::Dials::default(),
             converged_after: None,
@@ -253,6 +256,7 @@ impl World {
             self.panic = Some(panic.downcast_ref::<String>().cloned().or(literal).unwrap_or_default());
             self.note_violations();
         }
+        self.write_hits();
         for kind in self.network.take_hits() {
             *self.faults.entry(kind).or_insert(0) += 1;
         }

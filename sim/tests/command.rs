@@ -162,3 +162,20 @@ fn wrong_arguments_are_explained_and_exit_with_2() {
         assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{arguments:?}: {output:?}");
     }
 }
+
+#[test]
+fn plans_of_both_versions_tell_their_impact_also_on_a_page_from_their_trace() {
+    let old = "plan 1\nworld nodes=1 arcs=2^8\ndata rate=5 keys=8\nat 15s crash n1 ; restart after=2s\nquiet at 20s";
+    let new = "\u{feff}plan 2\r\nnodes 1\r\ndata rate=5 keys=8\r\nat 1s crash n1 for 2s";
+    for text in [old, new] {
+        let paths = [file("impact.plan", text), file("impact.trace", ""), file("impact.html", "")];
+        let [plan, trace, page] = paths.each_ref().map(|path| path.to_str().unwrap());
+        let answer = json(&sim(&["--json", "run", plan, "--trace", trace]));
+        assert_eq!(answer["verdict"], "clean");
+        for measure in ["operations", "failed", "lost_writes", "unavailable_ms"] {
+            assert!(answer["impact"][measure].as_u64() > Some(0), "{measure}: {answer}");
+        }
+        assert!(sim(&["report", trace, "--out", page]).status.success());
+        assert!(std::fs::read_to_string(page).unwrap().contains("<td>lost write</td>"));
+    }
+}

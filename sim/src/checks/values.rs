@@ -9,9 +9,11 @@ use swimring_membership::Instant;
 
 use self::order::{SIMULTANEOUS, WriteOrder};
 use crate::checks::Property;
+use crate::incident::script::Verb;
 use crate::network::draw;
 use crate::plan::Latency;
 use crate::world::draws::For;
+use crate::world::history::Id;
 use crate::world::host::Input;
 use crate::world::whole::Report;
 use crate::world::{World, WorldEvent};
@@ -63,20 +65,11 @@ struct Acknowledged {
     since: Instant,
 }
 
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-enum Kind {
-    Get,
-    Put,
-    Delete,
-    /// Adds one to a counter.
-    Add,
-}
-
 #[derive(Copy, Clone, Debug)]
 struct Operation {
     caller: usize,
     key: usize,
-    kind: Kind,
+    kind: Verb,
     made: Instant,
     /// What was acknowledged when it began.
     before: Acknowledged,
@@ -100,7 +93,7 @@ pub(crate) enum OperationResult {
     Unknown,
 }
 
-async fn operate(node: Swimring, key: Key, kind: Kind, copies: u8, value: u64) -> OperationResult {
+async fn operate(node: Swimring, key: Key, kind: Verb, copies: u8, value: u64) -> OperationResult {
     let copies = if copies == 0 { Copies::None } else { Copies::Before(copies) };
     let map = node.map::<str, u64>(MAP).copies(copies).timeout(DEADLINE);
     let name = key.name();
@@ -109,13 +102,13 @@ async fn operate(node: Swimring, key: Key, kind: Kind, copies: u8, value: u64) -
     };
     let counted = |count: i64| OperationResult::Counted(count as u64);
     let answer = match kind {
-        Kind::Get => map.get_with_version(name).await.map(found),
-        Kind::Put => map.put(name, &value).await.map(OperationResult::Stored),
-        Kind::Delete => map
+        Verb::Read => map.get_with_version(name).await.map(found),
+        Verb::Put => map.put(name, &value).await.map(OperationResult::Stored),
+        Verb::Delete => map
             .delete(name)
             .await
             .map(|existed| if existed { OperationResult::Deleted } else { OperationResult::Absent }),
-        Kind::Add => key.increment(&node, DEADLINE).await.map(counted).map_err(MapError::from),
+        Verb::Update => key.increment(&node, DEADLINE).await.map(counted).map_err(MapError::from),
     };
     answer.unwrap_or_else(
         |error| if error.is_not_executed() { OperationResult::NotExecuted } else { OperationResult::Unknown },
@@ -148,12 +141,17 @@ impl World {
         }
         let Some(load) = self.plan.data else { return };
         self.check_stores_at_rest();
+        self.write_snapshot();
         self.values.operations_so_far += 1;
         let id = self.values.operations_so_far;
         let mut rng = self.draws(For::Operation, id);
         let gap = draw(&mut rng, Latency::Exp(Duration::from_secs(1) / load.rate));
         self.schedule(self.now + gap.max(Duration::from_micros(1)), WorldEvent::Operate);
         let caller = rng.index(self.hosts.len());
+        if self.hosts.iter().all(|host| host.whole.is_none()) {
+            self.write_beginning(Id::OnValue(id), caller, None, Verb::Read);
+            self.write_result(id, OperationResult::NotExecuted);
+        }
         let host = &self.hosts[caller];
         let must_be_answered = self.must_be_answered(caller);
         let Some(whole) = &host.whole else { return };
@@ -162,20 +160,23 @@ impl World {
         }
         let key = rng.index(self.values.keys.len());
         let known = &mut self.values.keys[key];
-        let kind = [Kind::Put, Kind::Put, Kind::Put, Kind::Get, Kind::Get, Kind::Delete][rng.index(6)];
-        let kind = if known.is_counter { Kind::Add } else { kind };
-        known.additions += u64::from(kind == Kind::Add);
+        let kind = [Verb::Put, Verb::Put, Verb::Put, Verb::Read, Verb::Read, Verb::Delete][rng.index(6)];
+        let kind = if known.is_counter { Verb::Update } else { kind };
+        known.additions += u64::from(kind == Verb::Update);
         let operation = Operation { caller, key, kind, made: self.now, before: known.acknowledged, must_be_answered };
         self.values.in_flight.insert(id, operation);
         let key = known.key.clone();
         whole.ask(|node| async move { Report::Answered(id, operate(node, key, kind, load.copies, id).await) });
-        self.deliver(host.process(), Input::Wake);
+        let process = host.process();
+        self.write_beginning(Id::OnValue(id), caller, Some(operation.key), kind);
+        self.deliver(process, Input::Wake);
     }
 
     /// Checks the answer to an operation, and enters it into the ledger.
     pub(crate) fn on_answer(&mut self, id: u64, answer: OperationResult) {
         let Some(operation) = self.values.in_flight.remove(&id) else { return };
         let Operation { caller, key, kind, made, .. } = operation;
+        self.write_result(id, answer);
         let took = self.now.since(made);
         self.trace.note_value(self.now, caller, 5, &answer);
         self.say(|| format!("n{:<4} {kind:?} k{key}: {answer:?} after {took:?}", caller + 1));
@@ -194,11 +195,11 @@ impl World {
             (_, OperationResult::Deleted) => self.on_deleted(&operation),
             (_, OperationResult::Counted(_)) => self.on_counted(&operation),
             // In a gap, deleting an absent key leaves a tombstone.
-            (Kind::Delete, OperationResult::Absent) if !self.is_orderly => {
+            (Verb::Delete, OperationResult::Absent) if !self.is_orderly => {
                 known.deleted_until = known.deleted_until.max(Some(self.now))
             }
-            (Kind::Add, OperationResult::NotExecuted) => known.additions -= 1,
-            (Kind::Delete, OperationResult::Unknown) => {
+            (Verb::Update, OperationResult::NotExecuted) => known.additions -= 1,
+            (Verb::Delete, OperationResult::Unknown) => {
                 known.deleted_until = known.deleted_until.max(Some(made + DEADLINE))
             }
             _ => {}
@@ -227,7 +228,7 @@ impl World {
         let margin = if self.is_orderly { Duration::ZERO } else { SIMULTANEOUS };
         acknowledged.least == 0
             || self.values.keys[key].deleted_until.is_some_and(|until| until + margin >= acknowledged.since)
-            || self.values.in_flight.values().any(|other| other.key == key && other.kind == Kind::Delete)
+            || self.values.in_flight.values().any(|other| other.key == key && other.kind == Verb::Delete)
     }
 
     /// How many processes have ended since `then`.

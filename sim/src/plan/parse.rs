@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub(super) use swimring::test_kit::incident::script::words::{Parsed, duration, number, pair, percent};
+use swimring::test_kit::incident::script::words::{call, words};
 use swimring_membership::{Preset, TAGS_MAX};
 
 use self::ending::{expect, quiet};
@@ -23,13 +25,8 @@ const EXPONENT_MAX: u32 = 100;
 /// The largest body of a call in bytes.
 const BODY_MAX: usize = 16 << 20;
 
-/// The longest time in a plan: a year.
-const TIME_MAX: Duration = Duration::from_secs(366 * 86_400);
-
 /// The largest full mesh with the settings that ship.
 pub(crate) const MESH: usize = 256;
-
-pub(super) type Parsed<T> = Result<T, String>;
 
 pub(super) fn plan(text: &str) -> Result<Plan, PlanError> {
     let mut plan = Plan {
@@ -65,7 +62,7 @@ pub(super) fn plan(text: &str) -> Result<Plan, PlanError> {
             let at = |problem| PlanError { line: index + 1, problem };
             if !versioned {
                 if part != "plan 1" {
-                    return Err(at("a plan must begin with `plan 1`".into()));
+                    return Err(at("a plan must begin with `plan 1` or `plan 2`".into()));
                 }
                 versioned = true;
                 continue;
@@ -83,7 +80,7 @@ pub(super) fn plan(text: &str) -> Result<Plan, PlanError> {
         }
     }
     if !versioned {
-        return Err(PlanError { line: 1, problem: "a plan must begin with `plan 1`".into() });
+        return Err(PlanError { line: 1, problem: "a plan must begin with `plan 1` or `plan 2`".into() });
     }
     let wrong = super::named::wrong(&plan, &steps, &links);
     if let Some((line, problem)) = wrong.or_else(|| super::whole::wrong(&plan, &steps, bounds)) {
@@ -124,95 +121,9 @@ fn statement(plan: &mut Plan, text: &str) -> Parsed<()> {
     }
 }
 
-/// Splits text into words at white space, except within parentheses.
-fn words(text: &str) -> Parsed<Vec<String>> {
-    let mut words = Vec::new();
-    let mut word = String::new();
-    let mut depth = 0u32;
-    for c in text.chars() {
-        match c {
-            '(' => depth += 1,
-            ')' => depth = depth.checked_sub(1).ok_or("a closing parenthesis has no opening one")?,
-            _ => {}
-        }
-        if c.is_whitespace() && depth == 0 {
-            if !word.is_empty() {
-                words.push(std::mem::take(&mut word));
-            }
-        } else {
-            word.push(c);
-        }
-    }
-    if depth > 0 {
-        return Err("a parenthesis is not closed".into());
-    }
-    if !word.is_empty() {
-        words.push(word);
-    }
-    Ok(words)
-}
-
-pub(super) fn pair(word: &str) -> Parsed<(&str, &str)> {
-    word.split_once('=').ok_or_else(|| format!("{word:?} is not NAME=VALUE"))
-}
-
-pub(super) fn number<T: std::str::FromStr>(text: &str) -> Parsed<T> {
-    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().map_err(|_| format!("{text:?} is {}", if is_number { "too large" } else { "not a number" }))
-}
-
 pub(super) fn many(text: &str) -> Parsed<usize> {
     let count = number(text)?;
     if count > NODES_MAX { Err(format!("{count} is more than 65,536")) } else { Ok(count) }
-}
-
-pub(super) fn duration(text: &str) -> Parsed<Duration> {
-    let split = text
-        .find(|c: char| c.is_ascii_alphabetic())
-        .ok_or_else(|| format!("{text:?} has no unit (us, ms, s, m, h)"))?;
-    let (value, unit) = text.split_at(split);
-    let nanos: u64 = match unit {
-        "us" => 1_000,
-        "ms" => 1_000_000,
-        "s" => 1_000_000_000,
-        "m" => 60_000_000_000,
-        "h" => 3_600_000_000_000,
-        _ => return Err(format!("{unit:?} is not a unit of time (us, ms, s, m, h)")),
-    };
-    let (whole, fraction) = value.split_once('.').unwrap_or((value, ""));
-    let whole = number::<u64>(whole)?.checked_mul(nanos).filter(|whole| Duration::from_nanos(*whole) <= TIME_MAX);
-    let mut total = whole.ok_or("a time is a year at most")?;
-    let mut scale = nanos;
-    for digit in fraction.chars() {
-        let digit = digit.to_digit(10).ok_or_else(|| format!("{text:?} is not a time"))?;
-        scale /= 10;
-        total += u64::from(digit) * scale;
-    }
-    Ok(Duration::from_nanos(total))
-}
-
-/// Parses a percentage into millionths.
-pub(super) fn percent(text: &str) -> Parsed<u32> {
-    let value = text.strip_suffix('%').ok_or_else(|| format!("{text:?} is not a percentage"))?;
-    let (whole, fraction) = value.split_once('.').unwrap_or((value, ""));
-    if fraction.len() > 4 {
-        return Err(format!("{text:?} has more than four decimals"));
-    }
-    let mut total = number::<u32>(whole)?.min(101) * 10_000;
-    let mut scale = 10_000;
-    for digit in fraction.chars() {
-        let digit = digit.to_digit(10).ok_or_else(|| format!("{text:?} is not a percentage"))?;
-        scale /= 10;
-        total += digit * scale;
-    }
-    if total <= 1_000_000 { Ok(total) } else { Err(format!("{text:?} is more than 100 %")) }
-}
-
-/// Splits `name(a,b,...)` into the name and its arguments.
-fn call(text: &str) -> Parsed<(&str, Vec<&str>)> {
-    let (name, rest) = text.split_once('(').ok_or_else(|| format!("{text:?} is not NAME(...)"))?;
-    let inner = rest.strip_suffix(')').ok_or_else(|| format!("{text:?} is not NAME(...)"))?;
-    Ok((name, inner.split(',').map(str::trim).collect()))
 }
 
 fn latency(text: &str) -> Parsed<Latency> {

@@ -1,7 +1,8 @@
 //! Prints a plan as text, so that a generated plan can be stored, read and edited. The parser reads it back.
 
 use std::fmt::{Formatter, Result};
-use std::time::Duration;
+
+pub(super) use swimring::test_kit::incident::script::words::time;
 
 use swimring_membership::Preset;
 
@@ -74,15 +75,6 @@ pub(super) fn plan(plan: &Plan, f: &mut Formatter<'_>) -> Result {
         limit.map_or(Ok(()), |limit| write!(f, " {name}<={limit}"))?;
     }
     writeln!(f)
-}
-
-pub(super) fn time(span: Duration) -> String {
-    let micros = span.as_micros();
-    match micros {
-        _ if micros.is_multiple_of(1_000_000) => format!("{}s", micros / 1_000_000),
-        _ if micros.is_multiple_of(1_000) => format!("{}ms", micros / 1_000),
-        _ => format!("{micros}us"),
-    }
 }
 
 pub(super) fn percent(millionths: u32) -> String {

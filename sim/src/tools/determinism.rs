@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
@@ -46,18 +47,55 @@ struct Comparison {
 
 type Hashes = BTreeMap<u64, String>;
 
+/// The runs whose hashes are compared, for plans of either version.
+pub(super) struct Runs<'a> {
+    pub(super) plans: Plans,
+    pub(super) seeds: Range<u64>,
+    pub(super) jobs: usize,
+    pub(super) hash: Box<dyn Fn(u64) -> String + Sync + 'a>,
+}
+
+/// What a second process has to run.
+pub(super) enum Plans {
+    Profile(String),
+    /// The plan that this process has read: its file may have changed since.
+    Text(String),
+}
+
+fn runs_of(extent: &Extent) -> Runs<'_> {
+    let plans = match &extent.source {
+        Source::Profile(profile) => Plans::Profile(profile.to_string()),
+        Source::File(_, plan) => Plans::Text(plan.to_string()),
+    };
+    Runs {
+        plans,
+        seeds: extent.seeds.clone(),
+        jobs: extent.jobs,
+        hash: Box::new(|seed| run(&extent.source, seed, None).0),
+    }
+}
+
 /// Runs every seed and compares the hashes with those in the file `expect`, or with those of a second process. Prints the seeds
 /// that differ. `expect` may come from another build, which wrote it with [`write()`].
 ///
 /// # Errors
 /// If the file cannot be read or lacks a seed, or the second process fails.
 pub fn compare(extent: &Extent, expect: Option<&Path>, json: bool) -> Result<ExitCode, DeterminismError> {
-    let expected = expect.map(|path| read(path, extent)).transpose()?;
-    let here = hashes(extent);
-    let there = expected.map_or_else(|| of_another_process(extent), Ok)?;
+    compare_runs(&runs_of(extent), expect, json, |hashes| flipped(extent, hashes))
+}
+
+pub(super) fn compare_runs(
+    runs: &Runs<'_>,
+    expect: Option<&Path>,
+    json: bool,
+    flipped: impl Fn(&Hashes) -> (usize, Vec<u64>),
+) -> Result<ExitCode, DeterminismError> {
+    let expected = expect.map(|path| read(path, runs)).transpose()?;
+    let here = hashes(runs);
+    let there = expected.map_or_else(|| of_another_process(runs), Ok)?;
     let mismatched: Vec<u64> =
         here.iter().filter(|(seed, hash)| there.get(seed) != Some(hash)).map(|(seed, _)| *seed).collect();
-    let (flips, unseen) = flipped(extent, &here);
+    let (flips, unseen) = flipped(&here);
     let comparison = Comparison {
         seeds: here.len(),
         mismatches: mismatched.len(),
@@ -86,7 +124,11 @@ pub fn compare(extent: &Extent, expect: Option<&Path>, json: bool) -> Result<Exi
 /// # Errors
 /// If the file cannot be written.
 pub fn write(extent: &Extent, path: &Path) -> Result<(), DeterminismError> {
-    let lines: String = hashes(extent).iter().map(|(seed, hash)| format!("{seed} {hash}\n")).collect();
+    write_runs(&runs_of(extent), path)
+}
+
+pub(super) fn write_runs(runs: &Runs<'_>, path: &Path) -> Result<(), DeterminismError> {
+    let lines: String = hashes(runs).iter().map(|(seed, hash)| format!("{seed} {hash}\n")).collect();
     if path == Path::new("-") {
         crate::say!("{}", lines.trim_end());
         return Ok(());
@@ -94,15 +136,10 @@ pub fn write(extent: &Extent, path: &Path) -> Result<(), DeterminismError> {
     std::fs::write(path, lines).map_err(|error| DeterminismError::File(path.into(), error))
 }
 
-fn hashes(extent: &Extent) -> Hashes {
-    let seeds: Vec<u64> = extent.seeds.clone().collect();
+fn hashes(runs: &Runs<'_>) -> Hashes {
+    let seeds: Vec<u64> = runs.seeds.clone().collect();
     let mut hashes = Hashes::new();
-    crate::tools::parallel::each(
-        &seeds,
-        extent.jobs,
-        |seed| run(&extent.source, seed, None).0,
-        |seed, hash| hashes.insert(seed, hash).is_none(),
-    );
+    crate::tools::parallel::each(&seeds, runs.jobs, &runs.hash, |seed, hash| hashes.insert(seed, hash).is_none());
     hashes
 }
 
@@ -135,16 +172,15 @@ fn flipped(extent: &Extent, hashes: &Hashes) -> (usize, Vec<u64>) {
     (flips, unseen)
 }
 
-fn of_another_process(extent: &Extent) -> Result<Hashes, DeterminismError> {
+fn of_another_process(runs: &Runs<'_>) -> Result<Hashes, DeterminismError> {
     let other = |problem: std::io::Error| DeterminismError::Other(problem.to_string());
-    let (argument, plan) = match &extent.source {
-        Source::Profile(profile) => (format!("--profile={profile}"), String::new()),
-        // Pass the plan that this process has read: the file may have changed since.
-        Source::File(_, plan) => ("--plan=-".into(), plan.to_string()),
+    let (argument, plan) = match &runs.plans {
+        Plans::Profile(profile) => (format!("--profile={profile}"), ""),
+        Plans::Text(plan) => ("--plan=-".into(), &**plan),
     };
     let mut process = Command::new(std::env::current_exe().map_err(other)?)
-        .args(["determinism", &argument, "--jobs", &extent.jobs.to_string()])
-        .args(["--seeds", &format!("{}..{}", extent.seeds.start, extent.seeds.end)])
+        .args(["determinism", &argument, "--jobs", &runs.jobs.to_string()])
+        .args(["--seeds", &format!("{}..{}", runs.seeds.start, runs.seeds.end)])
         .args(["--write", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -158,10 +194,10 @@ fn of_another_process(extent: &Extent) -> Result<Hashes, DeterminismError> {
     parse(Path::new("the second process"), &String::from_utf8_lossy(&output.stdout))
 }
 
-fn read(path: &Path, extent: &Extent) -> Result<Hashes, DeterminismError> {
+fn read(path: &Path, runs: &Runs<'_>) -> Result<Hashes, DeterminismError> {
     let text = std::fs::File::open(path).and_then(crate::tools::text::read);
     let hashes = parse(path, &text.map_err(|error| DeterminismError::File(path.into(), error))?)?;
-    match extent.seeds.clone().find(|seed| !hashes.contains_key(seed)) {
+    match runs.seeds.clone().find(|seed| !hashes.contains_key(seed)) {
         Some(seed) => Err(DeterminismError::Missing(path.into(), seed)),
         None => Ok(hashes),
     }

@@ -5,7 +5,8 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
 use crate::checks::Property;
-use crate::world::recording::{ARCS, Believed, Event, Recording};
+use crate::incident::page::{impact, operations};
+use crate::world::recording::{ARCS, Believed, Event, Recording, Tail};
 
 const PAGE: &str = include_str!("report.html");
 /// The text in the page that the data replaces.
@@ -14,8 +15,11 @@ const PLACEHOLDER: &str = "/*DATA*/null";
 /// The HTML page of a recording.
 pub fn page(recording: &Recording) -> String {
     let data = data(recording).to_string();
+    let history = recording.tail.history.as_ref();
     // Nothing in the data may end the element that holds it.
     PAGE.replacen(PLACEHOLDER, &data.replace("</", "<\\/"), 1)
+        .replacen("<!--IMPACT-->", &history.map(impact).unwrap_or_default(), 1)
+        .replacen("<!--OPERATIONS-->", &history.map(operations).unwrap_or_default(), 1)
 }
 
 fn data(recording: &Recording) -> Value {
@@ -60,7 +64,7 @@ fn data(recording: &Recording) -> Value {
     json!({
         "plan": recording.head.plan,
         "seed": recording.head.seed,
-        "tail": tail,
+        "tail": Tail { history: None, ..tail.clone() },
         "lanes": lanes,
         "faults": faults,
         "views": views,

@@ -13,6 +13,21 @@ use crate::world::{Verdict, World};
 
 mod nodes;
 
+/// What the `shrink` command reports, for plans of either version.
+#[doc(hidden)]
+#[derive(Debug, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "not a part of the released surface")]
+pub struct Reduction {
+    pub faults_before: usize,
+    pub faults_after: usize,
+    pub nodes_before: usize,
+    pub nodes_after: usize,
+    pub oracle: String,
+    pub runs: usize,
+    pub minimal: bool,
+    pub plan: String,
+}
+
 /// Worlds with up to this many nodes run so fast that more variants of them are tried.
 const SMALL: usize = 5;
 /// How many start times of the faults are tried for a small world, a second apart.

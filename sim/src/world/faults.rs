@@ -59,6 +59,7 @@ impl World {
         self.rng = self.draws(For::Step, kind);
         self.selected.clear();
         self.say(|| format!("fault: {}", step.action));
+        let first_layer = self.network.layers_so_far();
         let hit = match &step.action {
             // Both act on the simulated connections, which whole nodes do not use.
             Action::Renumber(_) | Action::Strangers(..) if self.has_whole_nodes() => 0,
@@ -118,6 +119,7 @@ impl World {
         if step.action.is_observation() {
             return;
         }
+        self.write_step(&step, &selected, hit > 0, first_layer);
         self.note(|| Event::Fault {
             kind: step.action.kind().into(),
             text: step.action.to_string(),

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::{Instant, NodeId, State};
 
 use crate::checks::{Counts, Violation};
+use crate::incident::history::History;
 use crate::world::World;
 use crate::world::host::Home;
 
@@ -139,6 +140,9 @@ pub(crate) struct Tail {
     pub(crate) panic: Option<String>,
     pub(crate) checks: Counts,
     pub(crate) faults: BTreeMap<String, u64>,
+    /// Recordings before 0.1.4 have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) history: Option<History>,
 }
 
 /// The recording of a run.
@@ -255,6 +259,7 @@ impl World {
     /// Starts recording. Call it before the run.
     pub fn record(&mut self) {
         self.recorder = Some(Box::default());
+        self.keep_history();
         let end = self.plan.end() + crate::checks::recovery::SERVED;
         for sample in 1..=OWNER_SAMPLES {
             self.schedule(Instant::ORIGIN + end * sample / OWNER_SAMPLES, crate::world::WorldEvent::RecordOwners);
@@ -276,6 +281,7 @@ impl World {
             converged_ms: self.converged_after.map(|after| after.as_millis() as u64),
             agrees_within_ms: self.agrees_within().as_millis() as u64,
             panic: self.panic.clone(),
+            history: self.history(),
             checks: self.findings.checks.clone(),
             faults: self.faults.iter().map(|(kind, count)| ((*kind).into(), *count)).collect(),
         };

@@ -120,7 +120,11 @@ impl World {
             let before = self.network.traffic[index];
             let expected = self.plan.world.nodes;
             return whole.ask(|node| async move {
-                super::whole::Report::Surveyed(began, before, Box::new(driven::survey(&node, expected).await))
+                super::whole::Report::Surveyed(
+                    began,
+                    before,
+                    Box::new(driven::survey_with_summary(&node, expected).await),
+                )
             });
         }
         let round = survey::ask_all(&self.view(index), &survey::question(), self.probe_period());
@@ -187,12 +191,19 @@ impl World {
                 });
                 let dead = lost.filter(|death| !present.contains_key(&death.name)).collect();
                 let situation = survey::conclude(&view, first, answers, dead, self.plan.world.nodes);
-                self.note_status(index, began, before, &situation);
+                self.note_status(index, began, before, &situation, situation.summary(&situation.problems()));
             }
         }
     }
 
-    pub(super) fn note_status(&mut self, index: usize, began: Instant, before: Traffic, situation: &Situation) {
+    pub(super) fn note_status(
+        &mut self,
+        index: usize,
+        began: Instant,
+        before: Traffic,
+        situation: &Situation,
+        summary: String,
+    ) {
         let bytes = |traffic: Traffic| traffic.sent.bytes + traffic.received.bytes;
         let problems = situation.problems();
         let status = Status {
@@ -202,7 +213,7 @@ impl World {
             bytes: bytes(self.network.traffic[index]) - bytes(before),
             members: situation.members.len(),
             answered: situation.members.iter().filter(|member| member.answered).count(),
-            summary: situation.summary(&problems),
+            summary,
             problems,
         };
         self.say(|| status.to_string());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use swimring::proto::hello::Class;
 use swimring::proto::peers::{ConnId, SILENCE_MAX};
 use swimring_membership::{Delivery, Instant};
+use swimring_runtime::transport::tls::IdleTimeouts;
 
 use super::WorldEvent;
 use super::{IDLE_TIMEOUT, IDLE_TIMEOUT_PER_NODE, World};
@@ -13,6 +14,7 @@ use crate::network::Fate;
 use crate::network::connections::{Conn, Process};
 use crate::network::flow::{Content, OVERHEAD_BYTES, Packet, TimerAction};
 use crate::plan::Carried;
+use crate::plan::Limits;
 use crate::world::calls::CallInput;
 use crate::world::draws::For;
 use crate::world::host::Input;
@@ -408,20 +410,25 @@ impl World {
         }
     }
 
-    fn idle_timeout(&self) -> Duration {
-        IDLE_TIMEOUT + IDLE_TIMEOUT_PER_NODE * self.hosts.len().min(self.plan.world.mesh) as u32
+    fn idle_timeout(&self, class: Class) -> Duration {
+        match (self.plan.world.limits, class) {
+            (Limits::Shipped, Class::Gossip) => IdleTimeouts::default().gossip,
+            (Limits::Shipped, Class::Calls) => IdleTimeouts::default().calls,
+            (Limits::Tight, _) => {
+                IDLE_TIMEOUT + IDLE_TIMEOUT_PER_NODE * self.hosts.len().min(self.plan.world.mesh) as u32
+            }
+        }
     }
 
     pub(super) fn on_idle(&mut self, conn: u64, process: Process) {
         let now = self.now;
-        let idle_timeout = self.idle_timeout();
-        let Some(end) = self.open_end(conn, process).map(|(end, _)| end) else { return };
+        let Some((end, class)) = self.open_end(conn, process).map(|(end, held)| (end, held.class)) else { return };
+        let idle_timeout = self.idle_timeout(class);
         if self.hosts[process.host].is_stalled() {
             return self.schedule(now + PAUSED_CHECK_EVERY, WorldEvent::Idle { conn, process });
         }
         self.transmit(conn, end);
         let Some((_, held)) = self.open_end(conn, process) else { return };
-        let class = held.class;
         let heard = held.heard(end);
         let due = heard + idle_timeout;
         if due <= now {
@@ -440,7 +447,7 @@ impl World {
     /// silence.
     pub(super) fn watch_idle(&mut self, conn: u64, class: Class, process: Process, heard: Instant) {
         let alive = if self.now.since(heard) < KEEP_ALIVE { heard } else { self.now } + KEEP_ALIVE;
-        let due = heard + self.idle_timeout();
+        let due = heard + self.idle_timeout(class);
         let next = if class == Class::Calls { due.min(alive) } else { due };
         self.schedule(next.max(self.now + Duration::from_millis(1)), WorldEvent::Idle { conn, process });
     }

@@ -56,7 +56,7 @@ pub(crate) enum Report {
     /// A call has ended.
     Called(u64, CallResponse),
     /// The node has asked all members how they are. Holds when it began, and its traffic until then.
-    Surveyed(Instant, Traffic, Box<Situation>),
+    Surveyed(Instant, Traffic, Box<(Situation, String)>),
     /// The node has left the cluster.
     Left,
     /// Another process has taken the node's name.
@@ -180,7 +180,10 @@ impl World {
             Report::Answered(operation, answer) => self.on_answer(operation, answer),
             Report::Ran(call) => self.on_whole_run(index, call),
             Report::Called(call, response) => self.on_whole_outcome(index, call, &response),
-            Report::Surveyed(began, before, situation) => self.note_status(index, began, before, &situation),
+            Report::Surveyed(began, before, answer) => {
+                let (situation, summary) = *answer;
+                self.note_status(index, began, before, &situation, summary);
+            }
             Report::Left => self.end_after_leaving(index),
             Report::NameLost => {
                 self.yield_name(index);

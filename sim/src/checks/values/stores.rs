@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use swimring::Swimring;
-use swimring::test_kit::driven::values::{Held, is_at_rest};
+use swimring::test_kit::driven::values::{Held, is_at_rest, lost_writes};
 use swimring_membership::Instant;
 
-use super::{Acknowledged, Operation, OperationResult};
+use super::{Acknowledged, Known, Operation, OperationResult};
 use crate::checks::Property;
+use crate::incident::history::Key;
+use crate::incident::script::Kind;
 use crate::world::host::{Home, Host};
 use crate::world::whole::WholeNode;
 use crate::world::{World, WorldEvent};
@@ -35,6 +37,35 @@ impl World {
     /// The latest version of a key in any store.
     pub(super) fn latest(&self, key: usize) -> Option<Held> {
         self.keepers().filter_map(|(_, whole)| self.values.keys[key].key.held_by(whole.node())).max()
+    }
+
+    pub(crate) fn keepers_agree(&self) -> bool {
+        let hosts: Vec<usize> = self.keepers().map(|(host, _)| host).collect();
+        !hosts.is_empty() && self.whole_disagreement(&hosts).is_none()
+    }
+
+    pub(crate) fn keepers_rest(&self) -> bool {
+        self.keepers().all(|(_, whole)| is_at_rest(whole.node()))
+    }
+
+    pub(crate) fn reported_lost_writes(&self) -> u64 {
+        self.keepers().map(|(_, whole)| lost_writes(whole.node())).sum()
+    }
+
+    pub(crate) fn history_keys(&self) -> Vec<Key> {
+        let kind_of = |known: &Known| if known.is_counter { Kind::Counter } else { Kind::Register };
+        self.values.keys.iter().map(|known| Key { name: known.key.name().into(), kind: Some(kind_of(known)) }).collect()
+    }
+
+    /// What a read of each key would find once the stores have merged.
+    pub(crate) fn held_values(&self) -> Vec<OperationResult> {
+        let nodes = self.nodes(|_| true);
+        let read = |(number, known): (usize, &Known)| match self.latest(number) {
+            _ if known.is_counter => OperationResult::Counted(known.key.count_at(&nodes) as u64),
+            Some(held) if !held.is_deleted => OperationResult::Found(held.version),
+            _ => OperationResult::Absent,
+        };
+        self.values.keys.iter().enumerate().map(read).collect()
     }
 
     /// Checks that a write has its copies when the caller gets the answer.

@@ -8,9 +8,11 @@ use swimring_membership::{Instant, NodeId, Rng};
 
 use super::ledger::Entry;
 use super::{CallEvent, CallInput, zipf};
+use crate::incident::script::Verb;
 use crate::network::draw;
 use crate::plan;
 use crate::plan::Keys;
+use crate::world::history::Id;
 use crate::world::host::Home;
 use crate::world::recording::Event;
 use crate::world::{World, WorldEvent};
@@ -118,6 +120,9 @@ impl World {
         };
         let call = self.ledger.add(entry);
         let spec = CallSpec { deadline: host.local(self.now + within), idempotent };
+        if !is_short {
+            self.write_beginning(Id::Call(call), pick, None, Verb::Update);
+        }
         self.note(|| Event::Call { call, key: String::from_utf8_lossy(&key).into(), node: pick });
         if self.has_whole_nodes() {
             self.begin_whole_call(pick, call, key);

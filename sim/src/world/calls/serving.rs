@@ -508,6 +508,7 @@ impl World {
         *self.ledger.outcomes.entry(kind).or_insert(0) += 1;
         self.ledger.hops_max = self.ledger.hops_max.max(active.call.hops());
         self.say(|| format!("n{:<4} call {id}: {}", index + 1, describe(outcome)));
+        self.write_outcome(id, outcome);
         self.note(|| Event::Outcome { call: id, outcome: kind.into(), hops: active.call.hops() });
         let on_time = self.now <= deadline + LATE_MAX || self.may_be_late(index);
         self.check(index, Property::F1, before.is_none() && on_time, || {

@@ -65,6 +65,7 @@ impl World {
         self.ledger.hops_max = self.ledger.hops_max.max(hops);
         self.trace.note(self.now, index, 5, kind.as_bytes());
         self.say(|| format!("n{:<4} call {call}: {kind}", index + 1));
+        self.write_outcome(call, outcome);
         self.note(|| Event::Outcome { call, outcome: kind.into(), hops });
         self.check(index, Property::F3, kind != "not_executed" || executed == 0, || {
             format!("call {call} ran {executed} times, and its caller was told that it did not")

@@ -1,0 +1,273 @@
+//! Finds the stale reads and the lost writes of a history, whether a rule allows them or not.
+//!
+//! A write is *established* once it was acknowledged, or seen by another operation. An operation *misses* such a write if
+//! it begins later, does not find it, and no overwrite or expiry explains that. A write is *lost* if an operation in the
+//! settled cluster misses it, and no later one finds it. So is one that the other side of a partition has overwritten.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::history::{Found, History, Operation, Period, Snapshot, overlap};
+use super::script::{Kind, Verb};
+use super::settings::lifetime;
+
+/// A cluster counts as settled once it has looked so for this long.
+pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(1);
+/// How far the clocks that order the writes of two sides may differ.
+pub(super) const CLOCK_SKEW: Duration = Duration::from_millis(20);
+/// A snapshot may show a change so much later.
+pub(super) const SNAPSHOT_DELAY: Duration = Duration::from_millis(55);
+/// How exact an expiry has to be.
+pub(super) const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
+
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Miss {
+    pub(super) reader: usize,
+    pub(super) write: usize,
+    pub(super) is_loss: bool,
+}
+
+/// The periods in which the cluster was not settled.
+pub(super) fn episodes(history: &History) -> Vec<Period> {
+    let mut episodes: Vec<Period> = Vec::new();
+    for (period, _) in history.periods(|snapshot| snapshot.is_settled).into_iter().filter(|(_, is_settled)| !is_settled)
+    {
+        let end = period.end + SETTLED_AFTER;
+        match episodes.last_mut() {
+            Some(last) if last.end >= period.start => last.end = end,
+            _ => episodes.push(period.start..end),
+        }
+    }
+    episodes
+}
+
+/// The operations of each key.
+pub(super) fn by_key(history: &History) -> Vec<Vec<usize>> {
+    let mut by_key = vec![Vec::new(); history.keys.len()];
+    for (number, operation) in history.operations.iter().enumerate() {
+        if let Some(key) = operation.key {
+            by_key[key].push(number);
+        }
+    }
+    by_key
+}
+
+/// A deletion that has found nothing is none.
+pub(super) fn is_acknowledged_write(operation: &Operation) -> bool {
+    operation.is_done() && operation.verb != Verb::Read && (operation.verb != Verb::Delete || operation.found.is_none())
+}
+
+/// When each write among these operations was established.
+pub(super) fn established(history: &History, numbers: &[usize]) -> BTreeMap<usize, Duration> {
+    let mut established = BTreeMap::new();
+    for number in numbers {
+        let operation = &history.operations[*number];
+        let own = is_acknowledged_write(operation).then_some(number);
+        for write in operation.found_writes().unwrap_or_default().iter().chain(own) {
+            let at = established.entry(*write).or_insert(operation.time.end);
+            *at = operation.time.end.min(*at);
+        }
+    }
+    established
+}
+
+/// Marks the stale reads and lost writes in a history.
+pub(crate) fn mark(history: &mut History) -> Vec<Miss> {
+    let episodes = episodes(history);
+    let mut misses = Vec::new();
+    for (key, numbers) in history.keys.iter().zip(by_key(history)) {
+        let Some(kind) = key.kind else { continue };
+        let established = established(history, &numbers);
+        let key = KeyHistory { history, episodes: &episodes, kind, numbers, established };
+        misses.extend(if matches!(kind, Kind::Stock | Kind::Counter) {
+            key.missed_counts()
+        } else {
+            key.missed_writes()
+        });
+    }
+    misses.sort_by_key(|miss| miss.reader);
+    for miss in &misses {
+        let reader = &mut history.operations[miss.reader];
+        reader.is_stale = reader.is_done();
+        let at = reader.time.end;
+        let write = &mut history.operations[miss.write];
+        if miss.is_loss && write.is_done() {
+            write.lost_at = Some(at);
+        }
+    }
+    misses
+}
+
+struct KeyHistory<'a> {
+    history: &'a History,
+    episodes: &'a [Period],
+    kind: Kind,
+    numbers: Vec<usize>,
+    established: BTreeMap<usize, Duration>,
+}
+
+/// An operation that has seen the value.
+struct Reader {
+    number: usize,
+    /// The writes that were established since the previous reader began.
+    new_writes: Vec<usize>,
+    /// Whether what it misses will not come back.
+    is_final: bool,
+}
+
+impl KeyHistory<'_> {
+    fn operation(&self, number: usize) -> &Operation {
+        &self.history.operations[number]
+    }
+
+    fn readers(&self) -> Vec<Reader> {
+        let last = self.history.snapshots.last().map_or(&[][..], |last| &last.nodes);
+        let gaps_stay = last.iter().any(|node| node.has_gap);
+        let mut writes = Vec::from_iter(self.established.keys().copied());
+        writes.sort_by_key(|write| self.established[write]);
+        let mut writes = writes.into_iter().peekable();
+        let reader = |&number: &usize| {
+            let operation = self.operation(number);
+            let is_last = self.numbers.last() == Some(&number);
+            let is_unreachable = is_last && operation.is_probe && !operation.is_done();
+            let has_seen =
+                operation.verb != Verb::Delete && matches!(operation.found, Some(Found::Writes(_) | Found::Count(_)));
+            if !has_seen && !is_unreachable {
+                return None;
+            }
+            let is_settled = !self.episodes.iter().any(|episode| overlap(episode, &operation.time));
+            let is_final = is_unreachable || is_settled && (gaps_stay || !operation.is_in_gap);
+            let new_writes =
+                std::iter::from_fn(|| writes.next_if(|write| self.established[write] < operation.time.start)).collect();
+            Some(Reader { number, new_writes, is_final })
+        };
+        self.numbers.iter().filter_map(reader).collect()
+    }
+
+    fn missed_writes(&self) -> Vec<Miss> {
+        let sightings =
+            self.numbers.iter().flat_map(|number| self.found_by(*number).iter().map(move |write| (*write, *number)));
+        let last_found_by: BTreeMap<usize, usize> = sightings.collect();
+        let deletions = self.deletions();
+        let mut expected: Vec<usize> = Vec::new();
+        let mut overwritten_apart: Vec<usize> = Vec::new();
+        let mut misses = Vec::new();
+        for reader in self.readers() {
+            for write in reader.new_writes {
+                if self.operation(write).verb != Verb::Update {
+                    let began = self.operation(write).time.start;
+                    overwritten_apart.extend(expected.extract_if(.., |earlier| self.established[earlier] < began));
+                    overwritten_apart.retain(|earlier| {
+                        self.operation(*earlier).verb != Verb::Delete && self.are_apart(*earlier, write)
+                    });
+                }
+                expected.push(write);
+            }
+            let is_gone = |write: &usize| last_found_by.get(write).is_none_or(|last| *last < reader.number);
+            if reader.is_final {
+                misses.extend(overwritten_apart.drain(..).filter(is_gone).map(|write| Miss {
+                    reader: reader.number,
+                    write,
+                    is_loss: true,
+                }));
+            }
+            let is_missed = self.is_missed_by(reader.number, &deletions);
+            expected.retain(|&write| {
+                if !is_missed(write) {
+                    return true;
+                }
+                let is_loss = reader.is_final && is_gone(&write);
+                misses.push(Miss { reader: reader.number, write, is_loss });
+                !is_loss
+            });
+        }
+        misses
+    }
+
+    /// Whether the caller of a later write has been dead to that of an earlier one, and has ended up on another side.
+    fn are_apart(&self, earlier: usize, later: usize) -> bool {
+        let [earlier, later] = [earlier, later].map(|write| self.operation(write));
+        let snapshots = self.history.during(&(earlier.time.end..later.time.end + SNAPSHOT_DELAY));
+        let is_dead = |now: &Snapshot| {
+            let callers = now.nodes.get(earlier.node).zip(now.nodes.get(later.node));
+            callers.is_some_and(|(one, other)| {
+                one.is_ready && other.process.exists() && !one.present.contains(&later.node)
+            })
+        };
+        let callers = snapshots.last().and_then(|last| last.nodes.get(earlier.node).zip(last.nodes.get(later.node)));
+        snapshots.iter().all(is_dead) && callers.is_some_and(|(one, other)| one.present.is_disjoint(&other.present))
+    }
+
+    fn found_by(&self, reader: usize) -> &[usize] {
+        self.operation(reader).found_writes().unwrap_or_default()
+    }
+
+    /// For each deletion that may have run: from its beginning to the latest end of it and all earlier ones.
+    fn deletions(&self) -> Vec<Period> {
+        let operations = self.numbers.iter().map(|number| self.operation(*number));
+        let deletions = operations.filter(|operation| operation.verb == Verb::Delete && operation.may_have_written());
+        let periods = deletions.scan(Duration::ZERO, |latest, deletion| {
+            *latest = deletion.time.end.max(*latest);
+            Some(deletion.time.start..*latest)
+        });
+        periods.collect()
+    }
+
+    fn is_missed_by(&self, reader: usize, deletions: &[Period]) -> impl Fn(usize) -> bool {
+        let ended = self.operation(reader).time.end;
+        let found = BTreeSet::from_iter(self.found_by(reader));
+        let first = self.found_by(reader).first();
+        let begun_by = first.map_or(ended, |first| self.established[first]);
+        let overwritten_by = match first.map(|first| self.operation(*first)) {
+            Some(put) if put.verb == Verb::Put => Some(put.time.end),
+            _ => deletions[..deletions.partition_point(|deletion| deletion.start <= begun_by)]
+                .last()
+                .map(|last| last.end),
+        };
+        move |number| {
+            let write = self.operation(number);
+            if write.verb == Verb::Delete {
+                return begun_by + CLOCK_SKEW < write.time.start;
+            }
+            let may_have_expired = |lifetime| write.time.start + lifetime <= ended + EXPIRY_MARGIN;
+            let may_be_overwritten = overwritten_by.is_some_and(|by| write.time.start <= by.min(begun_by) + CLOCK_SKEW);
+            !found.contains(&number) && !may_be_overwritten && !lifetime(self.kind).is_some_and(may_have_expired)
+        }
+    }
+
+    fn count_of(&self, number: usize) -> u64 {
+        if let Some(Found::Count(count)) = self.operation(number).found { count } else { 0 }
+    }
+
+    /// A number does not list its writes. But of two updates that have found the same one, a stock keeps only one.
+    fn missed_counts(&self) -> Vec<Miss> {
+        let mut by_count = BTreeMap::new();
+        let mut rivals = Vec::new();
+        let mut kept: u64 = 0;
+        let mut misses = Vec::new();
+        for reader in self.readers() {
+            for write in reader.new_writes {
+                kept += 1;
+                let is_guess = self.kind == Kind::Stock && self.operation(write).is_in_gap;
+                if is_guess && by_count.contains_key(&self.count_of(write)) {
+                    rivals.push(write);
+                } else {
+                    rivals.extend(by_count.insert(self.count_of(write), write));
+                }
+            }
+            let count = self.count_of(reader.number);
+            let miss = |write| Miss { reader: reader.number, write, is_loss: reader.is_final };
+            if !reader.is_final {
+                misses.extend(by_count.range(count..).next().map(|(_, write)| miss(*write)));
+                continue;
+            }
+            rivals.extend(by_count.split_off(&count).into_values());
+            if self.kind == Kind::Counter {
+                rivals.truncate(kept.saturating_sub(count) as usize);
+            }
+            kept -= rivals.len() as u64;
+            misses.extend(rivals.drain(..).map(miss));
+        }
+        misses
+    }
+}

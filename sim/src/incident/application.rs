@@ -1,0 +1,115 @@
+//! The application that each node of an incident runs: its methods, effects, shards and jobs.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use swimring::test_kit::incident::player::Stage;
+use swimring::{Builder, Copies, Effect, MapOf, Method, Shard, Shards, Tick};
+use tokio::time::sleep;
+
+use super::history::{NEVER, Run, Task, mark};
+use super::script::Work;
+
+/// Small rings are cheap to build, and still give each node several arcs.
+const ARCS_LOG2: u32 = 10;
+const TICK_EVERY: Duration = Duration::from_millis(500);
+/// How long a run of a job takes, and a shard to stop.
+const WORK_TAKES: Duration = Duration::from_millis(200);
+
+pub(super) const MAP: &str = "values";
+/// Each returns the value that it has found.
+pub(super) const BOOK: Method<String, usize, String> = Method::new("book");
+/// Also takes the key to which it sends a message.
+pub(super) const ORDER: Method<String, (usize, String), String> = Method::new("order");
+pub(super) const TICK: Method<u64, (), ()> = Method::new("tick");
+const RECEIVE: Method<String, usize, ()> = Method::new("receive");
+const SHIP: Effect<String, usize> = Effect::new("ship");
+
+/// The key that gets the messages of an order.
+pub(super) fn inbox_of(order: &str) -> String {
+    format!("inbox-{order}")
+}
+
+pub(super) fn copies(count: u8) -> Copies {
+    if count == 0 { Copies::None } else { Copies::Before(count) }
+}
+
+/// Records what one node runs.
+#[derive(Clone)]
+pub(super) struct Recorder {
+    pub(super) stage: Stage,
+    pub(super) node: usize,
+}
+
+/// A run in the history. It ends when this is dropped, also by a crash.
+struct Running {
+    stage: Stage,
+    index: usize,
+}
+
+impl Recorder {
+    fn begin(&self, task: Task) -> Running {
+        let run = Run { task, node: self.node, time: self.stage.now()..NEVER };
+        let runs = &mut self.stage.history().runs;
+        runs.push(run);
+        Running { stage: self.stage.clone(), index: runs.len() - 1 }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let now = self.stage.now();
+        self.stage.history().runs[self.index].time.end = now;
+    }
+}
+
+fn append(value: &mut String, write: usize) -> String {
+    let found = value.clone();
+    value.push_str(&mark(write));
+    found
+}
+
+pub(super) fn configure(builder: Builder, recorder: Recorder, work: &[Work], copies: Copies) -> Builder {
+    let inboxes = MapOf::<str, String>::new(MAP).copies(copies).guessing();
+    let builder = work.iter().fold(builder, |builder, work| add_work(builder, recorder.clone(), work));
+    builder
+        .arcs_log2(ARCS_LOG2)
+        .method(BOOK, |value, write, _| append(value, write))
+        .method(RECEIVE, |value, write, _| _ = append(value, write))
+        .method(ORDER, move |value, (write, inbox), turn| {
+            turn.effect(SHIP, write);
+            turn.send(inboxes, &*inbox, RECEIVE, write);
+            append(value, write)
+        })
+        .effect(SHIP, async move |effect, write| {
+            recorder.begin(Task::Effect(write));
+            effect.done()
+        })
+}
+
+fn add_work(builder: Builder, recorder: Recorder, work: &Work) -> Builder {
+    match work.clone() {
+        Work::Shards { name, count } => {
+            builder.work(Shards::named(&name, count), move |shard| run_shard(recorder.clone(), name.clone(), shard))
+        }
+        Work::Job { name, period } => {
+            builder.every(&name.clone(), period, move |tick| run_job(recorder.clone(), name.clone(), tick))
+        }
+        Work::Timers(_) => builder.method(TICK, move |ticks, (), turn| {
+            recorder.begin(Task::Timer);
+            *ticks += 1;
+            turn.later(TICK_EVERY, TICK, ());
+        }),
+    }
+}
+
+async fn run_shard(recorder: Recorder, work: String, shard: Shard) {
+    let _running = recorder.begin(Task::Shard { work, number: shard.number() });
+    shard.stopping().cancelled().await;
+    sleep(WORK_TAKES).await;
+}
+
+async fn run_job(recorder: Recorder, name: String, tick: Tick) {
+    let due_s = tick.due().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let _running = recorder.begin(Task::Job { name, due_s });
+    sleep(WORK_TAKES).await;
+}

@@ -1,0 +1,36 @@
+//! Judges a history. Each failure, stale read and loss is counted, and is a violation unless a rule allows it.
+
+use self::circumstances::Circumstances;
+use super::anomalies;
+use super::findings::Findings;
+use super::history::History;
+use super::settings::Settings;
+
+mod availability;
+mod circumstances;
+mod linearizable;
+mod loss_rules;
+mod majority;
+mod reporting;
+mod values;
+mod work;
+
+/// Also writes into each operation what went wrong with it, and which rule allows that.
+pub(super) fn check(history: &mut History, settings: Settings) -> Findings {
+    let misses = anomalies::mark(history);
+    let run = Circumstances::new(history, settings);
+    let mut findings = Findings::default();
+    let mut allowed = availability::check(&run, &mut findings);
+    let judged = values::check(&run, &misses, &mut findings);
+    if settings.has_majority_rule {
+        majority::check(&run, &mut findings);
+    }
+    reporting::check(&run, &judged, &mut findings);
+    work::check(&run, &mut findings);
+
+    allowed.extend(judged.iter().filter_map(|judged| Some((judged.subject(), judged.rule?))));
+    for (operation, rule) in allowed {
+        history.operations[operation].rule = Some(rule.to_string());
+    }
+    findings
+}

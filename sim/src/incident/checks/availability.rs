@@ -1,0 +1,120 @@
+//! Operations succeed unless a rule allows their failure, and a cluster without faults recovers.
+
+use std::time::Duration;
+
+use super::circumstances::{Circumstances, Phase, is_serving};
+use crate::incident::findings::{Findings, Property, Rule};
+use crate::incident::history::{NodeState, Operation, Outcome, Process, Snapshot, overlap};
+
+/// Returns the failures that a rule allows.
+pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) -> Vec<(usize, Rule)> {
+    let changes = fault_changes(run);
+    let mut allowed = Vec::new();
+    for (number, operation) in run.history.operations.iter().enumerate() {
+        if operation.is_done() {
+            findings.pass(Property::Serves);
+            continue;
+        }
+        let rule = rule_for(run, &changes, operation);
+        findings.classify(Property::Serves, operation.time.start, rule, || {
+            format!("{} has failed between ready nodes, after the time of detection", run.history.describe(number))
+        });
+        allowed.extend(rule.map(|rule| (number, rule)));
+    }
+    for phase in run.phases.iter().filter(|phase| !phase.has_faults()) {
+        check_recovery(run, phase, findings);
+    }
+    check_gaps_close(run, findings);
+    allowed
+}
+
+/// When faults have begun or ended. In a cluster without faults, joins and leaves are none.
+fn fault_changes(run: &Circumstances<'_>) -> Vec<Duration> {
+    let crashed = |phase: &Phase| phase.nodes_with(|process| process == Process::Crashed);
+    let pairs = run.phases.iter().zip(&run.phases[1..]);
+    let changes =
+        pairs.filter(|(before, after)| before.has_faults() || after.has_faults() || crashed(before) != crashed(after));
+    changes.map(|(_, after)| after.period.start).collect()
+}
+
+fn rule_for(run: &Circumstances<'_>, changes: &[Duration], operation: &Operation) -> Option<Rule> {
+    let key = operation.key?;
+    let follows_change = |within| changes.iter().any(|at| overlap(&(*at..*at + within), &operation.time));
+    let at_some_time = |holds: fn(&Snapshot, usize, &[usize]) -> bool| {
+        let holds =
+            |snapshot: &Snapshot| holds(snapshot, operation.node, run.holders(&snapshot.nodes[operation.node], key));
+        run.around(&operation.time).iter().any(holds)
+    };
+    let is_alone =
+        |phase: &Phase| overlap(&phase.period, &operation.time) && phase.sides().contains(&[operation.node].into());
+    match operation.outcome {
+        Outcome::Full => run.settings.has_small_stores.then_some(Rule::StoreFull),
+        Outcome::MayBeMissing if operation.is_in_gap => Some(Rule::Gap),
+        _ if at_some_time(lacks_readiness) => Some(Rule::NotReady),
+        _ if follows_change(run.settings.detection) => Some(Rule::Detection),
+        _ if at_some_time(has_poor_link) => Some(Rule::PoorLink),
+        _ if follows_change(run.settings.recovery()) && run.phases.iter().any(is_alone) => Some(Rule::Isolation),
+        _ => None,
+    }
+}
+
+/// A holder that is dead or stuck does not count: the caller has to find that out.
+fn lacks_readiness(snapshot: &Snapshot, caller: usize, holders: &[usize]) -> bool {
+    let refuses = |holder: &NodeState| {
+        holder.process == Process::Running && !(is_serving(holder) && holder.present.contains(&caller))
+    };
+    !is_serving(&snapshot.nodes[caller])
+        || holders.is_empty()
+        || holders.iter().any(|holder| refuses(&snapshot.nodes[*holder]))
+}
+
+fn has_poor_link(snapshot: &Snapshot, caller: usize, holders: &[usize]) -> bool {
+    holders.iter().chain([&caller]).any(|node| {
+        !snapshot.nodes[*node].links.poor.is_empty()
+            || snapshot.nodes.iter().any(|other| other.links.poor.contains(node))
+    })
+}
+
+fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Findings) {
+    let due = phase.period.start + run.settings.recovery();
+    let snapshots = run.history.during(&(phase.period.start..due.min(phase.period.end)));
+    let Some(last) = snapshots.last() else { return };
+    if snapshots.iter().skip(1).chain([last]).any(|snapshot| snapshot.is_settled) {
+        return findings.pass(Property::Recovers);
+    }
+    if due > phase.period.end {
+        return;
+    }
+    let members = phase.nodes_with(|process| process != Process::Spare);
+    let mut intact = phase.nodes_with(Process::exists);
+    intact.retain(|node| run.history.disk_losses.iter().all(|loss| loss.node != *node));
+    let awaits_majority = run.settings.has_majority_rule && 2 * intact.len() <= members.len();
+    let awaits_files = intact != members && last.nodes.iter().any(|node| node.awaits_nodes);
+    let is_off = phase.nodes_with(Process::exists).is_empty();
+    let rule = (awaits_majority || awaits_files || is_off).then_some(Rule::AwaitsMembers);
+    findings.classify(Property::Recovers, due, rule, || {
+        let unready = last.nodes_with(|node| node.process.exists() && !is_serving(node)).len();
+        format!(
+            "the nodes have not settled {} s after the last fault, and {unready} are not ready",
+            run.settings.recovery().as_secs()
+        )
+    });
+}
+
+fn check_gaps_close(run: &Circumstances<'_>, findings: &mut Findings) {
+    let last = run.last();
+    if !last.is_settled || last.nodes.iter().all(|node| !node.has_gap) {
+        return findings.pass(Property::GapsClose);
+    }
+    let is_missing = |node: &usize| {
+        !last.nodes[*node].process.exists() || run.history.disk_losses.iter().any(|loss| loss.node == *node)
+    };
+    let may_lose_values = run.episodes.iter().any(|episode| {
+        let lost = run.lost_in(episode);
+        let lacks_copies = lost.len() > run.settings.copies.into() || run.splits_in(episode).next().is_some();
+        lacks_copies && lost.iter().any(is_missing)
+    });
+    findings.classify(Property::GapsClose, run.history.end, may_lose_values.then_some(Rule::HoldersLost), || {
+        "a gap is still open, although no member with values is missing".into()
+    });
+}

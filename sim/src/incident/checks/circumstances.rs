@@ -1,0 +1,198 @@
+//! What the checks ask of a history: when the cluster was split, who held a key, and who has lost its memory.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::incident::anomalies::{SNAPSHOT_DELAY, by_key, episodes};
+use crate::incident::history::{History, Links, NodeState, Nodes, Operation, Period, Process, Snapshot, overlap};
+use crate::incident::script::Command;
+use crate::incident::settings::Settings;
+
+pub(super) struct Circumstances<'a> {
+    pub(super) history: &'a History,
+    pub(super) settings: Settings,
+    /// The operations of each key.
+    pub(super) by_key: Vec<Vec<usize>>,
+    /// When the cluster was not settled.
+    pub(super) episodes: Vec<Period>,
+    /// From when ready nodes were apart, to the end of that episode.
+    pub(super) splits: Vec<Period>,
+    /// The periods in which no link and no process changes.
+    pub(super) phases: Vec<Phase>,
+    pub(super) ends: Vec<ProcessEnd>,
+}
+
+pub(super) struct Phase {
+    pub(super) period: Period,
+    pub(super) nodes: Vec<(Process, Links)>,
+}
+
+pub(super) struct ProcessEnd {
+    pub(super) node: usize,
+    pub(super) at: Duration,
+    /// It has crashed, or has left while others could not take its values.
+    pub(super) is_loss: bool,
+}
+
+pub(super) fn is_serving(node: &NodeState) -> bool {
+    node.process == Process::Running && (node.is_ready || node.is_cordoned) && !node.awaits_nodes
+}
+
+fn is_split(snapshot: &Snapshot) -> bool {
+    let ready = snapshot.nodes_with(|node| node.is_ready);
+    let is_apart = |node: &NodeState| {
+        node.process.is_stalled() || node.links != Links::default() || node.is_ready && !ready.is_subset(&node.present)
+    };
+    snapshot.nodes.iter().any(is_apart)
+}
+
+fn process_ends(history: &History, splits: &[Period]) -> Vec<ProcessEnd> {
+    let mut ends = Vec::new();
+    for (before, after) in history.snapshots.iter().zip(&history.snapshots[1..]) {
+        let has_successor =
+            after.nodes.iter().any(|node| node.is_ready) && !splits.iter().any(|split| split.contains(&after.at));
+        for node in &before.nodes_with(|node| node.process.exists()) - &after.nodes_with(|node| node.process.exists()) {
+            let is_loss = after.nodes[node].process == Process::Crashed || !has_successor;
+            ends.push(ProcessEnd { node, at: after.at, is_loss });
+        }
+    }
+    ends
+}
+
+impl<'a> Circumstances<'a> {
+    pub(super) fn new(history: &'a History, settings: Settings) -> Self {
+        let episodes = episodes(history);
+        let split_of = |episode: &Period| {
+            Some(history.during(episode).iter().find(|snapshot| is_split(snapshot))?.at..episode.end)
+        };
+        let splits: Vec<Period> = episodes.iter().filter_map(split_of).collect();
+        let phases =
+            history.periods(|snapshot| snapshot.nodes.iter().map(|node| (node.process, node.links.clone())).collect());
+        let phases = phases.into_iter().map(|(period, nodes)| Phase { period, nodes }).collect();
+        Self {
+            history,
+            settings,
+            by_key: by_key(history),
+            episodes,
+            phases,
+            ends: process_ends(history, &splits),
+            splits,
+        }
+    }
+
+    pub(super) fn operations_of(&self, key: usize) -> impl DoubleEndedIterator<Item = (usize, &'a Operation)> + Clone {
+        self.by_key[key].iter().map(|number| (*number, &self.history.operations[*number]))
+    }
+
+    /// The snapshots that show the cluster in a period.
+    pub(super) fn around(&self, period: &Period) -> &'a [Snapshot] {
+        self.history.during(&(period.start..period.end + SNAPSHOT_DELAY))
+    }
+
+    pub(super) fn last(&self) -> &'a Snapshot {
+        self.history.snapshots.last().expect("a script begins with a snapshot")
+    }
+
+    pub(super) fn is_settled(&self, period: &Period) -> bool {
+        !self.episodes.iter().any(|episode| overlap(episode, period))
+    }
+
+    /// The parts of the episodes that lie in a period.
+    pub(super) fn episodes_in(&self, period: &Period) -> impl Iterator<Item = Period> {
+        let episodes = self.episodes.iter().filter(|episode| overlap(episode, period));
+        episodes.map(|episode| episode.start.max(period.start)..episode.end.min(period.end))
+    }
+
+    pub(super) fn splits_in(&self, period: &Period) -> impl Iterator<Item = &Period> {
+        self.splits.iter().filter(|split| overlap(split, period))
+    }
+
+    /// Whether two sides were allowed to serve at some time of a period.
+    pub(super) fn has_two_sides(&self, period: &Period) -> bool {
+        !self.settings.has_majority_rule && self.splits_in(period).next().is_some()
+    }
+
+    /// The owner of a key and the nodes with its copies, as a node sees them.
+    pub(super) fn holders(&self, node: &NodeState, key: usize) -> &'a [usize] {
+        node.ring.map_or(&[], |ring| &self.history.rings[ring][key])
+    }
+
+    /// The holders of a key in each ring that a ready node had in a period.
+    pub(super) fn holders_in(&self, period: &Period, key: usize) -> BTreeSet<&'a [usize]> {
+        let nodes = self.around(period).iter().flat_map(|snapshot| &snapshot.nodes).filter(|node| node.is_ready);
+        nodes.map(|node| self.holders(node, key)).filter(|holders| !holders.is_empty()).collect()
+    }
+
+    pub(super) fn ends_in(&self, period: &Period) -> impl Iterator<Item = &ProcessEnd> {
+        self.ends.iter().filter(|end| overlap(&(end.at..end.at), period))
+    }
+
+    /// The nodes that have lost their memory in a period.
+    pub(super) fn lost_in(&self, period: &Period) -> Nodes {
+        self.ends_in(period).filter(|end| end.is_loss).map(|end| end.node).collect()
+    }
+
+    /// The holders of a key that have all lost their memory before the cluster could settle.
+    pub(super) fn lost_holders(&self, period: &Period, key: usize) -> BTreeSet<&'a [usize]> {
+        let mut all = BTreeSet::new();
+        for episode in self.episodes_in(period) {
+            let lost = self.lost_in(&episode);
+            for now in self.around(&episode).iter().filter(|_| !lost.is_empty()) {
+                // What the next process of a lost node holds is not lost with the first one.
+                let down = now.nodes_with(|node| !node.process.exists());
+                let lost = &lost & &(&self.lost_in(&(now.at..episode.end)) | &down);
+                let holders = now.nodes.iter().filter(|node| node.is_ready).map(|node| self.holders(node, key));
+                all.extend(
+                    holders.filter(|holders| !holders.is_empty() && holders.iter().all(|holder| lost.contains(holder))),
+                );
+            }
+        }
+        all
+    }
+
+    /// After a stop of all nodes, the cluster's clock goes on from the median of theirs.
+    pub(super) fn has_restarted_with_wrong_clocks(&self, period: &Period) -> bool {
+        let steps = self
+            .history
+            .steps
+            .iter()
+            .filter(|step| step.text.starts_with("clock") && step.periods[0].start < period.end);
+        let wrong: Nodes = steps.flat_map(|step| step.nodes.clone()).collect();
+        let has_stopped = |now: &Snapshot| now.nodes.iter().all(|node| !node.process.exists());
+        2 * wrong.len() >= self.last().nodes_with(|node| node.process != Process::Spare).len()
+            && self.around(period).iter().any(has_stopped)
+    }
+
+    pub(super) fn has_given_up(&self, period: &Period) -> bool {
+        let gives_up =
+            |text: &str| [Command::GiveUp, Command::ResetMajority].iter().any(|command| text.contains(command.word()));
+        let steps = self.history.steps.iter().filter(|step| step.has_hit && gives_up(&step.text));
+        steps.flat_map(|step| &step.periods).any(|given_up| overlap(given_up, period))
+    }
+}
+
+impl Phase {
+    pub(super) fn has_faults(&self) -> bool {
+        self.nodes.iter().any(|(process, links)| process.is_stalled() || *links != Links::default())
+    }
+
+    pub(super) fn nodes_with(&self, holds: impl Fn(Process) -> bool) -> Nodes {
+        (0..self.nodes.len()).filter(|node| holds(self.nodes[*node].0)).collect()
+    }
+
+    /// Whether gossip passes in both directions.
+    pub(super) fn connects(&self, one: usize, other: usize) -> bool {
+        !self.nodes[one].1.without_gossip.contains(&other) && !self.nodes[other].1.without_gossip.contains(&one)
+    }
+
+    /// The nodes that gossip, grouped by whom they reach, also through others.
+    pub(super) fn sides(&self) -> Vec<Nodes> {
+        let mut sides: Vec<Nodes> = Vec::new();
+        for node in self.nodes_with(|process| process.exists() && process != Process::Paused) {
+            let near = sides.extract_if(.., |side| side.iter().any(|other| self.connects(node, *other)));
+            let joined = near.flatten().chain([node]).collect();
+            sides.push(joined);
+        }
+        sides
+    }
+}

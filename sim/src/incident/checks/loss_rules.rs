@@ -1,0 +1,185 @@
+//! Finds the rule that allows an operation to miss a write.
+
+use std::time::Duration;
+
+use swimring::Eviction;
+
+use super::circumstances::{Circumstances, is_serving};
+use crate::incident::anomalies::{CLOCK_SKEW, Miss};
+use crate::incident::findings::Rule;
+use crate::incident::history::{Nodes, Operation, Period, Process, Snapshot, overlap};
+use crate::incident::script::{Kind, Verb};
+use crate::incident::settings::lifetime;
+
+const SAVED_WITHIN: Duration = Duration::from_secs(1);
+/// A store keeps the tombstone of a deletion for this long, however many it has.
+const TOMBSTONE_LASTS: Duration = Duration::from_secs(120);
+
+/// A missed write, with all that the rules ask about it.
+pub(super) struct Case<'a> {
+    run: &'a Circumstances<'a>,
+    miss: Miss,
+    key: usize,
+    pub(super) kind: Kind,
+    pub(super) write: &'a Operation,
+    pub(super) reader: &'a Operation,
+    /// From the write to the reader.
+    period: Period,
+}
+
+impl<'a> Case<'a> {
+    pub(super) fn new(run: &'a Circumstances<'a>, miss: Miss) -> Self {
+        let write = &run.history.operations[miss.write];
+        let reader = &run.history.operations[miss.reader];
+        let key = write.key.expect("only values are missed");
+        let kind = run.history.keys[key].kind.expect("only keys with a kind are checked");
+        Self { run, miss, key, kind, write, reader, period: write.time.start..reader.time.end }
+    }
+
+    pub(super) fn rule(&self) -> Option<Rule> {
+        let of_all_modes = || self.rule_of_lost_holders().or_else(|| self.rule_of_operators());
+        if self.run.settings.has_majority_rule {
+            return of_all_modes();
+        }
+        let forgotten = || self.sides_without_past().any(|has_restarted| has_restarted).then_some(Rule::Forgotten);
+        self.rule_of_reads().or_else(|| self.rule_of_merges()).or_else(of_all_modes).or_else(forgotten)
+    }
+
+    fn rule_of_reads(&self) -> Option<Rule> {
+        if self.miss.is_loss || self.run.is_settled(&self.reader.time) {
+            return None;
+        }
+        if self.reader.is_in_gap {
+            return Some(Rule::Gap);
+        }
+        self.run.splits_in(&self.write.time).any(|split| overlap(split, &self.reader.time)).then_some(Rule::BothSides)
+    }
+
+    fn rule_of_merges(&self) -> Option<Rule> {
+        if self.kind == Kind::Counter {
+            None
+        } else if self.write.is_in_gap && self.write.verb == Verb::Update {
+            Some(Rule::GapWrite)
+        } else {
+            self.has_later_rival().then_some(Rule::LaterWrite)
+        }
+    }
+
+    /// Whether a later write in the same partition has not known of this one.
+    fn has_later_rival(&self) -> bool {
+        // The end of an effect or a message is a write too, and the history does not have it.
+        if self.kind == Kind::Order {
+            return self.run.splits_in(&self.write.time).next().is_some();
+        }
+        self.run.operations_of(self.key).any(|(number, rival)| {
+            let is_later = number != self.miss.write && rival.time.end + CLOCK_SKEW >= self.write.time.start;
+            let has_known = rival.found_writes().is_some_and(|found| found.contains(&self.miss.write));
+            // A deletion that may have run makes room for what the other side has begun in a gap.
+            let since = if rival.verb == Verb::Delete && !rival.is_done() { &self.period } else { &self.write.time };
+            let is_apart = || self.run.splits_in(since).any(|split| overlap(split, &rival.time));
+            rival.may_have_written() && is_later && !has_known && is_apart()
+        })
+    }
+
+    /// For each ready side whose nodes have all begun without values since the cluster was settled: whether one of them
+    /// has restarted, instead of being new.
+    pub(super) fn sides_without_past(&self) -> impl Iterator<Item = bool> {
+        self.run.episodes_in(&self.period).flat_map(move |episode| {
+            let snapshots = self.run.around(&episode);
+            let new = snapshots[0].nodes_with(|node| node.process == Process::Spare);
+            let down = &snapshots[0].nodes_with(|node| !node.process.exists()) - &new;
+            snapshots.iter().flat_map(move |snapshot| {
+                let mut restarted = down.clone();
+                restarted.extend(self.run.ends_in(&(episode.start..snapshot.at)).map(|end| end.node));
+                restarted.retain(|node| !self.run.settings.saves || self.has_lost_files(*node));
+                let without_past = &new | &restarted;
+                let sides = snapshot
+                    .nodes
+                    .iter()
+                    .filter(move |node| node.is_ready && !node.has_gap && node.present.is_subset(&without_past));
+                let has_others = |side: &Nodes| snapshot.nodes_with(|node| node.process != Process::Spare) != *side;
+                sides
+                    .filter(move |node| has_others(&node.present))
+                    .map(move |node| !node.present.is_disjoint(&restarted))
+            })
+        })
+    }
+
+    fn rule_of_operators(&self) -> Option<Rule> {
+        let may_be_evicted = match self.run.settings.eviction {
+            Eviction::None => false,
+            Eviction::VolatileLru | Eviction::VolatileTtl => lifetime(self.kind).is_some(),
+            _ => true,
+        };
+        if may_be_evicted && self.run.settings.has_small_stores {
+            return Some(Rule::StoreFull);
+        }
+        if lifetime(self.kind).is_some() && self.run.has_restarted_with_wrong_clocks(&self.period) {
+            return Some(Rule::WrongClocks);
+        }
+        // The property `Recovers` judges whether the cluster may wait.
+        if !self.reader.is_done() && !self.run.last().nodes.iter().any(|node| node.is_ready && is_serving(node)) {
+            return Some(Rule::AwaitsMembers);
+        }
+        self.run.has_given_up(&self.period).then_some(Rule::GivenUp)
+    }
+
+    fn rule_of_lost_holders(&self) -> Option<Rule> {
+        let lost = self.run.lost_holders(&self.period, self.key);
+        if !self.run.settings.saves {
+            return (!lost.is_empty() || self.has_lost_spare_copies()).then_some(Rule::HoldersLost);
+        }
+        let all_holders = |lacks_it: &dyn Fn(usize) -> bool| {
+            lost.iter().any(|holders| holders.iter().all(|holder| lacks_it(*holder)))
+        };
+        let unsaved = self.run.lost_in(&(self.write.time.start..self.write.time.end + SAVED_WITHIN));
+        let is_gone = |holder| unsaved.contains(&holder) || self.has_lost_files(holder);
+        let is_away = |holder: usize| {
+            self.run.around(&self.reader.time).iter().any(|snapshot| !is_serving(&snapshot.nodes[holder]))
+        };
+        let may_serve_in_gap = !self.run.settings.has_majority_rule || !self.reader.is_done();
+        if self.write.verb == Verb::Delete && self.may_be_refilled() {
+            Some(Rule::OldFiles)
+        } else if all_holders(&|holder| self.has_lost_files(holder)) {
+            Some(Rule::HoldersLost)
+        } else if all_holders(&is_gone) {
+            Some(Rule::LastSecond)
+        } else {
+            let is_in_gap = self.reader.is_in_gap && all_holders(&|holder| is_gone(holder) || is_away(holder));
+            (is_in_gap && may_serve_in_gap).then_some(Rule::Gap)
+        }
+    }
+
+    /// While a holder is silent, the owner puts the copy at any other node.
+    fn has_lost_spare_copies(&self) -> bool {
+        let owners = self.run.holders_in(&self.write.time, self.key);
+        self.run.episodes.iter().filter(|episode| overlap(episode, &self.write.time)).any(|episode| {
+            let lost = self.run.lost_in(&(self.period.start..episode.end.min(self.period.end)));
+            lost.len() > self.run.settings.copies.into() && owners.iter().any(|holders| lost.contains(&holders[0]))
+        })
+    }
+
+    fn has_lost_files(&self, node: usize) -> bool {
+        let mut losses =
+            self.run.history.disk_losses.iter().filter(|loss| loss.node == node && self.period.contains(&loss.at));
+        // A collection is saved in parts, so it can be lost although the part with this write is readable.
+        losses.any(|loss| !loss.kept.contains(&self.miss.write) || matches!(self.kind, Kind::List | Kind::Transfer))
+    }
+
+    /// Whether files were spoilt, and the cluster has served without the tombstone.
+    fn may_be_refilled(&self) -> bool {
+        let lacks_tombstone = |snapshot: &Snapshot, holders: &[usize]| {
+            let is_intact = |holder: &usize| snapshot.nodes[*holder].process.exists() && !self.has_lost_files(*holder);
+            let has_dropped = holders.iter().any(|holder| snapshot.nodes[*holder].has_dropped_tombstones);
+            snapshot.nodes.iter().any(is_serving) && !holders.iter().any(is_intact)
+                || has_dropped && self.period.start + TOMBSTONE_LASTS <= self.period.end
+        };
+        let holders = self.run.holders_in(&self.write.time, self.key);
+        self.run.history.disk_losses.iter().any(|loss| loss.at < self.period.end)
+            && self
+                .run
+                .around(&self.period)
+                .iter()
+                .any(|snapshot| holders.iter().any(|holders| lacks_tombstone(snapshot, holders)))
+    }
+}

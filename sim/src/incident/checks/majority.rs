@@ -1,0 +1,132 @@
+//! What the majority rule promises about the sides of a partition.
+
+use std::time::Duration;
+
+use super::circumstances::{Circumstances, Phase, is_serving};
+use crate::incident::anomalies::SNAPSHOT_DELAY;
+use crate::incident::findings::{Findings, Property};
+use crate::incident::history::{Nodes, Outcome, Period, Process, overlap};
+
+/// A minority has to stop within this time after a cut.
+const STOPS_WITHIN: Duration = Duration::from_secs(4);
+/// The voters are the running nodes once the cluster has been settled for this long, and perhaps some dead ones.
+const VOTERS_FOLLOW_WITHIN: Duration = Duration::from_secs(5);
+
+/// How a side compares with half of the voters.
+#[derive(Copy, Clone, PartialEq, Eq)]
+enum Size {
+    Large,
+    Small,
+    /// One of two equal sides.
+    Half,
+    /// It depends on changes of members that may not count yet.
+    Unknown,
+}
+
+struct Voters {
+    certain: Nodes,
+    possible: Nodes,
+}
+
+impl Voters {
+    fn at(run: &Circumstances<'_>, at: Duration) -> Self {
+        let settled =
+            run.history.periods(|snapshot| snapshot.is_settled).into_iter().filter(|(_, is_settled)| *is_settled);
+        let mut followed = settled.map(|(period, _)| period.start + VOTERS_FOLLOW_WITHIN..period.end.min(at));
+        let since = followed.rfind(|period| period.start <= period.end).map_or(Duration::ZERO, |period| period.start);
+        let mut voters = Self { certain: run.history.all_nodes(), possible: Nodes::new() };
+        for snapshot in run.history.during(&(since..at)) {
+            let running = snapshot.nodes.iter().filter(|node| node.is_ready);
+            let is_known = |node: &usize| running.clone().all(|other| other.present.contains(node));
+            voters.certain.retain(|node| is_serving(&snapshot.nodes[*node]) && is_known(node));
+            voters.possible.extend(snapshot.nodes_with(|node| !matches!(node.process, Process::Spare | Process::Left)));
+        }
+        voters
+    }
+
+    fn size_of(&self, side: &Nodes, sides: usize) -> Size {
+        let certain_here = (side & &self.certain).len();
+        if certain_here > (&self.possible - side).len() {
+            Size::Large
+        } else if side.len() < (&self.certain - side).len() {
+            Size::Small
+        } else if sides == 2 && self.certain == self.possible && 2 * side.len() == self.certain.len() {
+            Size::Half
+        } else {
+            Size::Unknown
+        }
+    }
+}
+
+pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
+    for phase in run.phases.iter().filter(|phase| phase.has_faults()) {
+        let late = phase.period.start + STOPS_WITHIN..phase.period.end;
+        if !late.is_empty() && !run.has_given_up(&(Duration::ZERO..late.end)) {
+            check_sides(run, phase, &late, findings);
+        }
+    }
+}
+
+fn check_sides(run: &Circumstances<'_>, phase: &Phase, late: &Period, findings: &mut Findings) {
+    let sides = phase.sides();
+    let first_answer = |side: &Nodes| {
+        let mut operations = run.history.operations.iter();
+        operations.position(|operation| {
+            operation.is_done() && side.contains(&operation.node) && late.contains(&operation.time.end)
+        })
+    };
+    let answers = Vec::from_iter(sides.iter().filter_map(first_answer));
+    findings.check(Property::OneSideServes, late.start, answers.len() <= 1, || {
+        format!("{} and {} are on two sides", run.history.describe(answers[0]), run.history.describe(answers[1]))
+    });
+    let voters = Voters::at(run, phase.period.start);
+    let is_ready =
+        |side: &Nodes| run.history.during(late).iter().any(|now| side.iter().any(|node| now.nodes[*node].is_ready));
+    for side in &sides {
+        let has_lost = first_answer(side).is_none() && !answers.is_empty();
+        match voters.size_of(side, sides.len()) {
+            Size::Large => check_serves(run, phase, &(side & &voters.certain), findings),
+            Size::Small => check_stops(run, side, late, findings),
+            _ if has_lost => check_stops(run, side, late, findings),
+            Size::Half if is_ready(side) || !sides.iter().any(is_ready) => check_serves(run, phase, side, findings),
+            Size::Half | Size::Unknown => {}
+        }
+    }
+}
+
+fn check_stops(run: &Circumstances<'_>, side: &Nodes, late: &Period, findings: &mut Findings) {
+    let history = run.history;
+    for (number, operation) in history.operations.iter().enumerate() {
+        if side.contains(&operation.node) && late.contains(&operation.time.end) {
+            let holds =
+                !operation.is_done() && (operation.outcome != Outcome::Unknown || operation.time.start < late.start);
+            findings.check(Property::MinorityRefuses, operation.time.end, holds, || history.describe(number));
+        }
+    }
+    let seen = late.start + SNAPSHOT_DELAY..late.end;
+    let snapshots = history.during(&seen);
+    for node in side.iter().filter(|node| history.during(late)[0].nodes[**node].process != Process::Stuck) {
+        let is_ready = !seen.is_empty() && snapshots.iter().any(|snapshot| snapshot.nodes[*node].is_ready);
+        findings
+            .check(Property::MinorityIsUnready, late.start, !is_ready, || format!("{} is ready", history.name(*node)));
+        let works = history.runs.iter().any(|work| work.node == *node && overlap(&work.time, late));
+        findings
+            .check(Property::MinorityRunsNoTimer, late.start, !works, || format!("{} works on", history.name(*node)));
+    }
+}
+
+/// Only the nodes that reach all others of the side well have to be ready.
+fn check_serves(run: &Circumstances<'_>, phase: &Phase, side: &Nodes, findings: &mut Findings) {
+    let due = phase.period.start + run.settings.detection..phase.period.end;
+    let reaches = |one: usize, other: usize| {
+        let links = &phase.nodes[one].1;
+        [&links.without_gossip, &links.without_calls, &links.poor].iter().all(|bad| !bad.contains(&other))
+    };
+    let is_central = |node: &&usize| side.iter().all(|other| reaches(**node, *other) && reaches(*other, **node));
+    for node in side.iter().filter(is_central).filter(|_| !due.is_empty()) {
+        let mut snapshots = run.history.during(&due).iter().filter(|snapshot| snapshot.at < due.end);
+        let holds = snapshots.all(|snapshot| is_serving(&snapshot.nodes[*node]));
+        findings
+            .check(Property::MajorityServes, due.start, holds, || format!("{} is not ready", run.history.name(*node)));
+    }
+}

@@ -1,0 +1,174 @@
+//! The cluster tells its operator what is lost or unreachable, and no more.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::circumstances::{Circumstances, Phase};
+use super::values::Judged;
+use crate::incident::findings::{Findings, Property, Rule};
+use crate::incident::history::{Operation, Period, Status, overlap};
+use crate::incident::script::Verb;
+
+/// The kinds of problems that tell of missing values.
+const ABOUT_VALUES: [&str; 2] = ["gaps", "values_lost"];
+/// Failures this close before and after a status show that keys were unreachable when it was asked.
+const CLOSE: Duration = Duration::from_secs(3);
+
+pub(super) fn check(run: &Circumstances<'_>, judged: &[Judged], findings: &mut Findings) {
+    for (index, episode) in run.episodes.iter().enumerate() {
+        let until = run.episodes.get(index + 1).map_or(run.history.end, |next| next.start);
+        let aftermath = Aftermath { run, episode, period: episode.start..until };
+        aftermath.check_lost_values(judged, findings);
+        aftermath.check_lost_writes(judged, findings);
+    }
+    for status in &run.history.statuses {
+        check_unreachable(run, status, findings);
+    }
+}
+
+fn check_unreachable(run: &Circumstances<'_>, status: &Status, findings: &mut Findings) {
+    let close = status.time.start.saturating_sub(CLOSE)..status.time.end + CLOSE;
+    let is_steady = |phase: &Phase| {
+        phase.period.start + run.settings.detection <= close.start
+            && close.end + run.settings.deadline <= phase.period.end
+    };
+    let has_poor_links = |phase: &Phase| phase.nodes.iter().any(|(_, links)| !links.poor.is_empty());
+    let fails_in = |period: Period| {
+        let mut own = run.history.operations.iter().filter(|operation| operation.node == status.node);
+        own.any(|operation| {
+            period.contains(&operation.time.start)
+                && (!operation.is_done() || operation.is_stale && operation.is_in_gap)
+        })
+    };
+    let Some(phase) = run.phases.iter().find(|phase| is_steady(phase)) else { return };
+    if !fails_in(close.start..status.time.start) || !fails_in(status.time.end..close.end) {
+        return;
+    }
+    if !status.problems.is_empty() {
+        return findings.pass(Property::StatusTells);
+    }
+    findings.classify(Property::StatusTells, status.time.end, has_poor_links(phase).then_some(Rule::PoorLink), || {
+        format!("keys are unreachable at {}, and its status says: {}", run.history.name(status.node), status.summary)
+    });
+}
+
+/// An episode, and the settled time after it.
+struct Aftermath<'a> {
+    run: &'a Circumstances<'a>,
+    episode: &'a Period,
+    period: Period,
+}
+
+impl Aftermath<'_> {
+    fn operation(&self, number: usize) -> &Operation {
+        &self.run.history.operations[number]
+    }
+
+    /// The status that was asked when the cluster had settled.
+    fn status(&self) -> Option<&Status> {
+        let is_after = |status: &&Status| self.episode.end < status.time.start && status.time.end <= self.period.end;
+        self.run.history.statuses.iter().find(is_after)
+    }
+
+    fn check_lost_values(&self, judged: &[Judged], findings: &mut Findings) {
+        let is_loss = |judged: &&Judged| {
+            let is_now = self.operation(judged.miss.write).lost_at.is_some_and(|at| self.period.contains(&at));
+            judged.miss.is_loss && is_now && matches!(judged.rule, Some(Rule::HoldersLost | Rule::Gap))
+        };
+        let Some((loss, status)) = judged.iter().find(is_loss).zip(self.status()) else { return };
+        if status.problems.iter().any(|kind| ABOUT_VALUES.contains(&&**kind)) {
+            return findings.pass(Property::StatusTells);
+        }
+        let write = self.operation(loss.miss.write);
+        let at = write.time.end.max(self.episode.start);
+        let before = &self.run.history.during(&(at..at))[0];
+        let mut witnesses = before.nodes_with(|node| node.process.exists());
+        if overlap(&write.time, self.episode) {
+            witnesses = &witnesses & &before.nodes[write.node].present;
+        }
+        let keeps_files =
+            |node: usize| self.run.settings.saves && self.run.history.disk_losses.iter().all(|loss| loss.node != node);
+        witnesses.retain(|node| keeps_files(*node) || self.run.ends_in(self.episode).all(|end| end.node != *node));
+        findings.classify(
+            Property::StatusTells,
+            status.time.end,
+            witnesses.is_empty().then_some(Rule::Forgotten),
+            || {
+                format!(
+                    "{} is lost, and the status says: {}",
+                    self.run.history.describe(loss.miss.write),
+                    status.summary
+                )
+            },
+        );
+    }
+
+    fn check_lost_writes(&self, judged: &[Judged], findings: &mut Findings) {
+        let snapshots = self.run.history.during(&self.period);
+        let counted = snapshots[snapshots.len() - 1].reported_lost_writes - snapshots[0].reported_lost_writes;
+        if !self.run.settings.has_hidden_writes && (0..self.run.by_key.len()).all(|key| self.is_free_of_conflicts(key))
+        {
+            findings.check(Property::NoFalseLoss, self.episode.end, counted == 0, || {
+                format!("the nodes count {counted} lost writes")
+            });
+        }
+        let has_lost_merge = |judged: &&Judged| {
+            let is_now = self.operation(judged.miss.write).lost_at.is_some_and(|at| self.period.contains(&at));
+            judged.miss.is_loss && is_now && matches!(judged.rule, Some(Rule::LaterWrite | Rule::GapWrite))
+        };
+        let writes = Vec::from_iter(judged.iter().filter(has_lost_merge).map(|judged| judged.miss.write));
+        let Some(first) = writes.iter().min() else { return };
+        let since = self.operation(*first).time.start.min(self.episode.start)..self.period.end;
+        let counted = snapshots[snapshots.len() - 1].reported_lost_writes
+            - self.run.history.during(&since)[0].reported_lost_writes;
+        let keys = BTreeSet::from_iter(writes.iter().map(|write| self.operation(*write).key)).len();
+        let rule =
+            self.run.ends_in(&(self.last_whole_before(since.start)..self.episode.end)).next().map(|_| Rule::Forgotten);
+        let first = self.run.history.describe(*first);
+        if counted < keys as u64 {
+            let message = || format!("{keys} keys have lost writes, such as {first}, and the nodes count {counted}");
+            return findings.classify(Property::LossIsCounted, self.episode.end, rule, message);
+        }
+        findings.pass(Property::LossIsCounted);
+        match self.status() {
+            Some(status) if !status.problems.iter().any(|kind| kind == "lost_writes") => {
+                let message = || format!("{first} is lost, and the status says: {}", status.summary);
+                findings.classify(Property::StatusTells, status.time.end, rule, message);
+            }
+            Some(_) => findings.pass(Property::StatusTells),
+            None => {}
+        }
+    }
+
+    /// The last time before this one at which the cluster was settled, and had no gap.
+    fn last_whole_before(&self, time: Duration) -> Duration {
+        let whole = self.run.history.periods(|now| now.is_settled && now.nodes.iter().all(|node| !node.has_gap));
+        let before = whole.into_iter().rfind(|(period, is_whole)| *is_whole && period.start <= time);
+        before.map_or(Duration::ZERO, |(period, _)| period.end.min(time))
+    }
+
+    /// Whether certainly no write of a key has lost in a merge of this episode.
+    fn is_free_of_conflicts(&self, key: usize) -> bool {
+        let operations = self.run.operations_of(key);
+        let is_involved = |write: &Operation| {
+            overlap(&write.time, self.episode) || write.is_in_gap && write.time.start < self.period.end
+        };
+        let writes =
+            Vec::from_iter(operations.clone().filter(|(_, write)| write.may_have_written() && is_involved(write)));
+        let afterwards =
+            operations.filter(|(_, read)| read.time.start > self.episode.end).find_map(|(_, read)| read.found_writes());
+        let is_kept = |number: &usize| afterwards.is_some_and(|found| found.contains(number));
+        let are_overwrites_of_one_side = |phase: &Phase| {
+            let sides = phase.sides();
+            // A write without an answer may reach the other side late, and then counts as a write of that side.
+            let is_confined = |write: &Operation| {
+                write.is_done() && phase.period.start < write.time.start && write.time.end < phase.period.end
+            };
+            sides.len() > 1
+                && writes.iter().all(|(_, write)| write.verb != Verb::Update && is_confined(write))
+                && sides.iter().any(|side| writes.iter().all(|(_, write)| side.contains(&write.node)))
+        };
+        writes.iter().all(|(number, write)| write.verb == Verb::Update && is_kept(number))
+            || self.run.phases.iter().any(are_overwrites_of_one_side)
+    }
+}

@@ -1,0 +1,159 @@
+//! What clients find in values: no write is missed without a rule, none is torn, doubled or made up, and all expire.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::circumstances::Circumstances;
+use super::linearizable::{self, Search};
+use super::loss_rules::Case;
+use crate::incident::anomalies::{EXPIRY_MARGIN, Miss, is_acknowledged_write};
+use crate::incident::findings::{Findings, Property, Rule};
+use crate::incident::history::{Found, Outcome};
+use crate::incident::script::{Kind, Verb};
+use crate::incident::settings::lifetime;
+
+/// A stale read or a lost write, and the rule that allows it.
+#[derive(Copy, Clone)]
+pub(super) struct Judged {
+    pub(super) miss: Miss,
+    pub(super) rule: Option<Rule>,
+}
+
+impl Judged {
+    /// The operation that it has happened to.
+    pub(super) fn subject(&self) -> usize {
+        if self.miss.is_loss { self.miss.write } else { self.miss.reader }
+    }
+}
+
+pub(super) fn check(run: &Circumstances<'_>, misses: &[Miss], findings: &mut Findings) -> Vec<Judged> {
+    let mut all = Vec::new();
+    for of_reader in misses.chunk_by(|one, next| one.reader == next.reader) {
+        let judged = of_reader.iter().map(|miss| Judged { miss: *miss, rule: Case::new(run, *miss).rule() });
+        let (losses, others): (Vec<Judged>, Vec<Judged>) = judged.partition(|judged| judged.miss.is_loss);
+        all.extend(losses);
+        // A stale read counts once, with a write that no rule lets it miss if there is one.
+        all.extend(others.into_iter().min_by_key(|judged| judged.rule));
+    }
+    for judged in &all {
+        classify(run, judged, findings);
+    }
+    let with_misses: BTreeSet<usize> =
+        misses.iter().filter_map(|miss| run.history.operations[miss.write].key).collect();
+    for (key, kind) in run.history.keys.iter().enumerate().filter_map(|(index, key)| Some((index, key.kind?))) {
+        check_contents(run, key, kind, findings);
+        if run.settings.has_majority_rule && !with_misses.contains(&key) {
+            check_order(run, key, kind, findings);
+        }
+    }
+    all
+}
+
+fn classify(run: &Circumstances<'_>, &Judged { miss, rule }: &Judged, findings: &mut Findings) {
+    let case = Case::new(run, miss);
+    let property = match case.kind {
+        _ if rule.is_none() && case.sides_without_past().any(|has_restarted| !has_restarted) => Property::OneCluster,
+        Kind::Lock if run.settings.has_majority_rule && case.reader.verb == Verb::Update => Property::LockIsExclusive,
+        _ if run.settings.has_majority_rule => Property::Linearizable,
+        _ if !miss.is_loss => Property::ReadsAreFresh,
+        _ if case.write.verb == Verb::Delete => Property::DeletionSurvives,
+        _ => Property::ValueSurvives,
+    };
+    findings.classify(property, case.reader.time.end, rule, || {
+        let how = if miss.is_loss { "shows the loss of" } else { "has missed" };
+        format!("{} {how} {}", run.history.describe(miss.reader), run.history.describe(miss.write))
+    });
+}
+
+fn check_contents(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mut Findings) {
+    let operations = &run.history.operations;
+    for (number, operation) in run.operations_of(key) {
+        let ended = operation.time.end;
+        let describe = || run.history.describe(number);
+        if is_acknowledged_write(operation) && operation.lost_at.is_none() {
+            findings.pass(if operation.verb == Verb::Delete {
+                Property::DeletionSurvives
+            } else {
+                Property::ValueSurvives
+            });
+        }
+        if operation.found.is_some() && !operation.is_stale {
+            findings.pass(Property::ReadsAreFresh);
+        }
+        match &operation.found {
+            Some(Found::HalfOf(_)) => {
+                findings.classify(Property::Atomic, ended, rule_for_half(run, key, ended), describe)
+            }
+            Some(Found::Count(count)) => {
+                let updates = run.operations_of(key).filter(|(other, update)| {
+                    *other != number && update.may_have_written() && update.time.start <= ended
+                });
+                let holds = *count <= updates.count() as u64;
+                findings
+                    .check(Property::AtMostOnce, ended, holds, || format!("{}, but fewer can have run", describe()));
+            }
+            Some(Found::Writes(found)) => {
+                let mut seen = BTreeSet::new();
+                let wrong = found.iter().find(|write| !seen.insert(**write) || !operations[**write].may_have_written());
+                findings.check(Property::AtMostOnce, ended, wrong.is_none(), || {
+                    let wrong = wrong.map(|write| run.history.describe(*write)).unwrap_or_default();
+                    format!("{} has {wrong} once too often", describe())
+                });
+                if kind == Kind::Transfer {
+                    findings.pass(Property::Atomic);
+                }
+                if let Some((lifetime, write)) = lifetime(kind).zip(found.last()) {
+                    check_expiry(run, number, *write, lifetime, findings);
+                }
+            }
+            None => {}
+        }
+    }
+}
+
+fn check_expiry(run: &Circumstances<'_>, reader: usize, write: usize, lifetime: Duration, findings: &mut Findings) {
+    let age = run.history.operations[write].time.end..run.history.operations[reader].time.start;
+    if age.end <= age.start + lifetime + EXPIRY_MARGIN {
+        return findings.pass(Property::ExpiresOnTime);
+    }
+    let rule = run.has_restarted_with_wrong_clocks(&age).then_some(Rule::WrongClocks);
+    findings.classify(Property::ExpiresOnTime, age.end, rule, || {
+        format!("{} long after {}", run.history.describe(reader), run.history.describe(write))
+    });
+}
+
+/// The accounts of a transfer are merged, damaged and evicted one by one.
+fn rule_for_half(run: &Circumstances<'_>, key: usize, at: Duration) -> Option<Rule> {
+    let so_far = Duration::ZERO..at;
+    let is_full = run.settings.eviction != swimring::Eviction::None
+        || run.operations_of(key).any(|(_, other)| other.outcome == Outcome::Full);
+    if run.has_two_sides(&so_far) {
+        Some(Rule::LaterWrite)
+    } else if !run.lost_holders(&so_far, key).is_empty() && !run.settings.has_majority_rule {
+        Some(Rule::GapWrite)
+    } else {
+        (is_full && run.settings.has_small_stores).then_some(Rule::StoreFull)
+    }
+}
+
+/// Misses cover operations that follow each other. This covers concurrent ones.
+fn check_order(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mut Findings) {
+    let (property, search) = match kind {
+        Kind::Lock => (Property::LockIsExclusive, linearizable::search_lock(run.history, &run.by_key[key])),
+        Kind::Stock | Kind::Counter => {
+            (Property::Linearizable, linearizable::search_count(run.history, &run.by_key[key]))
+        }
+        _ => (Property::Linearizable, linearizable::search(run.history, &run.by_key[key])),
+    };
+    match search {
+        Search::Linearizable => findings.pass(property),
+        Search::Undecided => _ = findings.undecided.insert(run.history.keys[key].name.clone()),
+        Search::FailsAt(number) => {
+            let ended = run.history.operations[number].time.end;
+            let rule = run.lost_holders(&(Duration::ZERO..ended), key).first().map(|_| Rule::HoldersLost);
+            findings.classify(property, ended, rule, || {
+                format!("no order of the operations explains {}", run.history.describe(number))
+            });
+        }
+    }
+}

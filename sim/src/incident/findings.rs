@@ -1,0 +1,166 @@
+//! What must hold in an incident, the rules that allow an impact, and what the checks of one run have found.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Display, Formatter};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The most violations of one property that are described. The others are counted.
+const DESCRIBED_MAX: u64 = 3;
+
+/// An enum with a sentence for each variant.
+macro_rules! described {
+    ($name:ident { $($variant:ident: $sentence:literal,)+ }) => {
+        #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+        pub(crate) enum $name {
+            $(#[doc = $sentence] $variant,)+
+        }
+
+        impl $name {
+            pub(crate) const ALL: &[Self] = &[$(Self::$variant),+];
+
+            pub(crate) fn sentence(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $sentence,)+
+                }
+            }
+        }
+
+        impl Display for $name {
+            fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+                f.pad(&format!("{self:?}"))
+            }
+        }
+    };
+}
+
+described! {
+    Property {
+        NoPanic: "no task panics",
+        Expect: "the limits of the plan hold",
+        Serves: "an operation fails only if a rule allows it",
+        Recovers: "without faults, the nodes settle",
+        GapsClose: "no gap remains unless values are missing",
+        ReadsAreFresh: "an operation misses an earlier write only if a rule allows it",
+        ValueSurvives: "a write is lost only if a rule allows it",
+        DeletionSurvives: "a deleted value returns only if a rule allows it",
+        OneCluster: "new nodes do not serve as a cluster of their own",
+        Linearizable: "under the majority rule, each key is linearizable",
+        LockIsExclusive: "under the majority rule, a lock is not granted twice",
+        Atomic: "no client sees half of a transaction",
+        AtMostOnce: "a write takes effect at most once, and never if it was refused",
+        ExpiresOnTime: "no value outlives its expiry",
+        StatusTells: "if a value is lost or unreachable, `status` says so",
+        LossIsCounted: "the nodes count each key that has lost a write in a merge",
+        NoFalseLoss: "they count none without a conflict",
+        OneSideServes: "under the majority rule, at most one side acknowledges operations",
+        MinorityRefuses: "a minority ends operations as not executed",
+        MinorityIsUnready: "a minority is not ready",
+        MinorityRunsNoTimer: "a minority runs no timers, effects, shards or jobs",
+        MajorityServes: "a majority, or one of two equal sides, is ready",
+        EffectRuns: "the effect of a write that is kept runs",
+        MessageArrives: "its message takes effect once, and in order",
+        RunsOnce: "no shard runs twice at once, and no job or effect is repeated",
+        ShardsRun: "in a settled cluster, each shard runs",
+    }
+}
+
+described! {
+    Rule {
+        Detection: "operations fail for a while after a fault begins or ends",
+        NotReady: "the caller, or a node with the key, is not ready",
+        Isolation: "a node that hears nobody waits before it goes on alone",
+        PoorLink: "the caller, or a node with the key, has a lossy or slow link",
+        StoreFull: "a full store refuses writes, or evicts values",
+        Gap: "a key in a reported gap reads as absent or old, or is refused",
+        GapWrite: "an update in a gap loses against the real value",
+        BothSides: "without the majority rule, each side of a partition serves and works",
+        LaterWrite: "if both sides have written a key, the later write wins",
+        HoldersLost: "the owner and all copies of a key were lost at once",
+        LastSecond: "a crash loses what was not saved yet",
+        OldFiles: "old or damaged files fill a gap",
+        WrongClocks: "after a stop of all nodes, values expire by the median of their clocks",
+        Forgotten: "nodes that have restarted do not know what happened before",
+        GivenUp: "an operator has stopped the wait for lost members",
+        AwaitsMembers: "a cluster waits for its majority, or for saved files",
+        Interrupted: "work that a crash, a pause or a cut interrupts begins again",
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Violation {
+    pub(crate) oracle: Property,
+    pub(crate) at_ms: u64,
+    pub(crate) message: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    /// The first ones of each property, the earliest first.
+    pub(crate) violations: Vec<Violation>,
+    /// How often each property did not hold.
+    pub(crate) broken: BTreeMap<Property, u64>,
+    pub(crate) checks: BTreeMap<Property, u64>,
+    /// How often each rule has allowed something.
+    pub(crate) rules: BTreeMap<Rule, u64>,
+    /// Keys with too many concurrent operations for the search of a linearization.
+    pub(crate) undecided: BTreeSet<String>,
+}
+
+impl Findings {
+    pub(super) fn check(&mut self, property: Property, at: Duration, holds: bool, message: impl FnOnce() -> String) {
+        *self.checks.entry(property).or_default() += 1;
+        if holds {
+            return;
+        }
+        let count = self.broken.entry(property).or_default();
+        *count += 1;
+        if *count <= DESCRIBED_MAX {
+            self.violations.push(Violation { oracle: property, at_ms: at.as_millis() as u64, message: message() });
+            self.violations.sort_by_key(|violation| violation.at_ms);
+        }
+    }
+
+    pub(super) fn pass(&mut self, property: Property) {
+        *self.checks.entry(property).or_default() += 1;
+    }
+
+    /// Counts something that went wrong. It is a violation unless a rule allows it.
+    pub(super) fn classify(
+        &mut self,
+        property: Property,
+        at: Duration,
+        rule: Option<Rule>,
+        message: impl FnOnce() -> String,
+    ) {
+        self.check(property, at, rule.is_some(), message);
+        if let Some(rule) = rule {
+            *self.rules.entry(rule).or_default() += 1;
+        }
+    }
+
+    /// The properties that did not hold, joined by `+`.
+    pub(crate) fn oracle(&self) -> String {
+        Vec::from_iter(self.broken.keys().map(Property::to_string)).join("+")
+    }
+}
+
+impl Display for Violation {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {:.1} s: {}", self.oracle, self.at_ms as f64 / 1e3, self.message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_guarantees_name_each_rule() {
+        let guarantees = std::fs::read_to_string("../docs/guarantees.md").unwrap();
+        for rule in Rule::ALL {
+            assert!(guarantees.contains(&format!("| `{rule}` |")), "{rule}");
+        }
+    }
+}

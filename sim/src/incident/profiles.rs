@@ -1,0 +1,115 @@
+//! Families of plans of version 2. Each seed draws one, as the text that a user could have written.
+
+use std::time::Duration;
+
+use swimring_membership::Rng;
+
+use super::script::words::time;
+use super::script::{Script, Who};
+
+mod disks;
+mod overlap;
+mod partitions;
+
+pub(crate) const NAMES: [&str; 7] =
+    ["partitions", "majority", "disks", "work", "overlap", "overlap-default", "overlap-majority"];
+
+/// # Panics
+/// If the profile is none of [`NAMES`].
+pub(crate) fn draw(profile: &str, seed: u64) -> Script {
+    let mut draft = Draft { random: Rng::new(seed).fork(u64::MAX), lines: vec!["plan 2".into()] };
+    match profile {
+        "partitions" => partitions::draw(&mut draft, Mode::AllSidesServe),
+        "majority" => partitions::draw(&mut draft, Mode::Majority),
+        "disks" => disks::draw(&mut draft),
+        "work" => draw_work(&mut draft),
+        "overlap" if seed.is_multiple_of(2) => overlap::draw(&mut draft, Mode::AllSidesServe),
+        "overlap" | "overlap-majority" => overlap::draw(&mut draft, Mode::Majority),
+        "overlap-default" => overlap::draw(&mut draft, Mode::AllSidesServe),
+        other => panic!("there is no profile {other}"),
+    }
+    let text = draft.lines.join("\n");
+    Script::parse(&text).unwrap_or_else(|error| panic!("a profile has drawn a wrong plan: {error}\n{text}"))
+}
+
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+enum Mode {
+    AllSidesServe,
+    Majority,
+}
+
+struct Draft {
+    random: Rng,
+    lines: Vec<String>,
+}
+
+impl Draft {
+    fn add(&mut self, line: impl Into<String>) {
+        self.lines.push(line.into());
+    }
+
+    /// Adds a step that follows the last one after a time between two numbers of seconds.
+    fn add_after(&mut self, low: u64, high: u64, step: &str) {
+        let after = time(self.seconds(low, high));
+        self.add(format!("then {after} {step}"));
+    }
+
+    fn percent(&mut self, share: u32) -> bool {
+        self.random.chance(share * 10_000)
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.random.index(choices.len())]
+    }
+
+    fn between(&mut self, least: usize, most: usize) -> usize {
+        least + self.random.index(most - least + 1)
+    }
+
+    /// A time in whole milliseconds.
+    fn seconds(&mut self, low: u64, high: u64) -> Duration {
+        Duration::from_millis(low * 1_000 + self.random.below((high - low) * 1_000 + 1))
+    }
+
+    fn shuffled(&mut self, nodes: &[usize]) -> Vec<usize> {
+        let mut nodes = nodes.to_vec();
+        self.random.shuffle(&mut nodes);
+        nodes
+    }
+}
+
+fn who(nodes: &[usize]) -> Who {
+    let mut nodes = nodes.to_vec();
+    nodes.sort_unstable();
+    Who::Nodes(nodes)
+}
+
+/// Effects, messages, transactions, locks, shards and jobs, through one deploy or crash at a time. Nothing may be lost.
+fn draw_work(draft: &mut Draft) {
+    let nodes = draft.between(3, 5);
+    draft.add(format!("nodes {nodes}"));
+    let latency = draft.pick(&["1ms..3ms", "5ms..30ms"]);
+    draft.add(format!("link latency={latency}"));
+    draft.add("data rate=60 keys=30 kinds=orders,orders,orders,transfers,locks,counters");
+    draft.add("work queue shards=8 ; job report every=1s ; expect lost<=0 ; expect stale<=0");
+    for _ in 0..draft.between(2, 4) {
+        let action = draft.pick(&["crash", "crash", "leave", "cordon"]);
+        let node = draft.between(1, nodes);
+        let lasts = time(draft.seconds(0, 6));
+        draft.add_after(2, 4, &format!("{action} n{node} for {lasts}"));
+        draft.add("then settle");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_drawn_plan_is_valid_and_reads_back_from_its_text() {
+        for (profile, seed) in NAMES.iter().flat_map(|profile| (0..200).map(move |seed| (profile, seed))) {
+            let script = draw(profile, seed);
+            assert_eq!(Script::parse(&script.to_string()), Ok(script));
+        }
+    }
+}

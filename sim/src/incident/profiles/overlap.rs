@@ -1,0 +1,143 @@
+//! Faults that overlap, under drawn options. They begin and end around the timeouts of the product.
+
+use std::time::Duration;
+
+use super::{Draft, Mode, who};
+use crate::incident::script::words::time;
+use crate::incident::script::{Kind, Who};
+
+/// With the preset `lan`, in milliseconds: a probe, a suspicion, a death, the lease of a majority and its takeover, a
+/// hand-over, and the wait for seeds.
+const TIMEOUTS_MS: [u64; 7] = [500, 1_500, 3_000, 4_000, 5_000, 10_000, 20_000];
+/// The wait of a lone node, and the lifetime of tombstones and idle connections.
+const LONG_TIMEOUTS_MS: [u64; 2] = [60_000, 120_000];
+const ZONES: [&str; 3] = ["a", "b", "c"];
+
+struct Generator<'a> {
+    draft: &'a mut Draft,
+    nodes: Vec<usize>,
+    saves: bool,
+    has_spares: bool,
+}
+
+pub(super) fn draw(draft: &mut Draft, mode: Mode) {
+    let count = draft.pick(&[3, 3, 3, 4, 5, 5, 6]);
+    let has_zones = draft.percent(25);
+    for node in 0..count {
+        draft.add(if has_zones {
+            format!("nodes 1 zone={}", ZONES[node * ZONES.len() / count])
+        } else {
+            "nodes 1".into()
+        });
+    }
+    let saves = draft.percent(40);
+    let mut generator = Generator { draft, nodes: (1..=count).collect(), saves, has_spares: false };
+    generator.add_options(mode);
+    generator.add_workload();
+    generator.add_faults();
+}
+
+impl Generator<'_> {
+    fn add_options(&mut self, mode: Mode) {
+        if mode == Mode::Majority {
+            self.draft.add("options --majority");
+        }
+        if mode == Mode::Majority || self.saves {
+            self.draft.add(format!("options --expect {}", self.nodes.len()));
+        }
+        if self.saves {
+            self.draft.add("options --save /values");
+        }
+        if self.draft.percent(20) {
+            self.draft.add("options --copies 2");
+        }
+        if self.draft.percent(20) {
+            self.draft.add("link loss=0.5% latency=2ms..20ms dup=1%");
+        }
+    }
+
+    /// With few kinds, the faults of one do not hide those of another.
+    fn add_workload(&mut self) {
+        let count = self.draft.pick(&[1, 1, 2, 4]);
+        let weighted = [Kind::ALL, &[Kind::Lock, Kind::Lock, Kind::Transfer]].concat();
+        let kinds = Vec::from_iter((0..count).map(|_| self.draft.pick(&weighted).word())).join(",");
+        let rate = self.draft.pick(&[10, 20, 40]);
+        let keys = self.draft.pick(&[20, 40, 80]);
+        self.draft.add(format!("data rate={rate} keys={keys} kinds={kinds} deadline=2s"));
+        if self.draft.percent(25) {
+            self.draft.add("work queue shards=6 ; job report every=2s");
+        }
+    }
+
+    fn around_timeout(&mut self, timeouts: &[u64]) -> Duration {
+        let percent = self.draft.between(70, 140) as u64;
+        Duration::from_millis(self.draft.pick(timeouts) * percent / 100)
+    }
+
+    /// Each fault begins with the previous one, a timeout later, or around its end.
+    fn add_faults(&mut self) {
+        let mut at = self.draft.seconds(1, 4);
+        for _ in 0..self.draft.between(2, 4) {
+            let timeouts = if self.draft.percent(4) { &LONG_TIMEOUTS_MS[..] } else { &TIMEOUTS_MS };
+            let lasts = self.around_timeout(timeouts) + self.around_timeout(&[0, 0, 0, 10_000]);
+            self.add_fault(&time(at), &time(lasts));
+            at += match self.draft.between(0, 5) {
+                0 => Duration::ZERO,
+                1 | 2 => lasts,
+                3 => lasts + self.around_timeout(&TIMEOUTS_MS[..2]),
+                _ => self.around_timeout(&TIMEOUTS_MS).min(lasts),
+            };
+        }
+    }
+
+    fn add_fault(&mut self, at: &str, lasts: &str) {
+        let order = self.draft.shuffled(&self.nodes);
+        let [one, other] = [who(&order[..1]), who(&order[1..2])];
+        let some = who(&order[..self.draft.between(1, order.len() / 2)]);
+        let fault = match self.draft.between(0, 99) {
+            0..16 => format!("cut {some}"),
+            16..28 => return self.add_moving_cut(at, lasts, &some),
+            28..33 => format!("cut {one} from {other}"),
+            33..36 => format!("oneway {some} -> others"),
+            36..39 => format!("oneway others -> {some}"),
+            39..44 => format!("firewall {one} port=calls"),
+            44..48 => format!("link loss={}% of {some}", self.draft.pick(&[10, 40])),
+            48..54 => format!("pause {one}"),
+            54..57 => format!("stuck {one}"),
+            57..64 => format!("leave {one}"),
+            64..70 if !self.has_spares => self.add_new_nodes(at),
+            70..75 if self.saves => format!("power-cut {}", if self.draft.percent(50) { Who::All } else { some }),
+            75..78 => {
+                return self
+                    .draft
+                    .add(format!("at {at} crash {one} ; then disk {one} wiped ; then {lasts} start {one}"));
+            }
+            78..88 => return self.draft.add(format!("at {at} crash {one} for 100ms")),
+            _ => format!("crash {some}"),
+        };
+        self.draft.add(format!("at {at} {fault} for {lasts}"));
+    }
+
+    /// A cut that moves to other nodes. A restart often comes with such a change, as when a pod moves.
+    fn add_moving_cut(&mut self, at: &str, lasts: &str, first: &Who) {
+        self.draft.add(format!("at {at} cut {first} for {lasts}"));
+        let order = self.draft.shuffled(&self.nodes);
+        if self.draft.percent(60) {
+            self.draft.add(format!("then crash n{} for 0s", order[0]));
+        }
+        let second = who(&order[1..=self.draft.between(1, order.len() / 2)]);
+        let lasts = time(self.around_timeout(&TIMEOUTS_MS[3..]));
+        self.draft.add(format!("then cut {second} for {lasts}"));
+    }
+
+    /// Returns the cut behind which they start.
+    fn add_new_nodes(&mut self, at: &str) -> String {
+        self.has_spares = true;
+        let new = who(&[self.nodes.len() + 1, self.nodes.len() + 2]);
+        self.draft.add(format!("nodes 2 spare ; at {at} start {new}"));
+        if self.draft.percent(70) {
+            self.draft.add("seeds discovered");
+        }
+        format!("cut {new}")
+    }
+}

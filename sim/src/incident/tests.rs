@@ -1,0 +1,124 @@
+//! Small incidents whose impact is known, wrong plans, and the faults that the simulator has found.
+
+use super::findings::Rule;
+use super::impact::{Cost, Impact};
+use super::*;
+
+fn run(statements: &str) -> Incident {
+    Incident::run(&Script::parse(&format!("plan 2\n{statements}")).unwrap(), 0)
+}
+
+/// The cost of an incident without a violation, and the rules that it has used.
+fn allowed(statements: &str) -> (Cost, Vec<Rule>) {
+    let incident = run(statements);
+    assert_eq!(incident.verdict(), Verdict::Clean, "{:?}", incident.findings.violations);
+    (Impact::of(&incident.history).total, incident.findings.rules.into_keys().collect())
+}
+
+/// The names and texts of the plans in a folder.
+fn plans_in(folder: &str) -> Vec<(String, String)> {
+    let paths = std::fs::read_dir(format!("plans/{folder}")).unwrap().map(|entry| entry.unwrap().path());
+    let plans = Vec::from_iter(paths.map(|path| (path.display().to_string(), std::fs::read_to_string(path).unwrap())));
+    assert!(!plans.is_empty());
+    plans
+}
+
+#[test]
+fn a_deploy_needs_no_rule() {
+    let (cost, rules) =
+        allowed("nodes 3 ; data keys=18 kinds=all ; work w shards=3 ; job j every=1s ; at 1s deploy all");
+    assert!(cost.operations > 50 && rules.is_empty(), "{cost:?} {rules:?}");
+}
+
+#[test]
+fn a_crash_of_all_nodes_loses_each_value_unless_it_is_saved() {
+    let plan = "nodes 2 ; data rate=0 keys=10 ; at 2s crash all";
+    assert_eq!(allowed(&format!("{plan} for 1s")).0.lost_writes, 10);
+    assert_eq!(allowed(&format!("{plan} for 1s ; options --save /values")).0.lost_writes, 0);
+    assert_eq!(allowed(&format!("{plan} ; options --save /values")).0.lost_writes, 10, "they are out of reach");
+}
+
+#[test]
+fn a_paused_node_serves_no_caller_and_runs_no_shard() {
+    let impact =
+        Impact::of(&run("nodes 3 ; data rate=2 keys=5 deadline=1s ; work w shards=3 ; at 0s pause n1 for 20s").history);
+    let paused = impact.faults[0].groups[0].cost;
+    assert!((10_000..=impact.total.unavailable_ms).contains(&paused.unavailable_ms), "{impact}");
+    assert!(impact.work[0].idle_ms > 1_000 && impact.work[0].doubled == 0, "{impact}");
+}
+
+#[test]
+fn a_partition_costs_writes_or_with_the_majority_rule_availability() {
+    let plan = "nodes 2 zone=a ; nodes 3 zone=b ; data keys=20 deadline=1s ; at 1s cut zone:a for 10s";
+    let (cost, rules) = allowed(plan);
+    assert!(cost.stale_reads > 0 && cost.lost_writes > 0 && rules.contains(&Rule::LaterWrite), "{cost:?}");
+    let (cost, _) = allowed(&format!("{plan} ; options --majority --expect 5"));
+    assert!(cost.stale_reads + cost.lost_writes == 0 && cost.unavailable_ms > 9_000, "{cost:?}");
+}
+
+#[test]
+fn a_limit_counts_only_its_callers() {
+    let plan = "nodes 2 ; data keys=4 ; at 0s leave n1 ; expect operations>=20 at";
+    assert_eq!(run(&format!("{plan} n1")).findings.oracle(), "Expect");
+    assert_eq!(run(&format!("{plan} n2")).findings.oracle(), "");
+}
+
+#[test]
+fn a_step_that_hits_nothing_says_so() {
+    let incident = run("nodes 1 ; data keys=1 ; at 0s start n1 ; then cut n1 for 1s ; then pause n1 for 10ms");
+    let hits = Vec::from_iter(Impact::of(&incident.history).faults.iter().map(|fault| fault.has_hit));
+    assert_eq!(hits, [false, false, true]);
+}
+
+#[test]
+fn a_wrong_plan_gets_its_line_and_the_way_out() {
+    for (statement, way_out) in [
+        ("at 1s cut n4 for 1s", "n1 to n3"),
+        ("at 1s cut zone:west for 1s", "east"),
+        ("at 1s cut n1", "`for 30s`"),
+        ("at 1s cut zone east for 1s", "cut WHO"),
+        ("crash n1", "at 30s crash n1"),
+        ("at 1s crsh n1", "crash"),
+        ("at 1s roll n1", "deploy"),
+        ("at 1 crash n1", "unit"),
+        ("at 1s disk n1 full for 1s", "--save"),
+        ("at 1s pause n1 for 2s every 1s times 2", "longer"),
+        ("options --majorty", "--majority"),
+        ("options --copies 7", "--copies"),
+        ("link loss=50%", "at 30s"),
+        ("data rate=10000 keys=1", "keys="),
+        ("expect lost<1", "lost<="),
+    ] {
+        let error = Script::parse(&format!("plan 2\nnodes 3 zone=east\n{statement}")).unwrap_err();
+        assert!(error.line == 3 && error.problem.contains(way_out), "{statement}: {error}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_public_incidents_have_no_violation() {
+    for (name, text) in plans_in("incidents").iter().filter(|(_, text)| Script::is_version_of(text)) {
+        assert_eq!(Incident::run(&Script::parse(text).unwrap(), 0).findings.oracle(), "", "{name}");
+    }
+}
+
+/// A change that mends one of these faults moves its plan to `incidents`.
+#[test]
+#[ignore = "slow"]
+fn the_known_faults_are_found() {
+    for (name, text) in plans_in("known-faults") {
+        let claim = text.lines().find_map(|line| line.strip_prefix("# Violates ")).unwrap();
+        let (property, seed) = claim.trim_end_matches('.').split_once(" with seed ").unwrap();
+        let script = Script::parse(&text).unwrap();
+        // A change of the protocol changes the run of each seed.
+        let mut seeds = std::iter::once(seed.parse().unwrap()).chain(0..50);
+        assert!(
+            seeds.any(|seed| Incident::run(&script, seed)
+                .findings
+                .oracle()
+                .split('+')
+                .any(|broken| broken == property)),
+            "{name}"
+        );
+    }
+}

@@ -1,0 +1,254 @@
+//! The clients of an incident. They fill all keys, keep the nodes busy, and read all keys whenever the cluster has settled.
+
+use std::time::Duration;
+
+use swimring::Map;
+use swimring::test_kit::incident::player::Stage;
+use swimring_membership::Rng;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::anomalies::SETTLED_AFTER;
+use super::application::{self, Recorder, TICK, inbox_of};
+use super::client::{Answer, Request, verbs};
+use super::history::{Key, Nodes, Operation, Outcome, Process, Snapshot};
+use super::script::{Kind, Load, Script, Verb, Work};
+use super::settings::Settings;
+
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// Between the first writes and the script, so that these are saved and shards run.
+const WARM_UP: Duration = Duration::from_secs(4);
+/// How long the load goes on in the settled cluster after the last step.
+const TAIL: Duration = Duration::from_secs(3);
+const GAPS_CLOSE_WITHIN: Duration = Duration::from_secs(30);
+/// Longer than the longest pause between two attempts of an effect or a message.
+const OUTBOXES_EMPTY_WITHIN: Duration = Duration::from_secs(90);
+const STATUS_EVERY: Duration = Duration::from_secs(10);
+const PROBES_AT_ONCE: usize = 100;
+
+#[derive(Clone)]
+struct Clients {
+    stage: Stage,
+    settings: Settings,
+    /// For each key of the load, what they do with it. The first verb fills it.
+    verbs: Vec<&'static [Verb]>,
+}
+
+pub(super) async fn run(stage: Stage, script: &Script) {
+    let clients = Clients::start(stage.clone(), script).await;
+    clients.fill(script).await;
+    sleep(WARM_UP).await;
+    let tasks = [
+        tokio::spawn(clients.clone().keep_busy(script.data.rate)),
+        tokio::spawn(clients.clone().keep_churning()),
+        tokio::spawn(clients.clone().keep_auditing()),
+        tokio::spawn(clients.clone().keep_asking()),
+    ];
+    stage.play(script).await;
+    stage.wait_until(clients.settings.recovery(), || clients.holds(|now| now.is_settled)).await;
+    sleep(TAIL).await;
+    for task in tasks {
+        task.abort();
+    }
+    clients.finish(script).await;
+}
+
+impl Clients {
+    async fn start(stage: Stage, script: &Script) -> Self {
+        let settings = Settings::of(script);
+        let kinds = &script.data.kinds;
+        let mut all_verbs = Vec::new();
+        let mut inboxes = Vec::new();
+        for (index, kind) in kinds.iter().cycle().take(script.data.keys).enumerate() {
+            let name = format!("{}{index}", kind.word().trim_end_matches('s'));
+            if *kind == Kind::Order {
+                inboxes.push(Key { name: inbox_of(&name), kind: None });
+            }
+            all_verbs.push(verbs(*kind, (index / kinds.len()).is_multiple_of(2)));
+            stage.history().keys.push(Key { name, kind: Some(*kind) });
+        }
+        stage.history().keys.extend(inboxes);
+
+        let work = script.work.clone();
+        let recorded = stage.clone();
+        let copies = application::copies(settings.copies);
+        let app = move |node, builder| {
+            application::configure(builder, Recorder { stage: recorded.clone(), node }, &work, copies)
+        };
+        stage.start(script, app).await;
+        Self { stage, settings, verbs: all_verbs }
+    }
+
+    fn holds(&self, condition: impl Fn(&Snapshot) -> bool) -> bool {
+        self.stage.history().snapshots.last().is_some_and(condition)
+    }
+
+    fn any_node(&self, random: &mut Rng) -> Option<usize> {
+        self.any_node_with(random, |process| process == Process::Running)
+    }
+
+    fn any_node_with(&self, random: &mut Rng, holds: impl Fn(Process) -> bool) -> Option<usize> {
+        let nodes = Vec::from_iter(self.stage.nodes_with(holds));
+        (!nodes.is_empty()).then(|| nodes[random.index(nodes.len())])
+    }
+
+    async fn fill(&self, script: &Script) {
+        self.probe(self.verbs.iter().map(|verbs| verbs[0]).collect()).await;
+        let timers: Map<str, u64> = self.stage.sim.node(0).map("timers");
+        for work in &script.work {
+            let Work::Timers(count) = work else { continue };
+            for number in 0..*count {
+                timers.call(TICK, &format!("timer{number}"), &()).await.expect("the stores have room for the timers");
+            }
+        }
+    }
+
+    /// Runs one verb on each key.
+    async fn probe(&self, verbs: Vec<Verb>) {
+        let mut random = self.stage.sim.random();
+        for batch in Vec::from_iter(verbs.into_iter().enumerate()).chunks(PROBES_AT_ONCE) {
+            let begin = |&(key, verb)| self.begin(self.any_node(&mut random), key, verb, true);
+            let tasks = Vec::from_iter(batch.iter().filter_map(begin));
+            self.stage.wait_until(2 * self.settings.deadline, || tasks.iter().all(JoinHandle::is_finished)).await;
+        }
+    }
+
+    /// Begins an operation, and records it. Without a node, it fails at once.
+    fn begin(&self, node: Option<usize>, key: usize, verb: Verb, is_probe: bool) -> Option<JoinHandle<()>> {
+        let now = self.stage.now();
+        let mut history = self.stage.history();
+        let number = history.operations.len();
+        let caller = node.unwrap_or(number % history.zones.len().max(1));
+        let waits = if node.is_some() { self.settings.deadline } else { Duration::ZERO };
+        let operation = Operation::new(caller, Some(key), verb, now..now + waits);
+        history.operations.push(Operation { outcome: Outcome::NotExecuted, is_probe, ..operation });
+        Some(self.stage.sim.spawn_on(node?, run_and_record(self.stage.clone(), self.settings, number)))
+    }
+
+    async fn keep_busy(self, first_rate: u32) {
+        let mut random = self.stage.sim.random();
+        let mut next = Instant::now();
+        loop {
+            let (load, writers) =
+                self.stage.load().unwrap_or_else(|| (Load::at_rate(first_rate), self.stage.nodes_with(|_| true)));
+            if load.rate > 0 {
+                self.begin_any(&load, &writers, &mut random);
+            }
+            next += Duration::from_secs(1).checked_div(load.rate).unwrap_or(POLL_EVERY);
+            sleep_until(next).await;
+        }
+    }
+
+    fn begin_any(&self, load: &Load, writers: &Nodes, random: &mut Rng) {
+        // Clients cannot tell that a node is stalled, or not ready.
+        let node = self.any_node_with(random, |process| process.exists() && process != Process::Leaving);
+        let key = random.index(self.verbs.len());
+        let allowed = Vec::from_iter(self.verbs[key].iter().filter(|verb| load.verbs.contains(verb)));
+        let drawn = allowed.get(random.index(allowed.len().max(1)));
+        let verb = drawn.filter(|_| node.is_none_or(|node| writers.contains(&node)));
+        self.begin(node, key, verb.map_or(Verb::Read, |verb| **verb), false);
+    }
+
+    /// These writes only take room, so the history does not have them.
+    async fn keep_churning(self) {
+        let mut random = self.stage.sim.random();
+        let mut next = Instant::now();
+        for number in 0_u64.. {
+            let rate = self.stage.load().map_or(0, |(load, _)| load.churn);
+            if let Some(node) = self.any_node(&mut random).filter(|_| rate > 0) {
+                let cache: Map<str, u64> =
+                    self.stage.sim.node(node).map("cache").expires_after(Duration::from_secs(3_600));
+                self.stage.sim.spawn_on(node, async move { cache.put(&number.to_string(), &number).await });
+            }
+            next += Duration::from_secs(1).checked_div(rate).unwrap_or(POLL_EVERY);
+            sleep_until(next).await;
+        }
+    }
+
+    /// Finds losses before overwrites hide them.
+    async fn keep_auditing(self) {
+        let mut audited = Duration::ZERO;
+        loop {
+            sleep(POLL_EVERY).await;
+            let now = self.stage.now();
+            let is_settled_since =
+                |since| self.stage.history().during(&(since..now)).iter().all(|snapshot| snapshot.is_settled);
+            if is_settled_since(now.saturating_sub(SETTLED_AFTER)) && !is_settled_since(audited) {
+                audited = now;
+                self.audit().await;
+            }
+        }
+    }
+
+    async fn audit(&self) {
+        let keys = self.stage.history().keys.len();
+        self.probe(vec![Verb::Read; keys]).await;
+        self.ask_status().await;
+    }
+
+    async fn ask_status(&self) {
+        if let Some(node) = self.any_node(&mut self.stage.sim.random()) {
+            self.stage.ask_status(node, true).await;
+        }
+    }
+
+    async fn keep_asking(self) {
+        loop {
+            sleep(STATUS_EVERY).await;
+            if !self.holds(|now| now.is_settled) {
+                self.ask_status().await;
+            }
+        }
+    }
+
+    async fn finish(&self, script: &Script) {
+        let pending = self.stage.history().operations.iter().map(|operation| operation.time.end).max();
+        sleep(pending.unwrap_or_default().saturating_sub(self.stage.now())).await;
+        self.stage.wait_until(GAPS_CLOSE_WITHIN, || self.holds(|now| now.nodes.iter().all(|node| !node.has_gap))).await;
+        if script.data.kinds.contains(&Kind::Order) {
+            self.stage.wait_until(OUTBOXES_EMPTY_WITHIN, || self.stage.are_outboxes_empty()).await;
+        }
+        self.audit().await;
+        self.stage.observe();
+    }
+}
+
+/// `None` if the node was stalled until the client gave up.
+fn take_request(stage: &Stage, settings: Settings, number: usize) -> Option<Request> {
+    let Operation { node, key, verb, time, .. } = stage.history().operations[number].clone();
+    let Key { name, kind } = stage.history().keys[key?].clone();
+    let deadline = Instant::now() + time.end.checked_sub(stage.now())?;
+    stage.history().operations[number].outcome = Outcome::Unknown;
+    Some(Request {
+        node: stage.sim.node(node),
+        settings,
+        number,
+        key: name,
+        kind: kind.unwrap_or(Kind::Booking),
+        verb,
+        deadline,
+    })
+}
+
+async fn run_and_record(stage: Stage, settings: Settings, number: usize) {
+    let Some(request) = take_request(&stage, settings, number) else { return };
+    let mut gap_reports = stage.gap_reports(&request.node, &request.key);
+    let answer = request.run().await;
+    gap_reports.extend(stage.gap_reports(&request.node, &request.key));
+    let now = stage.now();
+    let operation = &mut stage.history().operations[request.number];
+    operation.time.end = now;
+    operation.is_in_gap = gap_reports.contains(&true);
+    operation.outcome = Outcome::Done;
+    match answer {
+        // In a gap, a deletion counts even if it finds nothing.
+        Ok(_) if request.verb == Verb::Delete && operation.is_in_gap && !gap_reports.contains(&false) => {}
+        Ok(Answer::Replaced) => {}
+        Ok(Answer::Found(found)) => operation.found = Some(found),
+        Ok(Answer::Unchanged(found)) => {
+            operation.verb = Verb::Read;
+            operation.found = Some(found);
+        }
+        Err(failure) => operation.outcome = failure,
+    }
+}
