@@ -94,17 +94,8 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
     }
 }
 
+/// A change that mends one of these faults moves its plan to `plans/incidents`, which `.ci/run` runs.
 #[test]
-#[ignore = "slow"]
-fn the_public_incidents_have_no_violation() {
-    for (name, text) in plans_in("incidents").iter().filter(|(_, text)| Script::is_version_of(text)) {
-        assert_eq!(Incident::run(&Script::parse(text).unwrap(), 0).findings.oracle(), "", "{name}");
-    }
-}
-
-/// A change that mends one of these faults moves its plan to `incidents`.
-#[test]
-#[ignore = "slow"]
 fn the_known_faults_are_found() {
     for (name, text) in plans_in("known-faults") {
         let claim = text.lines().find_map(|line| line.strip_prefix("# Violates ")).unwrap();
