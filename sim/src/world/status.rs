@@ -372,7 +372,7 @@ mod tests {
         let one = first("at 40s crash n4\nat 60s status n1");
         assert!(one.ends_with("; no value was lost, and every value has its copies"), "{one}");
         let two = first("at 40s crash nodes(n3 n4)\nat 60s status n1");
-        assert!(two.contains("; the values that only the 2 dead members had may be missing"), "{two}");
+        assert!(two.contains("may be missing: they were only at n3 and n4"), "{two}");
         let apart = first("at 30s crash n3\nat 45s crash n4\nat 60s status n1");
         assert!(apart.contains("; no value was lost"), "{apart}");
         let cut_off = first("at 20s cut isolate n1 for 20s\nat 60s status n1");
