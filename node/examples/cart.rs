@@ -84,7 +84,12 @@ async fn deploy(directory: &Path) -> Result<second::Cart, Box<dyn Error>> {
     // Only now: the first build lacks the method, and drops the field when it changes a cart.
     let carts = nodes[0].map("carts");
     carts.call(second::DISCOUNT, "user:42", &10).await?;
-    Ok(carts.get("user:42").await?.unwrap_or_default())
+    let cart = carts.get("user:42").await?.unwrap_or_default();
+    // Until then, they write to their state directories.
+    for node in nodes {
+        node.close().await;
+    }
+    Ok(cart)
 }
 
 fn run() -> Result<second::Cart, Box<dyn Error>> {

@@ -228,6 +228,8 @@ fn a_paused_owner_serves_nothing_under_its_old_fence() {
         let cluster = Cluster::start(&sim, 3).await;
         let path = format!("/fence/{}", key_of(&sim, 2));
         let fence_at = async |entry| cluster.ask(entry, "POST", &path).await.text().parse::<u64>().unwrap();
+        // The fence of the last join may still be on its way.
+        sleep(SECOND).await;
         let before = fence_at(0).await;
         assert_eq!(fence_at(2).await, before);
         sim.pause(2);
