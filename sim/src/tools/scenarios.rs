@@ -10,6 +10,17 @@ use super::incidents::{self, Scripts, Sweep};
 use super::progress::Progress;
 use crate::incident::findings::Property;
 
+pub(super) mod totals;
+
+/// Properties of 0.1.3, each with the one that includes it now.
+const FORMER_PROPERTIES: [(Family, &str, Property); 5] = [
+    (Family::Majority, "NeverAbsent", Property::ReadsAreFresh),
+    (Family::Majority, "MajorityKeepsWrites", Property::ValueSurvives),
+    (Family::Disks, "GapIsReported", Property::ReadsAreFresh),
+    (Family::Disks, "FilesAreUsed", Property::ValueSurvives),
+    (Family::Disks, "FilesReviveNothing", Property::DeletionSurvives),
+];
+
 /// A family of scenarios. Each seed generates one of them.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -29,7 +40,7 @@ pub struct Summary {
     family: Family,
     seeds: u64,
     /// How often each property was checked.
-    checks: BTreeMap<Property, u64>,
+    checks: BTreeMap<String, u64>,
     #[serde(flatten)]
     sweep: incidents::sweep::Summary,
 }
@@ -41,7 +52,15 @@ pub fn sweep(family: Family, seeds: Range<u64>, jobs: usize, until_failure: bool
     let sweep = Sweep { scripts: Scripts::Profile(profile), seeds, jobs };
     sweep.go_on(&mut progress, until_failure, None).expect("no file is written");
     let sweep = progress.sum;
-    Summary { family, seeds: sweep.plans, checks: sweep.oracles.clone(), sweep }
+    Summary { family, seeds: sweep.plans, checks: checks(family, &sweep.oracles), sweep }
+}
+
+fn checks(family: Family, counts: &BTreeMap<Property, u64>) -> BTreeMap<String, u64> {
+    let mut checks = BTreeMap::from_iter(counts.iter().map(|(property, count)| (property.to_string(), *count)));
+    for (_, name, successor) in FORMER_PROPERTIES.into_iter().filter(|(of, ..)| *of == family) {
+        checks.insert(name.into(), counts.get(&successor).copied().unwrap_or(0));
+    }
+    checks
 }
 
 impl Summary {
@@ -53,5 +72,20 @@ impl Summary {
             self.sweep.print();
         }
         ExitCode::from(u8::from(self.sweep.failed() > 0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_json_has_the_names_of_0_1_3() {
+        let summary = serde_json::json!(sweep(Family::Disks, 0..1, 1, false));
+        for name in
+            ["/checks/GapIsReported", "/checks/FilesAreUsed", "/totals/power cuts", "/totals/acknowledged writes"]
+        {
+            assert!(summary.pointer(name).and_then(|count| count.as_u64()) > Some(0), "{name} in {summary}");
+        }
     }
 }

@@ -14,6 +14,7 @@ use crate::incident::script::{Measure, Script};
 use crate::incident::{Incident, profiles};
 use crate::tools::determinism::{self, DeterminismError, Runs};
 use crate::tools::progress::{FAILED, Progress, ProgressError, Step};
+use crate::tools::scenarios::totals;
 
 /// The most failures that are listed.
 const FAILURES_MAX: usize = 100;
@@ -182,13 +183,7 @@ impl Summary {
         add_up(&mut self.oracles, findings.checks.clone());
         add_up(&mut self.rules, findings.rules.clone());
         add_up(&mut self.broken, findings.broken.keys().map(|property| (*property, 1)));
-        let writes = history.operations.iter().filter(|operation| operation.is_done() && operation.may_have_written());
-        let totals = [
-            ("acknowledged writes", writes.count() as u64),
-            ("acknowledged writes that are lost", cost.lost_writes),
-            ("lost writes that the stores have counted", history.reported_lost_writes),
-        ];
-        add_up(&mut self.totals, totals.map(|(what, count)| (what.into(), count)));
+        add_up(&mut self.totals, totals::of(history).into_iter().map(|(what, count)| (what.into(), count as u64)));
         for measure in Measure::ALL.iter().filter(|measure| **measure != Measure::Operations) {
             self.impact.entry(*measure).or_default().add(cost.measure(*measure), incident.seed);
         }
