@@ -13,11 +13,11 @@ use crate::world::Verdict;
 
 pub(crate) mod anomalies;
 mod application;
-mod checks;
+pub(crate) mod checks;
 mod client;
 pub(crate) mod findings;
 pub(crate) mod profiles;
-mod settings;
+pub(crate) mod settings;
 mod workload;
 
 /// A run that has ended. `run --trace` writes it.

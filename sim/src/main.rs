@@ -509,6 +509,7 @@ fn print_verdict(json: bool, world: &World, verdict: &Verdict) -> ExitCode {
             "hash": world.trace.hash(),
             "verdict": name,
             "impact": world.impact(),
+            "judgement": world.judgement(),
             "violations": world.findings.violations,
             "node_seconds": world.node_seconds(),
             "events": world.trace.events,
@@ -529,6 +530,9 @@ fn print_verdict(json: bool, world: &World, verdict: &Verdict) -> ExitCode {
         );
         if let Some(impact) = world.impact() {
             say!("{impact}");
+        }
+        for line in world.judgement().iter().flat_map(|judgement| judgement.lines()) {
+            say!("{line}");
         }
         if let Some(panic) = &world.panic {
             say!("the code panicked: {panic}");

@@ -13,7 +13,9 @@ use std::time::Duration;
 use swimring::proto::hello::Class;
 use swimring_membership::{Instant, Rng};
 
-use crate::network::connections::Conns;
+use self::connections::Conns;
+use crate::incident::history::Links;
+use crate::incident::script::CERTAIN;
 use crate::plan::{Bursts, Carried, Latency, LinkRule, Pairs, Side};
 
 /// Latency of links without a rule.
@@ -256,6 +258,24 @@ impl Network {
     /// Whether packets from one host can currently reach the other.
     pub fn passes(&self, from: usize, to: usize) -> bool {
         !self.active().any(|layer| layer.blocks(from, to))
+    }
+
+    /// The links from a host, as the history records them. A fault that lets some packets pass makes a link poor.
+    pub(crate) fn links_of(&self, from: usize) -> Links {
+        let mut links = Links::default();
+        for layer in self.active() {
+            for to in (0..self.zones.len()).filter(|to| *to != from && layer.concerns(from, *to)) {
+                if layer.blocks(from, to) {
+                    links.without_gossip.insert(to);
+                    links.without_calls.insert(to);
+                } else if matches!(layer, Layer::Loss(CERTAIN, _, Some(Carried::Streams))) {
+                    links.without_calls.insert(to);
+                } else if !layer.blocks(to, from) {
+                    links.poor.insert(to);
+                }
+            }
+        }
+        links
     }
 
     /// Whether new connections of this class can reach a host.

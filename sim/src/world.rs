@@ -49,6 +49,8 @@ mod verdict;
 pub(crate) mod whole;
 
 pub(crate) use event::WorldEvent;
+#[doc(hidden)]
+pub use history::Judgement;
 pub use measured::Measured;
 pub use status::Status;
 pub use verdict::Verdict;
@@ -285,6 +287,7 @@ impl World {
             self.now = at;
             self.network.now = at;
             self.dispatch(happening);
+            self.write_snapshot_if_due();
             self.note_violations();
         }
         self.note_violations();

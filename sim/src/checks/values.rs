@@ -42,6 +42,14 @@ pub(crate) struct Values {
     counted_at: Instant,
     /// When each process has ended.
     ended: Vec<Instant>,
+    /// The lost writes that those processes have counted.
+    lost_writes_of_ended: u64,
+}
+
+impl Values {
+    pub(crate) fn key(&self, number: usize) -> &Key {
+        &self.keys[number].key
+    }
 }
 
 /// What callers know of one key.
@@ -141,7 +149,6 @@ impl World {
         }
         let Some(load) = self.plan.data else { return };
         self.check_stores_at_rest();
-        self.write_snapshot();
         self.values.operations_so_far += 1;
         let id = self.values.operations_so_far;
         let mut rng = self.draws(For::Operation, id);

@@ -16,7 +16,7 @@ mod values;
 mod work;
 
 /// Also writes into each operation what went wrong with it, and which rule allows that.
-pub(super) fn check(history: &mut History, settings: Settings) -> Findings {
+pub(crate) fn check(history: &mut History, settings: Settings) -> Findings {
     let misses = anomalies::mark(history);
     let run = Circumstances::new(history, settings);
     let mut findings = Findings::default();

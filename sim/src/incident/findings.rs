@@ -108,6 +108,12 @@ pub(crate) struct Findings {
     pub(crate) undecided: BTreeSet<String>,
 }
 
+impl Rule {
+    pub(crate) fn describe_uses(self, count: u64) -> String {
+        format!("rule {self} allows {count}: {}", self.sentence())
+    }
+}
+
 impl Findings {
     pub(super) fn check(&mut self, property: Property, at: Duration, holds: bool, message: impl FnOnce() -> String) {
         *self.checks.entry(property).or_default() += 1;

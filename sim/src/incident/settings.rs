@@ -7,7 +7,7 @@ use swimring::{Eviction, Preset};
 use super::script::{Kind, Script};
 
 #[derive(Copy, Clone, Debug)]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     pub(super) has_majority_rule: bool,
     pub(super) saves: bool,
     pub(super) copies: u8,
@@ -25,7 +25,7 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) fn of(script: &Script) -> Self {
         let (options, eviction) = script.options.values();
-        let (detection_s, isolation_s) = if options.preset == Preset::Wan { (90, 480) } else { (15, 60) };
+        let (detection, isolation) = waits_of(options.preset);
         Self {
             has_majority_rule: options.majority,
             saves: options.save.is_some(),
@@ -34,15 +34,26 @@ impl Settings {
             has_small_stores: options.max_entries.or(options.max_memory).is_some(),
             has_hidden_writes: !script.work.is_empty() || script.data.kinds.contains(&Kind::Order),
             deadline: script.data.deadline,
-            detection: Duration::from_secs(detection_s),
-            isolation: Duration::from_secs(isolation_s),
+            detection,
+            isolation,
         }
+    }
+
+    pub(crate) fn of_version_1(preset: Preset, copies: u8) -> Self {
+        let (detection, isolation) = waits_of(preset);
+        Self { copies, detection, isolation, ..Self::of(&Script::default()) }
     }
 
     /// How long a cluster without faults may take to settle.
     pub(super) fn recovery(self) -> Duration {
         self.isolation + self.detection
     }
+}
+
+/// [`Settings::detection`] and [`Settings::isolation`].
+fn waits_of(preset: Preset) -> (Duration, Duration) {
+    let seconds = if preset == Preset::Wan { [90, 480] } else { [15, 60] };
+    seconds.map(Duration::from_secs).into()
 }
 
 /// After what time the values of a kind expire. Sessions outlive all plans, and locks expire during most outages.

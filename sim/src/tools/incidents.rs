@@ -129,7 +129,7 @@ impl Run {
             );
         }
         for (rule, count) in &findings.rules {
-            say!("rule {rule} allows {count}: {}", rule.sentence());
+            say!("{}", rule.describe_uses(*count));
         }
         if !findings.undecided.is_empty() {
             say!(

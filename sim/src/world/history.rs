@@ -3,17 +3,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::Serialize;
 use swimring_membership::Instant;
 
 use super::World;
-use super::host::Host;
 use crate::checks::values::OperationResult;
-use crate::incident::anomalies;
-use crate::incident::history::{Found, History, NodeState, Operation, Outcome, PlayedStep, Process, Snapshot};
+use crate::incident::findings::{Rule, Violation};
+use crate::incident::history::{Found, History, NodeState, Operation, Outcome, PlayedStep};
 use crate::incident::impact::Impact;
 use crate::incident::script::Verb;
 use crate::incident::script::words::time;
+use crate::incident::settings::Settings;
+use crate::incident::{anomalies, checks};
 use crate::plan::Step;
+
+mod snapshots;
 
 /// An operation, by the number that the world has given it.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -32,7 +36,25 @@ pub(crate) struct HistoryWriter {
     versions: BTreeMap<usize, u64>,
     /// The step that has laid each layer of the network.
     layers: BTreeMap<usize, usize>,
+    /// The index in the history of each ring, by its digest.
+    rings: BTreeMap<u128, usize>,
+    next_snapshot: Instant,
     is_audited: bool,
+}
+
+/// The rules that have allowed the impact of a run, and what none of them allows.
+#[doc(hidden)]
+#[derive(Debug, Serialize)]
+pub struct Judgement {
+    rules: BTreeMap<Rule, u64>,
+    warnings: Vec<Violation>,
+}
+
+impl Judgement {
+    pub fn lines(&self) -> impl Iterator<Item = String> {
+        let rules = self.rules.iter().map(|(rule, count)| rule.describe_uses(*count));
+        rules.chain(self.warnings.iter().map(|warning| format!("warning: {warning}")))
+    }
 }
 
 impl HistoryWriter {
@@ -77,6 +99,14 @@ impl World {
         self.history().as_ref().map(Impact::of)
     }
 
+    /// What the rules and properties of `plan 2` say of a run on whole nodes. It does not change the verdict.
+    #[doc(hidden)]
+    pub fn judgement(&self) -> Option<Judgement> {
+        let mut history = self.history().filter(|history| !history.snapshots.is_empty())?;
+        let findings = checks::check(&mut history, Settings::of_version_1(self.plan.world.preset, self.copies()));
+        Some(Judgement { rules: findings.rules, warnings: findings.violations })
+    }
+
     pub(crate) fn history(&self) -> Option<History> {
         let writer = self.history.as_ref()?;
         let zone_of = |host| (self.plan.world.zones > 1).then(|| self.network.zone(host).to_string());
@@ -87,6 +117,9 @@ impl World {
         for (number, version) in &writer.versions {
             let read = &mut history.operations[*number];
             read.found = writer.puts.get(&(read.key, *version)).map(|put| Found::Writes(vec![*put]));
+        }
+        for snapshot in &mut history.snapshots {
+            snapshot.nodes.resize_with(self.hosts.len(), NodeState::default);
         }
         anomalies::mark(&mut history);
         // No caller waits for these any more.
@@ -125,12 +158,14 @@ impl World {
         let Some(writer) = &mut self.history else { return };
         let number = writer.add(Operation::new(caller, key, verb, now..now));
         writer.in_flight.insert(id, number);
+        self.write_gap(number);
     }
 
     pub(crate) fn write_result(&mut self, operation: u64, result: OperationResult) {
         let Some(writer) = &mut self.history else { return };
         if let Some(number) = writer.end(Id::OnValue(operation), self.now) {
             writer.set_result(number, result);
+            self.write_gap(number);
         }
     }
 
@@ -143,35 +178,6 @@ impl World {
         let Some(writer) = &mut self.history else { return };
         if let Some(number) = writer.end(Id::Call(call), self.now) {
             writer.history.operations[number].outcome = outcome;
-        }
-    }
-
-    fn state_of(&self, host: &Host) -> NodeState {
-        let Some(whole) = &host.whole else { return NodeState { process: Process::Crashed, ..NodeState::default() } };
-        let is_present = |other: &&Host| whole.view.member(other.id).is_some_and(|member| member.state.is_present());
-        NodeState {
-            process: if host.is_stalled() { Process::Paused } else { Process::Running },
-            is_ready: whole.node().is_ready(),
-            present: self.hosts.iter().filter(is_present).map(|other| other.index).collect(),
-            ..NodeState::default()
-        }
-    }
-
-    /// Notes whether the stores are settled, and what they hold once they have been so for a while.
-    pub(crate) fn write_snapshot(&mut self) {
-        let Some(writer) = &self.history else { return };
-        let at = self.elapsed();
-        let settled_since = writer.history.snapshots.last().filter(|last| last.is_settled).map(|last| last.at);
-        let is_settled = self.keepers_agree() && (settled_since.is_some() || self.keepers_rest());
-        let is_due = is_settled && settled_since.is_some_and(|since| since + anomalies::SETTLED_AFTER < at);
-        let nodes = self.hosts.iter().map(|host| self.state_of(host)).collect();
-        let held = if is_due && !writer.is_audited { self.held_values() } else { Vec::new() };
-        let Some(writer) = &mut self.history else { return };
-        writer.is_audited = is_due;
-        writer.history.add_snapshot(Snapshot { at, is_settled, nodes, ..Snapshot::default() });
-        for (key, result) in held.into_iter().enumerate() {
-            let number = writer.add(Operation { is_probe: true, ..Operation::new(0, Some(key), Verb::Read, at..at) });
-            writer.set_result(number, result);
         }
     }
 }

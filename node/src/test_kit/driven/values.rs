@@ -108,3 +108,9 @@ pub fn is_at_rest(node: &Swimring) -> bool {
 pub fn lost_writes(node: &Swimring) -> u64 {
     node.values.store().map_or(0, |store| store.lost_writes())
 }
+
+/// Whether a node reports a gap: for this key, or for any.
+pub fn has_gap(node: &Swimring, key: Option<&Key>) -> bool {
+    let hash = key.map(|key| node.hash(key.name.as_bytes()));
+    node.values.store().is_some_and(|store| !store.awaited_members(hash).is_empty())
+}

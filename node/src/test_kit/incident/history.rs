@@ -109,7 +109,6 @@ pub struct Snapshot {
     pub at: Duration,
     /// Whether no fault lasts, the running nodes are ready and agree, and no values move.
     pub is_settled: bool,
-    /// Plans of version 1 record only the process, its readiness and its members.
     pub nodes: Vec<NodeState>,
     /// See [`History::reported_lost_writes`].
     pub reported_lost_writes: u64,

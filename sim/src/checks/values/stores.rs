@@ -49,7 +49,8 @@ impl World {
     }
 
     pub(crate) fn reported_lost_writes(&self) -> u64 {
-        self.keepers().map(|(_, whole)| lost_writes(whole.node())).sum()
+        let running = self.hosts.iter().filter_map(|host| host.whole.as_ref());
+        self.values.lost_writes_of_ended + running.map(|whole| lost_writes(whole.node())).sum::<u64>()
     }
 
     pub(crate) fn history_keys(&self) -> Vec<Key> {
@@ -94,9 +95,8 @@ impl World {
 
     /// A process is about to end, and with it what only this process has.
     pub(crate) fn lose_values(&mut self, index: usize) {
-        if self.hosts[index].whole.is_none() {
-            return;
-        }
+        let Some(whole) = &self.hosts[index].whole else { return };
+        self.values.lost_writes_of_ended += lost_writes(whole.node());
         let own = self.values.in_flight.iter().filter(|(_, operation)| operation.caller == index);
         for id in own.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.on_answer(id, OperationResult::Unknown);

@@ -15,6 +15,10 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) -> Vec<(us
             findings.pass(Property::Serves);
             continue;
         }
+        // The run has ended while this one was in flight.
+        if operation.outcome == Outcome::Unknown && operation.is_probe && operation.time.is_empty() {
+            continue;
+        }
         let rule = rule_for(run, &changes, operation);
         findings.classify(Property::Serves, operation.time.start, rule, || {
             format!("{} has failed between ready nodes, after the time of detection", run.history.describe(number))
@@ -38,11 +42,14 @@ fn fault_changes(run: &Circumstances<'_>) -> Vec<Duration> {
 }
 
 fn rule_for(run: &Circumstances<'_>, changes: &[Duration], operation: &Operation) -> Option<Rule> {
-    let key = operation.key?;
+    // A plain call may be for any member.
+    let holders = |caller: &NodeState| match operation.key {
+        Some(key) => run.holders(caller, key).to_vec(),
+        None => caller.present.iter().copied().collect(),
+    };
     let follows_change = |within| changes.iter().any(|at| overlap(&(*at..*at + within), &operation.time));
     let at_some_time = |holds: fn(&Snapshot, usize, &[usize]) -> bool| {
-        let holds =
-            |snapshot: &Snapshot| holds(snapshot, operation.node, run.holders(&snapshot.nodes[operation.node], key));
+        let holds = |snapshot: &Snapshot| holds(snapshot, operation.node, &holders(&snapshot.nodes[operation.node]));
         run.around(&operation.time).iter().any(holds)
     };
     let is_alone =
