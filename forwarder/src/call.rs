@@ -196,7 +196,12 @@ impl<B> Call<B> {
     /// Waits until a member owns keys. This node may still be joining its cluster.
     fn await_owner(&mut self, now: Instant) {
         let until = now + self.rng.span(self.config.pause_max / 2, self.config.pause_max);
-        if until < self.spec.deadline { self.state = State::Pausing(until) } else { self.give_up(Why::NoOwner) }
+        // A timer that fired after the deadline would hide the reason.
+        if until + self.config.pause_max / 4 < self.spec.deadline {
+            self.state = State::Pausing(until)
+        } else {
+            self.give_up(Why::NoOwner)
+        }
     }
 
     fn start_attempt(&mut self, to: Instance, hop: u8) {

@@ -170,14 +170,18 @@ fn a_download_outlasts_the_move_of_its_key() {
 fn a_request_takes_one_round_trip_unless_it_must_not_run_twice_and_its_owner_has_been_silent() {
     crate::seeds([0]).run(async |sim| {
         const ONE_WAY: Duration = Duration::from_millis(20);
+        // From the start, because QUIC takes a sudden rise for loss, and slows down.
+        sim.latency(ONE_WAY..ONE_WAY);
         let cluster = Cluster::start(&sim, 2).await;
-        sim.latency(ONE_WAY..ONE_WAY + Duration::from_millis(1));
         let path = format!("/name/{}", key_of(&sim, 1));
         let round_trips = async |method| {
             let began = sim.elapsed();
             cluster.ask(0, method, &path).await.text();
             (sim.elapsed() - began).as_millis() / (2 * ONE_WAY).as_millis()
         };
+        // A new connection exchanges its limits first.
+        round_trips("GET").await;
+        sleep(SECOND).await;
         round_trips("GET").await;
         assert_eq!(round_trips("POST").await, 1);
         sleep(SECOND).await;

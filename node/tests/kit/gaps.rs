@@ -224,6 +224,9 @@ fn a_list_that_one_side_deletes_and_another_begins_anew_does_not_return_from_a_t
         sim.latency_from(2, 0, Duration::from_millis(50)..Duration::from_millis(60));
         sim.latency_from(2, 1, Duration::from_millis(50)..Duration::from_millis(60));
         heal(&sim).await;
+        for to in [0, 1] {
+            sim.latency_from(2, to, Duration::from_millis(1)..Duration::from_millis(3));
+        }
         let lengths = run_on_all(&nodes[2], &["LLEN", "KEY"]).await;
         assert!(!lengths.contains(&Reply::Integer(2)), "an old list has returned: {lengths:?}");
     });

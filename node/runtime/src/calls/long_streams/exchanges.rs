@@ -82,6 +82,10 @@ impl Calls {
         key: &[u8],
         may_run_twice: bool,
     ) -> Result<Opened, NotOpened> {
+        // The owners in its view may be on the other side.
+        if !self.has_majority() {
+            return Err(NotOpened::Failed(Why::NoOwner));
+        }
         let to = self.owner_for_exchange(service, key)?;
         let link = self.links.to(to);
         let permits = take_permits(&self.long_streams.permits.opened, Some(&link.long_streams.opened));
