@@ -348,7 +348,7 @@ impl Start {
 
     /// The outages that the witnesses have saved. The files of 0.1.2 do not say which member had which keys.
     fn saved_outages(&self, round: &Round<'_>, lacking: &BTreeMap<NodeId, String>) -> Vec<OutageReport> {
-        if round.latest().is_some_and(|saved| saved.facts.losses.is_some()) {
+        if round.latest().is_some_and(|saved| saved.facts.losses.is_some() || round.has_better_witness_than(saved)) {
             let witnesses = round.witnesses().filter(|saved| !round.has_better_witness_than(saved));
             let losses = witnesses.filter_map(|saved| saved.facts.losses.as_ref());
             return losses.flat_map(|losses| &losses.outages).cloned().collect();
