@@ -57,6 +57,9 @@ pub(super) async fn serve(State(overviews): State<Overviews>, Query(After { afte
     let mut entries = overviews.node.host.entries(after.saturating_sub(NOTICED_WITHIN_MS)).await;
     entries.sort_by_key(|(_, entry)| entry.at_ms);
     let next = entries.last().map_or(after, |(_, entry)| entry.at_ms.max(after));
+    for (_, entry) in entries.iter_mut().filter(|(_, entry)| entry.event == "join_succeeded") {
+        entry.event = "joined".into();
+    }
     entries.retain(|(_, entry)| entry.is_problem || !HARMLESS.contains(&&*entry.event));
     drop_repeated(&mut entries);
     entries.retain(|(_, entry)| entry.at_ms > after);
@@ -100,7 +103,6 @@ const ABOUT_MEMBERS: [&str; 5] = ["joined", "ready", "draining", "left", "down"]
 
 fn event_of(node: String, entry: Entry) -> ClusterEvent {
     let Entry { at_ms, event, about, text, .. } = entry;
-    let event = if event == "join_succeeded" { "joined".into() } else { event };
     let is_about_members = ABOUT_MEMBERS.contains(&&*event);
     let kind = if is_about_members { event } else { "problem".into() };
     let about = about.or_else(|| is_about_members.then(|| node.clone()));
