@@ -125,6 +125,14 @@ groups:
           summary: "{{ $labels.instance }}: acknowledged writes were lost when the values of two nodes were merged."
           runbook: "Run `swimring status`, and read the log of this node. Look for a partition before that time with `swimring events`."
 
+      - alert: SwimringMemberImpaired
+        expr: max by (job) (swimring_impaired_members) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A member of {{ $labels.job }} has a stuck runtime or a blocked port for calls."
+          runbook: "Run `swimring status` at a healthy member: it names the member and the cause."
+
       # Only nodes with the majority rule have this gauge.
       - alert: SwimringNoMajority
         expr: swimring_has_majority == 0

@@ -229,6 +229,17 @@ tests:
           - { labels: '{alertname="SwimringValuesLost", instance="a"}', value: 1 }
       - { expr: 'ALERTS', eval_time: 140m }
 
+  - name: a member that serves nothing
+    interval: 1m
+    input_series:
+      - { series: 'swimring_impaired_members{job="swimring", instance="a"}', values: "0x5 1x5" }
+    promql_expr_test:
+      - { expr: 'ALERTS', eval_time: 5m }
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 9m
+        exp_samples:
+          - { labels: '{alertname="SwimringMemberImpaired"}', value: 1 }
+
   - name: writes that lose in a merge
     interval: 1m
     input_series:

@@ -27,6 +27,8 @@ impl Formats {
     pub const EFFECTS: Self = Self(32);
     /// Exchanges: the node accepts them for its routers, and reads the context of a request that comes on a long stream.
     pub const EXCHANGES: Self = Self(64);
+    /// Ejection: the node is a witness for others, and treats an ejected member as if it had crashed.
+    pub const EJECTION: Self = Self(128);
     /// All formats that this release understands.
     pub const OWN: Self = Self(
         Self::RELAYED_PACKETS.0
@@ -35,7 +37,8 @@ impl Formats {
             | Self::COLLECTIONS.0
             | Self::MAJORITY.0
             | Self::EFFECTS.0
-            | Self::EXCHANGES.0,
+            | Self::EXCHANGES.0
+            | Self::EJECTION.0,
     );
 
     /// Whether all formats in `others` are among these.

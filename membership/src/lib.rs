@@ -35,6 +35,7 @@ mod config;
 mod event;
 mod formats;
 mod id;
+mod impairment;
 mod members;
 mod membership;
 mod offers;
@@ -54,8 +55,9 @@ pub use config::{Config, InvalidConfig, Preset, Settings};
 pub use event::{Event, Stats};
 pub use formats::Formats;
 pub use id::{Incarnation, Instance, InvalidName, NAME_BYTES_MAX, Name, NodeId, Peer};
+pub use impairment::{Fault, Impairment};
 pub use members::Members;
-pub use membership::{Delivery, Destination, Loss, Membership, Observers, Start, Transmit, observers};
+pub use membership::{Delivery, Destination, Founding, Loss, Membership, Observers, Start, Transmit, observers};
 pub use offers::{OfferId, Offers, SERVICES_MAX, SHARDS_MAX, WORK_MAX, WorkOffer};
 pub use record::{
     InvalidProfile, Phase, Profile, RECORD_BYTES_MAX, Reader, Record, TAG_KEY_BYTES_MAX, TAG_VALUE_BYTES_MAX, TAGS_MAX,

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, Malformed};
 use crate::offers::OFFERS_BYTES_MAX;
-use crate::{Formats, Incarnation, Name, NodeId, Offers, Peer};
+use crate::{Formats, Impairment, Incarnation, Name, NodeId, Offers, Peer};
 
 /// The most tags of a node.
 pub const TAGS_MAX: usize = 16;
@@ -148,6 +148,7 @@ struct Inner {
     profile: Profile,
     formats: Formats,
     offers: Offers,
+    impairment: Option<Impairment>,
     bytes: Vec<u8>,
     hash: u128,
 }
@@ -177,7 +178,7 @@ impl Record {
         phase: Phase,
         process_id: u64,
     ) -> Self {
-        Self::mint_with_offers(cluster, profile, &Offers::default(), incarnation, phase, process_id)
+        Self::mint_with_offers(cluster, profile, &Offers::default(), None, incarnation, phase, process_id)
     }
 
     /// Mints a record. Only the subject may do so.
@@ -185,6 +186,7 @@ impl Record {
         cluster: &Name,
         profile: &Profile,
         offers: &Offers,
+        impairment: Option<Impairment>,
         incarnation: Incarnation,
         phase: Phase,
         process_id: u64,
@@ -204,7 +206,9 @@ impl Record {
         let mut bytes = Vec::new();
         codec::encode(&body, &mut bytes);
         codec::encode(&Formats::OWN, &mut bytes);
-        if *offers != Offers::default() {
+        if impairment.is_some() {
+            codec::encode(&(offers, impairment), &mut bytes);
+        } else if *offers != Offers::default() {
             codec::encode(offers, &mut bytes);
         }
         assert!(bytes.len() <= RECORD_BYTES_MAX, "a valid profile fits a record");
@@ -220,6 +224,9 @@ impl Record {
         let formats = codec::decode_appended(&mut appended);
         let offers: Offers = codec::decode_appended(&mut appended);
         let offers = if offers.is_valid() { offers } else { Offers::default() };
+        let impairment: Option<Impairment> = codec::decode_appended(&mut appended);
+        // The ring follows the phase alone, as in earlier releases.
+        let impairment = impairment.filter(|impairment| !impairment.is_ejected || body.phase != Phase::Ready);
         let name = Name::new(&body.name).map_err(|_| Malformed::OutOfRange("name"))?;
         if body.incarnation.boot == 0 {
             return Err(Malformed::OutOfRange("boot"));
@@ -241,6 +248,7 @@ impl Record {
             profile,
             formats,
             offers,
+            impairment,
             hash: hash(&bytes),
             bytes,
         })))
@@ -285,6 +293,16 @@ impl Record {
     /// The subject's services and work.
     pub fn offers(&self) -> &Offers {
         &self.0.offers
+    }
+
+    /// Why the subject serves no calls, if it has found that out.
+    pub fn impairment(&self) -> Option<Impairment> {
+        self.0.impairment
+    }
+
+    /// Whether the subject has given up its keys, values and shards for an [impairment](Self::impairment).
+    pub fn is_ejected(&self) -> bool {
+        self.0.impairment.is_some_and(|impairment| impairment.is_ejected)
     }
 
     /// The subject's share of the services and the work that it offers, relative to other members.

@@ -54,6 +54,16 @@ impl Member {
         self.state.is_present() && self.record.phase() == Phase::Ready && self.record.profile().weight > 0
     }
 
+    /// Whether the member is present and not [ejected](Record::is_ejected), so that others may wait for its answers.
+    pub fn is_in_service(&self) -> bool {
+        self.state.is_present() && !self.record.is_ejected()
+    }
+
+    /// Whether the member is neither suspected nor impaired.
+    pub fn is_healthy(&self) -> bool {
+        self.state == State::Alive && self.record.impairment().is_none()
+    }
+
     /// The weight and zone of an owner, or `None` if the member owns no keys.
     fn ownership(&self) -> Option<Ownership<'_>> {
         let profile = self.record.profile();

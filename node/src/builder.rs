@@ -322,6 +322,15 @@ impl Builder {
         self
     }
 
+    /// How many members the cluster should have. Default: unknown.
+    ///
+    /// New nodes that reach only each other wait 30 s for their silent seeds, which may be a cluster. They begin at once
+    /// if they are more than half of this number, and the silent seeds are fewer than half of it.
+    pub fn expected_members(mut self, members: usize) -> Self {
+        self.host.expected = members;
+        self
+    }
+
     /// The source of sockets, time, randomness, files and threads. Default: the operating system. Tests can replace it.
     pub fn system(mut self, system: Arc<dyn System>) -> Self {
         self.host.system = system;

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use super::{Delivery, Membership, Outgoing, Timer};
 use crate::token_bucket::TokenBucket;
-use crate::{Backoff, Formats, Instant, NodeId, Peer, Rng, State};
+use crate::{Backoff, Formats, Instant, Member, NodeId, Peer, Rng};
 
 /// How long a search waits for an answer before it asks more members.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(300);
@@ -164,8 +164,8 @@ impl Membership {
             self.detours.rng.shuffle(group);
         }
         let is_eligible = |helper: &NodeId| {
-            let is_alive = self.roster.get(*helper).is_some_and(|member| member.state == State::Alive);
-            ![id, self.me.id].contains(helper) && !asked.contains(helper) && is_alive && self.takes_detours(*helper)
+            let is_healthy = self.roster.get(*helper).is_some_and(Member::is_healthy);
+            ![id, self.me.id].contains(helper) && !asked.contains(helper) && is_healthy && self.takes_detours(*helper)
         };
         groups[0].retain(is_eligible);
         let count = if groups[0].is_empty() { asked.len() * 2 + ASKED_FIRST } else { ASKED_FIRST.min(groups[0].len()) };
@@ -189,7 +189,8 @@ impl Membership {
 
     /// Notes that `id` has not answered this node, but has answered `through`.
     pub(super) fn take_detour(&mut self, now: Instant, id: NodeId, through: NodeId) {
-        if !self.takes_detours(id) || !self.takes_detours(through) {
+        let is_impaired = self.roster.get(through).is_some_and(|member| member.record.impairment().is_some());
+        if !self.takes_detours(id) || !self.takes_detours(through) || is_impaired {
             return;
         }
         let held = self.detours.found.get(&id);

@@ -14,7 +14,7 @@ use crate::record::InvalidProfile;
 use crate::rumours::{Rumours, record_update};
 use crate::token_bucket::TokenBucket;
 use crate::wire::{Belief, Message, Update};
-use crate::{Incarnation, Instant, Name, NodeId, Offers, Peer, Phase, Profile, Record, State};
+use crate::{Impairment, Incarnation, Instant, Name, NodeId, Offers, Peer, Phase, Profile, Record, State};
 
 /// How many members get a goodbye on a stream. The others get a datagram, and the rumour in any case.
 const GOODBYE_STREAMS: usize = 16;
@@ -34,6 +34,7 @@ pub(super) struct LocalNode {
     pub(super) cluster: Name,
     pub(super) profile: Profile,
     offers: Offers,
+    impairment: Option<Impairment>,
     pub(super) incarnation: Incarnation,
     pub(super) phase: Phase,
     pub(super) process_id: u64,
@@ -59,6 +60,7 @@ impl LocalNode {
             cluster: start.cluster,
             profile: start.profile,
             offers: Offers::default(),
+            impairment: None,
             incarnation,
             phase: Phase::Joining,
             process_id: start.process_id,
@@ -73,8 +75,8 @@ impl LocalNode {
     }
 
     fn mint(&self) -> Record {
-        let Self { cluster, profile, offers, incarnation, phase, process_id, .. } = self;
-        Record::mint_with_offers(cluster, profile, offers, *incarnation, *phase, *process_id)
+        let Self { cluster, profile, offers, impairment, incarnation, phase, process_id, .. } = self;
+        Record::mint_with_offers(cluster, profile, offers, *impairment, *incarnation, *phase, *process_id)
     }
 
     fn belief(&self) -> (State, Incarnation) {
@@ -85,8 +87,14 @@ impl LocalNode {
 impl Membership {
     /// Publishes the phase, which decides whether this node owns keys.
     pub fn set_phase(&mut self, now: Instant, phase: Phase) {
-        if self.me.phase != phase && !self.me.stopped {
+        self.set_phase_and_impairment(now, phase, self.me.impairment);
+    }
+
+    /// Publishes both in one record. An ejection counts only in another phase than [`Phase::Ready`].
+    pub fn set_phase_and_impairment(&mut self, now: Instant, phase: Phase, impairment: Option<Impairment>) {
+        if (self.me.phase != phase || self.me.impairment != impairment) && !self.me.stopped {
             self.me.phase = phase;
+            self.me.impairment = impairment;
             self.restate(now);
             self.tell_neighbours(now);
         }

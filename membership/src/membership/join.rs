@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
+use super::founding::Founder;
 use super::purpose::Purpose;
 use super::{Destination, Membership, Outgoing, Timer};
 use crate::codec::{Blob, Malformed};
@@ -31,6 +32,7 @@ const SEED_ATTEMPTS_FIRST: u32 = 2;
 pub(super) struct Joiner {
     pub(super) seeds: Vec<SocketAddr>,
     pub(super) joined: bool,
+    pub(super) founder: Founder,
     attempts: u32,
     turn: usize,
     /// When a connection to a seed was made on which it has not answered yet.
@@ -75,6 +77,7 @@ impl Joiner {
         Self {
             seeds: Vec::new(),
             joined: false,
+            founder: Founder::default(),
             attempts: 0,
             turn: 0,
             connected_at: BTreeMap::new(),
@@ -102,7 +105,7 @@ impl Joiner {
 
     /// Whether this node may form a cluster with other joiners. It first gives seeds that are in a cluster enough time
     /// to answer.
-    fn may_settle_for_joiners(&self, now: Instant, config: &Config) -> bool {
+    pub(super) fn may_settle_for_joiners(&self, now: Instant, config: &Config) -> bool {
         // Opening a connection can take as long as the first attempts.
         self.attempts > SEED_ATTEMPTS_FIRST
             && self.connected_at.values().all(|connected_at| now.since(*connected_at) > config.join_retry)
@@ -287,9 +290,7 @@ impl Membership {
         }
         self.admit_and_spread(now, record);
         let settled = self.joiner.joined;
-        if self.joiner.may_settle_for_joiners(now, &self.config) {
-            self.on_joined(now);
-        }
+        self.found_if_due(now);
         let others = self.roster.iter().map(|(id, _)| id).filter(|id| *id != from.id);
         let rows: Vec<RowBody> = others.filter_map(|id| self.row(id)).collect();
         let list = self.roster.version();
@@ -354,8 +355,10 @@ impl Membership {
         if whole {
             self.joiner.connected_at.remove(&from);
         }
-        if whole && (settled || self.joiner.may_settle_for_joiners(now, &self.config)) {
+        if whole && settled {
             self.on_joined(now);
+        } else if whole {
+            self.found_if_due(now);
         }
     }
 

@@ -18,7 +18,7 @@ const JOINER_PATIENCE_MAX: Duration = Duration::from_secs(8);
 /// Whether this node, once it owns keys, has taken arcs from most members. Its store then needs connections to all of them.
 pub fn takes_keys_from_most(view: &View) -> bool {
     let has_weight = view.member(view.me().node).is_some_and(|me| me.record.profile().weight > 0);
-    let members = view.members().filter(|member| member.state.is_present()).count();
+    let members = view.members().filter(|member| member.is_in_service()).count();
     let own_arcs = (1 << view.placement().arcs_log2) / members.max(1);
     has_weight && own_arcs >= members
 }
@@ -33,7 +33,7 @@ pub struct PendingChanges {
 impl PendingChanges {
     /// Counts them.
     pub fn of(view: &View) -> Self {
-        let present = || view.members().filter(|member| member.state.is_present());
+        let present = || view.members().filter(|member| member.is_in_service());
         Self {
             joining: present().filter(|member| member.record.phase() == Phase::Joining).count(),
             suspected: present().filter(|member| member.state == State::Suspect).count(),

@@ -13,16 +13,22 @@ use swimring_membership::{
     State, Timers, Transmit,
 };
 
-use super::hello::{Class, Hello, Refusal};
-use super::majority::{self, Majority};
-use super::peers::{Command, ConnId, DialId, Goodbye, Peers, PeersConfig, PeersEvent, Route, Target};
-use super::reach::{Reach, ReachEvent, ReachMessage};
+use crate::ejection::{self, Ejection};
+use crate::hello::{Class, Hello, Refusal};
+use crate::majority::{self, Majority};
+use crate::peers::{Command, ConnId, DialId, Goodbye, Peers, PeersConfig, PeersEvent, Route, Target};
+use crate::reach::{Reach, ReachEvent, ReachMessage};
 
+mod ejecting;
 mod reaching;
 mod voting;
 
 /// Most messages that wait for one dial. Further ones count as unsent, so membership sends their rumours again.
 const WAITING_PER_DIAL_MAX: usize = 16;
+/// Longer messages have lists of voters, and travel on a stream. Membership allows no lower limit for datagrams.
+const DATAGRAM_BYTES_MAX: usize = 512;
+/// How long a link has to count as broken before its connection is closed.
+const SILENT_CLOSED_AFTER: Duration = Duration::from_secs(10);
 /// How often unused connections are looked for, in clusters that are too large for a full mesh.
 const UNUSED_CHECK_EVERY: Duration = Duration::from_secs(5);
 /// How long a connection to a member that is no neighbour must be unused before it is closed.
@@ -46,6 +52,7 @@ pub struct Control {
     /// When to look for unused connections next; `None` in a full mesh.
     next_unused_check: Option<Instant>,
     reach: Reach,
+    ejection: Ejection,
     /// Whether the application wants this node to own keys.
     takes_keys: bool,
     /// Whether the driver still builds the ring in which this node owns keys.
@@ -117,6 +124,7 @@ impl Control {
             neighbours_version: 0,
             next_unused_check: None,
             reach: Reach::new(now),
+            ejection: Ejection::default(),
             takes_keys: true,
             lacks_ring: false,
             waits_for_dials: false,
@@ -206,6 +214,8 @@ impl Control {
             message.map(|message| self.on_reach_message(now, peer, message))
         } else if let Some(message) = majority::Message::decode(bytes) {
             message.map(|message| self.on_majority_message(now, peer, message))
+        } else if let Some(message) = ejection::Message::decode(bytes) {
+            message.map(|message| self.ejection.handle_message(now, &self.membership, peer.id, message))
         } else {
             self.membership.handle_message(now, peer, bytes)
         };
@@ -251,6 +261,8 @@ impl Control {
         self.membership.handle_timeout(now);
         self.peers.handle_timeout(now);
         self.majority.handle_timeout(now, &self.membership);
+        self.ejection.handle_timeout(now, &self.membership);
+        self.replace_silent_connections(now);
         while let Some((_, peer)) = self.to_dial.pop_due(now) {
             self.ensure_connected(now, peer);
         }
@@ -270,6 +282,7 @@ impl Control {
             self.to_dial.next(),
             self.next_unused_check,
             self.reach.poll_timeout(),
+            self.ejection.poll_timeout(),
             self.majority_due,
         ];
         timeouts.into_iter().flatten().min()
@@ -346,6 +359,7 @@ impl Control {
     /// Passes events between membership, connections and reachability until no new ones follow.
     fn process_events(&mut self, now: Instant) {
         self.follow_majority(now);
+        self.follow_ejection(now);
         while let Some(event) = self.membership.poll_event() {
             if let Event::Changed { id, before, state, .. } = event {
                 let was_present = before.is_some_and(|(state, _)| state.is_present());
@@ -447,6 +461,35 @@ impl Control {
         }
     }
 
+    /// Sends a message that may be lost, because it is repeated.
+    fn send_repeated(&mut self, now: Instant, to: NodeId, bytes: Vec<u8>) {
+        let Some(peer) = self.membership.roster().present(to).map(|member| member.record.peer()) else { return };
+        let delivery = if bytes.len() <= DATAGRAM_BYTES_MAX { Delivery::Datagram } else { Delivery::Stream };
+        let target = Target::Peer(peer, peer.address);
+        match self.peers.route(now, target) {
+            Route::Connected(conn) => {
+                self.peers.note_use(now, conn);
+                self.ready.push_back((conn, delivery, bytes));
+            }
+            Route::Dialling => {
+                let waiting = self.waiting.entry(target).or_default();
+                // It leaves room for the messages of membership.
+                if waiting.len() < WAITING_PER_DIAL_MAX / 4 {
+                    waiting.push((delivery, bytes));
+                }
+            }
+            Route::Unreachable | Route::Refused => {}
+        }
+    }
+
+    /// Closes the connections to members that have long answered only through others. QUIC doubles the time between its
+    /// retransmissions, so these would stay silent for minutes after the link is repaired. A new dial succeeds at once.
+    fn replace_silent_connections(&mut self, now: Instant) {
+        for peer in self.membership.cut_off(now - SILENT_CLOSED_AFTER) {
+            self.peers.give_up_older(peer, now - SILENT_CLOSED_AFTER);
+        }
+    }
+
     fn on_peers_event(&mut self, now: Instant, event: &PeersEvent) {
         match event {
             PeersEvent::Up { peer, dialled: Some(Target::Peer(target, _)), .. } if peer == target => {
@@ -459,6 +502,9 @@ impl Control {
             PeersEvent::Up { peer, conn, dialled } => {
                 self.to_dial.cancel(*peer);
                 self.membership.handle_connected(now, *peer);
+                if let Some(Target::Seed(address)) = dialled {
+                    self.membership.note_seed(*address, peer.id);
+                }
                 let own = Target::Peer(*peer, peer.address);
                 for target in [Some(own), *dialled].into_iter().flatten() {
                     for (delivery, bytes) in self.waiting.remove(&target).unwrap_or_default() {
@@ -472,6 +518,7 @@ impl Control {
             }
             PeersEvent::Oneself { address } => {
                 self.waiting.remove(&Target::Seed(*address));
+                self.membership.note_seed(*address, self.me);
             }
         }
     }

@@ -12,7 +12,9 @@ use crate::report::DataCounts;
 
 mod applications;
 mod certificates;
+mod deaths;
 mod effects;
+mod impairments;
 mod limits;
 mod load;
 mod losses;
@@ -71,6 +73,7 @@ impl Survey {
         let mut found = Vec::from_iter(self.lack_of_majority());
         found.extend(self.awaited_nodes());
         found.extend(self.deaths());
+        found.extend(self.impairments());
         found.extend(self.unsaved_values());
         found.extend(self.silence());
         found.extend(self.unhealthy_applications());
@@ -106,7 +109,7 @@ impl Survey {
     /// One sentence for the whole cluster.
     pub fn summary(&self, problems: &[Problem]) -> String {
         match problems.iter().find(|problem| problem.severity < Severity::Note) {
-            Some(dead) if dead.kind == "dead" => return format!("{}{}", dead.text, self.cost_of_deaths(problems)),
+            Some(dead) if dead.kind == "dead" => return self.headline_of_deaths(&dead.members),
             Some(worst) => return worst.text.clone(),
             None => {}
         }

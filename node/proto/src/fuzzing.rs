@@ -36,6 +36,7 @@ pub fn check_decoders(input: &[u8]) {
     }
     let buffer = &mut Vec::new();
     assert_round_trip::<detours::packet::Header>(input, buffer);
+    assert_round_trip::<crate::ejection::Message>(input, buffer);
     assert_round_trip::<work::Question>(input, buffer);
     assert_round_trip::<work::Answer>(input, buffer);
     assert_round_trip::<ProxiedCounts>(input, buffer);

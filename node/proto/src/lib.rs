@@ -22,6 +22,9 @@ pub mod detours;
 #[doc(hidden)]
 pub mod diagnosis;
 #[doc(hidden)]
+pub mod ejection;
+mod envelope;
+#[doc(hidden)]
 pub mod footprint;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -44,6 +47,8 @@ pub mod publishing;
 pub mod reach;
 #[doc(hidden)]
 pub mod report;
+#[doc(hidden)]
+pub mod response_times;
 #[doc(hidden)]
 pub mod shutdown;
 #[doc(hidden)]

@@ -84,6 +84,8 @@ pub struct Link<T, B> {
     called_since_compared: bool,
     /// When the clocks were last compared.
     compared: Instant,
+    /// See [`Link::take_answered`].
+    has_answered: bool,
     next_seq: u64,
     /// Whether a call or an answer goes next, if large frames of both kinds wait. Alternates.
     calls_first: bool,
@@ -111,6 +113,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             timebase: None,
             called_since_compared: false,
             compared: now,
+            has_answered: false,
             next_seq: now.as_nanos() / 1_000 + 1,
             calls_first: false,
             queued: Queues::default(),
@@ -188,6 +191,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
 
     fn update_timebase(&mut self, now: Instant, new: Timebase) {
         self.compared = now;
+        self.has_answered = true;
         if self.timebase.is_none_or(|held| new.error(now) <= held.error(now)) {
             self.timebase = Some(new);
         }
@@ -472,7 +476,10 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
 
     #[inline]
     fn on_frame<'a, P>(&mut self, now: Instant, on: ConnId, frame: Frame<'a>, body: P) -> Arrival<'a, T, P> {
-        let mut end = |seq: u64| self.pending.remove(&seq).map(|pending| pending.token);
+        let mut end = |seq: u64| {
+            self.has_answered = true;
+            self.pending.remove(&seq).map(|pending| pending.token)
+        };
         match frame {
             Frame::Call(header) => Arrival::Call(header, body),
             Frame::Ok { seq, fence } => end(seq).map_or(Arrival::Nothing, |token| Arrival::Ran(token, Ok(body), fence)),

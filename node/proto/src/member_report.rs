@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use swimring_membership::Impairment;
 
 use crate::report::Report;
 
@@ -22,7 +23,13 @@ pub struct MemberReport {
     pub asked: BTreeMap<String, Self>,
     /// The number of its release. For 0.1.2 and earlier, the node that asks fills it in.
     pub release: Option<String>,
-    /// The lost members that may have values which no present one has. Empty: its store has no gap.
+    /// Why it serves no calls. The node that asks takes this from the member's record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub impairment: Option<Impairment>,
+    /// The silent seeds for which it waits before it founds a cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub awaited_seeds: Vec<String>,
+    /// The lost members, and the addresses of silent seeds, that may have values which no present one has. Empty: its store has no gap.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gap_members: Vec<String>,
     /// `None`: no gap of its store has ended without its values in the last ten minutes.
@@ -174,7 +181,7 @@ pub struct LostValues {
     pub ago_s: u64,
 }
 
-/// The acknowledged writes that have lost in a merge since the process started.
+/// The keys that have lost acknowledged writes in a merge since the process started.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LostWrites {
     pub count: u64,

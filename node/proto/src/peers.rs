@@ -319,7 +319,7 @@ impl Peers {
         match self.end_dial(dial) {
             Some(Dial { target, began }) => {
                 if !self.may_have_met_outage(target) {
-                    self.window.note_success(now, now.since(began));
+                    self.window.note_success(now, target, now.since(began));
                 }
                 self.on_dialled(now, target, conn, hello);
             }
@@ -561,6 +561,13 @@ impl Peers {
             self.close_one(conn, Goodbye::Silent);
         }
         known
+    }
+
+    /// Closes the connection to a peer, unless it was opened after this time.
+    pub(crate) fn give_up_older(&mut self, peer: Peer, time: Instant) {
+        if let Some(conn) = self.connection(peer).filter(|conn| self.conns[conn].since <= time) {
+            self.close_one(conn, Goodbye::Silent);
+        }
     }
 
     fn close_one(&mut self, conn: ConnId, why: Goodbye) {

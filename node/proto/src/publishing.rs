@@ -26,6 +26,7 @@ pub struct Edition {
 struct Published {
     roster_version: u64,
     is_confirmed: bool,
+    is_ejected: bool,
     fence: u64,
 }
 
@@ -80,9 +81,12 @@ impl Publishing {
         let state = Published {
             roster_version: membership.roster().version(),
             is_confirmed: membership.is_confirmed(),
+            is_ejected: membership.record().is_ejected(),
             fence: membership.fence(),
         };
         let mut retaken = std::mem::take(&mut self.retaken);
+        // Other members take the keys of an ejected node without asking it.
+        retaken |= self.published.is_some_and(|published| published.is_ejected != state.is_ejected);
         if self.published == Some(state) && !retaken {
             return None;
         }

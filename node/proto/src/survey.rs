@@ -233,6 +233,7 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
             report: first.remove(&id).unwrap_or_default(),
             reached_by: BTreeMap::new(),
         };
+        seen.report.impairment = member.record.impairment();
         if seen.report.release.is_none() {
             seen.report.release = infer_release(&seen, member.record.formats()).map(Into::into);
         }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use swimring_forwarder::wire::Scope;
 use swimring_forwarder::{Ownership, Resolution};
-use swimring_membership::{Instance, Member, Members, Membership, NodeId, Peer, Phase, State};
+use swimring_membership::{Founding, Instance, Member, Members, Membership, NodeId, Peer, Phase, State};
 use swimring_ring::{KeyHash, Placement, Ring, RingMember};
 
 pub use self::rings::{Owners, Rings, ring_member};
@@ -28,6 +28,7 @@ pub struct View {
     confirmed: bool,
     /// Such a process knows only the members that it happened to meet, and sends them no calls.
     has_given_up_joining: bool,
+    founding: Founding,
     fence: u64,
     members: Members,
     owners: Arc<Owners>,
@@ -58,6 +59,7 @@ impl View {
             me: membership.record().instance(),
             confirmed: membership.is_confirmed(),
             has_given_up_joining: membership.has_given_up_joining(),
+            founding: membership.founding(),
             fence: membership.fence(),
             members: membership.roster().members().clone(),
             owners: same.unwrap_or_else(owners),
@@ -118,7 +120,7 @@ impl View {
     pub fn expected_members(&self) -> Vec<RingMember> {
         let will_own = |member: &&Member| {
             let record = &member.record;
-            member.state == State::Alive && record.phase() != Phase::Draining && record.profile().weight > 0
+            member.is_healthy() && record.phase() != Phase::Draining && record.profile().weight > 0
         };
         self.members().filter(will_own).map(ring_member).collect()
     }
@@ -159,7 +161,14 @@ impl View {
     pub fn fate(&self, before: &Self, process: Instance) -> Option<State> {
         let member = self.member(process.node)?;
         if member.record.instance() == process {
-            return (!member.state.is_present()).then_some(member.state);
+            // Only once, because an ejected process connects again to find out whether it works.
+            let is_newly_ejected =
+                member.record.is_ejected() && before.member(process.node).is_some_and(Member::is_in_service);
+            return if member.state.is_present() {
+                is_newly_ejected.then_some(State::Down)
+            } else {
+                Some(member.state)
+            };
         }
         // This node has not seen how it ended. It may have left gracefully.
         let was_member = before.member(process.node).is_some_and(|member| member.record.instance() == process);
@@ -189,6 +198,12 @@ impl View {
         }
         let is_joining = self.member(self.me.node).is_none_or(|own| own.record.phase() == Phase::Joining);
         !is_joining || !self.ring_members().is_empty()
+    }
+
+    /// What silent seeds mean for this node.
+    #[doc(hidden)]
+    pub fn founding(&self) -> &Founding {
+        &self.founding
     }
 
     /// How many arcs the ring has.

@@ -317,7 +317,7 @@ pub(crate) async fn ask(
     let attempt = || {
         CallOptions::new(service, "redis", body.clone(), ASK_TIMEOUT).at(member, Scope::Members).idempotent(idempotent)
     };
-    let is_present = || calls.view().member(member).is_some_and(|member| member.state.is_present());
+    let is_present = || calls.view().member(member).is_some_and(|member| member.is_in_service());
     // A member refuses while it joins or leaves.
     let is_retried = |response: &CallResponse| is_refused_for_now(response) && is_present();
     match calls.call_with_retries(retries, attempt, is_retried).await.outcome {

@@ -14,6 +14,7 @@ use quinn::Connection;
 use swimring_membership::{Delivery, Event, Instant, NodeId, Peer};
 use swimring_proto::control::{Control, ControlEvent};
 use swimring_proto::detours::Followed;
+use swimring_proto::ejection::Heartbeat;
 use swimring_proto::hello::{Class, Hello, HelloReply, Refusal};
 use swimring_proto::peers::{Command, ConnId, DialId, PeersEvent, Target};
 use swimring_proto::publishing::Publishing;
@@ -28,13 +29,14 @@ pub use self::name_lost::NameLost;
 pub(crate) use self::news::address_list;
 pub(crate) use self::requests::ControlRequest;
 use self::tasks::{accept, dial_task, receive, send_stream};
-use super::losses::Losses;
-use super::majority::MajorityState;
-use super::publisher::{self, Behind, Publication, Published};
-use super::state::State as StateDirectory;
+use self::watchdog::Watchdog;
 use crate::liveness_lease::{LivenessLease, renew_after};
 use crate::lock::Lock;
 use crate::log_event;
+use crate::losses::Losses;
+use crate::majority::MajorityState;
+use crate::publisher::{self, Behind, Publication, Published};
+use crate::state::State as StateDirectory;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
 use crate::transport::endpoint::{DialError, Established, Port, TransportKeys, close, close_code};
@@ -51,6 +53,7 @@ mod news;
 mod requests;
 mod tasks;
 mod voting;
+mod watchdog;
 
 /// Most inputs handled before the outputs are sent. A higher limit would delay replies.
 const BATCH_MAX: usize = 64;
@@ -87,6 +90,7 @@ pub(crate) enum Input {
     StreamDone(ConnId),
     /// A member does not answer calls.
     CallsUnanswered(NodeId),
+    Heartbeat(Heartbeat),
     /// A request of the application.
     ControlRequest(ControlRequest),
 }
@@ -123,10 +127,11 @@ pub(crate) struct GossipStart {
     pub(crate) majority: Option<Arc<MajorityState>>,
 }
 
-/// Starts the gossip thread. Without threads, it must be called within the runtime that starts the node.
+/// Starts the gossip thread. It must be called within the runtime of the data plane.
 pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
     let rings = Arc::new(Rings::default());
     let has_threads = start.system.has_threads();
+    let watchdog = Watchdog::of_current_runtime();
     let stand_in = start.system.gossip_runtime();
     let _within = stand_in.as_ref().map(tokio::runtime::Handle::enter);
     let membership = start.control.membership();
@@ -179,6 +184,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         relay: start.relay,
         majority: start.majority,
         followed: Followed::default(),
+        watchdog,
         warned: HashMap::new(),
         processes: HashMap::new(),
     };
@@ -220,7 +226,7 @@ struct Driver {
     cordoned: bool,
     /// The publisher thread has ended, so no view will be published any more.
     publisher_ended: bool,
-    /// This process was paused or has lost its majority, and the view that says so may not be published yet.
+    /// This process was paused, was ejected or has lost its majority, and the view that says so may not be published yet.
     is_view_outdated: bool,
     /// Events for the application, to be sent once the view contains them.
     unpublished_events: Vec<Event>,
@@ -230,6 +236,7 @@ struct Driver {
     relay: Arc<Relay>,
     majority: Option<Arc<MajorityState>>,
     followed: Followed,
+    watchdog: Watchdog,
     /// The failures that were logged, by target. Cleared regularly.
     warned: HashMap<Target, Vec<String>>,
     /// The process of each present member, so that the log can tell a restart from a process that has raised its boot.
@@ -246,6 +253,7 @@ impl Driver {
         // After a pause, missed ticks are skipped.
         observe.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.control.set_lacks_ring(self.clock.now(), true);
+        self.control.handle_heartbeat(self.clock.now(), Heartbeat::default());
         self.settle();
         loop {
             let deadline = self.control.poll_timeout().map_or(self.renew_at, |timeout| timeout.min(self.renew_at));
@@ -265,6 +273,7 @@ impl Driver {
                     true
                 }
                 _ = observe.tick() => {
+                    self.watch_runtime();
                     self.update_metrics(&mut reported);
                     true
                 }
@@ -294,6 +303,7 @@ impl Driver {
         if let Some(majority) = &self.majority {
             metrics::observe_majority(majority.has_lease(self.clock.now()));
         }
+        metrics::observe_impaired(membership.roster());
         metrics::observe_waiting(self.control.waiting().map(|(_, messages)| messages).sum());
         metrics::observe_connections(Class::Gossip, self.control.peers().len());
     }
@@ -342,6 +352,7 @@ impl Driver {
                 self.control.handle_closed(now, conn);
             }
             Input::CallsUnanswered(node) => self.control.command(now, |membership| membership.find_detour(now, node)),
+            Input::Heartbeat(heartbeat) => self.control.handle_heartbeat(now, heartbeat),
             Input::CallsDialled(peer, reached) => self.control.handle_calls_dial(now, peer, reached),
             Input::StreamDone(id) => {
                 if let Some(conn) = self.conns.get_mut(&id) {
@@ -413,6 +424,7 @@ impl Driver {
         self.follow_stored_votes(now);
         self.control.handle_timeout(now);
         let majority_for = self.follow_majority(now);
+        self.follow_ejection();
         // Published before anything is sent, so that this node's own calls already use what its peers are about to
         // learn.
         self.take_events();
@@ -433,7 +445,7 @@ impl Driver {
         let membership = self.control.membership();
         // Until the view after the pause is published, calls would use the old one.
         self.is_view_outdated &= self.behind.load(Ordering::Acquire) > 0;
-        let is_confirmed = membership.is_confirmed() && !self.is_view_outdated;
+        let is_confirmed = membership.is_confirmed() && !self.is_view_outdated && self.control.may_serve();
         let confirmed_for = is_confirmed.then(|| membership.stall_limit().min(majority_for));
         self.lease.renew(now, confirmed_for);
         self.renew_at = now + renew_after(confirmed_for);

@@ -334,15 +334,12 @@ fn show_json(body: &Bytes) {
 
 fn show_problems(overview: &Status, is_healthy: bool) {
     outln!("{}", coloured(&plain(&overview.summary), if is_healthy { GREEN } else { RED }));
-    // The summary of an unhealthy cluster is the text of its first problem.
-    let mut is_in_summary = !is_healthy;
     for alike in overview.problems.chunk_by(|one, next| one.kind == next.kind) {
         for problem in alike.iter().take(ALIKE_MAX) {
-            if !is_in_summary {
+            if problem.text != overview.summary {
                 let colour = if problem.severity == Severity::Note { DEFAULT_COLOUR } else { YELLOW };
                 outln!("{}", coloured(&plain(&problem.text), colour));
             }
-            is_in_summary = false;
             show_wrapped("  > ", &problem.advice);
         }
         if alike.len() > ALIKE_MAX {

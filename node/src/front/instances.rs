@@ -27,7 +27,7 @@ impl Instances {
         let view = node.view();
         let mut members = BTreeMap::new();
         let mut all = BTreeMap::new();
-        for member in view.members().filter(|member| member.state.is_present()) {
+        for member in view.members().filter(|member| member.is_in_service()) {
             let Some((_, health)) = member.record.profile().tags.iter().find(|(key, _)| key == TAG) else { continue };
             let process = member.record.instance();
             let status = MemberStatus {

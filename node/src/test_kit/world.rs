@@ -214,11 +214,12 @@ impl World {
             for request in requests {
                 self.carry_out(request, now);
             }
+            let first = self.shared.lock().first;
             for (number, node) in self.nodes.iter().enumerate() {
                 let Some(node) = node else { continue };
                 let Slot { is_paused, is_stuck, .. } = self.shared.lock().slots[number];
                 node.step(until, is_paused, is_stuck);
-                self.fail_after_panic(format_args!("n{number}"));
+                self.fail_after_panic(format_args!("n{}", first + number));
             }
             now = until;
             self.shared.lock().now = now;
@@ -271,7 +272,7 @@ impl World {
             return builder.discover(move || list_seeds(shared.clone()));
         }
         // A node with seeds waits for another one.
-        let seeds = if state.slots.len() == 1 { 0 } else { SEEDS };
+        let seeds = if state.slots.len() == 1 { 0 } else { SEEDS.min(state.slots.len()) };
         (0..seeds).map(seed_of).fold(builder, Builder::seed)
     }
 

@@ -130,7 +130,7 @@ fn the_first_line_after_a_crash_says_that_no_value_is_lost() {
         assert_eq!(a.put(&format!("k{key}"), "v"), 204);
     }
     c.kill();
-    wait_for_first_line(&a, &["c is dead", "no value was lost, and every value has its copies"]);
+    wait_for_first_line(&a, &["c is dead", "no value was lost"]);
 }
 
 #[test]
@@ -147,5 +147,9 @@ fn a_seed_that_is_left_alone_says_how_to_begin_anew() {
     // The advice is right.
     let new = addresses::<1>();
     let b = start(&testbed, "new", &seeds, &new[0]);
+    wait_for_first_line(&a, &["wait for silent seeds"]);
+    eventually("they go on with a gap", Duration::from_secs(50), || {
+        status(&a).0.contains("began without").then_some(())
+    });
     wait_for_agreement(&[&a, &b], 2);
 }

@@ -49,8 +49,8 @@ impl ValuesSetup {
         node.add_stream_service(watching::SERVICE, watching::service(store.clone()));
 
         self.loaded = store.read_files(Arc::clone(node.system()), node.name().to_string(), node.hasher()).await?;
-        if self.loaded.is_some() {
-            node.withhold_keys();
+        if let Some(loaded) = &self.loaded {
+            node.withhold_keys(loaded.has_files());
         }
         Ok(())
     }

@@ -239,17 +239,31 @@ impl KeyHistory<'_> {
         if let Some(Found::Count(count)) = self.operation(number).found { count } else { 0 }
     }
 
+    /// Whether all members that the caller of a write knew have ended before the cluster was settled again.
+    fn has_crashed_with_its_side(&self, write: usize) -> bool {
+        let write = self.operation(write);
+        let Some(episode) = self.episodes.iter().find(|episode| episode.contains(&write.time.end)) else {
+            return false;
+        };
+        let later = self.history.during(&(write.time.end + SNAPSHOT_DELAY..episode.end));
+        let ends = |member: &usize| later.iter().any(|now| !now.nodes[*member].process.exists());
+        later.first().is_some_and(|first| first.nodes[write.node].present.iter().all(ends))
+    }
+
     /// A number does not list its writes. But of two updates that have found the same one, a stock keeps only one.
     fn missed_counts(&self) -> Vec<Miss> {
         let mut by_count = BTreeMap::new();
         let mut rivals = Vec::new();
+        let mut stranded = Vec::new();
         let mut kept: u64 = 0;
         let mut misses = Vec::new();
         for reader in self.readers() {
             for write in reader.new_writes {
                 kept += 1;
                 let is_guess = self.kind == Kind::Stock && self.operation(write).is_in_gap;
-                if is_guess && by_count.contains_key(&self.count_of(write)) {
+                if self.kind == Kind::Counter && self.has_crashed_with_its_side(write) {
+                    stranded.push(write);
+                } else if is_guess && by_count.contains_key(&self.count_of(write)) {
                     rivals.push(write);
                 } else {
                     rivals.extend(by_count.insert(self.count_of(write), write));
@@ -263,6 +277,9 @@ impl KeyHistory<'_> {
             }
             rivals.extend(by_count.split_off(&count).into_values());
             if self.kind == Kind::Counter {
+                // A merge keeps both sides, so apart from those, the oldest are gone.
+                rivals.sort_unstable();
+                rivals.splice(..0, stranded.drain(..));
                 rivals.truncate(kept.saturating_sub(count) as usize);
             }
             kept -= rivals.len() as u64;

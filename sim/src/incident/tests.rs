@@ -4,6 +4,9 @@ use super::findings::Rule;
 use super::impact::{Cost, Impact};
 use super::*;
 
+mod ejection;
+mod founding;
+
 fn run(statements: &str) -> Incident {
     Incident::run(&Script::parse(&format!("plan 2\n{statements}")).unwrap(), 0)
 }
@@ -57,6 +60,24 @@ fn a_partition_costs_writes_or_with_the_majority_rule_availability() {
 }
 
 #[test]
+fn an_update_on_a_value_from_outdated_files_erases_no_later_write() {
+    let (_, rules) = allowed(
+        "nodes 3 ; options --save /values --expect 3 ; data keys=10 kinds=lists deadline=1s
+         at 0s crash n1 for 8s ; at 8s cut n2 for 20s ; at 10s cut n1 for 15s",
+    );
+    assert!(rules.contains(&Rule::GapWrite), "{rules:?}");
+}
+
+#[test]
+fn an_owner_takes_its_values_even_beyond_its_limits() {
+    allowed(
+        "nodes 6 ; options --max-entries 60 ; data rate=0 keys=150 kinds=sessions
+         at 0s cordon nodes(n2 n3 n4 n5 n6) ; then load rate=100 ops=read ; then 3s settle
+         expect stale<=0 ; expect lost<=0",
+    );
+}
+
+#[test]
 fn a_limit_counts_only_its_callers() {
     let plan = "nodes 2 ; data keys=4 ; at 0s leave n1 ; expect operations>=20 at";
     assert_eq!(run(&format!("{plan} n1")).findings.oracle(), "Expect");
@@ -94,7 +115,7 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
     }
 }
 
-/// A change that mends one of these faults moves its plan to `plans/incidents`, which `.ci/run` runs.
+/// A change that mends one of these faults moves its plan to `plans/mended`, which `.ci/run` runs.
 #[test]
 fn the_known_faults_are_found() {
     for (name, text) in plans_in("known-faults") {

@@ -172,8 +172,12 @@ fn changes_of_nodes(history: &History) -> Vec<(Duration, String)> {
     for node in history.all_nodes() {
         changes.extend(history.periods(|now| {
             let state = &now.nodes[node];
-            let marks =
-                [(state.is_ready, ", ready"), (state.has_gap, ", has a gap"), (state.awaits_nodes, ", awaits nodes")];
+            let marks = [
+                (state.is_ready, ", ready"),
+                (state.is_ejected, ", ejected"),
+                (state.has_gap, ", has a gap"),
+                (state.awaits_nodes, ", awaits nodes"),
+            ];
             let marks = marks.map(|(holds, mark)| if holds { mark } else { "" }).concat();
             let present = Vec::from_iter(state.present.iter().map(|member| history.name(*member))).join(" ");
             format!("{}: {:?}{marks}, sees [{present}]", history.name(node), state.process)

@@ -5,8 +5,8 @@ use std::net::Ipv6Addr;
 use swimring_membership::codec::{self, Blob};
 use swimring_membership::wire::{Header, Message, Update};
 use swimring_membership::{
-    Config, Formats, Incarnation, Instant, Membership, Name, NodeId, OfferId, Offers, Peer, Phase, Preset, Profile,
-    Record, Settings, Start, WorkOffer,
+    Config, Fault, Formats, Impairment, Incarnation, Instant, Membership, Name, NodeId, OfferId, Offers, Peer, Phase,
+    Preset, Profile, Record, Settings, Start, WorkOffer,
 };
 
 use super::{bytes, hex, text};
@@ -87,7 +87,7 @@ fn member(name: &str, now: Instant) -> Membership {
 fn a_record_ends_with_the_formats_that_its_node_understands() {
     let record = member("a", Instant::from_millis(1_000)).record().clone();
     let of_first_release = "016101000100007f000001fb0a1f007f000001fb0b1f00010000";
-    assert_eq!(hex(record.bytes()), format!("{of_first_release}7f"));
+    assert_eq!(hex(record.bytes()), format!("{of_first_release}fbff00"));
     assert!(record.formats().contains(Formats::RELAYED_PACKETS));
     let cluster = Name::new("test").expect("the name is valid");
     let earlier = Record::parse(&cluster, bytes(of_first_release)).expect("the record is valid");
@@ -107,8 +107,9 @@ fn each_format_keeps_its_bit() {
         Formats::MAJORITY,
         Formats::EFFECTS,
         Formats::EXCHANGES,
+        Formats::EJECTION,
     ];
-    assert_eq!(codec::decode(&[1, 2, 4, 8, 16, 32, 64]), Ok(formats));
+    assert_eq!(codec::decode(&[1, 2, 4, 8, 16, 32, 64, 128]), Ok(formats));
 }
 
 #[test]
@@ -120,7 +121,7 @@ fn offers_follow_the_formats() {
         offers.services_only_weight = Some(3);
         offers.work = vec![WorkOffer::new(OfferId::of("foobar"), 16, true)];
     });
-    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f000100007f";
+    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fbff00";
     let pinned = format!("{without_offers}0101e40c292c010301bf9cf9681001");
     assert_eq!(hex(member.record().bytes()), pinned);
     let cluster = Name::new("test").expect("the name is valid");
@@ -132,6 +133,15 @@ fn offers_follow_the_formats() {
     let without_shards = bytes(&format!("{without_offers}0101e40c292c010301bf9cf9680001"));
     let record = Record::parse(&cluster, without_shards).expect("earlier releases accept it, so this one has to");
     assert_eq!(*record.offers(), Offers::default());
+}
+
+#[test]
+fn an_impairment_follows_the_offers() {
+    let now = Instant::from_millis(1_000);
+    let mut member = member("a", now);
+    member.set_phase_and_impairment(now, Phase::Joining, Some(Impairment::new(Fault::BlockedPort, true)));
+    assert!(member.record().is_ejected());
+    assert!(member.record().bytes().ends_with(&[0, 0, 0, 1, 1, 1]));
 }
 
 /// Asks `member` for the record of `id`, as `asker`, and returns the records in its answer.

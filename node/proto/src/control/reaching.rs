@@ -39,7 +39,9 @@ impl Control {
         // In a mass start, the rings and claims that follow would take the CPU from the handshakes.
         self.waits_for_dials = is_joining && self.peers.has_dials_queued();
         let is_unprepared = is_joining && (self.lacks_ring || self.waits_for_dials) && self.others_own_keys();
-        let is_held_back = is_unprepared || self.withholds_keys || self.lacks_majority;
+        let impairment = self.ejection.impairment();
+        let is_ejected = impairment.is_some_and(|impairment| impairment.is_ejected);
+        let is_held_back = is_unprepared || self.withholds_keys || self.lacks_majority || is_ejected;
         let phase = if !self.takes_keys {
             Phase::Draining
         } else if self.membership.is_joined() && self.reach.may_own() && !is_held_back {
@@ -47,7 +49,7 @@ impl Control {
         } else {
             Phase::Joining
         };
-        self.membership.set_phase(now, phase);
+        self.membership.set_phase_and_impairment(now, phase, impairment);
     }
 
     pub(super) fn begin_reach(&mut self, now: Instant) {
@@ -78,7 +80,9 @@ impl Control {
 
     fn ask_to_be_dialled(&mut self, now: Instant, count: usize) {
         let is_connected = |peer: &Peer| self.peers.connection(*peer).is_some();
-        let mut members: Vec<Peer> = self.membership.neighbours().filter(is_connected).collect();
+        let can_dial =
+            |peer: &Peer| self.membership.member(peer.id).is_some_and(|member| member.record.impairment().is_none());
+        let mut members: Vec<Peer> = self.membership.neighbours().filter(is_connected).filter(can_dial).collect();
         self.rng.shuffle(&mut members);
         members.truncate(count);
         let round = self.reach.ask(now, members.iter().map(|peer| peer.id));

@@ -1,13 +1,9 @@
 //! Connects the majority rule to membership and to the gossip connections. A node without a majority takes no keys.
 
-use swimring_membership::{Delivery, Formats, Instant, Member, Membership, NodeId, Peer, State};
+use swimring_membership::{Formats, Instant, Member, Membership, NodeId, Peer, State};
 
-use super::{Control, WAITING_PER_DIAL_MAX};
+use super::Control;
 use crate::majority::{Electorate, Majority, Message};
-use crate::peers::{Route, Target};
-
-/// Longer messages have lists of voters, and travel on a stream. Membership allows no lower limit for datagrams.
-const DATAGRAM_BYTES_MAX: usize = 512;
 
 fn can_vote(member: &Member) -> bool {
     member.record.formats().contains(Formats::MAJORITY)
@@ -88,32 +84,11 @@ impl Control {
     /// Sends the messages of the rule, and takes or gives up keys as the lease comes and goes.
     pub(super) fn follow_majority(&mut self, now: Instant) {
         while let Some((node, message)) = self.majority.poll_transmit() {
-            if let Some(peer) = self.membership.roster().present(node).map(|member| member.record.peer()) {
-                self.send_majority_message(now, peer, message.encode());
-            }
+            self.send_repeated(now, node, message.encode());
         }
         let lacks_majority = self.majority.lease_until().is_some_and(|until| until <= now);
         if std::mem::replace(&mut self.lacks_majority, lacks_majority) != lacks_majority {
             self.update_phase(now);
-        }
-    }
-
-    fn send_majority_message(&mut self, now: Instant, peer: Peer, bytes: Vec<u8>) {
-        let delivery = if bytes.len() <= DATAGRAM_BYTES_MAX { Delivery::Datagram } else { Delivery::Stream };
-        let target = Target::Peer(peer, peer.address);
-        match self.peers.route(now, target) {
-            Route::Connected(conn) => {
-                self.peers.note_use(now, conn);
-                self.ready.push_back((conn, delivery, bytes));
-            }
-            Route::Dialling => {
-                let waiting = self.waiting.entry(target).or_default();
-                // Polls are repeated, so they leave room for the messages of membership.
-                if waiting.len() < WAITING_PER_DIAL_MAX / 4 {
-                    waiting.push((delivery, bytes));
-                }
-            }
-            Route::Unreachable | Route::Refused => {}
         }
     }
 }

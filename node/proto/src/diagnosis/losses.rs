@@ -1,6 +1,7 @@
 //! What crashes and partitions have cost: values that may be missing, values that are lost, and writes that have lost.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use super::{DEATH_IS_NEWS_S, Problem, Severity, Survey, duration, names, problem};
 use crate::report::DeathImpact;
@@ -18,28 +19,6 @@ impl Survey {
         }
         let impacts = self.data().filter_map(|data| data.toll.as_ref());
         impacts.filter(|impact| impact.for_s < DEATH_IS_NEWS_S).min_by_key(|impact| impact.loses_values)
-    }
-
-    /// Continues the sentence about a death: whether values are lost, and how many copies are missing.
-    pub(super) fn cost_of_deaths(&self, problems: &[Problem]) -> String {
-        let about = |kind| problems.iter().find(|problem| problem.kind == kind).filter(|_| self.has_values());
-        if let Some(loss) = about("values_lost").or(about("gaps")) {
-            return format!("; {}", loss.text);
-        }
-        let Some(impact) = self.death_impact() else { return String::new() };
-        let missing = self.data().map(|data| data.missing_copies).sum::<usize>();
-        let copies = match missing {
-            _ if self.members.len() == 1 => "no other member has copies of the rest".into(),
-            0 if self.data().any(|data| data.pending() > 0) => "the copies are being checked".into(),
-            0 => "every value has its copies".into(),
-            1 => "1 copy is still missing".into(),
-            _ => format!("{missing} copies are still missing"),
-        };
-        match impact {
-            DeathImpact { loses_values: false, .. } => format!("; no value was lost, and {copies}"),
-            DeathImpact { dead: 1, .. } => "; the values that only it had may be missing".into(),
-            DeathImpact { dead, .. } => format!("; the values that only the {dead} dead members had may be missing"),
-        }
     }
 
     /// Whether the last deaths have cost values.
@@ -66,8 +45,14 @@ impl Survey {
             return None;
         }
         let lost = Vec::from_iter(lost);
+        if lost.iter().all(|member| member.parse::<SocketAddr>().is_ok()) {
+            let text = format!("values may be missing: the cluster began without its seeds at {}", names(&lost));
+            let advice = "start these seeds, or open the network to them. If they are gone for good, remove them from the seeds, \
+                          and run `swimring data give-up`";
+            return Some(problem(Severity::Warning, "gaps", &lost, text, advice));
+        }
         let text = format!("the values of some keys may be missing: they were only at {}", names(&lost));
-        let advice = "bring these members back, with their saved files if they have any. Until then such keys read as absent, or are refused \
+        let advice = "do not restart those that still run, and start the others, with their files if they save. Until then such keys read as absent, or are refused \
                       with --majority. If the members or their files are lost for good, run `swimring data give-up`";
         Some(problem(Severity::Warning, "gaps", &lost, text, advice))
     }
@@ -78,8 +63,8 @@ impl Survey {
         let ago_s = losses.clone().map(|(_, lost)| lost.ago_s).min()?;
         let count: u64 = losses.clone().map(|(_, lost)| lost.count).sum();
         let text = format!(
-            "{count} acknowledged {} lost when the sides of a partition met, the last one {} ago",
-            if count == 1 { "write was" } else { "writes were" },
+            "{count} {} lost one or more acknowledged writes when a partition healed {} ago",
+            if count == 1 { "key" } else { "keys each" },
             duration(ago_s)
         );
         let advice = "the logs of the owners name the hashes of the keys. To keep both sides from writing, start all nodes with \

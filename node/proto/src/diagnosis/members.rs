@@ -1,11 +1,8 @@
-//! Members that are dead, missing, still joining or draining, and members whose views differ.
+//! Members that are missing, still joining or draining, and members whose views differ.
 
 use swimring_membership::Phase;
 
-use super::{
-    DEATH_IS_NEWS_S, Death, Difference, NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, ViewGroup, duration,
-    names, problem,
-};
+use super::{Difference, NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, ViewGroup, duration, names, problem};
 
 /// A member that has not joined after this many seconds needs help.
 const JOINS_WITHIN_S: u64 = 30;
@@ -13,38 +10,27 @@ const JOINS_WITHIN_S: u64 = 30;
 const DIFFERENCES_MAX: usize = 2;
 
 impl Survey {
-    /// Whether an operator should hear of a death first: it is recent, and no other member has replaced the dead one.
-    pub(crate) fn is_news(&self, death: &Death) -> bool {
-        let is_replaced = self.expected > 1 && self.members.len() >= self.expected;
-        death.ago_s < DEATH_IS_NEWS_S && !is_replaced
-    }
-
-    pub(super) fn deaths(&self) -> Vec<Problem> {
-        let mut found = Vec::new();
-        for death in &self.dead {
-            let Death { name, ago_s, by } = death;
-            let (severity, advice) = if self.is_news(death) {
-                (Severity::Error, "look at its machine and its log, and start it again")
-            } else {
-                (Severity::Note, "unless it was removed or replaced on purpose, look at its machine and its log")
-            };
-            let by = if by.is_empty() { "the others".into() } else { names(by) };
-            let text = format!("{name} is dead: {by} got no answer from it {} ago", duration(*ago_s));
-            found.push(problem(severity, "dead", [name], text, advice));
-        }
-        found
-    }
-
     pub(super) fn missing(&self) -> Vec<Problem> {
         let present = self.members.len();
         if present >= self.expected {
             return Vec::new();
         }
         let text = format!("{present} of {} expected members are here", self.expected);
-        vec![problem(Severity::Error, "missing", NO_MEMBERS, text, "start the others, or change --expect")]
+        vec![problem(
+            Severity::Error,
+            "missing",
+            NO_MEMBERS,
+            text,
+            "start those that do not run, repair the network to those that do, or change --expect",
+        )]
     }
 
     pub(super) fn joining(&self) -> Vec<Problem> {
+        if let Some((_, report)) = self.reports().find(|(_, report)| !report.awaited_seeds.is_empty()) {
+            let text = format!("the new nodes wait for silent seeds: {}", names(&report.awaited_seeds));
+            let advice = "start these seeds, or open the network to them. They may have a cluster, so the nodes wait 30 s before they begin their own";
+            return vec![problem(Severity::Error, "joining", NO_MEMBERS, text, advice)];
+        }
         // A member without a majority is in the phase of a joiner.
         if self.has_lost_majority() {
             return Vec::new();
@@ -63,7 +49,8 @@ impl Survey {
         }
         let mut found = Vec::new();
         for member in &self.members {
-            if member.phase == Phase::Joining && uptime_s(member) > JOINS_WITHIN_S {
+            if member.phase == Phase::Joining && uptime_s(member) > JOINS_WITHIN_S && member.report.impairment.is_none()
+            {
                 let text = format!("{} takes no keys yet: no other member reaches both of its ports", member.name);
                 let advice = "open both UDP ports in its firewall, and check --advertise";
                 found.push(problem(Severity::Error, "joining", [&member.name], text, advice));
@@ -107,7 +94,7 @@ fn waits_for_its_cluster(member: &SurveyedMember) -> Problem {
     }
     let advice = format!(
         "start the other members. If they run, correct --seed, the firewalls, the certificate or the token. If they are lost for good, \
-         start a new node with the same --seed as {name}: the two begin anew"
+         start a new node with the same --seed as {name}: the two begin anew within 30 s"
     );
     problem(Severity::Error, "joining", [name], text, &advice)
 }
@@ -129,6 +116,7 @@ fn differing_view(group: &ViewGroup, usual: &ViewGroup) -> Problem {
         let they_believe = if is_one { "it believes" } else { "they believe" };
         text += &format!(": {they_believe} that {}", beliefs.join(" and "));
     }
-    let advice = format!("if this lasts for a minute, read the log of {who}, and restart {who} alone");
+    let advice =
+        format!("if this lasts for a minute, check the network between the members, and read the log of {who}");
     problem(Severity::Error, "view_differs", &group.members, text, &advice)
 }

@@ -16,7 +16,14 @@ impl Survey {
     }
 
     pub(super) fn silence(&self) -> Vec<Problem> {
-        self.members.iter().filter(|member| !member.answered).map(|member| self.explain_silence(member)).collect()
+        if self.is_impaired(&self.me) {
+            return Vec::new();
+        }
+        self.members
+            .iter()
+            .filter(|member| !member.answered && member.report.impairment.is_none())
+            .map(|member| self.explain_silence(member))
+            .collect()
     }
 
     fn explain_silence(&self, member: &SurveyedMember) -> Problem {
@@ -41,8 +48,8 @@ impl Survey {
                 "{name} cannot be reached for calls at {calls}: {cannot} {get} no answer, and calls for {share} keys fail"
             );
             let advice = format!(
-                "if it is not declared dead within seconds, gossip with it works: open UDP port {calls} in its firewall, or \
-                 check --advertise-calls"
+                "ask again in 15 s, when a crash or a stuck runtime would be known. Otherwise open UDP port {calls} in its \
+                 firewall, or check --advertise-calls"
             );
             problem(Severity::Error, "calls_unreachable", [name], text, &advice)
         } else {
@@ -55,9 +62,9 @@ impl Survey {
     pub(super) fn broken_paths(&self) -> Vec<Problem> {
         let has_answered = |name: &str| self.members.iter().any(|member| member.name == name && member.answered);
         let mut unreached_by = UnreachedBy::new();
-        for (name, report) in self.basics() {
+        for (name, report) in self.basics().filter(|(name, _)| !self.is_impaired(name)) {
             let unreached = report.unreachable.iter().map(|port| &port.name).chain(&report.suspects);
-            for target in unreached.filter(|target| has_answered(target)) {
+            for target in unreached.filter(|target| has_answered(target) && !self.is_impaired(target)) {
                 unreached_by.entry(target).or_default().insert(name);
             }
         }

@@ -39,7 +39,7 @@ impl Survey {
             return Some("may be dead");
         }
         match member.phase {
-            Phase::Joining if member.answered => Some("is still joining"),
+            Phase::Joining if member.answered && member.report.impairment.is_none() => Some("is still joining"),
             Phase::Draining if member.answered => Some("is cordoned or leaving"),
             _ => None,
         }

@@ -70,7 +70,7 @@ fn the_first_line_names_the_member_and_the_cause() {
         all.members.pop();
         all.dead.push(Death { name: "c".into(), ago_s: 40, by: vec!["a".into(), "b".into()] });
     };
-    assert_eq!(after(dead), "c is dead: a and b got no answer from it 40 s ago");
+    assert_eq!(after(dead), "c is dead or cut off");
     let blocked = |all: &mut Survey| {
         all.members[2].answered = false;
         all.members[2].report.basics = None;
@@ -139,24 +139,29 @@ fn transient_findings_are_only_notes() {
 #[test]
 fn the_first_line_after_a_crash_says_what_it_has_cost() {
     let dead = |loses_values: bool, missing: usize, members: usize| {
-        after(|all: &mut Survey| {
-            all.members.truncate(members);
-            all.expected = 4;
-            all.dead.push(Death { name: "d".into(), ago_s: 4, by: vec!["a".into()] });
-            for member in 0..members {
-                let data = report(all, member).data.as_mut().unwrap();
-                // The last one has just started, and knows of no death.
-                data.toll = (member < 2).then_some(DeathImpact { dead: 2, loses_values, for_s: 4 });
-                data.missing_copies = missing;
-            }
-        })
+        let all = &mut healthy();
+        all.members.truncate(members);
+        all.expected = 4;
+        all.dead.push(Death { name: "d".into(), ago_s: 4, by: vec!["a".into()] });
+        for member in 0..members {
+            let data = report(all, member).data.as_mut().unwrap();
+            // The last one has just started, and knows of no death.
+            data.toll = (member < 2).then_some(DeathImpact { dead: 2, loses_values, for_s: 4 });
+            data.missing_copies = missing;
+        }
+        let problems = all.problems();
+        [all.summary(&problems), problems[0].text.clone()]
     };
-    let text = |cost: &str| format!("d is dead: a got no answer from it 4 s ago; {cost}");
-    assert_eq!(dead(false, 4, 3), text("no value was lost, and 12 copies are still missing"));
-    assert_eq!(dead(false, 0, 3), text("no value was lost, and every value has its copies"));
-    assert_eq!(dead(false, 0, 1), text("no value was lost, and no other member has copies of the rest"));
-    let lost = "the values that only the 2 dead members had may be missing";
-    assert_eq!(dead(true, 0, 3), text(lost));
+    let safe = |copies| {
+        [
+            "d is dead or cut off, and no value was lost".into(),
+            format!("d is dead or cut off: a got no answer 4 s ago, and {copies}"),
+        ]
+    };
+    assert_eq!(dead(false, 4, 3), safe("12 copies are still missing"));
+    assert_eq!(dead(false, 0, 3), safe("every value has its copies"));
+    assert_eq!(dead(false, 0, 1), safe("no other member has copies of the values"));
+    assert_eq!(dead(true, 0, 3)[0], "d is dead or cut off, and some values may be missing");
     let are_back = |all: &mut Survey| {
         all.members[0].report.lost_values = Some(LostValues { members: ["b".into(), "c".into()].into(), ago_s: 200 });
     };
@@ -171,7 +176,17 @@ fn the_first_line_never_denies_a_gap_that_one_member_knows() {
         report(all, 2).data.as_mut().unwrap().toll = Some(DeathImpact { dead: 1, loses_values: false, for_s: 4 });
         all.members[0].report.gap_members = vec!["c".into(), "d".into()];
     });
-    assert!(summary.ends_with("may be missing: they were only at c and d"), "{summary}");
+    assert_eq!(summary, "d is dead or cut off, and some values may be missing");
+}
+
+#[test]
+fn members_that_vanish_together_are_one_problem_whose_advice_fits_a_partition() {
+    let dead = ["e", "d"].map(|name| Death { name: name.into(), ago_s: 4, by: Vec::new() });
+    let all = Survey { dead: dead.into(), expected: 1, ..healthy() };
+    let problems = all.problems();
+    assert_eq!(problems.len(), 1);
+    assert_eq!(all.summary(&problems), "d and e have crashed or are cut off");
+    assert!(problems[0].advice.contains("do not restart"));
 }
 
 #[test]

@@ -28,6 +28,22 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         }
     }
 
+    /// Asks the other process for a sign of life, which needs no handler.
+    #[doc(hidden)]
+    pub fn ping(&mut self, now: Instant) {
+        if let Some(conn) = self.conns.first_mut() {
+            conn.ask_clock(now);
+            conn.expect_answer(now);
+            self.earliest = self.earliest.into_iter().chain(conn.due(true)).min();
+        }
+    }
+
+    /// Whether the other process has answered a dial, a ping or a call since this was last asked.
+    #[doc(hidden)]
+    pub fn take_answered(&mut self) -> bool {
+        std::mem::take(&mut self.has_answered)
+    }
+
     /// The connections that [`upkeep`](Self::upkeep) returns.
     pub fn in_use(&self, now: Instant, runs: bool) -> impl Iterator<Item = ConnId> {
         let is_busy = runs || self.in_flight_count() > 0;

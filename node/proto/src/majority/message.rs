@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
-use swimring_membership::codec::{self, Malformed};
-use swimring_membership::wire::{ENVELOPE_BYTES, VERSION};
+use swimring_membership::codec::Malformed;
 
 use super::paxos::{Request, Vote};
 use super::voters::{Edition, Voter};
+use crate::envelope;
 
 /// Its kind in the envelope: the number after those of [`ReachMessage`](crate::reach::ReachMessage).
 const MAJORITY: u8 = 67;
@@ -47,17 +47,12 @@ pub(super) struct Status {
 
 impl Message {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = vec![MAJORITY, VERSION, 0, 0];
-        codec::encode(self, &mut out);
-        let length = u16::try_from(out.len() - ENVELOPE_BYTES).expect("three lists of voters fit");
-        out[2..ENVELOPE_BYTES].copy_from_slice(&length.to_le_bytes());
-        out
+        envelope::encode(MAJORITY, self)
     }
 
     /// `None` if the message is of another kind.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Result<Self, Malformed>> {
-        let (&[MAJORITY, VERSION, ..], body) = bytes.split_first_chunk::<ENVELOPE_BYTES>()? else { return None };
-        Some(codec::decode_long(body))
+        envelope::decode(MAJORITY, bytes)
     }
 }
 

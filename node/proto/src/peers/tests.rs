@@ -359,23 +359,41 @@ fn dead_members_do_not_hold_up_other_dials() {
 
 #[test]
 fn a_node_whose_handshakes_are_slow_makes_one_at_a_time() {
-    let (mut peers, first) = dialling_many();
     let now = Instant::from_millis(900);
-    for (dial, number) in first {
-        peers.handle_dialled(now, dial, ConnId(number as u64), &hello(number, number as u64));
+    let mut peers = after_slow_dials(now, 12);
+    for number in 2..12 {
+        peers.route(now, target(number));
     }
     assert_eq!(begun(&mut peers).len(), 1);
     peers.handle_timeout(now + Duration::from_secs(1));
     assert_eq!(begun(&mut peers), []);
 }
 
+fn after_slow_dials(now: Instant, count: u8) -> Peers {
+    let mut peers = peers(1);
+    for number in 0..count {
+        peers.route(Instant::ORIGIN, target((100 + number).into()));
+    }
+    for (dial, number) in begun(&mut peers) {
+        peers.handle_dialled(now, dial, ConnId(number as u64), &hello(number, number as u64));
+    }
+    peers
+}
+
+#[test]
+fn a_few_slow_members_do_not_delay_the_dials_of_others() {
+    let now = Instant::from_millis(900);
+    let mut peers = after_slow_dials(now, 3);
+    for number in 2..12 {
+        peers.route(now, target(number));
+    }
+    assert_eq!(begun(&mut peers).len(), 10);
+}
+
 #[test]
 fn a_call_does_not_wait_for_the_dial_of_a_distant_member() {
-    let mut peers = peers(1);
-    peers.route(Instant::ORIGIN, target(2));
-    let slow = dialled(&mut peers);
     let now = Instant::from_millis(900);
-    peers.handle_dialled(now, slow, ConnId(2), &hello(2, 2));
+    let mut peers = after_slow_dials(now, 4);
     let mut call = |number| {
         let to = peer(number);
         peers.connect(now, to, to.address, Instance { node: to.id, life: 1 });

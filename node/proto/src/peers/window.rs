@@ -10,6 +10,7 @@ use swimring_membership::Instant;
 
 use super::interface::{DialId, Target};
 use super::{Need, Peers};
+use crate::response_times::ResponseTimes;
 
 /// How many dials have a slot at once: at most, and while it is not known how long they take.
 const SLOTS_MAX: u128 = 64;
@@ -33,8 +34,9 @@ pub(super) struct DialWindow {
     slots: BTreeSet<DialId>,
     /// The targets that wait for a slot. The one that was needed last comes first, so that probes and calls pass planned dials.
     queued: VecDeque<(Target, Need)>,
-    /// How long a dial of a live target takes. The estimate rises at once, and falls gradually.
+    /// How long the dials of most live targets take. The estimate rises at once, and falls gradually.
     typical: Duration,
+    recent: ResponseTimes<Target>,
     measured_at: Instant,
 }
 
@@ -80,11 +82,19 @@ impl DialWindow {
     pub(super) fn patience(&mut self, now: Instant) -> Duration {
         if now.since(self.measured_at) > ESTIMATE_LASTS {
             self.typical = Duration::ZERO;
+            self.recent = ResponseTimes::default();
         }
         (self.typical * OVERDUE_FACTOR).clamp(OVERDUE_MIN, OVERDUE_MAX)
     }
 
-    pub(super) fn note_success(&mut self, now: Instant, took: Duration) {
+    pub(super) fn note_success(&mut self, now: Instant, target: Target, took: Duration) {
+        // One quick dial shows that this node is not overloaded. A slow one may be due to its target.
+        if let Some(took) = self.recent.add(target, took).or((took <= OVERDUE_MIN).then_some(took)) {
+            self.note_duration(now, took);
+        }
+    }
+
+    fn note_duration(&mut self, now: Instant, took: Duration) {
         self.typical = took.max((self.typical + took) / 2);
         self.measured_at = now;
     }
@@ -94,16 +104,18 @@ impl DialWindow {
         let expected = (late * HANDSHAKE_STEPS).min(OVERDUE_MAX);
         // Timers are always a little late.
         if expected > self.typical.max(OVERDUE_MIN) {
-            self.note_success(now, expected);
+            self.note_duration(now, expected);
         }
     }
 }
 
 impl Peers {
-    /// Whether the dial of `target` waits for its turn, or is not overdue yet. The silence of such a target means nothing.
+    /// Whether the dial of `target` waits for its turn, or is its first and not overdue yet.
+    /// The silence of such a target means nothing.
     pub(crate) fn is_dial_pending(&self, target: Target) -> bool {
         let has_slot = self.dialling.get(&target).is_some_and(|dial| self.window.slots.contains(dial));
-        has_slot || self.window.queued.iter().any(|(queued, _)| *queued == target)
+        has_slot && !self.failures.contains_key(&target)
+            || self.window.queued.iter().any(|(queued, _)| *queued == target)
     }
 
     /// Whether a dial that has succeeded may have waited for the end of a partition, and so says nothing about load. That is likely

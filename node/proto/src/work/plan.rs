@@ -32,7 +32,7 @@ struct Listing {
 impl Listing {
     fn of(member: &Member, work: OfferId) -> Option<Self> {
         let record = &member.record;
-        let offer = record.offers().work(work).filter(|_| member.state.is_present())?;
+        let offer = record.offers().work(work).filter(|_| member.is_in_service())?;
         let weight = if offer.takes_shards && member.serves() { record.service_weight() } else { 0 };
         Some(Self { id: record.id(), process_id: record.process_id(), shards: offer.shards, weight })
     }

@@ -60,7 +60,7 @@ impl Channels {
         let message = Arc::new(message);
         let me = view.me().node;
         let bucket = Bucket::of(message.kind, calls.hash(&message.name));
-        let others = view.members().filter(|member| member.state.is_present() && member.record.id() != me);
+        let others = view.members().filter(|member| member.is_in_service() && member.record.id() != me);
         let audiences = self.audiences.lock();
         let members = others.filter(|member| audiences.may_want(now, member.record.instance(), message.kind, bucket));
         let mut answers = Vec::new();

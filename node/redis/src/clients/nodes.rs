@@ -189,7 +189,7 @@ pub(super) async fn wait_until_joined(redis: &Redis) -> Result<Arc<View>, Reply>
 /// Asks all members. Those that have gone meanwhile, or run an earlier release, are left out.
 pub(super) async fn ask_all(redis: &Redis, service: &'static str, body: &Bytes) -> Result<Vec<Bytes>, Reply> {
     let view = wait_until_joined(redis).await?;
-    let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
+    let members = view.members().filter(|member| member.is_in_service()).map(|member| member.record.id());
     let ask = |member| ask(redis.calls(), member, service, true, body.clone());
     join_all(members.map(ask)).await.into_iter().flatten().map(result).collect()
 }
@@ -197,7 +197,7 @@ pub(super) async fn ask_all(redis: &Redis, service: &'static str, body: &Bytes) 
 /// Asks all other members, and leaves out those that do not answer in time.
 pub(super) async fn ask_in_time(redis: &Redis, service: &'static str, body: &Bytes) -> Vec<Bytes> {
     let view = redis.host().view();
-    let members = view.members().filter(|member| member.state.is_present()).map(|member| member.record.id());
+    let members = view.members().filter(|member| member.is_in_service()).map(|member| member.record.id());
     let ask = async |member| {
         let answer = timeout(LATE_AFTER, ask(redis.calls(), member, service, true, body.clone())).await;
         answer.ok().flatten().and_then(|outcome| result(outcome).ok())

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swimring_membership::{NodeId, Peer};
+use swimring_proto::ejection::Heartbeat;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -31,6 +32,10 @@ impl ControlPlane {
     pub(super) fn report_dial(&self, peer: Peer, reached: bool) {
         // Dropped if the gossip thread is busy; the next dial reports again.
         _ = self.inbox.try_send(Input::CallsDialled(peer, reached));
+    }
+
+    pub(super) async fn report_heartbeat(&self, heartbeat: Heartbeat) {
+        _ = self.inbox.send(Input::Heartbeat(heartbeat)).await;
     }
 
     /// Reports that this node may take keys without letting their calls wait.

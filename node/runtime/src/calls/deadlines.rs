@@ -38,6 +38,11 @@ impl Deadlines {
         }
     }
 
+    /// The processes from which answers may be due.
+    pub(super) fn watched(&self) -> BTreeSet<Instance> {
+        self.watched.lock().clone()
+    }
+
     fn watch(&self, process: Instance, link: &PeerLink) {
         if !link.is_watched.load(Ordering::Acquire) {
             let mut watched = self.watched.lock();

@@ -163,7 +163,7 @@ impl Calls {
         let proxied = std::mem::take(&mut *self.load.proxied.lock());
         let view = self.view();
         let takes_counts =
-            |member: &Member| member.state.is_present() && member.record.formats().contains(HAS_LOAD_SERVICE);
+            |member: &Member| member.is_in_service() && member.record.formats().contains(HAS_LOAD_SERVICE);
         for (member, requests) in proxied {
             if view.member(member).is_some_and(takes_counts) {
                 self.spawn(Arc::clone(self).send_proxied(member, requests.counts()));

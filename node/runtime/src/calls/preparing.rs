@@ -34,7 +34,7 @@ pub(super) async fn prepare(calls: Arc<Calls>, published: Published) {
 async fn dial_all(calls: &Arc<Calls>, view: &View) {
     let me = calls.me.node;
     let mut others: Vec<_> =
-        view.members().filter(|member| member.state.is_present() && member.record.id() != me).collect();
+        view.members().filter(|member| member.is_in_service() && member.record.id() != me).collect();
     // Each joiner begins after its own id, so that not all dial the same members first.
     others.sort_by_key(|member| member.record.id() < me);
     for members in others.chunks(DIALS_AT_ONCE) {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{NotExecuted, Outcome, Why};
-use swimring_membership::Phase;
+use swimring_membership::{Fault, Founding, Phase};
 use tokio::sync::watch;
 
 use super::{CallResponse, Calls};
@@ -25,6 +25,9 @@ pub enum NotReady {
     Unreached,
     Cordoned,
     NoKeysYet,
+    AwaitsSeeds,
+    StuckRuntime,
+    BlockedPort,
 }
 
 impl NotReady {
@@ -54,6 +57,13 @@ impl NotReady {
             Self::Unreached => {
                 "no other member has dialled both ports of this node yet: check --advertise, the port mapping and the \
                  firewall (UDP)"
+            }
+            Self::AwaitsSeeds => {
+                "some seeds are silent and may have a cluster, so this node waits up to 30 s before it begins a new one"
+            }
+            Self::StuckRuntime => "the runtime of this node was stuck: it takes keys again once it has run for a while",
+            Self::BlockedPort => {
+                "most members have not answered this node on the port for calls: check the firewall (UDP)"
             }
             Self::Cordoned => "this node is cordoned",
             Self::NoKeysYet => "this node does not take keys yet",
@@ -112,6 +122,13 @@ impl Calls {
         }
         if self.readiness.keeper.get().is_some_and(|keeper| keeper.awaits_nodes()) {
             return Some(NotReady::AwaitsSavedNodes);
+        }
+        if matches!(view.founding(), Founding::Awaits(_)) {
+            return Some(NotReady::AwaitsSeeds);
+        }
+        if let Some(impairment) = own.record.impairment() {
+            let is_stuck = impairment.fault == Fault::StuckRuntime;
+            return Some(if is_stuck { NotReady::StuckRuntime } else { NotReady::BlockedPort });
         }
         if !self.has_majority() {
             return Some(NotReady::NoMajority);

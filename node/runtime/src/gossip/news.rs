@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use swimring_membership::wire::Belief;
-use swimring_membership::{Event, NodeId, State};
+use swimring_membership::{Event, Founding, NodeId, State};
 use swimring_proto::hello::Class;
 use swimring_proto::peers::Target;
 use swimring_proto::reach::ReachEvent;
@@ -82,7 +82,18 @@ impl Driver {
                     0 | 1 => {
                         tracing::info!("began a new cluster, because this node has no seed and found no other member")
                     }
-                    members => log_event!(self.log, INFO, event = "join_succeeded", members, "joined"),
+                    members => {
+                        log_event!(self.log, INFO, event = "join_succeeded", members, "this node is in its cluster")
+                    }
+                }
+                if let Founding::Without(seeds) = self.control.membership().founding() {
+                    let seeds = address_list(&Vec::from_iter(seeds));
+                    log_event!(
+                        self.log,
+                        WARN,
+                        seeds,
+                        "began a new cluster without these silent seeds, which may have one already"
+                    );
                 }
                 self.update_phase();
             }

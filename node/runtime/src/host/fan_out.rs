@@ -114,7 +114,7 @@ impl Host {
 
     pub async fn call_members(&self, request: CallRequest) -> Vec<(NodeId, CallResponse)> {
         let view = self.view();
-        let stays = |member: &&Member| member.state.is_present() && member.record.phase() != Phase::Draining;
+        let stays = |member: &&Member| member.is_in_service() && member.record.phase() != Phase::Draining;
         let routes = view.routes(&request.options.payload.service);
         let called = view.members().filter(stays).filter(|member| !routes.is_lacking_at(member));
         let nodes: Vec<NodeId> = called.map(|member| member.record.id()).collect();

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
-use swimring_membership::{NodeId, codec};
+use swimring_membership::{Founding, NodeId, codec};
 use swimring_proto::footprint::Footprint;
 use swimring_proto::member_report::{Load, MemberReport, Memory};
 use swimring_proto::report::{DataCounts, KeyReport, Question, Report};
@@ -148,6 +148,9 @@ impl Host {
             basics: Some(report),
             ..MemberReport::default()
         };
+        if let Founding::Awaits(seeds) = view.founding() {
+            own.awaited_seeds = seeds.iter().map(ToString::to_string).collect();
+        }
         if let Some(keeper) = self.keeper() {
             keeper.add_to(&mut own);
         }

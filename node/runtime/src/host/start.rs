@@ -69,6 +69,7 @@ pub struct HostSettings {
     pub log: EventLog,
     /// With the majority rule: the expected number of members.
     pub majority: Option<usize>,
+    pub expected: usize,
 }
 
 /// A node that has its identity, its sockets and its state directory, and does not run yet.
@@ -85,6 +86,7 @@ pub struct Prepared {
     gossip_socket: Socket,
     calls_socket: Socket,
     withholds_keys: bool,
+    has_saved_values: bool,
 }
 
 impl HostSettings {
@@ -115,6 +117,7 @@ impl HostSettings {
             log: EventLog::writing_to(journal.clone()),
             journal,
             majority: None,
+            expected: 1,
         }
     }
 
@@ -197,6 +200,7 @@ impl HostSettings {
             gossip_socket,
             calls_socket,
             withholds_keys: false,
+            has_saved_values: false,
         })
     }
 
@@ -295,7 +299,8 @@ impl Prepared {
     }
 
     /// Makes the node take no keys until [`Host::release_keys`].
-    pub fn withhold_keys(&mut self) {
+    pub fn withhold_keys(&mut self, has_saved_values: bool) {
+        self.has_saved_values = has_saved_values;
         self.withholds_keys = true;
     }
 
@@ -348,6 +353,7 @@ impl Prepared {
             gossip_socket,
             calls_socket,
             withholds_keys,
+            has_saved_values,
         } = self;
         let offers = settings.offers();
         let system = settings.system;
@@ -368,6 +374,11 @@ impl Prepared {
             Arc::default()
         });
         control.withhold_keys(clock.now(), withholds_keys);
+        // Saved values and voters say more exactly than seeds which members a node has to wait for.
+        if !has_saved_values && (majority.is_none() || control.majority().count_voters() == 0) {
+            let expected = settings.majority.unwrap_or(settings.expected);
+            control.command(clock.now(), |membership| membership.await_silent_seeds(clock.now(), expected));
+        }
         let me = control.membership().record().instance();
         let peer = control.membership().record().peer();
         let (gossip, to_dial) = gossip::start(GossipStart {

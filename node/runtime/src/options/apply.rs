@@ -33,6 +33,7 @@ impl NodeOptions {
             seeds: self.seed.concat(),
             zone: self.zone.clone(),
             weight: self.weight,
+            expected: self.expect,
             tags: self.tags(),
             membership: Settings::preset(self.preset),
             ..HostSettings::new(identity)

@@ -115,7 +115,8 @@ pub(crate) fn refused(took: Duration, count: usize) {
 }
 
 /// What [`finding`] counts.
-const FINDING_KINDS: [&str; 7] = [
+const FINDING_KINDS: [&str; 8] = [
+    "ejected",
     "state_not_stored",
     "seed_is_oneself",
     "boot_raised",
@@ -302,6 +303,13 @@ pub(crate) fn observe_repeats_left(count: u32) {
 /// Reports whether this node takes keys.
 pub(crate) fn observe_ready(is_ready: bool) {
     gauge!(READY).set(f64::from(u8::from(is_ready)));
+}
+
+/// All nodes report this, because one that is stuck serves no metrics.
+pub(crate) fn observe_impaired(roster: &Roster) {
+    let impaired =
+        roster.iter().filter(|(_, member)| member.state.is_present() && member.record.impairment().is_some());
+    gauge!(IMPAIRED_MEMBERS).set(impaired.count() as f64);
 }
 
 /// Reports how many processes do not answer.

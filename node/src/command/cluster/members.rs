@@ -113,7 +113,13 @@ impl Row<'_> {
         let calls = report.map(|report| &report.calls);
         let data = report.and_then(|report| report.data.as_ref());
         let state = if *answered || line.state != "alive" { &line.state } else { "silent" };
-        let phase = if line.state == "down" || line.state == "left" { "-" } else { &line.phase };
+        let phase = if line.state == "down" || line.state == "left" {
+            "-"
+        } else if self.member.report.impairment.is_some_and(|impairment| impairment.is_ejected) {
+            "ejected"
+        } else {
+            &line.phase
+        };
         [
             line.name.clone(),
             state.into(),

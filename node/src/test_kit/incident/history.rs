@@ -121,7 +121,8 @@ pub struct NodeState {
     pub links: Links,
     pub is_ready: bool,
     pub is_cordoned: bool,
-    /// The members that it has not declared dead, itself included.
+    pub is_ejected: bool,
+    /// The members that it considers neither dead nor ejected, itself included.
     pub present: Nodes,
     /// An index of [`History::rings`].
     pub ring: Option<usize>,

@@ -84,7 +84,8 @@ impl Impact {
     pub(super) fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
         if self.total.lost_writes + self.reported_lost_writes > 0 {
-            remarks.push(format!("the nodes count {} writes as lost in a merge", self.reported_lost_writes));
+            remarks
+                .push(format!("the nodes count {} keys that have lost writes in a merge", self.reported_lost_writes));
         }
         for WorkImpact { name, shards, idle_ms, doubled } in &self.work {
             let idle = seconds(*idle_ms);

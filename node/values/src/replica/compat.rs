@@ -85,12 +85,24 @@ impl From<StoreView> for ClusterView {
         let member = |process, joins| PresentMember {
             process,
             name: name.clone(),
+            address: None,
             joins,
             has_weight: true,
             has_collections: false,
         };
         let others = others.into_iter().map(|(process, joins)| (process.node, member(process, joins))).collect();
-        Self { ring, owned, own: None, others, down, has_suspects: false, retaken, majority: None }
+        Self {
+            ring,
+            owned,
+            own: None,
+            others,
+            down,
+            has_suspects: false,
+            retaken,
+            is_ejected: false,
+            founded_without: Default::default(),
+            majority: None,
+        }
     }
 }
 

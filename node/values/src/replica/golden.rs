@@ -4,7 +4,7 @@ use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{Placement, Ring, RingMember};
 
 use super::moving::conflicts::Replaced;
-use super::moving::message::{Appended, ClaimOptions, Request, Response, decode_request, decode_with_appended};
+use super::moving::message::{Appended, Request, RequestOptions, Response, decode_request, decode_with_appended};
 use super::outages::Losses;
 use super::outages::gaps::{Gaps, Lost};
 use super::stored::encoding::encode;
@@ -26,7 +26,10 @@ pub(super) fn losses() -> Losses {
 
 #[test]
 fn the_options_of_a_claim_keep_their_bytes() {
-    let claim = (Request::Claim { ring: 2, time: 3, groups: vec![(4, None)] }, ClaimOptions { takes_other_ring: true });
+    let claim = (
+        Request::Claim { ring: 2, time: 3, groups: vec![(4, None)] },
+        RequestOptions { takes_other_ring: true, apart_since: None },
+    );
     let bytes = [0, 2, 3, 1, 4, 0, 1];
     assert_eq!(encode(&claim), bytes);
     assert_eq!(decode_request(&bytes), Ok(claim));
@@ -42,9 +45,19 @@ fn the_fields_after_a_response_keep_their_bytes() {
         conflicts: vec![Replaced { number: 5, version: 6 }],
         has_other_ring: true,
         is_established: Some(false),
+        ..Appended::default()
     };
     let response = (Response::Have { time: 2, groups: Vec::new(), items: Vec::new() }, appended);
     let bytes = [&[1, 2, 0, 0][..], MISSING, &[3, 4], OUTAGES, &[1, 5, 6, 1, 1, 0]].concat();
     assert_eq!(encode(&response), bytes);
     assert_eq!(decode_with_appended(&bytes), Ok(response));
+}
+
+#[test]
+fn the_fields_of_0_1_4_follow_those_of_0_1_3() {
+    let (_, options) = decode_request(&[2, 3, 0, 0, 1, 9]).unwrap();
+    assert_eq!(options.apart_since, Some(9));
+
+    let appended = Appended { silent_seeds: [([10, 0, 0, 1], 7).into()].into(), ..Appended::default() };
+    assert_eq!(encode(&appended), [0, 0, 0, 0, 0, 0, 0, 1, 0, 10, 0, 0, 1, 7]);
 }

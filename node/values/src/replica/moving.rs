@@ -25,6 +25,7 @@ use self::guesses::Guesses;
 use self::holders::KnownHolders;
 use self::majority::Majority;
 pub use self::merging::Merger;
+use self::outdated::OutdatedBases;
 use self::peers::Peers;
 pub use self::progress::Progress;
 use self::requests::Requests;
@@ -48,6 +49,7 @@ mod majority;
 mod merging;
 pub mod message;
 mod offers;
+mod outdated;
 mod peer;
 mod peers;
 mod progress;
@@ -84,6 +86,7 @@ pub(super) struct Moving<W> {
     // Crashes and partitions.
     pub(super) outages: Outages,
     guesses: Guesses,
+    outdated: OutdatedBases,
     barrier: Barrier,
     conflicts: Conflicts,
     majority: Majority,
@@ -104,6 +107,7 @@ impl<W> Moving<W> {
             awaits_files: false,
             outages: Outages::new(Instance { node: config.me, life: config.process_id }),
             guesses: Guesses::default(),
+            outdated: OutdatedBases::default(),
             barrier: Barrier::default(),
             conflicts: Conflicts::default(),
             majority: Majority::default(),
@@ -136,6 +140,10 @@ impl<W> Moving<W> {
         }
         self.forget_holders();
         self.give_up_to(stored, &returned);
+        if must_claim_anew || returned.iter().any(|node| self.outages.gaps().is_lost(*node)) {
+            // Answers were slow because of a partition, and not because of load.
+            self.requests.window.forget_estimate();
+        }
         if must_claim_anew {
             self.claims.stop_serving(&mut stored.serving);
             previous_ring = None;
@@ -154,9 +162,11 @@ impl<W> Moving<W> {
 
     /// Whether other nodes may have served this node's keys before this view.
     fn may_have_shared_keys(&self, view: &ClusterView) -> bool {
-        // Two nodes that began alone may both have served all keys.
-        let meets_owners = || view.others.values().any(|other| !other.joins);
-        view.retaken || self.peers.is_empty() && meets_owners()
+        // Two clusters that began apart may both have served all keys.
+        let may_be_second_cluster = self.peers.is_empty() || self.outages.gaps().await_seeds();
+        let meets_owners =
+            || view.others.values().any(|other| !other.joins && self.peers.of_process(other.process).is_none());
+        view.retaken || may_be_second_cluster && meets_owners()
     }
 
     /// Drops what was only valid under the previous ring.
@@ -201,6 +211,9 @@ impl<W> Moving<W> {
             stored.versions.note_routine(is_calm);
             self.outages.handle_routine(now);
             self.checks.begin_routine(now);
+            if std::mem::take(&mut self.barrier.awaits_last_writes) {
+                self.begin_barrier(now, stored);
+            }
         }
         self.check_some(now, stored);
         self.outages.handle_timeout(now);

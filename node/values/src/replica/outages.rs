@@ -14,6 +14,7 @@ use swimring_ring::Ring;
 use self::gaps::{Gaps, Lost, OutageReport, Return};
 use self::lost_values::RecentLosses;
 use self::missing::{Missing, Told};
+use self::silent_seeds::SilentSeeds;
 use self::trouble::Trouble;
 use super::stored::entries::{Entry, deletion_ends};
 use super::stored::versions::written_at;
@@ -22,6 +23,7 @@ use super::stored::view::ClusterView;
 pub(super) mod gaps;
 mod lost_values;
 pub(super) mod missing;
+pub(super) mod silent_seeds;
 mod trouble;
 
 #[derive(Debug)]
@@ -88,6 +90,9 @@ impl Outages {
         if is_new_ring && (owns_keys || !self.gaps.has_ring()) {
             self.gaps.note_ring(now, &view.ring);
         }
+        if before.is_none_or(|before| before.founded_without.is_empty()) {
+            self.gaps.silent_seeds.inherit(now, &view.founded_without);
+        }
         self.note_arrivals(observation);
         self.missing.observe(now, view);
         let heard_at = self.contacts.values().map(|contact| contact.heard_at).max().unwrap_or(0);
@@ -119,21 +124,31 @@ impl Outages {
     /// Adds the new processes, and notes which were on another side of a partition.
     fn note_arrivals(&mut self, &Observation { before, view, time, .. }: &Observation<'_>) {
         let obeys_majority = view.majority.is_some();
+        // An ejected node has acknowledged nothing that the others lack.
+        let was_declared_dead = view.retaken && !view.is_ejected && !before.is_some_and(|before| before.is_ejected);
         let has_stopped = obeys_majority && before.is_none_or(|before| before.owned.is_empty());
         for (node, other) in &view.others {
-            let new =
-                || Contact { process: other.process, name: other.name.clone(), heard_at: time, apart_since: None };
+            // A member of an older cluster has always been apart.
+            let apart_since = (self.gaps.await_seeds() && !other.joins).then_some(0);
+            let new = || Contact { process: other.process, name: other.name.clone(), heard_at: time, apart_since };
             let contact = self.contacts.entry(*node).or_insert_with(new);
             let lost_at = self.gaps.heard_at(other.process);
             // What a side without a majority has written alone, it has not acknowledged.
             if !obeys_majority && contact.apart_since.is_none() {
                 let cut_at = self.trouble.cut_at().unwrap_or(contact.heard_at);
-                contact.apart_since = lost_at.or(view.retaken.then_some(cut_at));
+                contact.apart_since = lost_at.or(was_declared_dead.then_some(cut_at));
             }
             // The side that has gone on knows better which of its members have handed over.
             if has_stopped && lost_at.is_some() && !other.joins {
                 self.gaps.forget_outages_with(other.process);
             }
+        }
+    }
+
+    /// Learns from a member that it has been on another side of a partition since this HLC time.
+    pub(super) fn hear_apart(&mut self, from: Instance, since: u64) {
+        if let Some(contact) = self.contacts.get_mut(&from.node).filter(|contact| contact.process == from) {
+            contact.apart_since = Some(contact.apart_since.map_or(since, |known| known.min(since)));
         }
     }
 
@@ -209,6 +224,10 @@ impl Outages {
     /// Keeps tombstones for a process that is about to bring saved values.
     pub(super) fn note_starting(&mut self, now: Instant, process: Instance) {
         self.missing.expect(process, deletion_ends(now));
+    }
+
+    pub(super) fn silent_seeds(&mut self) -> &mut SilentSeeds {
+        &mut self.gaps.silent_seeds
     }
 
     pub(super) fn gaps(&self) -> &Gaps {

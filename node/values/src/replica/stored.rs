@@ -13,7 +13,7 @@ use swimring_ring::KeyHash;
 use self::agenda::Agenda;
 use self::cells::{Cells, Layout};
 use self::clock::HybridClock;
-use self::entries::{Entries, Evictions, KeyValue, StoreLimits};
+use self::entries::{Change, Entries, Eviction, Evictions, Full, KeyValue, StoreLimits};
 use self::past::Past;
 use self::reservations::Reservations;
 use self::tombstones::DroppedTombstones;
@@ -163,6 +163,20 @@ impl<W> Stored<W> {
     /// Whether the node owns any keys.
     pub(super) fn owns_keys(&self) -> bool {
         self.view.as_ref().is_some_and(|view| !view.owned.is_empty())
+    }
+
+    /// Takes an entry of another store. An owner does so beyond all limits, or it would call the value absent. A cache may.
+    pub(super) fn take(&mut self, now: Instant, change: Change) -> Result<(), Full> {
+        let is_cached = match self.evictions.policy {
+            Eviction::None => false,
+            Eviction::VolatileLru | Eviction::VolatileTtl => change.expires.is_some(),
+            _ => true,
+        };
+        if is_cached || self.access(change.place) == Access::Elsewhere {
+            return self.entries.take(now, change);
+        }
+        self.entries.replace(change);
+        Ok(())
     }
 
     /// Makes the memory for a key and a value.

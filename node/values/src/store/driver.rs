@@ -1,8 +1,10 @@
 //! Carries the requests of a replica to the stores of other nodes, answers theirs, and runs its timers.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -71,7 +73,7 @@ impl Store {
             cork = held.cork.take();
             let Some(replica) = &mut held.replica else { continue };
             if let Some((id, outcome)) = &answered {
-                replica.handle_answer(now, *id, answer_of(outcome));
+                replica.handle_answer(now, *id, Option::as_ref(outcome).map_or(RequestOutcome::Failed, answer_of));
             }
             in_flight.extend(std::iter::from_fn(|| replica.poll_request(now)).map(|request| send(&calls, request)));
             self.release(now, held);
@@ -149,9 +151,14 @@ impl Store {
     }
 }
 
-async fn send(calls: &Arc<Calls>, Outgoing { id, to, body }: Outgoing) -> (u64, Outcome<Bytes>) {
+/// The outcome is `None` if another process has replaced the receiver. That one would set its clock by the old request.
+async fn send(calls: &Arc<Calls>, Outgoing { id, to, body }: Outgoing) -> (u64, Option<Outcome<Bytes>>) {
     let options = CallOptions::new(SERVICE, "store", body, REQUEST_TIMEOUT);
-    (id, calls.call(options.at(to.node, Scope::Members).idempotent(true)).await.outcome)
+    let mut call = pin!(calls.call(options.at(to.node, Scope::Members).idempotent(true)));
+    let is_replaced = || calls.view().member(to.node).is_some_and(|member| member.record.instance() != to);
+    let response =
+        poll_fn(|context| if is_replaced() { Poll::Ready(None) } else { call.as_mut().poll(context).map(Some) });
+    (id, response.await.map(|response| response.outcome))
 }
 
 fn answer_of(outcome: &Outcome<Bytes>) -> RequestOutcome<'_> {

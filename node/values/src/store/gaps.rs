@@ -45,7 +45,7 @@ impl Store {
         self.awaited_members(None)
     }
 
-    /// How many acknowledged writes have lost in a merge at this store, because the other side of a partition has written the same key,
+    /// How many keys have lost acknowledged writes in a merge at this store, because the other side of a partition has written the same key,
     /// or had the value that they took for absent. The owner of a key counts it once for each partition.
     pub fn lost_writes(&self) -> u64 {
         self.with(|replica| replica.lost_writes().count).unwrap_or(0)
@@ -79,7 +79,7 @@ impl Store {
                 WARN,
                 event = "writes_lost",
                 count,
-                "acknowledged writes have lost against those of the other side"
+                "this many keys have lost acknowledged writes against those of the other side"
             );
         }
         for key_hashes in self.change(Replica::poll_lost_writes).chunks(HASHES_PER_LINE) {
@@ -112,7 +112,7 @@ impl Values {
             }
         };
         let view = self.host().view();
-        let present = view.members().filter(|member| member.state.is_present());
+        let present = view.members().filter(|member| member.is_in_service());
         let calls: Vec<_> = present.map(|member| ask(&member.record)).collect();
         let silent: Vec<String> = join_all(calls).await.into_iter().flatten().collect();
         if silent.is_empty() { Ok(()) } else { Err(silent) }

@@ -48,6 +48,12 @@ pub(crate) struct Loaded {
     hash_sample: u64,
 }
 
+impl Loaded {
+    pub(crate) fn has_files(&self) -> bool {
+        !self.series.is_empty()
+    }
+}
+
 /// The service that answers stores that start. `store` has the node's store, if there is one.
 pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
     let answer = move |request: Request| {
@@ -201,7 +207,7 @@ impl Store {
         loop {
             let view = node.view();
             let question = Bytes::from(self.start_status(&clock).encode());
-            let others = view.members().filter(|member| member.state.is_present());
+            let others = view.members().filter(|member| member.is_in_service());
             let others = others.map(|member| &member.record).filter(|record| record.id() != node.id());
             let ask = |record: &swimring_membership::Record| {
                 let name = record.profile().name.to_string();

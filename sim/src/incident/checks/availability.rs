@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase, is_serving};
 use crate::incident::findings::{Findings, Property, Rule};
-use crate::incident::history::{NodeState, Operation, Outcome, Process, Snapshot, overlap};
+use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, overlap};
 
 /// Returns the failures that a rule allows.
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) -> Vec<(usize, Rule)> {
@@ -29,7 +29,30 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) -> Vec<(us
         check_recovery(run, phase, findings);
     }
     check_gaps_close(run, findings);
+    check_ejections(run, findings);
     allowed
+}
+
+fn check_ejections(run: &Circumstances<'_>, findings: &mut Findings) {
+    for node in run.history.all_nodes() {
+        let ejections =
+            run.history.periods(|now| now.nodes[node].is_ejected).into_iter().filter(|(_, is_ejected)| *is_ejected);
+        for at in ejections.map(|(period, _)| period.start) {
+            let has_cause = |now: &Snapshot| is_impaired(now, node) || has_poor_link(now, node, &[]);
+            let holds = run.around(&(at.saturating_sub(run.settings.detection)..at)).iter().any(has_cause);
+            findings.check(Property::HealthyStays, at, holds, || format!("{} is ejected", run.history.name(node)));
+        }
+    }
+}
+
+/// Whether a node is stuck, or lacks calls with most of the nodes that it has gossip with.
+fn is_impaired(now: &Snapshot, node: usize) -> bool {
+    let is_open = |other: usize, closed: fn(&Links) -> &Nodes| {
+        !closed(&now.nodes[node].links).contains(&other) && !closed(&now.nodes[other].links).contains(&node)
+    };
+    let others = (0..now.nodes.len()).filter(|other| *other != node && is_open(*other, |links| &links.without_gossip));
+    let blocked = others.clone().filter(|other| !is_open(*other, |links| &links.without_calls));
+    now.nodes[node].process == Process::Stuck || 2 * blocked.count() > others.count()
 }
 
 /// When faults have begun or ended. In a cluster without faults, joins and leaves are none.
@@ -59,6 +82,7 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Duration], operation: &Operation
         Outcome::MayBeMissing if operation.is_in_gap => Some(Rule::Gap),
         _ if at_some_time(lacks_readiness) => Some(Rule::NotReady),
         _ if follows_change(run.settings.detection) => Some(Rule::Detection),
+        _ if at_some_time(limits_ejection) => Some(Rule::EjectionLimit),
         _ if at_some_time(has_poor_link) => Some(Rule::PoorLink),
         _ if follows_change(run.settings.recovery()) && run.phases.iter().any(is_alone) => Some(Rule::Isolation),
         _ => None,
@@ -73,6 +97,19 @@ fn lacks_readiness(snapshot: &Snapshot, caller: usize, holders: &[usize]) -> boo
     !is_serving(&snapshot.nodes[caller])
         || holders.is_empty()
         || holders.iter().any(|holder| refuses(&snapshot.nodes[*holder]))
+}
+
+/// Whether the caller knows an impaired member that has to stay. Claims for any key may wait for it.
+fn limits_ejection(now: &Snapshot, caller: usize, _holders: &[usize]) -> bool {
+    let members = &now.nodes[caller].present;
+    let (impaired, healthy): (Nodes, Nodes) = members.iter().partition(|member| is_impaired(now, **member));
+    let ejected = now.nodes_with(|node| node.is_ejected).len();
+    let lacks_accusers = |member: &usize| {
+        let hears = |from: usize, to: usize| !now.nodes[from].links.without_gossip.contains(&to);
+        let accusers = healthy.iter().filter(|other| hears(**other, *member) && hears(*member, **other));
+        now.nodes[*member].process != Process::Stuck && accusers.count() < 2
+    };
+    !impaired.is_empty() && impaired.len() + ejected > healthy.len() || impaired.iter().any(lacks_accusers)
 }
 
 fn has_poor_link(snapshot: &Snapshot, caller: usize, holders: &[usize]) -> bool {

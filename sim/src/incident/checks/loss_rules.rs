@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring::Eviction;
 
-use super::circumstances::{Circumstances, is_serving};
+use super::circumstances::{Circumstances, Phase, is_serving};
 use crate::incident::anomalies::{CLOCK_SKEW, Miss};
 use crate::incident::findings::Rule;
 use crate::incident::history::{Nodes, Operation, Period, Process, Snapshot, overlap};
@@ -41,8 +41,26 @@ impl<'a> Case<'a> {
         if self.run.settings.has_majority_rule {
             return of_all_modes();
         }
-        let forgotten = || self.sides_without_past().any(|has_restarted| has_restarted).then_some(Rule::Forgotten);
+        let is_forgotten = || self.sides_without_past().any(|has_restarted| has_restarted) || self.is_stranded();
+        let forgotten = || is_forgotten().then_some(Rule::Forgotten);
         self.rule_of_reads().or_else(|| self.rule_of_merges()).or_else(of_all_modes).or_else(forgotten)
+    }
+
+    /// A write without an answer may take effect at any later time.
+    fn time_of_effect(&self) -> &Period {
+        if self.write.is_done() { &self.write.time } else { &self.period }
+    }
+
+    /// Whether the side that has acknowledged the write has crashed in the partition. The others cannot know of its files.
+    fn is_stranded(&self) -> bool {
+        let phases = self.run.phases.iter().filter(|phase| overlap(&phase.period, &self.write.time));
+        let mut sides = phases.map(Phase::sides).filter(|sides| sides.len() > 1).flatten();
+        let has_crashed = |side: &Nodes| {
+            self.run
+                .splits_in(&self.write.time)
+                .any(|split| side.is_subset(&self.run.lost_in(&(self.period.start..split.end))))
+        };
+        sides.any(|side| side.contains(&self.write.node) && has_crashed(&side))
     }
 
     fn rule_of_reads(&self) -> Option<Rule> {
@@ -52,7 +70,10 @@ impl<'a> Case<'a> {
         if self.reader.is_in_gap {
             return Some(Rule::Gap);
         }
-        self.run.splits_in(&self.write.time).any(|split| overlap(split, &self.reader.time)).then_some(Rule::BothSides)
+        self.run
+            .splits_in(self.time_of_effect())
+            .any(|split| overlap(split, &self.reader.time))
+            .then_some(Rule::BothSides)
     }
 
     fn rule_of_merges(&self) -> Option<Rule> {
@@ -75,7 +96,8 @@ impl<'a> Case<'a> {
             let is_later = number != self.miss.write && rival.time.end + CLOCK_SKEW >= self.write.time.start;
             let has_known = rival.found_writes().is_some_and(|found| found.contains(&self.miss.write));
             // A deletion that may have run makes room for what the other side has begun in a gap.
-            let since = if rival.verb == Verb::Delete && !rival.is_done() { &self.period } else { &self.write.time };
+            let since =
+                if rival.verb == Verb::Delete && !rival.is_done() { &self.period } else { self.time_of_effect() };
             let is_apart = || self.run.splits_in(since).any(|split| overlap(split, &rival.time));
             rival.may_have_written() && is_later && !has_known && is_apart()
         })

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase};
 use super::values::Judged;
+use crate::incident::anomalies::SNAPSHOT_DELAY;
 use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{Operation, Period, Status, overlap};
 use crate::incident::script::Verb;
@@ -80,15 +81,17 @@ impl Aftermath<'_> {
             return findings.pass(Property::StatusTells);
         }
         let write = self.operation(loss.miss.write);
-        let at = write.time.end.max(self.episode.start);
+        // A loss shows only when its gap closes, which may be some episodes later.
+        let trouble = self.last_whole_before(self.episode.start).min(self.episode.start)..self.episode.end;
+        let at = (write.time.end + SNAPSHOT_DELAY).max(trouble.start);
         let before = &self.run.history.during(&(at..at))[0];
         let mut witnesses = before.nodes_with(|node| node.process.exists());
-        if overlap(&write.time, self.episode) {
+        if overlap(&write.time, &trouble) {
             witnesses = &witnesses & &before.nodes[write.node].present;
         }
         let keeps_files =
             |node: usize| self.run.settings.saves && self.run.history.disk_losses.iter().all(|loss| loss.node != node);
-        witnesses.retain(|node| keeps_files(*node) || self.run.ends_in(self.episode).all(|end| end.node != *node));
+        witnesses.retain(|node| keeps_files(*node) || self.run.ends_in(&trouble).all(|end| end.node != *node));
         findings.classify(
             Property::StatusTells,
             status.time.end,

@@ -55,10 +55,11 @@ impl World {
         let state =
             NodeState { process: process_of(host), links: self.network.links_of(index), ..NodeState::default() };
         let Some(whole) = &host.whole else { return state };
-        let is_present = |other: &&Host| whole.view.member(other.id).is_some_and(|member| member.state.is_present());
+        let is_present = |other: &&Host| whole.view.member(other.id).is_some_and(|member| member.is_in_service());
         NodeState {
             is_ready: whole.node().is_ready(),
             is_cordoned: whole.view.member(host.id).is_some_and(|own| own.record.phase() == Phase::Draining),
+            is_ejected: whole.view.member(host.id).is_some_and(|own| own.record.is_ejected()),
             present: self.hosts.iter().filter(is_present).map(|other| other.index).collect(),
             ring,
             has_gap: has_gap(whole.node(), None),

@@ -117,7 +117,7 @@ table! {
     GAP_MEMBERS: Gauge = "swimring_gap_members";
     /// Gaps that have ended without their values: the members that had them came back empty, or were given up.
     VALUE_LOSSES: Counter = "swimring_value_losses_total";
-    /// Acknowledged writes that have lost in a merge.
+    /// Keys that have lost acknowledged writes in a merge. Each counts once for each partition.
     LOST_WRITES: Counter = "swimring_lost_writes_total";
     /// Tombstones that this node has dropped because it had too many, although a missing member needed them. Deleted or
     /// evicted values may come back with that member.
@@ -128,6 +128,8 @@ table! {
     READY: Gauge = "swimring_ready";
     /// Members that this node knows.
     MEMBERS: Gauge = "swimring_members" by (state);
+    /// Members that gossip, but have a stuck runtime or a blocked port for calls.
+    IMPAIRED_MEMBERS: Gauge = "swimring_impaired_members";
     /// Actions and refusals of the membership protocol.
     MEMBERSHIP: Counter = "swimring_membership_total" by (kind);
     /// Outbound calls.

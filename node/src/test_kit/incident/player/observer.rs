@@ -70,6 +70,7 @@ impl Stage {
             links,
             is_ready: node.is_ready(),
             is_cordoned: view.member(node.id()).is_some_and(|own| own.record.phase() == Phase::Draining),
+            is_ejected: view.member(node.id()).is_some_and(|own| own.record.is_ejected()),
             present: self.present_in(&view).into_values().collect(),
             ring: Some(self.record_ring(&node)),
             has_gap: store.is_some_and(|store| !store.gap_members().is_empty()),
@@ -82,7 +83,7 @@ impl Stage {
         let first = self.sim.shared().lock().first;
         let number_of =
             |member: &Member| member.record.profile().name.as_str().strip_prefix('n')?.parse::<usize>().ok();
-        let present = view.members().filter(|member| member.state.is_present());
+        let present = view.members().filter(|member| member.is_in_service());
         present.filter_map(|member| Some((member.record.id(), number_of(member)? - first))).collect()
     }
 

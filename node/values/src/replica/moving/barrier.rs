@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::{Backoff, Instance, Instant, NodeId};
+use swimring_membership::{Backoff, Instance, Instant, NodeId, codec};
 
 use super::Moving;
 use super::message::Request;
@@ -14,6 +14,7 @@ use super::peer::Kind;
 use super::requests::Sent;
 use super::store_tree::StoreTree;
 use crate::replica::outages::gaps::{Lost, OutageReport, Return};
+use crate::replica::outages::silent_seeds::Seeds;
 use crate::replica::stored::Stored;
 use crate::replica::stored::encoding::{decode, encode};
 use crate::replica::stored::past::Coverage;
@@ -23,6 +24,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(320);
 /// How long a store waits before it repeats its questions. Stores tell each other of their progress, so that is rarely needed.
 const REPEAT_PER_PEER: Duration = Duration::from_millis(30);
+
+/// How long a gap stays open for its other members, after one has crashed and has returned with its files.
+const LAST_WRITES_AWAITED_FOR: Duration = Duration::from_secs(600);
 
 /// Has the receiver finished?
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
@@ -59,7 +63,7 @@ impl Stage {
     }
 }
 
-/// The answer to a [`Question`].
+/// The answer to a [`Question`]. Since 0.1.4, the silent seeds follow.
 #[derive(PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StageReport {
     stage: Stage,
@@ -80,6 +84,8 @@ pub(super) struct Barrier {
     finished_at: u64,
     /// Rises each time the barrier begins anew. An answer counts only in the round of its question.
     round: u64,
+    /// Whether a later barrier may close a gap although nothing has changed.
+    pub(super) awaits_last_writes: bool,
     /// When to try next, and the pause after that. `None`: all stores have finished.
     next_attempt: Option<(Instant, Duration)>,
 }
@@ -103,9 +109,15 @@ impl Barrier {
 }
 
 /// What the next process of a lost member has brought, if it has started with files of this coverage.
-fn return_of_successor(coverage: Option<Coverage>, lost: &Lost) -> Return {
+/// A process that has crashed after `recently` may not have saved its last writes.
+fn return_of_successor(coverage: Option<Coverage>, lost: &Lost, recently: u64) -> Return {
     match coverage {
         None => Return::Empty,
+        // The stores that have heard it know better.
+        Some(_) if lost.was_never_heard() => Return::WithValues,
+        Some(coverage) if coverage.has(lost.heard_at) && lost.life != 0 && lost.heard_at > recently => {
+            Return::WithFiles
+        }
         Some(coverage) if coverage.has(lost.heard_at) => Return::WithValues,
         Some(_) => Return::Awaited,
     }
@@ -131,6 +143,7 @@ impl<W> Moving<W> {
         for peer in self.peers.values_mut() {
             peer.stage = Stage::Busy;
             peer.is_to_be_asked = false;
+            peer.silent_seeds = None;
             peer.coverage = Some(Coverage::ALL);
         }
     }
@@ -211,14 +224,23 @@ impl<W> Moving<W> {
         self.barrier.next_attempt = None;
         self.claims.note_barrier_passed(stored.owns_keys());
         let Some(view) = &self.view else { return };
+        // Under the majority rule, the keys would be refused meanwhile.
+        let awaited_for = if self.majority.is_on() { Duration::ZERO } else { LAST_WRITES_AWAITED_FOR };
+        let recently = stored.time(now).saturating_sub(awaited_for.as_nanos() as u64);
         let return_of = |node: NodeId, lost: &Lost| match self.peers.get(&node) {
             Some(peer) if peer.process.life == lost.life => Return::WithValues,
             // Another process that is still joining may not have read its saved values yet.
-            Some(peer) if !peer.joins => return_of_successor(peer.coverage, lost),
-            None if node == self.config.me => return_of_successor(stored.past.coverage, lost),
+            Some(peer) if !peer.joins => return_of_successor(peer.coverage, lost, recently),
+            None if node == self.config.me => return_of_successor(stored.past.coverage, lost, recently),
             _ => Return::Awaited,
         };
         self.outages.note_restored(now, stored.time(now), &view.ring, return_of);
+        if let Some(common) = self.common_seeds() {
+            let has_joined = |seed| view.present().any(|member| member.address == Some(seed) && !member.joins);
+            self.outages.silent_seeds().retain(|seed| common.contains(seed) && !has_joined(*seed));
+        }
+        self.barrier.awaits_last_writes =
+            self.outages.gaps().lost().any(|(node, lost)| return_of(*node, lost) == Return::WithFiles);
         self.conflicts.forget_compared();
         stored.past.has_caught_up |= stored.owns_keys();
         self.check_guesses(now);
@@ -261,7 +283,13 @@ impl<W> Moving<W> {
         let coverages = self.peers.iter().map(|(node, peer)| (*node, peer.coverage));
         let coverages = coverages.filter(|(node, coverage)| *coverage != Some(Coverage::ALL) && is_told(*node));
         let coverages = coverages.chain([(self.config.me, stored.past.coverage)]).collect();
-        encode(&StageReport { stage, outages: self.outages.gaps().told(now), coverages })
+        encode(&(StageReport { stage, outages: self.outages.gaps().told(now), coverages }, self.common_seeds()))
+    }
+
+    /// The silent seeds that this store awaits, and all others of which it has heard in this round.
+    fn common_seeds(&self) -> Option<Seeds> {
+        let of_peers = self.peers.values().filter_map(|peer| peer.silent_seeds.clone());
+        of_peers.chain(self.outages.gaps().silent_seeds.told()).reduce(|common, seeds| &common & &seeds)
     }
 
     /// Follows a store that has seen the last change later than this one, or one that this store has missed.
@@ -283,9 +311,14 @@ impl<W> Moving<W> {
         if sent.round != self.barrier.round || self.barrier.is_passed() {
             return;
         }
-        let answer = decode(body).unwrap_or(StageReport { stage: Stage::Absent, ..StageReport::default() });
+        let absent = StageReport { stage: Stage::Absent, ..StageReport::default() };
+        let (answer, rest) = codec::decode_long_prefix(body).unwrap_or((absent, &[]));
         let peer = self.peers.get_mut(&sent.to).expect("answers of former peers are dropped");
         let is_news = std::mem::replace(&mut peer.stage, answer.stage) != answer.stage;
+        if answer.stage.finished_at().is_some() {
+            // A store of 0.1.3 awaits none.
+            peer.silent_seeds = decode(rest).unwrap_or(Some(Seeds::new()));
+        }
         let is_parent = sent.to < self.config.me;
         for (node, coverage) in answer.coverages {
             if let Some(peer) = self.peers.get_mut(&node) {

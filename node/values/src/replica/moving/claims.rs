@@ -10,7 +10,7 @@ use swimring_ring::{KeyHash, Ring};
 
 use super::group_map::GroupMap;
 use super::group_set::GroupSet;
-use super::message::{self, Appended, ClaimOptions, Cursor, HeldGroup, Items, Response};
+use super::message::{self, Appended, Cursor, HeldGroup, Items, RequestOptions, Response};
 use super::peer::{Kind, Peer};
 use super::requests::Sent;
 use super::{MESSAGE_BYTES, Moving};
@@ -238,6 +238,7 @@ impl<W> Moving<W> {
             self.lose_absent_voters(now, stored);
         }
         stored.begin_history(now);
+        self.outages.silent_seeds().begin();
         let serving = stored.serving.group_mut(group.into());
         for (held, won) in serving.iter_mut().zip(&claim.cells) {
             *held |= won;
@@ -297,7 +298,9 @@ impl<W> Moving<W> {
             return None;
         }
         let request = message::Request::Claim { ring, time, groups };
-        Some((sent, encode(&(request, ClaimOptions { takes_other_ring: !self.claims.may_win_back }))))
+        let options =
+            RequestOptions { takes_other_ring: !self.claims.may_win_back, apart_since: self.outages.apart_since(node) };
+        Some((sent, encode(&(request, options))))
     }
 
     /// Answers another process that claims arcs in these groups.
@@ -311,7 +314,7 @@ impl<W> Moving<W> {
         from: Instance,
         ring: u128,
         groups: &[(u16, Option<Cursor>)],
-        options: ClaimOptions,
+        options: RequestOptions,
     ) -> Vec<u8> {
         let mut asked = GroupSet::default();
         for (group, _) in groups {
@@ -388,6 +391,7 @@ impl<W> Moving<W> {
             conflicts: Vec::new(),
             has_other_ring,
             is_established: Some(self.claims.is_established && !has_other_ring),
+            silent_seeds: self.outages.gaps().silent_seeds.awaited().clone(),
         };
         codec::encode(&appended, &mut response);
         response

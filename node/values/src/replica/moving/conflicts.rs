@@ -12,9 +12,10 @@ use swimring_ring::KeyHash;
 use super::Moving;
 use super::requests::Sent;
 use crate::replica::stored::encoding::Item;
-use crate::replica::stored::entries::PeerId;
+use crate::replica::stored::entity::{self, Entity};
+use crate::replica::stored::entries::{Entry, PeerId};
 use crate::replica::stored::versions::{is_guess, written_at};
-use crate::replica::stored::{Access, Stored};
+use crate::replica::stored::{Access, Stored, counter};
 
 /// Most keys that wait for the log. The count includes further ones.
 const UNLOGGED_MAX: usize = 10_000;
@@ -57,7 +58,7 @@ pub(crate) struct Replaced {
     pub(crate) version: u64,
 }
 
-/// The writes that have lost at one store.
+/// The keys that have lost writes at one store.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct LostWrites {
     pub count: u64,
@@ -75,16 +76,41 @@ pub(super) struct Conflicts {
 }
 
 impl Conflicts {
+    pub(super) fn count(&mut self, now: Instant, key_hash: KeyHash, key: u64) {
+        if !self.counted.insert(key) {
+            return;
+        }
+        self.lost = LostWrites { count: self.lost.count + 1, last: now };
+        if self.unlogged.len() < UNLOGGED_MAX {
+            self.unlogged.push(key_hash);
+        }
+    }
+
     pub(super) fn forget_compared(&mut self) {
         self.counted.clear();
         self.taken.clear();
     }
 }
 
+/// Whether the merge loses nothing of two versions. Equal bytes do not show that: both sides may have sold the same item.
+fn are_both_kept(held: &Entry, item: &Item<'_>) -> bool {
+    let key = item.key.0;
+    if written_at(held.version()) == written_at(item.version) || held.is_deleted() && item.is_deleted {
+        return true;
+    }
+    let values = [held.content().value(), item.value.0];
+    if entity::is_entity(key) {
+        values.into_iter().all(|value| Entity::of(value).is_merged())
+    } else {
+        counter::join(key, values[0], values[1]).is_some()
+    }
+}
+
 impl<W> Moving<W> {
     /// The version that this node has, if it was written apart from this item, so that one of them is lost. Called before the merge.
     pub(super) fn rival_of(&self, stored: &Stored<W>, item: &Item<'_>, mut source: Source) -> Option<u64> {
-        if self.barrier.is_passed() || !self.outages.gaps().has_losses() && source.apart_since.is_none() {
+        let knows_of_partition = self.outages.gaps().has_losses() || source.apart_since.is_some();
+        if !is_guess(item.version) && (self.barrier.is_passed() || !knows_of_partition) {
             return None;
         }
         // Only an owner has written its version itself. A copy from that time may have come from the other side.
@@ -96,8 +122,7 @@ impl<W> Moving<W> {
         let are_apart = source.is_apart(held.version()) && source.is_apart(item.version);
         let loses_guess = overlooks(held.version(), item.version) && !item.is_deleted
             || overlooks(item.version, held.version()) && !held.is_deleted();
-        let differ = || held.is_deleted() != item.is_deleted || *held.whole() != *item.value.0;
-        let is_conflict = (are_apart || loses_guess) && held.version() != item.version && differ();
+        let is_conflict = (are_apart || loses_guess) && !are_both_kept(held, item);
         is_conflict.then_some(held.version())
     }
 
@@ -119,13 +144,8 @@ impl<W> Moving<W> {
         theirs: Rival,
     ) {
         let builds_on_it = self.conflicts.taken.get(&key).is_some_and(|taken| taken.is_of_same_side(theirs));
-        if stored.access(key_hash) == Access::Elsewhere || builds_on_it || !self.conflicts.counted.insert(key) {
-            return;
-        }
-        let conflicts = &mut self.conflicts;
-        conflicts.lost = LostWrites { count: conflicts.lost.count + 1, last: now };
-        if conflicts.unlogged.len() < UNLOGGED_MAX {
-            conflicts.unlogged.push(key_hash);
+        if stored.access(key_hash) != Access::Elsewhere && !builds_on_it {
+            self.conflicts.count(now, key_hash, key);
         }
     }
 

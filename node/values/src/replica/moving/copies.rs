@@ -474,6 +474,7 @@ impl<W> Moving<W> {
                 stored.access(key_hash) == Access::Elsewhere && self.owner(key_hash) == Some(sent.to)
             }) {
                 if outdated.binary_search(&number).is_ok() {
+                    self.note_superseded(now, stored, entry.group, entry.key, None);
                     self.forget(stored, entry);
                 }
                 // Perhaps this node need not keep it any longer.

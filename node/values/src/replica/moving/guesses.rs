@@ -62,13 +62,17 @@ impl<W> Moving<W> {
             && is_guess(stored.time(now) / DIVISOR)
         {
             self.next_guess(now, stored, key_hash)
+        } else if basis == Basis::EarlierValue
+            && let Some(version) = self.version_on_outdated(now, stored, key_hash, key, copies)
+        {
+            version
         } else {
             stored.next_version(now)
         }
     }
 
     /// The lowest version above `held` that no other key of this key hash has. Offers and claims tell those apart by their versions.
-    fn version_after(&mut self, now: Instant, stored: &mut Stored<W>, key_hash: KeyHash, held: u64) -> u64 {
+    pub(super) fn version_after(&mut self, now: Instant, stored: &mut Stored<W>, key_hash: KeyHash, held: u64) -> u64 {
         // The next turn still needs a later time than this one.
         stored.next_version(now);
         let group = stored.entries.group(stored.group(key_hash).into());
@@ -168,6 +172,7 @@ impl<W> Moving<W> {
     pub(super) fn check_guesses(&mut self, now: Instant) {
         if self.barrier.is_passed() && !self.outages.gaps().has_losses() {
             self.guesses.replaced_tombstones.clear();
+            self.outdated = Default::default();
         }
         for group in std::mem::take(&mut self.guesses.groups) {
             self.checks.add(now, group);

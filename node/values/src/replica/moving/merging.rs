@@ -49,7 +49,7 @@ impl<W> Moving<W> {
             return Err(Full);
         }
         if let Some(joined) = self.join(now, stored, item) {
-            stored.entries.take(now, joined)?;
+            stored.take(now, joined)?;
             self.note_compared(stored, item, source);
             stored.release_watchers(key_hash);
             // The other copies have to get it, and the owner if that is another node.
@@ -71,12 +71,19 @@ impl<W> Moving<W> {
         };
         if merged == Merged::Newer {
             self.note_compared(stored, item, source);
+            if !self.outdated.is_empty() {
+                self.note_superseded(
+                    now,
+                    stored,
+                    stored.group(key_hash),
+                    stored.entries.key_number(key),
+                    Some(item.version),
+                );
+            }
             let content = stored.allocate(key, value);
             let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
             let Item { version, writes, copies, is_deleted, .. } = *item;
-            stored
-                .entries
-                .take(now, Change { place: key_hash, content, version, expires, writes, copies, is_deleted })?;
+            stored.take(now, Change { place: key_hash, content, version, expires, writes, copies, is_deleted })?;
             stored.release_watchers(key_hash);
         }
         if merged != Merged::Older

@@ -12,6 +12,7 @@ use super::barrier::Question;
 use super::conflicts::Replaced;
 use crate::replica::outages::gaps::OutageReport;
 use crate::replica::outages::missing::Told;
+use crate::replica::outages::silent_seeds::Seeds;
 use crate::replica::stored::encoding::{Item, encode_long};
 use crate::replica::stored::entries::{Base, Entry, Lacked};
 use crate::replica::stored::past::History;
@@ -159,16 +160,21 @@ impl<'a> Items<'a> {
     }
 }
 
-/// What follows [`Request::Claim`], since 0.1.3.
-#[derive(Copy, Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct ClaimOptions {
+/// What may follow a claim since 0.1.3, and an offer since 0.1.4.
+#[derive(Copy, Clone, PartialEq, Debug, Default, Serialize)]
+pub(crate) struct RequestOptions {
     /// Whether the claimant takes cells from a store with another ring. See [`Appended::has_other_ring`].
     pub(crate) takes_other_ring: bool,
+    /// Since 0.1.4: the HLC time since which the two stores were on two sides of a partition. The receiver may not know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) apart_since: Option<u64>,
 }
 
-pub(crate) fn decode_request(bytes: &[u8]) -> Result<(Request<'_>, ClaimOptions), Malformed> {
+pub(crate) fn decode_request(bytes: &[u8]) -> Result<(Request<'_>, RequestOptions), Malformed> {
     let (request, rest) = codec::decode_long_prefix(bytes)?;
-    Ok((request, codec::decode_long(rest).unwrap_or_default()))
+    let (takes_other_ring, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let apart_since = codec::decode_long(rest).unwrap_or_default();
+    Ok((request, RequestOptions { takes_other_ring, apart_since }))
 }
 
 /// What follows [`Response::Have`] and some [`Response::Copied`], as far as the responder's release knows it.
@@ -183,6 +189,9 @@ pub(crate) struct Appended {
     pub(crate) has_other_ring: bool,
     /// Whether the responder owned keys at the last barrier, and members have only joined since. `None`: it does not say.
     pub(crate) is_established: Option<bool>,
+    /// Since 0.1.4.
+    #[serde(skip_serializing_if = "Seeds::is_empty")]
+    pub(crate) silent_seeds: Seeds,
 }
 
 pub(crate) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Appended), Malformed> {
@@ -192,8 +201,9 @@ pub(crate) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Append
     let (outages, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (conflicts, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (has_other_ring, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let (is_established, _) = codec::decode_long_prefix(rest).unwrap_or_default();
-    Ok((response, Appended { missing, history, outages, conflicts, has_other_ring, is_established }))
+    let (is_established, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let silent_seeds = codec::decode_long(rest).unwrap_or_default();
+    Ok((response, Appended { missing, history, outages, conflicts, has_other_ring, is_established, silent_seeds }))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use super::Moving;
-use super::message::{Request, Response, Verdict};
+use super::message::{Request, RequestOptions, Response, Verdict};
 use super::peer::Kind;
 use super::requests::Sent;
 use crate::replica::stored::encoding::encode;
@@ -135,7 +135,8 @@ impl<W> Moving<W> {
         }
         self.peers.get_mut(&node)?.offers = groups;
         let time = stored.time(now);
-        (!entries.is_empty()).then(|| (sent, encode(&Request::Offer { time, entries })))
+        let options = RequestOptions { apart_since: self.outages.apart_since(node), ..RequestOptions::default() };
+        (!entries.is_empty()).then(|| (sent, encode(&(Request::Offer { time, entries }, options))))
     }
 
     /// Tells another process what to do with entries that this node owns.

@@ -11,6 +11,7 @@ use super::claims::Seniority;
 use super::group_set::GroupSet;
 use super::hold_off::HoldOff;
 use super::message::{self, Cursor};
+use crate::replica::outages::silent_seeds::Seeds;
 use crate::replica::stored::encoding::bytes_of;
 use crate::replica::stored::entries::{Entry, Lacked, PeerId};
 use crate::replica::stored::past::Coverage;
@@ -142,6 +143,8 @@ pub(super) struct Peer {
     /// How far it is with the barrier, and whether to ask it again.
     pub(super) stage: Stage,
     pub(super) is_to_be_asked: bool,
+    /// The silent seeds that all stores await for which it has answered the barrier. `None`: none of them knows.
+    pub(super) silent_seeds: Option<Seeds>,
     /// The versions that are in flight, by key.
     pub(super) sent: BTreeMap<u64, u64>,
     /// When it last answered a request.
@@ -177,6 +180,7 @@ impl Peer {
             wanted: BTreeSet::new(),
             stage: Stage::Busy,
             is_to_be_asked: false,
+            silent_seeds: None,
             sent: BTreeMap::new(),
             answered: Instant::ORIGIN,
             round_trip: None,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Range;
 use std::time::Duration;
 
 use swimring_membership::{Backoff, Instance, Instant, NodeId};
@@ -12,6 +13,7 @@ use super::conflicts::Source;
 use super::message::{self, Appended, Request, Response};
 use super::peer::Kind;
 use super::window::Window;
+use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::PeerId;
 use crate::replica::stored::{Stored, VersionRef};
 
@@ -23,6 +25,9 @@ const OTHER_RING_RETRY_AFTER: Duration = Duration::from_millis(3);
 const OTHER_RING_RETRY_AFTER_MAX_PER_PEER: Duration = Duration::from_millis(20);
 /// The longest wait if calls wait for the claim.
 const URGENT_RETRY_AFTER_MAX: Duration = Duration::from_millis(200);
+
+/// The clocks of two stores may differ by the least of these delays, and no request is older than the longest.
+const HELD_UP_FOR: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(10);
 
 /// A request for another process.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -226,7 +231,7 @@ impl<W> Moving<W> {
     pub(crate) fn handle_answer(&mut self, now: Instant, stored: &mut Stored<W>, id: u64, answer: RequestOutcome<'_>) {
         let Some(sent) = self.requests.remove(now, id) else { return };
         if sent.kind.can_wait() && matches!(answer, RequestOutcome::Body(_)) {
-            self.requests.window.note_answer(now, now.since(sent.at));
+            self.requests.window.note_answer(now, sent.to, now.since(sent.at));
         }
         let from = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer).map(|peer| peer.process);
         self.apply_answer(now, stored, sent, answer);
@@ -297,8 +302,9 @@ impl<W> Moving<W> {
                 self.outages.hear_missing(now, appended.missing);
                 stored.hear_history(now, appended.history);
                 self.hear_outages(now, appended.outages);
+                self.outages.silent_seeds().inherit(now, &appended.silent_seeds);
                 for item in &items {
-                    // What does not fit stays with the other process, which offers it again.
+                    // What this store refuses stays with the other process, which offers it again.
                     _ = self.merge(now, stored, item, source);
                 }
                 self.take_claimed(now, stored, &sent, groups, !appended.has_other_ring);
@@ -369,7 +375,13 @@ impl<W> Moving<W> {
     }
 
     fn answer(&mut self, now: Instant, stored: &mut Stored<W>, from: Instance, body: &[u8]) -> Vec<u8> {
-        let Ok((request, options)) = message::decode_request(body) else { return Vec::new() };
+        let Ok((mut request, options)) = message::decode_request(body) else { return Vec::new() };
+        if let Some(since) = options.apart_since.filter(|_| !self.barrier.is_passed()) {
+            self.outages.hear_apart(from, since);
+        }
+        if let Request::Copy { time, items } | Request::Edits { time, items, .. } = &mut request {
+            deduct_delay(items, Duration::from_nanos(stored.time(now).saturating_sub(*time)));
+        }
         match request {
             Request::Claim { ring, time, groups } => {
                 stored.clock.hear(now, time);
@@ -379,6 +391,15 @@ impl<W> Moving<W> {
             Request::Offer { time, entries } => self.handle_offers(now, stored, from, time, &entries),
             Request::Edits { time, items, bases } => self.handle_copies(now, stored, from, time, &items, &bases),
             Request::Barrier(question) => self.handle_barrier_question(now, stored, from, &question),
+        }
+    }
+}
+
+/// Shortens the lifetimes in a message that a partition has held up. Otherwise a lock would outlive its expiry.
+fn deduct_delay(items: &mut [Item<'_>], delay: Duration) {
+    if HELD_UP_FOR.contains(&delay) {
+        for ttl_ms in items.iter_mut().filter_map(|item| item.ttl_ms.as_mut()) {
+            *ttl_ms = ttl_ms.saturating_sub((delay - HELD_UP_FOR.start).as_millis() as u64);
         }
     }
 }

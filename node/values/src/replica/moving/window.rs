@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring_membership::{Instant, NodeId};
+use swimring_proto::response_times::ResponseTimes;
 
 /// How many peers have a slot: as many as answers would fit into [`SLOTS_SPAN`], one after the other.
 const SLOTS_MIN: u128 = 2;
@@ -23,6 +24,7 @@ pub(super) struct Window {
     slots: BTreeMap<NodeId, Slot>,
     /// How long an answer takes. Each has a weight of a quarter.
     typical: Duration,
+    recent: ResponseTimes<NodeId>,
     measured_at: Instant,
 }
 
@@ -47,7 +49,7 @@ impl Window {
 
     pub(super) fn note_sent(&mut self, now: Instant, node: NodeId) {
         if now.since(self.measured_at) > ESTIMATE_LASTS {
-            self.typical = Duration::ZERO;
+            self.forget_estimate();
         }
         self.slots.entry(node).or_insert(Slot { in_flight: 0, silent_since: Some(now) }).in_flight += 1;
     }
@@ -63,9 +65,14 @@ impl Window {
     }
 
     /// Failures say nothing, because the peer may be dead.
-    pub(super) fn note_answer(&mut self, now: Instant, took: Duration) {
-        self.typical = (self.typical * 3 + took) / 4;
+    pub(super) fn note_answer(&mut self, now: Instant, node: NodeId, took: Duration) {
+        self.typical = (self.typical * 3 + self.recent.add(node, took).unwrap_or_default()) / 4;
         self.measured_at = now;
+    }
+
+    pub(super) fn forget_estimate(&mut self) {
+        self.typical = Duration::ZERO;
+        self.recent = ResponseTimes::default();
     }
 
     /// If a full window has had no answer at all, answers take at least this long. Without that, a cluster that is too overloaded
@@ -119,8 +126,8 @@ mod tests {
     /// A window whose slots are all taken.
     fn full_window(answers_take: Duration) -> Window {
         let mut window = Window::default();
-        for _ in 0..20 {
-            window.note_answer(NOW, answers_take);
+        for node in 0..20 {
+            window.note_answer(NOW, NodeId::from_u128(node), answers_take);
         }
         for node in (0..).map(NodeId::from_u128) {
             if !window.admits(node) {
@@ -137,6 +144,15 @@ mod tests {
         let slow = full_window(Duration::from_secs(5));
         assert_eq!(slow.slots.len() as u128, SLOTS_MIN);
         assert!(slow.admits(NodeId::from_u128(0)), "a peer with a slot gets further requests");
+    }
+
+    #[test]
+    fn two_slow_peers_do_not_delay_the_offers_to_all() {
+        let mut window = Window::default();
+        for answer in 0..20 {
+            window.note_answer(NOW, NodeId::from_u128(answer % 2), Duration::from_secs(9));
+        }
+        assert_eq!(window.end_of_round(NOW, 200), NOW);
     }
 
     #[test]
@@ -172,7 +188,7 @@ mod tests {
     #[test]
     fn dead_peers_among_prompt_ones_do_not_narrow_the_window() {
         let mut window = full_window(Duration::from_millis(1));
-        window.note_answer(NOW + OVERDUE_MIN / 2, Duration::from_millis(1));
+        window.note_answer(NOW + OVERDUE_MIN / 2, NodeId::from_u128(0), Duration::from_millis(1));
         window.handle_timeout(NOW + OVERDUE_MIN);
         assert_eq!(window.patience(), OVERDUE_MIN);
     }

@@ -15,10 +15,11 @@ use swimring_proto::report::DeathImpact;
 use swimring_ring::{KeyHash, Ranking, Ring, RingMember};
 
 pub(crate) use self::reports::OutageReport;
+use super::silent_seeds::SilentSeeds;
 use crate::replica::stored::entries::COPIES_MAX;
 
 /// A gap is given up after this time. It outlasts a partition over a long weekend.
-const LASTS: Duration = Duration::from_secs(7 * 86_400);
+pub(super) const LASTS: Duration = Duration::from_secs(7 * 86_400);
 /// Most outages that are remembered. The one with the fewest lost members goes first.
 const OUTAGES_MAX: usize = 32;
 /// Most rings of one outage: the first, and the latest.
@@ -35,11 +36,16 @@ pub(crate) struct Lost {
 }
 
 impl Lost {
+    /// Whether the store that has lost this process had just started, and had no time yet.
+    pub(crate) fn was_never_heard(&self) -> bool {
+        self.life != 0 && self.heard_at == 0
+    }
+
     /// Adds another report of the same member. Of two processes, the earlier one had the values.
     fn add(&mut self, other: Self) {
         if other.life == self.life {
             self.heard_at = self.heard_at.max(other.heard_at);
-        } else if other.heard_at < self.heard_at {
+        } else if self.was_never_heard() || other.heard_at < self.heard_at && !other.was_never_heard() {
             *self = other;
         }
     }
@@ -52,6 +58,8 @@ pub(crate) enum Return {
     Awaited,
     /// It has restarted and saves nothing, so it will never bring its values.
     Empty,
+    /// It has handed over what it had saved. Another lost member may have the writes of its last second.
+    WithFiles,
     /// It has handed over what it had.
     WithValues,
 }
@@ -81,6 +89,7 @@ pub(super) struct EndedGap {
 pub(crate) struct Gaps {
     outages: Vec<Outage>,
     ended: Vec<EndedGap>,
+    pub(crate) silent_seeds: SilentSeeds,
 }
 
 impl Outage {
@@ -155,12 +164,16 @@ fn count_zones(members: &[&RingMember]) -> usize {
 impl Gaps {
     /// Whether any member is lost. If not, there is no gap.
     pub(crate) fn has_losses(&self) -> bool {
-        self.with_losses().next().is_some()
+        self.with_losses().next().is_some() || self.await_seeds()
+    }
+
+    pub(crate) fn await_seeds(&self) -> bool {
+        !self.silent_seeds.awaited().is_empty()
     }
 
     /// Whether a value at `key_hash` with so many copies may be missing.
     pub(crate) fn cover(&self, key_hash: KeyHash, copies: u8) -> bool {
-        self.outages.iter().any(|outage| outage.covers(key_hash, copies))
+        self.await_seeds() || self.outages.iter().any(|outage| outage.covers(key_hash, copies))
     }
 
     /// The HLC time at which the members that may have a value at `key_hash` were last heard. `None` if it is in no gap.
@@ -174,12 +187,13 @@ impl Gaps {
         let is_open = |outage: &&Outage| {
             key_hash.map_or_else(|| outage.covers_any(copies), |key_hash| outage.covers(key_hash, copies))
         };
-        self.outages
-            .iter()
-            .filter(is_open)
-            .flat_map(|outage| outage.lost.values())
-            .map(|lost| lost.name.clone())
-            .collect()
+        let lost = self.outages.iter().filter(is_open).flat_map(|outage| outage.lost.values());
+        let seeds = self.silent_seeds.awaited().iter().map(ToString::to_string);
+        lost.map(|lost| lost.name.clone()).chain(seeds).collect()
+    }
+
+    pub(crate) fn lost(&self) -> impl Iterator<Item = (&NodeId, &Lost)> {
+        self.outages.iter().flat_map(|outage| &outage.lost)
     }
 
     pub(crate) fn is_lost(&self, node: NodeId) -> bool {
@@ -272,11 +286,17 @@ impl Gaps {
         }
         for mut outage in std::mem::take(&mut self.outages) {
             outage.is_over = true;
-            outage.lost.retain(|node, lost| return_of(*node, lost) != Return::WithValues);
+            let has_absent = outage.lost.keys().any(|node| ring.members().iter().all(|member| member.id != *node));
+            outage.lost.retain(|node, lost| match return_of(*node, lost) {
+                Return::Awaited | Return::Empty => true,
+                Return::WithFiles => has_absent,
+                Return::WithValues => false,
+            });
             // A member that has returned empty stays lost while another one may still have its values.
             if outage.lost.iter().any(|(node, lost)| return_of(*node, lost) == Return::Awaited) {
                 self.add(outage);
             } else {
+                outage.lost.retain(|node, lost| return_of(*node, lost) == Return::Empty);
                 self.ended.extend(outage.end());
             }
         }
@@ -285,6 +305,7 @@ impl Gaps {
 
     /// Stops waiting for lost members: for all, or only for those whose outage has ended by a time.
     pub(super) fn give_up(&mut self, ended_by: Option<Instant>) {
+        self.silent_seeds.give_up(ended_by);
         for outage in self.outages.iter_mut().filter(|outage| ended_by.is_none_or(|now| outage.ends <= now)) {
             self.ended.extend(outage.end());
         }

@@ -192,6 +192,11 @@ impl<'a> Entity<'a> {
         !history.is_empty() && !history.covers(&other.decode())
     }
 
+    /// Whether its map has a merge function.
+    pub(crate) fn is_merged(&self) -> bool {
+        !self.decode::<History>().is_empty()
+    }
+
     /// The bytes of an entity with the writes of this one, and of an earlier version that it lacks writes of. `merge` gets the earlier
     /// value and the later one, if they were written apart. Without its result, the later one wins.
     pub(crate) fn join(&self, earlier: &Self, merge: impl FnOnce(&[u8], &[u8]) -> Option<Vec<u8>>) -> Vec<u8> {

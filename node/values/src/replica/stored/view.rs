@@ -1,9 +1,10 @@
 //! What a store has to know of the cluster: a part of the node's view.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use swimring_membership::{Formats, Instance, Instant, Name, NodeId, Phase, Record, State};
+use swimring_membership::{Formats, Founding, Instance, Instant, Name, NodeId, Phase, Record, State};
 use swimring_proto::view::View;
 use swimring_ring::Ring;
 
@@ -15,14 +16,17 @@ pub(crate) struct ClusterView {
     pub(crate) ring: Arc<Ring>,
     /// The cells that this node owns by the ring.
     pub(crate) owned: Arc<Cells>,
-    /// This node, while it is present.
+    /// This node, while it is in service.
     pub(crate) own: Option<PresentMember>,
     pub(crate) others: BTreeMap<NodeId, PresentMember>,
-    /// The processes of members that are down. They may come back with outdated entries.
+    /// The processes of members that are down or ejected. They may come back with outdated entries.
     pub(crate) down: Vec<Instance>,
     pub(crate) has_suspects: bool,
     /// Whether other nodes owned this node's keys for a time.
     pub(crate) retaken: bool,
+    pub(crate) is_ejected: bool,
+    /// The silent seeds without which this node has founded the cluster.
+    pub(crate) founded_without: BTreeSet<SocketAddr>,
     /// `None`: the majority rule is off.
     pub(crate) majority: Option<MajorityView>,
 }
@@ -31,6 +35,8 @@ pub(crate) struct ClusterView {
 pub(crate) struct PresentMember {
     pub(crate) process: Instance,
     pub(crate) name: Name,
+    /// Its address for gossip, if that is known.
+    pub(crate) address: Option<SocketAddr>,
     /// Whether it is joining, and will own keys soon.
     pub(crate) joins: bool,
     pub(crate) has_weight: bool,
@@ -53,6 +59,7 @@ impl PresentMember {
         Self {
             process: record.instance(),
             name: record.profile().name.clone(),
+            address: Some(record.profile().gossip),
             joins: record.phase() == Phase::Joining,
             has_weight: record.profile().weight > 0,
             has_collections: record.formats().contains(Formats::COLLECTIONS),
@@ -66,14 +73,19 @@ impl ClusterView {
         let ring = Arc::clone(view.ring());
         let me = view.me().node;
         let owned = owned.map_or_else(|| Arc::new(Cells::owned(layout, &ring, me)), Arc::clone);
-        let present = view.members().filter(|member| member.state.is_present());
+        let present = view.members().filter(|member| member.is_in_service());
         let mut others: BTreeMap<_, _> =
             present.map(|member| (member.record.id(), PresentMember::of(&member.record))).collect();
         let own = others.remove(&me);
-        let down = view.members().filter(|member| member.state == State::Down);
+        let is_ejected = view.member(me).is_some_and(|own| own.record.is_ejected());
+        let down = view
+            .members()
+            .filter(|member| !member.is_in_service() && member.state != State::Left && member.record.id() != me);
         let down = down.map(|member| member.record.instance()).collect();
         let has_suspects = view.members().any(|member| member.state == State::Suspect);
-        Self { ring, owned, own, others, down, has_suspects, retaken, majority: None }
+        let founded_without =
+            if let Founding::Without(seeds) = view.founding() { seeds.clone() } else { BTreeSet::new() };
+        Self { ring, owned, own, others, down, has_suspects, retaken, is_ejected, founded_without, majority: None }
     }
 
     pub(crate) fn present(&self) -> impl Iterator<Item = &PresentMember> {

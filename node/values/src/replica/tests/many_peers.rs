@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::replica::compat::StoreView;
-use crate::replica::moving::message::{self, Appended, ClaimOptions, HeldGroup, Request, Response, Verdict};
+use crate::replica::moving::message::{self, Appended, HeldGroup, Request, RequestOptions, Response, Verdict};
 use crate::replica::saving::start::Resumption;
 use crate::replica::stored::cells::Layout;
 use crate::replica::stored::encoding::{decode, encode};
@@ -237,13 +237,15 @@ fn first_owner(now: Instant, layout: Layout, key_hashes: &[KeyHash]) -> Replica<
     owner
 }
 
-/// How often a store offers a value within a minute, if the owner takes so long to say "later".
-fn count_offers(answers_take: Duration) -> usize {
+/// How often a store offers a value within a minute, if so many owners take so long to say "later".
+fn count_offers(owners: usize, answers_take: Duration) -> usize {
     let began = Instant::from_millis(1_000);
     let ring = ring_of((0..=PEERS).map(member));
-    let key_hash = KeyHash(0);
-    assert_ne!(ring.owner(key_hash), Ok(id(0)));
-    let mut store = first_owner(began, Layout::new(2, ARCS_LOG2), &[key_hash]);
+    let key_of = |owner| {
+        (0..1 << ARCS_LOG2).map(|arc| KeyHash(arc << (64 - ARCS_LOG2))).find(|key| ring.owner(*key) == Ok(id(owner)))
+    };
+    let key_hashes = Vec::from_iter((1..=owners).filter_map(key_of));
+    let mut store = first_owner(began, Layout::new(2, ARCS_LOG2), &key_hashes);
     observe(&mut store, began, &ring);
 
     let mut now = began;
@@ -251,19 +253,24 @@ fn count_offers(answers_take: Duration) -> usize {
     while now.since(began) < Duration::from_secs(60) {
         now = now + Duration::from_millis(100);
         while store.handle_timeout(now) {}
-        let Some(offer) = store.poll_request(now) else { continue };
-        offers += 1;
-        now = now + answers_take;
-        let later = Response::Offered { time: store.stored.time(now), verdicts: vec![Verdict::Later] };
-        store.handle_answer(now, offer.id, RequestOutcome::Body(&encode(&later)));
+        let sent = Vec::from_iter(std::iter::from_fn(|| store.poll_request(now)));
+        if !sent.is_empty() {
+            now = now + answers_take;
+        }
+        for offer in sent {
+            offers += 1;
+            let later = Response::Offered { time: store.stored.time(now), verdicts: vec![Verdict::Later] };
+            store.handle_answer(now, offer.id, RequestOutcome::Body(&encode(&later)));
+        }
     }
-    offers
+    usize::div_ceil(offers, owners)
 }
 
 #[test]
 fn offers_are_repeated_less_often_while_answers_are_slow() {
-    assert!(count_offers(Duration::from_millis(1)) > 20);
-    assert!((2..5).contains(&count_offers(Duration::from_secs(1))));
+    assert!(count_offers(6, Duration::from_millis(1)) > 20);
+    assert!((2..5).contains(&count_offers(6, Duration::from_secs(1))));
+    assert!(count_offers(2, Duration::from_secs(1)) > 20, "two slow owners are no overload");
 }
 
 /// Delivers the claims of node 1 to node 0. No other member answers.
@@ -311,7 +318,7 @@ fn an_owner_with_another_ring_hands_over_no_key_twice() {
     observe(&mut owner, now, &ring);
     let mut gives_cells = |ring: u128| {
         let claim = Request::Claim { ring, time: 0, groups: vec![(0, None)] };
-        let claim = encode(&(claim, ClaimOptions { takes_other_ring: true }));
+        let claim = encode(&(claim, RequestOptions { takes_other_ring: true, apart_since: None }));
         let answer = owner.handle_request(now, process(1), &claim);
         matches!(decode(&answer), Ok(Response::Have { groups, .. }) if !groups[0].served.is_empty())
     };

@@ -1,0 +1,93 @@
+//! When joiners that have met only each other may found a cluster, although their silent seeds could be one.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::net::SocketAddr;
+use core::time::Duration;
+
+use super::Membership;
+use crate::{Instant, NodeId};
+
+/// How long joiners wait for silent seeds. A network policy or a route can take some seconds to admit a new machine.
+const SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
+
+/// What silent seeds mean for a node.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum Founding {
+    /// Nothing: it has no reason to assume another cluster.
+    #[default]
+    Undoubted,
+    /// It has met other joiners, and waits for these seeds.
+    Awaits(BTreeSet<SocketAddr>),
+    /// It has waited in vain, and has founded a cluster without these seeds.
+    Without(BTreeSet<SocketAddr>),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Founder {
+    /// `None`: the node waits for no seed.
+    waits_until: Option<Instant>,
+    expected: usize,
+    /// The node that has answered at each seed's address, which may not be the one that it advertises.
+    at_seeds: BTreeMap<SocketAddr, NodeId>,
+    founded_without: BTreeSet<SocketAddr>,
+}
+
+impl Membership {
+    /// Makes this node wait 30 s for silent seeds before it founds a cluster with other joiners. It does not wait if
+    /// more than half of the `expected` members are there, and the silent seeds are fewer than half of them.
+    pub fn await_silent_seeds(&mut self, now: Instant, expected: usize) {
+        self.joiner.founder.waits_until = Some(now + SEEDS_AWAITED_FOR);
+        self.joiner.founder.expected = expected;
+    }
+
+    /// Notes which node has answered at the address of a seed. It may be this one.
+    pub fn note_seed(&mut self, address: SocketAddr, node: NodeId) {
+        if !self.joiner.joined {
+            self.joiner.founder.at_seeds.retain(|seed, _| self.joiner.seeds.contains(seed));
+            self.joiner.founder.at_seeds.insert(address, node);
+        }
+    }
+
+    /// What silent seeds mean for this node now.
+    pub fn founding(&self) -> Founding {
+        let without = &self.joiner.founder.founded_without;
+        if !without.is_empty() {
+            return Founding::Without(without.clone());
+        }
+        let awaited = self.awaited_seeds();
+        if awaited.is_empty() || self.roster.present_count() == 1 {
+            Founding::Undoubted
+        } else {
+            Founding::Awaits(awaited)
+        }
+    }
+
+    /// The silent seeds, if they could be a cluster.
+    fn awaited_seeds(&self) -> BTreeSet<SocketAddr> {
+        let Founder { waits_until, expected, at_seeds, .. } = &self.joiner.founder;
+        if self.joiner.joined || waits_until.is_none() {
+            return BTreeSet::new();
+        }
+        let has_answered = |seed: &SocketAddr| at_seeds.get(seed).is_some_and(|node| self.roster.get(*node).is_some());
+        let mut silent: BTreeSet<SocketAddr> =
+            self.joiner.seeds.iter().copied().filter(|seed| !has_answered(seed)).collect();
+        for (_, member) in self.roster.iter() {
+            silent.remove(&member.record.profile().gossip);
+        }
+        let is_most_of_cluster = 2 * self.roster.present_count() > *expected && 2 * silent.len() < *expected;
+        if is_most_of_cluster { BTreeSet::new() } else { silent }
+    }
+
+    /// Founds a cluster with the joiners that this node has met, unless it has to wait for seeds.
+    pub(super) fn found_if_due(&mut self, now: Instant) {
+        if self.joiner.joined || !self.joiner.may_settle_for_joiners(now, &self.config) {
+            return;
+        }
+        let awaited = self.awaited_seeds();
+        if awaited.is_empty() || self.joiner.founder.waits_until <= Some(now) {
+            self.joiner.founder.founded_without = awaited;
+            self.on_joined(now);
+        }
+    }
+}

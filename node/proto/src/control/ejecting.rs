@@ -1,0 +1,36 @@
+//! Connects [`Ejection`](crate::ejection::Ejection) to this node's record and to the gossip connections.
+
+use swimring_membership::Instant;
+
+use super::Control;
+use crate::ejection::Heartbeat;
+
+impl Control {
+    /// From the first heartbeat on, the node ejects itself if they stop.
+    #[doc(hidden)]
+    pub fn handle_heartbeat(&mut self, now: Instant, heartbeat: Heartbeat) {
+        self.ejection.handle_heartbeat(now, &self.membership, heartbeat);
+        self.process_events(now);
+    }
+
+    /// The runtime of the data plane has run some tasks.
+    #[doc(hidden)]
+    pub fn note_progress(&mut self) {
+        self.ejection.note_progress();
+    }
+
+    /// False while the node is ejected, or about to be.
+    #[doc(hidden)]
+    pub fn may_serve(&self) -> bool {
+        self.ejection.may_serve()
+    }
+
+    pub(super) fn follow_ejection(&mut self, now: Instant) {
+        while let Some((node, message)) = self.ejection.poll_transmit() {
+            self.send_repeated(now, node, message.encode());
+        }
+        if self.ejection.impairment() != self.membership.record().impairment() {
+            self.update_phase(now);
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Members that were declared dead. No node can tell whether they have crashed or are cut off, so advice has to fit both.
+
+use std::collections::BTreeSet;
+
+use super::{DEATH_IS_NEWS_S, Death, Problem, Severity, Survey, duration, names, problem};
+
+impl Survey {
+    /// Whether an operator should hear of a death first: it is recent, and no other member has replaced the dead one.
+    pub(crate) fn is_news(&self, death: &Death) -> bool {
+        let is_replaced = self.expected > 1 && self.members.len() >= self.expected;
+        death.ago_s < DEATH_IS_NEWS_S && !is_replaced
+    }
+
+    /// Recent deaths are one problem, because they probably have one cause.
+    pub(super) fn deaths(&self) -> Vec<Problem> {
+        let (recent, past): (Vec<&Death>, Vec<&Death>) = self.dead.iter().partition(|death| self.is_news(death));
+        let advice = "unless it was removed or replaced on purpose, look at its machine, its network and its log";
+        let mut found = Vec::from_iter(past.into_iter().map(|death| describe(&[death], Severity::Note, advice)));
+        if !recent.is_empty() {
+            let mut problem = describe(&recent, Severity::Error, &self.advice_on_deaths());
+            problem.text.extend(self.state_of_copies().map(|copies| format!(", and {copies}")));
+            found.push(problem);
+        }
+        found
+    }
+
+    fn advice_on_deaths(&self) -> String {
+        let meanwhile = if self.reports().any(|(_, report)| report.majority.is_some()) {
+            "only a side with a majority serves keys and runs shards"
+        } else {
+            "both sides serve all keys and run all shards, and the later write of a key wins"
+        };
+        format!(
+            "start a process only if it has ended. If it still runs, repair the network and do not restart it: it may have \
+             the only copies of values, and returns by itself. During such a partition, {meanwhile}"
+        )
+    }
+
+    /// The first line of `status` for a problem of [`deaths`](Self::deaths).
+    pub(super) fn headline_of_deaths(&self, members: &[String]) -> String {
+        let is_safe = self.death_impact().is_some() && self.missing_values().is_none();
+        match self.missing_values().or(is_safe.then_some("no value was lost")) {
+            Some(values) => format!("{}, and {values}", have_vanished(members)),
+            None => have_vanished(members),
+        }
+    }
+
+    /// The worst that any member knows.
+    pub(super) fn missing_values(&self) -> Option<&'static str> {
+        if self.lost_values().is_some_and(|loss| loss.severity < Severity::Note) {
+            return Some("some values are lost");
+        }
+        (self.gaps().is_some() || self.has_lost_values()).then_some("some values may be missing")
+    }
+
+    /// `None` if values are missing, or if there are none.
+    fn state_of_copies(&self) -> Option<String> {
+        self.death_impact().filter(|_| self.missing_values().is_none())?;
+        Some(match self.data().map(|data| data.missing_copies).sum::<usize>() {
+            _ if self.members.len() == 1 => "no other member has copies of the values".into(),
+            0 if self.data().any(|data| data.pending() > 0) => "the copies are being checked".into(),
+            0 => "every value has its copies".into(),
+            1 => "1 copy is still missing".into(),
+            missing => format!("{missing} copies are still missing"),
+        })
+    }
+}
+
+fn have_vanished(members: &[String]) -> String {
+    match members {
+        [one] => format!("{one} is dead or cut off"),
+        several => format!("{} have crashed or are cut off", names(several)),
+    }
+}
+
+fn describe(deaths: &[&Death], severity: Severity, advice: &str) -> Problem {
+    let mut members = Vec::from_iter(deaths.iter().map(|death| death.name.clone()));
+    members.sort();
+    let witnesses: BTreeSet<&String> =
+        deaths.iter().flat_map(|death| &death.by).filter(|by| !members.contains(by)).collect();
+    let by = if witnesses.is_empty() { "the others".into() } else { names(&Vec::from_iter(witnesses)) };
+    let ago = duration(deaths.iter().map(|death| death.ago_s).min().unwrap_or_default());
+    problem(severity, "dead", &members, format!("{}: {by} got no answer {ago} ago", have_vanished(&members)), advice)
+}

@@ -1,0 +1,194 @@
+//! How a node that gossips, but serves no calls, takes itself out of service, and when it returns.
+//!
+//! The data plane sends a [`Heartbeat`] each second. If none comes, the runtime is stuck. A heartbeat names the
+//! witnesses that do not answer on the port for calls. If these say by gossip that their own calls work, the port is
+//! blocked. Only the node itself decides, and tells the others in its record.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use swimring_membership::{Backoff, Fault, Impairment, Instant, NodeId};
+
+pub(crate) use self::message::Message;
+pub(crate) use self::quota::Cluster;
+pub use self::witnesses::{HEARTBEAT_EVERY, Heartbeat, Witnesses};
+
+mod message;
+mod quota;
+mod witnesses;
+
+/// A heartbeat that takes longer is late. The node then lacks CPU time, and cannot judge the silence of others.
+const HEARTBEAT_LATE_AFTER: Duration = Duration::from_millis(1_500);
+/// The least patience, in heartbeats, with a silent witness. A runtime gets twice as many.
+const PATIENCE_MIN: u32 = 4;
+/// How much more patient an overloaded node is.
+const OVERLOAD_FACTOR: u32 = 8;
+/// With fewer accusers, the fault may be theirs.
+const ACCUSERS_MIN: usize = 2;
+/// An accusation outlasts one lost message.
+const ACCUSATION_LASTS: Duration = Duration::from_millis(2_500);
+/// How long an ejected node has to work before it returns. It doubles with each ejection.
+const PROBATION: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_secs(300));
+/// After so long in service, earlier ejections no longer count.
+const FORGIVEN_AFTER: Duration = Duration::from_secs(600);
+
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+enum Stage {
+    #[default]
+    InService,
+    /// It keeps its keys, because too few members would remain.
+    Impaired(Fault),
+    /// It waits for the end of its liveness lease. Meanwhile, nodes that fail together hear of each other.
+    Yielding {
+        fault: Fault,
+        until: Instant,
+    },
+    Ejected {
+        fault: Fault,
+        failed_at: Instant,
+    },
+}
+
+/// How often in a row a silent witness has said that its own calls work.
+#[derive(Copy, Clone, Debug, Default)]
+struct Accusations {
+    count: u32,
+    last: Instant,
+}
+
+/// Decides whether this node is in service. It does nothing before the first heartbeat.
+#[derive(Debug, Default)]
+pub(crate) struct Ejection {
+    stage: Stage,
+    /// `None` while the next one is late.
+    heartbeat: Option<Heartbeat>,
+    heartbeat_due: Option<Instant>,
+    /// The heartbeats that were missed since the runtime last made progress. A pause of the process adds only one.
+    missed: u32,
+    accusations: BTreeMap<NodeId, Accusations>,
+    /// The number of the last heartbeat. Only answers to its questions count, so none that a partition has held up.
+    round: u32,
+    probation: Duration,
+    returned_at: Instant,
+    outbox: VecDeque<(NodeId, Message)>,
+}
+
+impl Ejection {
+    /// What the node's record has to say.
+    pub(crate) fn impairment(&self) -> Option<Impairment> {
+        match self.stage {
+            Stage::InService => None,
+            Stage::Impaired(fault) | Stage::Yielding { fault, .. } => Some(Impairment::new(fault, false)),
+            Stage::Ejected { fault, .. } => Some(Impairment::new(fault, true)),
+        }
+    }
+
+    /// Whether the node may renew its liveness lease.
+    pub(crate) fn may_serve(&self) -> bool {
+        matches!(self.stage, Stage::InService | Stage::Impaired(_))
+    }
+
+    pub(crate) fn handle_heartbeat(&mut self, now: Instant, cluster: &impl Cluster, heartbeat: Heartbeat) {
+        self.missed = 0;
+        self.heartbeat_due = Some(now + HEARTBEAT_LATE_AFTER);
+        self.round = self.round.wrapping_add(1);
+        self.accusations.retain(|witness, accusations| {
+            heartbeat.silent.contains(witness) && now.since(accusations.last) < ACCUSATION_LASTS
+        });
+        if heartbeat.silent.len() >= ACCUSERS_MIN {
+            self.outbox.extend(heartbeat.silent.iter().map(|witness| (*witness, Message::Ask { round: self.round })));
+        }
+        self.heartbeat = Some(heartbeat);
+        self.advance(now, cluster);
+    }
+
+    /// The runtime has run some tasks, so it is at most overloaded.
+    pub(crate) fn note_progress(&mut self) {
+        self.missed = 0;
+    }
+
+    pub(crate) fn handle_message(&mut self, now: Instant, cluster: &impl Cluster, from: NodeId, message: Message) {
+        let Some(heartbeat) = &self.heartbeat else { return };
+        match message {
+            Message::Ask { round } if heartbeat.answering.iter().any(|witness| *witness != from) => {
+                self.outbox.push_back((from, Message::Accuse { round }));
+            }
+            Message::Accuse { round } if round == self.round && heartbeat.silent.contains(&from) => {
+                let accusations = self.accusations.entry(from).or_default();
+                *accusations = Accusations { count: accusations.count.saturating_add(1), last: now };
+                self.advance(now, cluster);
+            }
+            Message::Ask { .. } | Message::Accuse { .. } => {}
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        match self.stage {
+            Stage::Yielding { until, .. } => self.heartbeat_due.min(Some(until)),
+            _ => self.heartbeat_due,
+        }
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Instant, cluster: &impl Cluster) {
+        if self.poll_timeout().is_none_or(|due| now < due) {
+            return;
+        }
+        if self.heartbeat_due <= Some(now) {
+            self.missed = self.missed.saturating_add(1);
+            self.heartbeat = None;
+            self.heartbeat_due = Some(now + HEARTBEAT_EVERY);
+            self.accusations.clear();
+        }
+        self.advance(now, cluster);
+    }
+
+    pub(crate) fn poll_transmit(&mut self) -> Option<(NodeId, Message)> {
+        self.outbox.pop_front()
+    }
+
+    fn diagnose(&self, cluster: &impl Cluster) -> Option<Fault> {
+        let factor = if cluster.is_overloaded() { OVERLOAD_FACTOR } else { 1 };
+        let patience = PATIENCE_MIN.max(cluster.lease().as_secs() as u32).saturating_mul(factor);
+        let Some(heartbeat) = &self.heartbeat else {
+            return (self.missed / 2 >= patience).then_some(Fault::StuckRuntime);
+        };
+        let accusers = self.accusations.values().filter(|accusations| accusations.count >= patience).count();
+        // If two groups cannot call each other, the smaller one yields.
+        (accusers >= ACCUSERS_MIN + heartbeat.answering.len()).then_some(Fault::BlockedPort)
+    }
+
+    fn advance(&mut self, now: Instant, cluster: &impl Cluster) {
+        let found = self.diagnose(cluster);
+        self.stage = match (self.stage, found) {
+            (Stage::Ejected { fault, failed_at }, _) => {
+                self.stay_or_return(now, cluster, found.unwrap_or(fault), failed_at)
+            }
+            (_, None) => Stage::InService,
+            (_, Some(fault)) if !cluster.can_do_without_me() => Stage::Impaired(fault),
+            (Stage::Yielding { until, .. }, Some(fault)) if now < until => Stage::Yielding { fault, until },
+            (Stage::Yielding { .. }, Some(fault)) => self.eject(now, fault),
+            (_, Some(fault)) => Stage::Yielding { fault, until: now + cluster.lease() },
+        };
+        debug_assert!(self.may_serve() || cluster.can_do_without_me(), "at most half of the members are out");
+    }
+
+    fn eject(&mut self, now: Instant, fault: Fault) -> Stage {
+        let is_forgiven = now.since(self.returned_at) > FORGIVEN_AFTER;
+        self.probation = if is_forgiven { PROBATION.pause(0) } else { PROBATION.after(self.probation) };
+        Stage::Ejected { fault, failed_at: now }
+    }
+
+    fn stay_or_return(&mut self, now: Instant, cluster: &impl Cluster, fault: Fault, failed_at: Instant) -> Stage {
+        let works =
+            self.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.silent.len() <= heartbeat.answering.len());
+        let failed_at = if works { failed_at } else { now };
+        if now.since(failed_at) < self.probation && cluster.can_do_without_me() {
+            return Stage::Ejected { fault, failed_at };
+        }
+        self.returned_at = now;
+        if works { Stage::InService } else { Stage::Impaired(fault) }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,20 @@
+//! Puts the messages of this package into the envelope of gossip.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use swimring_membership::codec::{self, Malformed};
+use swimring_membership::wire::{ENVELOPE_BYTES, VERSION};
+
+pub(crate) fn encode(kind: u8, message: &impl Serialize) -> Vec<u8> {
+    let mut out = vec![kind, VERSION, 0, 0];
+    codec::encode(message, &mut out);
+    let length = u16::try_from(out.len() - ENVELOPE_BYTES).expect("the longest message has three lists of voters");
+    out[2..ENVELOPE_BYTES].copy_from_slice(&length.to_le_bytes());
+    out
+}
+
+/// `None` if the message is of another kind.
+pub(crate) fn decode<T: DeserializeOwned>(kind: u8, bytes: &[u8]) -> Option<Result<T, Malformed>> {
+    let (envelope, body) = bytes.split_first_chunk::<ENVELOPE_BYTES>()?;
+    envelope.starts_with(&[kind, VERSION]).then(|| codec::decode_long(body))
+}
