@@ -11,7 +11,7 @@ export const TOKEN = '5d1f0c0de5d1f0c0de5d1f0c0de5d1f0';
 export const POLICY =
   "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; img-src data:; " +
   "base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-export const SITUATIONS = ['well', 'dead', 'cut_off', 'calls_blocked', 'views_differ', 'moving', 'front', 'load', 'hostile', 'sparse'];
+export const SITUATIONS = ['well', 'dead', 'ejected', 'cut_off', 'calls_blocked', 'views_differ', 'moving', 'front', 'load', 'hostile', 'sparse'];
 
 /** Names that a page must show as they are. Each would set `window.broken` if it ran. */
 export const HOSTILE = [
@@ -59,7 +59,7 @@ export class Cluster {
   owners(without = [], add = []) {
     const owners = new Map();
     for (const name of this.names) {
-      if (this.situation === 'dead' && name === this.victim) continue;
+      if (['dead', 'ejected'].includes(this.situation) && name === this.victim) continue;
       if (this.cordoned && name === this.self) continue;
       if (!without.includes(name)) owners.set(name, this.weight(name));
     }
@@ -79,34 +79,23 @@ export class Cluster {
     const { names, victim, self } = this;
     const events = [];
     const add = (ago, node, kind, about, text) => events.push({ at: this.before(ago), node, kind, about, text });
-    const witnesses = names.filter(name => name !== victim);
+    // The texts are log lines, as real nodes send them.
+    const notice = (ago, kind, about, text) => add(ago, self, kind, about, `${text} (name ${about}, address 10.0.0.2:7946)`);
+    const second = names[1 % names.length];
     names.forEach((name, i) => {
       const ago = 90_000 + (names.length - i) * 40;
-      add(ago, name, 'joined', name, `${name} joined through ${self}`);
-      add(ago - 4, name, 'ready', name, `${name} has its values, and takes calls`);
+      add(ago, name, 'joined', name, `this node is in its cluster (members ${i + 1})`);
+      add(ago - 4, name, 'ready', name, 'this node may take keys: other members can dial it, or there are no others');
     });
-    add(4_000, names[1 % names.length], 'draining', names[1 % names.length], `${names[1 % names.length]} shuts down: SIGTERM`);
-    add(3_995, names[1 % names.length], 'left', names[1 % names.length], `${names[1 % names.length]} left`);
-    add(3_960, names[1 % names.length], 'back', names[1 % names.length], `${names[1 % names.length]} is back after 35 s`);
-    add(3_955, self, 'moved', null, `${(100 / names.length).toFixed(1)} % of the keys have new owners`);
-    add(1_200, self, 'suspect', victim, `${self} gets no answer from ${victim}`);
-    add(1_198.6, self, 'alive', victim, `${victim} answered after 1.4 s`);
-    if (this.situation === 'dead') {
-      add(131, witnesses[0], 'suspect', victim, `${witnesses[0]} gets no answer from ${victim}`);
-      add(130.4, witnesses[1], 'suspect', victim, `${witnesses[1]} gets no answer from ${victim}`);
-      witnesses.forEach((name, i) =>
-        add(
-          128 - i / 1_000,
-          name,
-          'down',
-          victim,
-          `${name} declared ${victim} dead: ${witnesses[0]} and ${witnesses[1]} got no answer from it`,
-        ),
-      );
-      witnesses.forEach((name, i) =>
-        add(127.5 - i / 1_000, name, 'moved', null, `${(100 / names.length).toFixed(1)} % of the keys have new owners`),
-      );
-    }
+    add(4_000, second, 'draining', second, 'this node is cordoned: it gives up its keys');
+    add(3_999, second, 'ready', second, 'this node takes keys again');
+    notice(3_998, 'down', second, 'the process of a member has ended without leaving');
+    notice(3_998, 'joined', second, 'a member is alive again, with a new process');
+    add(3_998, second, 'joined', second, `this node is in its cluster (members ${names.length})`);
+    notice(3_995, 'left', second, 'a member has left');
+    notice(3_990, 'joined', second, 'a member is alive');
+    if (this.situation === 'dead') notice(128, 'down', victim, 'a member is down');
+    if (this.situation === 'ejected') add(20, victim, 'problem', null, 'this node has given up its keys');
     if (this.situation === 'calls_blocked') add(62, self, 'problem', victim, `${victim} cannot be reached for calls`);
     if (this.situation === 'cut_off') add(48, victim, 'problem', victim, `${victim} cannot connect to any other member`);
     if (this.situation === 'moving') add(8, self, 'moved', null, '31 % of the keys have new owners');
@@ -129,10 +118,10 @@ export class Cluster {
         return [
           {
             severity: 'error',
-            kind: 'member_dead',
+            kind: 'dead',
             members: [victim],
-            text: `${victim} is dead for 2 minutes: ${list(others.slice(0, 2))} get no answer from it`,
-            advice: `start ${victim} again, or remove it from the list of expected members`,
+            text: `${victim} is dead or cut off: ${list(others.slice(0, 2))} got no answer 2 min ago`,
+            advice: 'start a process only if it has ended',
           },
           {
             severity: 'warning',
@@ -142,6 +131,16 @@ export class Cluster {
             advice: 'wait until they are copied before you restart another member',
           },
           note,
+        ];
+      case 'ejected':
+        return [
+          {
+            severity: 'error',
+            kind: 'calls_unreachable',
+            members: [victim],
+            text: `the port for calls of ${victim} is blocked, and other members serve its keys`,
+            advice: 'open this UDP port in its firewall',
+          },
         ];
       case 'cut_off':
         return [
@@ -239,6 +238,8 @@ export class Cluster {
     const { situation } = this;
     if (situation === 'load' && index === 2) return undefined;
     const isBusy = index === 1 && ['load', 'hostile'].includes(situation);
+    // The first member is almost idle: its only key gets 0.6 calls a second.
+    const idle = { recent_calls: 36, hot_keys: [{ service: 'chat', hash: '1d1e1d1e1d1e', calls: 36 }] };
     const pace = isBusy ? 2_000 : 100;
     const hot = { service: situation === 'hostile' ? HOSTILE[1] : 'chat', hash: '5d1f0c0de5d1', calls: 90_000 };
     return {
@@ -247,6 +248,7 @@ export class Cluster {
       recent_calls: 60 * pace,
       recent_s: 60,
       hot_keys: isBusy ? [hot] : undefined,
+      ...(index === 0 && idle),
     };
   }
 
@@ -263,6 +265,13 @@ export class Cluster {
       { ...idle, name, ...own },
       { ...idle, name: 'report', shards: 1 },
     ];
+  }
+
+  /** In the situation `ejected`, the second member is impaired too, but keeps its keys. */
+  impaired(name, index) {
+    if (this.situation !== 'ejected') return {};
+    if (name === this.victim) return { phase: 'joining', impairment: { fault: 'blocked_port', is_ejected: true } };
+    return index === 1 ? { impairment: { fault: 'stuck_runtime', is_ejected: false } } : {};
   }
 
   report(name, index) {
@@ -325,7 +334,7 @@ export class Cluster {
         incarnation: `${1 + (i % 3)}.${i % 5}`,
         gossip: `10.0.${i >> 8}.${i & 255}:7946`,
         calls: `10.0.${i >> 8}.${i & 255}:7947`,
-        zone: names.length > 10 ? `zone-${1 + (i % 3)}` : null,
+        zone: situation === 'hostile' ? HOSTILE[i] : names.length > 10 ? `zone-${1 + (i % 3)}` : null,
         weight: this.weight(name),
         tags: situation === 'hostile' ? { [HOSTILE[0]]: HOSTILE[1] } : { role: i % 5 ? 'web' : 'worker' },
         arcs: Math.round((shares.get(name) ?? 0) * ARCS),
@@ -335,9 +344,11 @@ export class Cluster {
         report: name === dead ? null : this.report(name, i),
         load: name === dead ? undefined : this.load(i),
         work: this.work(i),
+        ...this.impaired(name, i),
       }))
       .sort((a, b) => (a.name < b.name ? -1 : 1));
     const problems = this.problems();
+    const headline = dead ? `${dead} is dead or cut off, and no value was lost` : problems.find(problem => problem.severity !== 'note')?.text;
     const values = members.reduce((sum, member) => sum + (member.report?.data.entries ?? 0), 0) >> 1;
     const agree = names.filter(name => name !== dead && !(situation === 'views_differ' && name === victim));
     const views = [{ view: digest('view'), members: agree, differences: [] }];
@@ -348,7 +359,7 @@ export class Cluster {
       self,
       at,
       view: digest('view'),
-      summary: problems.find(problem => problem.severity !== 'note')?.text ?? `all well: ${names.length} members, ${thousands.format(values)} values, every value has its copies`,
+      summary: headline ?? `all well: ${names.length} members, ${thousands.format(values)} values, every value has its copies`,
       problems,
       members,
       views,

@@ -81,6 +81,7 @@ async function visit({ members, situation, width = 1280, height = 900, scheme = 
 }
 
 const text = (page, selector) => page.locator(selector).innerText();
+const lines = async (page, selector) => (await page.locator(selector).allInnerTexts()).map(line => line.replace(/\s+/g, ' ').trim());
 const firstMember = page => page.locator('#members tbody tr bdi').first().innerText();
 const isWide = page => page.evaluate(() => document.documentElement.scrollWidth > document.documentElement.clientWidth);
 /** Waits until `read` returns what `wanted` accepts. */
@@ -258,6 +259,7 @@ if (!real) {
   const FIRST_LINES = {
     well: /^All well/,
     dead: /c is dead/,
+    ejected: /the port for calls of c is blocked/,
     cut_off: /c cannot connect to the other members/,
     calls_blocked: /c cannot be reached for calls/,
     views_differ: /c believes that a is dead/,
@@ -285,6 +287,58 @@ if (!real) {
       assert.deepEqual(await page.locator('#beliefs td.error').allInnerTexts(), ['down']);
     }),
   );
+  await visit({ members: 3, situation: 'dead' }, async (page, { mock }) => {
+    await check('events are sentences, and a quick return is not taken for a repeat', async () => {
+      await page.locator('#events li').first().waitFor();
+      assert.deepEqual((await lines(page, '#events li > div')).slice(0, 9).reverse(), [
+        'c joined',
+        'c became ready for keys',
+        'b got cordoned',
+        'b resumed taking keys',
+        'b exited without leaving the cluster (noticed by a)',
+        'b restarted',
+        'b left gracefully',
+        'b joined',
+        'c stopped answering (noticed by a)',
+      ]);
+      await page.fill('#events-filter', 'c stopped');
+      assert.equal(await page.locator('#events li > div').count(), 1);
+    });
+    await check('a death is named once, with its detail and advice', async () => {
+      assert.deepEqual(await lines(page, '#now .first'), ['a and b got no answer 2 min ago', 'What to do: start a process only if it has ended']);
+      assert.equal((await text(page, '#now')).match(/cut off/g).length, 1);
+    });
+    await check('several deaths are named once too', async () => {
+      const answer = mock.cluster.cluster();
+      answer.summary = 'b and c have crashed or are cut off';
+      Object.assign(answer.problems[0], { members: ['b', 'c'], text: `${answer.summary}: a got no answer 7 s ago` });
+      mock.cluster.cluster = () => answer;
+      await page.getByText('a got no answer 7 s ago', { exact: true }).waitFor();
+      assert.equal((await text(page, '#now')).match(/cut off/g).length, 1);
+    });
+  });
+  await visit({ members: 3, situation: 'ejected' }, async page => {
+    await check('impaired members show the cause, and an ejected one is not joining', async () => {
+      const states = () => lines(page, '#members td:nth-child(2)');
+      assert.deepEqual(await states(), ['alive, ready stuck runtime', 'alive, ejected blocked port for calls', 'alive, ready']);
+      await page.fill('#filter', 'ejected');
+      assert.equal(await firstMember(page), 'c');
+      await page.fill('#filter', 'joining');
+      assert.deepEqual(await states(), []);
+    });
+    await check('a problem among the events keeps its text, and names its node', async () =>
+      assert.equal(await page.locator('#events li > div').first().innerText(), 'c: this node has given up its keys'),
+    );
+  });
+  await visit({ members: 12, situation: 'dead' }, async page => {
+    await check('zones are shown, counted and sorted', async () => {
+      assert.match(await text(page, '#members tbody tr:first-child'), /down\s+zone-3/);
+      assert((await lines(page, '#figures dd')).includes('zone-1 4 of 4, zone-2 4 of 4, zone-3 3 of 4'));
+      await page.selectOption('#sort', 'zone');
+      assert.deepEqual((await lines(page, '.open')).slice(0, 4), ['a', 'd', 'g', 'j']);
+    });
+    await check('many joins are one sentence', async () => assert.match(await text(page, '#events'), /a, b, c and 9 more joined within/));
+  });
   await visit({ members: 40, situation: 'moving' }, page =>
     check('values that move have a progress', async () => {
       await until(
@@ -305,9 +359,9 @@ if (!real) {
   );
 
   await visit({ members: 3, situation: 'well' }, page =>
-    check('a cluster without a front door, saved values, work or hot keys shows none of them', async () => {
+    check('a cluster without zones, a front door, saved values, work or hot keys shows none of them', async () => {
       await page.locator('.open').first().click();
-      assert.doesNotMatch(await text(page, 'body'), /front door|application|requests|saving|on disk|who runs|hot keys/i);
+      assert.doesNotMatch(await text(page, 'body'), /zone|front door|application|requests|saving|on disk|who runs|hot keys/i);
     }),
   );
   await visit({ members: 6, situation: 'front', hash: `#token=${TOKEN}` }, async (page, { mock }) => {
@@ -351,8 +405,7 @@ if (!real) {
     });
   });
   await visit({ members: 3, situation: 'load', width: 1920 }, async page => {
-    const rows = async table =>
-      (await page.locator(`${table} tbody tr`).allInnerTexts()).map(row => row.replace(/\s+/g, ' ').trim());
+    const rows = table => lines(page, `${table} tbody tr`);
     await check('each member shows what it serves and its CPU use, and an earlier release shows dashes', async () => {
       const wanted = [/^a .*% (99|100|101) [23] % /, /^b .*% (1,99\d|2,00\d) 50 % /, /^c .*% – – /];
       await until(
@@ -361,7 +414,9 @@ if (!real) {
         shown => wanted.every((row, i) => row.test(shown[i])),
       );
     });
-    await check('a hot key is shown by its hash', async () => assert.deepEqual(await rows('#hot'), ['5d1f0c0de5d1 chat b 1,500 75.0 %']));
+    await check('a hot key is shown by its hash, and the only key of an idle member is not hot', async () =>
+      assert.deepEqual(await rows('#hot'), ['5d1f0c0de5d1 chat b 1,500 75.0 %']),
+    );
     await check('the shards of each member are shown as ranges, with those that wait, stop or fail', async () =>
       assert.deepEqual(await rows('#work'), [
         'orders a 5 of 8 0-3, 7 stopping: 4 overdue: 5',
