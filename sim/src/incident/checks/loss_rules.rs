@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring::Eviction;
 
-use super::circumstances::{Circumstances, Phase, is_serving};
+use super::circumstances::{Circumstances, is_serving};
 use crate::incident::anomalies::{CLOCK_SKEW, Miss};
 use crate::incident::findings::Rule;
 use crate::incident::history::{Nodes, Operation, Period, Process, Snapshot, overlap};
@@ -41,26 +41,13 @@ impl<'a> Case<'a> {
         if self.run.settings.has_majority_rule {
             return of_all_modes();
         }
-        let is_forgotten = || self.sides_without_past().any(|has_restarted| has_restarted) || self.is_stranded();
-        let forgotten = || is_forgotten().then_some(Rule::Forgotten);
+        let forgotten = || self.sides_without_past().any(|has_restarted| has_restarted).then_some(Rule::Forgotten);
         self.rule_of_reads().or_else(|| self.rule_of_merges()).or_else(of_all_modes).or_else(forgotten)
     }
 
     /// A write without an answer may take effect at any later time.
     fn time_of_effect(&self) -> &Period {
         if self.write.is_done() { &self.write.time } else { &self.period }
-    }
-
-    /// Whether the side that has acknowledged the write has crashed in the partition. The others cannot know of its files.
-    fn is_stranded(&self) -> bool {
-        let phases = self.run.phases.iter().filter(|phase| overlap(&phase.period, &self.write.time));
-        let mut sides = phases.map(Phase::sides).filter(|sides| sides.len() > 1).flatten();
-        let has_crashed = |side: &Nodes| {
-            self.run
-                .splits_in(&self.write.time)
-                .any(|split| side.is_subset(&self.run.lost_in(&(self.period.start..split.end))))
-        };
-        sides.any(|side| side.contains(&self.write.node) && has_crashed(&side))
     }
 
     fn rule_of_reads(&self) -> Option<Rule> {
