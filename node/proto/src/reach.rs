@@ -253,7 +253,8 @@ impl Reach {
             // The wait for answers was long enough, so the next round begins at once.
             Standing::Unproven(_) if reached + failed == 0 => self.due = Some(now),
             Standing::Unproven(_) => {}
-            _ if failed <= reached => self.set_standing(Standing::Reached, events),
+            // If only one member fails, the fault may be its own.
+            _ if failed <= reached.max(1) => self.set_standing(Standing::Reached, events),
             // The last owner keeps its keys, because no other member would take them.
             _ if now.since(since) >= KEYS_GIVEN_UP_AFTER && cluster.is_owned => {
                 self.set_standing(Standing::Unproven(now), events)

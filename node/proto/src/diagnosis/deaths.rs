@@ -38,7 +38,7 @@ impl Survey {
 
     /// The first line of `status` for a problem of [`deaths`](Self::deaths).
     pub(super) fn headline_of_deaths(&self, members: &[String]) -> String {
-        let is_safe = self.death_impact().is_some() && self.missing_values().is_none();
+        let is_safe = self.death_impact().is_some() && self.missing_values().is_none() && self.lost_writes().is_none();
         match self.missing_values().or(is_safe.then_some("no value was lost")) {
             Some(values) => format!("{}, and {values}", have_vanished(members)),
             None => have_vanished(members),

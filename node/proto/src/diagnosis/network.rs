@@ -19,11 +19,16 @@ impl Survey {
         if self.is_impaired(&self.me) {
             return Vec::new();
         }
-        self.members
-            .iter()
-            .filter(|member| !member.answered && member.report.impairment.is_none())
-            .map(|member| self.explain_silence(member))
-            .collect()
+        let silent = self.members.iter().filter(|member| !member.answered && member.report.impairment.is_none());
+        let suspects =
+            Vec::from_iter(silent.clone().filter(|member| member.state == State::Suspect).map(|member| &member.name));
+        if suspects.len() < 2 {
+            return silent.map(|member| self.explain_silence(member)).collect();
+        }
+        let text = format!("{} do not answer: they may have crashed, or be cut off from {}", names(&suspects), self.me);
+        let advice = "ask one of them too. If they still run, repair the network, and restart none";
+        let others = silent.filter(|member| member.state != State::Suspect).map(|member| self.explain_silence(member));
+        [problem(Severity::Error, "silent", &suspects, text, advice)].into_iter().chain(others).collect()
     }
 
     fn explain_silence(&self, member: &SurveyedMember) -> Problem {
@@ -42,8 +47,11 @@ impl Survey {
             let text = format!("{name} can be reached, but answers too late to say how it is");
             problem(Severity::Note, "late", [name], text, "ask again; if this lasts, its machine is overloaded")
         } else if can.is_empty() {
-            let share =
-                if member.share < 0.01 { "some".into() } else { format!("{:.0} % of the", member.share * 100.0) };
+            let share = if member.share < 0.01 {
+                "some".into()
+            } else {
+                format!("at least {:.0} % of the", member.share * 100.0)
+            };
             let text = format!(
                 "{name} cannot be reached for calls at {calls}: {cannot} {get} no answer, and calls for {share} keys fail"
             );

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use swimring_membership::Fault;
-use tokio::runtime::{Handle, RuntimeMetrics};
+use tokio::runtime::Handle;
 
 use super::Driver;
 use crate::log_event;
 use crate::telemetry::metrics;
 
 pub(super) struct Watchdog {
-    runtime: RuntimeMetrics,
+    runtime: Handle,
     /// A worker adds to this only between two tasks.
     busy: Duration,
     was_ejected: bool,
@@ -18,16 +18,19 @@ pub(super) struct Watchdog {
 
 impl Watchdog {
     pub(super) fn of_current_runtime() -> Self {
-        Self { runtime: Handle::current().metrics(), busy: Duration::ZERO, was_ejected: false }
+        Self { runtime: Handle::current(), busy: Duration::ZERO, was_ejected: false }
     }
 }
 
 impl Driver {
     pub(super) fn watch_runtime(&mut self) {
-        let runtime = &self.watchdog.runtime;
+        let runtime = self.watchdog.runtime.metrics();
         let busy = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum();
         if std::mem::replace(&mut self.watchdog.busy, busy) != busy {
             self.control.note_progress();
+        } else if runtime.num_workers() > 1 && runtime.global_queue_depth() == 0 {
+            // If the worker that polls for I/O blocks, the others sleep on until a task wakes one (tokio issue 4730).
+            self.watchdog.runtime.spawn(async {});
         }
     }
 
