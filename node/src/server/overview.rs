@@ -71,13 +71,15 @@ pub struct MemberStatus {
 
 struct Cached {
     at: Instant,
+    /// Of the view when the survey began. Otherwise `check` would pass right after a member has crashed.
+    view_version: u64,
     /// With the hot keys.
     survey: Survey,
     /// With their hashes only.
     overview: Status,
 }
 
-/// Asks the members of a node's cluster, at most once a second.
+/// Asks the members of a node's cluster, at most once a second while they stay the same.
 #[derive(Clone)]
 pub struct Overviews {
     node: Swimring,
@@ -102,19 +104,22 @@ impl Overviews {
 
     /// `None` once this node is stopping: it no longer reaches the others, and must not blame them for it.
     async fn latest(&self) -> Option<Arc<Cached>> {
+        let known_version = self.node.view().version();
         let mut cache = self.cache.lock().await;
         if let Some(cached) = &*cache
             && cached.at.elapsed() < CACHED_FOR
+            && cached.view_version >= known_version
         {
             return Some(Arc::clone(cached));
         }
+        let view_version = self.node.view().version();
         let survey = self.node.host.survey(self.expected).await;
         if self.node.host.is_stopping() {
             return None;
         }
         let mut public = survey.clone();
         public.hide_keys();
-        let cached = Arc::new(Cached { at: Instant::now(), survey, overview: self.overview_of(public) });
+        let cached = Arc::new(Cached { at: Instant::now(), view_version, survey, overview: self.overview_of(public) });
         *cache = Some(Arc::clone(&cached));
         Some(cached)
     }
