@@ -29,6 +29,9 @@ impl Formats {
     pub const EXCHANGES: Self = Self(64);
     /// Ejection: the node is a witness for others, and treats an ejected member as if it had crashed.
     pub const EJECTION: Self = Self(128);
+
+    /// Epochs: the node's votes under the majority rule also choose the owners of values.
+    pub const EPOCHS: Self = Self(256);
     /// All formats that this release understands.
     pub const OWN: Self = Self(
         Self::RELAYED_PACKETS.0
@@ -38,7 +41,8 @@ impl Formats {
             | Self::MAJORITY.0
             | Self::EFFECTS.0
             | Self::EXCHANGES.0
-            | Self::EJECTION.0,
+            | Self::EJECTION.0
+            | Self::EPOCHS.0,
     );
 
     /// Whether all formats in `others` are among these.

@@ -362,7 +362,7 @@ impl Builder {
             None => None,
         };
         self.host.check()?;
-        self.values.check(&self.host.limits)?;
+        self.values.check(&self.host.limits, self.host.majority.is_some())?;
         let mut prepared = self.host.prepare().await?;
         self.values.prepare(&mut prepared).await?;
         #[cfg(feature = "runtime")]

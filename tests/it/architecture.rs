@@ -63,9 +63,10 @@ fn protocol_code_uses_no_clock_randomness_or_socket() {
 
 #[test]
 fn no_import_runs_upwards_between_the_parts_of_the_replica() {
-    let parts: [(&str, &[&str]); 4] = [
+    let parts: [(&str, &[&str]); 5] = [
         ("stored", &[]),
         ("outages", &["stored"]),
+        ("epochs", &["stored"]),
         ("saving", &["stored", "outages"]),
         ("moving", &["stored", "outages"]),
     ];

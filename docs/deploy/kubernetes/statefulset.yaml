@@ -50,6 +50,8 @@ spec:
             - { name: SWIMRING_EXPECT, value: "3" }
             # A node stops serving without a majority. docs/guarantees.md has the limits, and says when to leave this out.
             - { name: SWIMRING_MAJORITY, value: "true" }
+            # Replies wait for the disk, so that a power cut loses nothing. It needs the majority rule.
+            - { name: SWIMRING_SAVE_SYNC, value: "true" }
             # All addresses, of IPv4 and IPv6.
             - { name: SWIMRING_REDIS, value: "[::]:6379" }
             - { name: SWIMRING_REDIS_PASSWORD, valueFrom: { secretKeyRef: { name: swimring-redis, key: password } } }

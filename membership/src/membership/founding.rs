@@ -5,7 +5,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use super::Membership;
-use crate::{Instant, NodeId};
+use crate::{Instant, Member, NodeId};
 
 /// How long joiners wait for silent seeds. A network policy or a route can take some seconds to admit a new machine.
 const SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
@@ -43,10 +43,8 @@ impl Membership {
 
     /// Notes which node has answered at the address of a seed. It may be this one.
     pub fn note_seed(&mut self, address: SocketAddr, node: NodeId) {
-        if !self.joiner.joined {
-            self.joiner.founder.at_seeds.retain(|seed, _| self.joiner.seeds.contains(seed));
-            self.joiner.founder.at_seeds.insert(address, node);
-        }
+        self.joiner.founder.at_seeds.retain(|seed, _| self.joiner.seeds.contains(seed));
+        self.joiner.founder.at_seeds.insert(address, node);
     }
 
     /// What silent seeds mean for this node now.
@@ -63,18 +61,30 @@ impl Membership {
         }
     }
 
+    /// How many seeds are not present members. Addresses of the other IP version do not count: a name often has both.
+    pub fn count_absent_seeds(&self) -> usize {
+        let is_ipv4 = self.record().profile().gossip.is_ipv4();
+        self.seeds_without(|member| member.state.is_present()).iter().filter(|seed| seed.is_ipv4() == is_ipv4).count()
+    }
+
+    /// The seeds at which there is no member that `counts`.
+    fn seeds_without(&self, counts: fn(&Member) -> bool) -> BTreeSet<SocketAddr> {
+        let member_at = |seed: &SocketAddr| self.roster.get(*self.joiner.founder.at_seeds.get(seed)?);
+        let mut silent: BTreeSet<SocketAddr> =
+            self.joiner.seeds.iter().copied().filter(|seed| !member_at(seed).is_some_and(counts)).collect();
+        for (_, member) in self.roster.iter().filter(|(_, member)| counts(member)) {
+            silent.remove(&member.record.profile().gossip);
+        }
+        silent
+    }
+
     /// The silent seeds, if they could be a cluster.
     fn awaited_seeds(&self) -> BTreeSet<SocketAddr> {
-        let Founder { waits_until, expected, at_seeds, .. } = &self.joiner.founder;
+        let Founder { waits_until, expected, .. } = &self.joiner.founder;
         if self.joiner.joined || waits_until.is_none() {
             return BTreeSet::new();
         }
-        let has_answered = |seed: &SocketAddr| at_seeds.get(seed).is_some_and(|node| self.roster.get(*node).is_some());
-        let mut silent: BTreeSet<SocketAddr> =
-            self.joiner.seeds.iter().copied().filter(|seed| !has_answered(seed)).collect();
-        for (_, member) in self.roster.iter() {
-            silent.remove(&member.record.profile().gossip);
-        }
+        let silent = self.seeds_without(|_| true);
         let is_most_of_cluster = 2 * self.roster.present_count() > *expected && 2 * silent.len() < *expected;
         if is_most_of_cluster { BTreeSet::new() } else { silent }
     }

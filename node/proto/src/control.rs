@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use swimring_membership::codec::Malformed;
 use swimring_membership::{
-    Config, Delivery, Destination, Event, Instant, InvalidProfile, Loss, Membership, NodeId, Peer, Phase, Rng, Start,
-    State, Timers, Transmit,
+    Config, Delivery, Destination, Event, Instance, Instant, InvalidProfile, Loss, Membership, NodeId, Peer, Phase,
+    Rng, Start, State, Timers, Transmit,
 };
 
 use crate::ejection::{self, Ejection};
@@ -62,6 +62,7 @@ pub struct Control {
     /// Whether the node still lacks what it needs to serve keys, such as its saved values.
     withholds_keys: bool,
     majority: Majority,
+    /// Whether the rule denies this node keys: it has no lease, or was dropped as silent.
     lacks_majority: bool,
     /// When the majority rule has something to do.
     majority_due: Option<Instant>,
@@ -129,7 +130,7 @@ impl Control {
             lacks_ring: false,
             waits_for_dials: false,
             withholds_keys: false,
-            majority: Majority::new(me.id, rng.fork(3)),
+            majority: Majority::new(Instance { node: me.id, life: process_id }, rng.fork(3)),
             lacks_majority: false,
             majority_due: None,
             waiting: BTreeMap::new(),

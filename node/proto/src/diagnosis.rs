@@ -95,6 +95,8 @@ impl Survey {
         found.extend(self.moving_values());
         found.extend(self.members_without_rule());
         found.extend(self.gaps());
+        found.extend(self.epochs_off());
+        found.extend(self.low_expectation());
         found.extend(self.lost_writes());
         found.extend(self.short_memory());
         found.extend(self.stuck_work());
@@ -120,7 +122,7 @@ impl Survey {
             _ => "values are moving to their owners",
         };
         let members = self.members.len();
-        format!("all well: {members} member{}, {values}", if members == 1 { "" } else { "s" })
+        format!("all well: {members} member{}, {values}{}", if members == 1 { "" } else { "s" }, self.promise())
     }
 }
 

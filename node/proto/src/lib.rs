@@ -25,6 +25,8 @@ pub mod diagnosis;
 pub mod ejection;
 mod envelope;
 #[doc(hidden)]
+pub mod epochs;
+#[doc(hidden)]
 pub mod footprint;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

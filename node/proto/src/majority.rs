@@ -2,23 +2,32 @@
 //!
 //! A node whose lease is getting old *polls* all members. Once a quorum has answered, it *grants* each of them the rest of its new lease. So
 //! one poll serves the whole cluster, and no leader is needed. After a cut, no node of the small side gets a lease that begins later than
-//! the cut. The list of `voters` changes by `paxos`.
+//! the cut. The list of `voters` changes by `paxos`, which also chooses the `owners` of each epoch.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::{Instant, NodeId, Rng};
+use swimring_membership::{Instance, Instant, NodeId, Rng};
 
+pub(crate) use self::founding::EXPECTED_FOR_SEEDS;
 pub(crate) use self::message::Message;
-use self::message::{Kind, Status};
-use self::paxos::{Proposal, Vote};
+use self::message::{Addendum, Kind, Status};
+use self::pace::Pace;
+use self::paxos::{Proposal, Request, Rider, Vote};
+use self::silence::Probation;
 use self::voters::{Edition, Voter, Voters};
+use crate::epochs::{Agreement, Lists, Owner, StoreStatus};
 
+mod founding;
 #[cfg(test)]
 mod golden;
 mod message;
+mod owners;
+mod pace;
 mod paxos;
+mod silence;
 #[cfg(test)]
 mod tests;
 mod voters;
@@ -47,6 +56,27 @@ pub trait Electorate {
     fn has_weight(&self, node: NodeId) -> bool;
     /// Whether a present member runs 0.1.2 or earlier.
     fn has_earlier_release(&self) -> bool;
+    /// Whether all present members know epochs, and fit into one list.
+    fn allows_epochs(&self) -> bool;
+
+    /// The members that own keys, sorted by node. Their directories are not known here.
+    fn owners(&self) -> impl Iterator<Item = Owner>;
+
+    fn owns(&self, node: NodeId) -> bool;
+
+    /// Whether a member has given up its keys of its own accord.
+    fn is_draining(&self, node: NodeId) -> bool;
+
+    fn count_absent_seeds(&self) -> usize;
+
+    /// The members with a weight that are about to own keys.
+    fn count_joiners(&self) -> usize;
+
+    fn count_members(&self) -> usize;
+
+    /// Whether this node lacks CPU time. Others on its machine then seem silent.
+    fn is_overloaded(&self) -> bool;
+
     /// Whether this node has joined its cluster, or begun one.
     fn is_joined(&self) -> bool;
     /// Whether all members are connected to each other anyway.
@@ -62,6 +92,12 @@ pub struct Remembered {
     token: u64,
     voters: Option<Voters>,
     vote: Vote,
+    /// What was chosen with `voters`. `None`: epochs are off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lists: Option<Lists>,
+    /// What belongs to the voters that `vote` has accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    accepted: Option<Rider>,
 }
 
 /// The last answer of a member.
@@ -78,6 +114,7 @@ struct LastAnswer {
 #[derive(Debug)]
 pub struct Majority {
     me: NodeId,
+    process_id: u64,
     /// With the rule: how many members the cluster should have.
     expected: Option<usize>,
     state: Remembered,
@@ -98,15 +135,25 @@ pub struct Majority {
     /// Since when a voter has been absent.
     absent_since: Option<Instant>,
     leaving_since: Option<Instant>,
+    pace: Pace,
+    store: StoreStatus,
+    probation: Probation,
+    /// Since when a member has been unable to follow epochs.
+    obstructed_since: Option<Instant>,
+    /// Derived from `state`, and replaced only when it changes.
+    agreement: Option<Arc<Agreement>>,
+    /// The time of day minus the node's clock, in seconds.
+    day_offset_s: u64,
     outbox: VecDeque<(NodeId, Message)>,
     rng: Rng,
 }
 
 impl Majority {
     /// A node without the rule, and without a past.
-    pub(crate) fn new(me: NodeId, mut rng: Rng) -> Self {
+    pub(crate) fn new(me: Instance, mut rng: Rng) -> Self {
         Self {
-            me,
+            me: me.node,
+            process_id: me.life,
             expected: None,
             state: Remembered { token: rng.next_u64(), ..Remembered::default() },
             stored: Remembered::default(),
@@ -120,6 +167,12 @@ impl Majority {
             proposal: None,
             absent_since: None,
             leaving_since: None,
+            pace: Pace::default(),
+            store: StoreStatus::default(),
+            probation: Probation::default(),
+            obstructed_since: None,
+            agreement: None,
+            day_offset_s: 0,
             outbox: VecDeque::new(),
             rng,
         }
@@ -128,6 +181,7 @@ impl Majority {
     /// Turns the rule on. A cluster without voters gets them once more than half of the `expected` members are there.
     pub(crate) fn obey(&mut self, expected: usize) {
         self.expected = Some(expected);
+        self.renew_agreement();
     }
 
     /// Takes what the last process has stored.
@@ -135,6 +189,7 @@ impl Majority {
         self.polled_at = now;
         self.state = stored.clone();
         self.stored = stored;
+        self.renew_agreement();
     }
 
     /// What has to be stored, if it has changed.
@@ -177,6 +232,7 @@ impl Majority {
     /// A node without a lease may get one under the new view.
     pub(crate) fn on_view_changed(&mut self, now: Instant) {
         self.is_urgent |= !self.has_lease(now);
+        self.pace.stir(now);
     }
 
     pub fn begin_to_leave(&mut self, now: Instant) {
@@ -203,22 +259,23 @@ impl Majority {
         2 * voters.members.iter().filter(stays).count() > voters.members.len() || all_leave
     }
 
-    /// Makes the members that have just answered the voters, whatever has become of the earlier ones. Returns false if this node has a majority.
-    pub(crate) fn reset(&mut self, now: Instant, view: &impl Electorate) -> bool {
-        let lacks_majority = self.expected.is_some() && !self.has_lease(now);
-        if lacks_majority {
-            self.found(now, view);
-        }
-        lacks_majority
-    }
-
     pub(crate) fn poll_timeout(&self, now: Instant, view: &impl Electorate) -> Option<Instant> {
         let lease_ends = self.has_lease(now).then_some(self.lease_until);
-        self.expected.map(|_| self.poll_at(now, view)).into_iter().chain(lease_ends).min()
+        self.expected.map(|_| self.poll_at(now, view)).into_iter().chain(lease_ends).chain(self.probation.until).min()
+    }
+
+    fn is_hurried(&self) -> bool {
+        self.is_urgent || self.proposal.as_ref().is_some_and(Proposal::is_active)
     }
 
     fn poll_at(&self, now: Instant, view: &impl Electorate) -> Instant {
-        if self.is_urgent || self.proposal.as_ref().is_some_and(Proposal::is_active) {
+        let for_epochs = self.poll_for_epochs_at(view).filter(|_| self.has_lease(now));
+        let wanted = for_epochs.into_iter().fold(self.poll_for_voters_at(now, view), Instant::min);
+        wanted.max(self.earliest_poll(view))
+    }
+
+    fn poll_for_voters_at(&self, now: Instant, view: &impl Electorate) -> Instant {
+        if self.is_hurried() {
             return self.polled_at + PAUSE_MIN;
         }
         if !self.has_lease(now) {
@@ -243,6 +300,7 @@ impl Majority {
         if self.expected.is_none() {
             return self.forget_unused_voters(now);
         }
+        self.probation.until.take_if(|until| *until <= now);
         if now < self.poll_at(now, view) {
             return;
         }
@@ -255,11 +313,18 @@ impl Majority {
             self.extend_lease(now + LEASE);
         }
         let request = self.next_request(now);
+        let rider = self.proposal.as_ref().and_then(Proposal::rider);
+        let poll = Message { rider, ..self.message(now, view, Kind::Poll(request.clone())) };
         for node in view.candidates() {
-            self.send(now, view, node, Kind::Poll(request.clone()));
+            let message = if self.has_accepted(node, request.as_ref()) {
+                self.message(now, view, Kind::Poll(None))
+            } else {
+                poll.clone()
+            };
+            self.outbox.push_back((node, message));
         }
         if let Some(request) = &request {
-            self.vote_on(request);
+            self.vote_on(request, poll.rider);
         }
         self.conclude(now, view, now);
     }
@@ -277,9 +342,17 @@ impl Majority {
 
     /// Handles a message of a member that is alive in the view.
     pub(crate) fn handle_message(&mut self, now: Instant, view: &impl Electorate, from: NodeId, message: Message) {
-        let Message { kind, sent, lease_ms, view: digest, status, members } = message;
+        let Message { kind, sent, lease_ms, view: digest, status, members, mut rider } = message;
         if let Some((edition, members)) = status.edition.zip(members) {
-            self.hear_voters(now, Voters { edition, members }, lease_ms > 0);
+            self.hear_voters(
+                now,
+                Voters { edition, members },
+                rider.take().and_then(|rider| rider.lists),
+                lease_ms > 0,
+            );
+        }
+        if let Some(settled) = status.addendum.settled {
+            self.note_settled(settled);
         }
         if self.expected.is_none() {
             self.polled_at = now;
@@ -289,9 +362,14 @@ impl Majority {
             if let Kind::Poll(Some(request)) = &kind
                 && status.edition == self.edition()
             {
-                self.vote_on(request);
+                self.vote_on(request, rider);
             }
-            return self.reply(now, view, from, &status, Kind::Answer(sent));
+            if view.owns(from) && self.is_outdated_for(status.addendum.store) {
+                self.pace.stir(now);
+            }
+            self.pace.note_poll(now, matches!(kind, Kind::Poll(Some(_))));
+            let own = self.status_with_vote(view, matches!(kind, Kind::Poll(Some(Request::Prepare(_)))));
+            return self.reply(from, &status, Message { status: own, ..self.message(now, view, Kind::Answer(sent)) });
         };
         if echo > now {
             return;
@@ -311,13 +389,12 @@ impl Majority {
 
     /// Draws the conclusions from the answers to the polls since `asked`.
     fn conclude(&mut self, now: Instant, view: &impl Electorate, asked: Instant) {
-        self.heard.insert(self.me, LastAnswer { asked: now, status: self.status(), agrees: true });
-        if self.state.voters.is_none() && self.may_found(view, asked) {
-            self.found(now, view);
-        }
+        self.heard.insert(self.me, LastAnswer { asked: now, status: self.status_with_vote(view, true), agrees: true });
+        self.settle_if_done(now);
         self.advance_proposal(now, view);
         if self.lease_until < asked + LEASE && self.has_quorum(now, asked) {
             self.extend_lease(asked + LEASE);
+            self.pace.note_quorum(now.since(asked));
             // Without a mesh, each new poller would have to connect to all members.
             if !view.is_mesh() {
                 self.renew_at = asked + RENEWED_AFTER;
@@ -327,7 +404,7 @@ impl Majority {
         for (node, sent) in std::mem::take(&mut self.ungranted) {
             let Some(status) = self.heard.get(&node).map(|heard| heard.status.clone()) else { continue };
             if has_renewed || self.knows_more_than(&status) {
-                self.reply(now, view, node, &status, Kind::Grant(sent));
+                self.reply(node, &status, self.message(now, view, Kind::Grant(sent)));
             } else {
                 self.ungranted.insert(node, sent);
             }
@@ -343,42 +420,26 @@ impl Majority {
             heard.asked >= asked && is_related && (heard.agrees || self.has_lease(now))
         };
         self.is_quorum(&voters.members, counts)
-            && self.highest_accepted().is_none_or(|members| self.is_quorum(members, counts))
+            && self.highest_accepted(|_| true).is_none_or(|(members, _)| self.is_quorum(members, counts))
     }
 
     fn is_quorum(&self, members: &[Voter], counts: impl Fn(&LastAnswer) -> bool) -> bool {
-        voters::is_quorum(members, |node| {
-            self.heard.get(&node).filter(|heard| counts(heard)).map(|heard| heard.status.token)
-        })
+        let token_of = |node| self.heard.get(&node).filter(|heard| counts(heard)).map(|heard| heard.status.token);
+        // As in 0.1.3. Under epochs, a voter that has forgotten its votes could help to choose a second list.
+        let have_all_answered =
+            || self.state.lists.is_none() && members.iter().all(|voter| token_of(voter.node).is_some());
+        voters::is_quorum(members, token_of) || have_all_answered()
     }
 
     fn extend_lease(&mut self, until: Instant) {
         if until > self.lease_until {
-            self.lease_until = until;
+            let is_first = std::mem::replace(&mut self.lease_until, until) == Instant::ORIGIN;
+            if is_first {
+                self.renew_agreement();
+            }
             let age = RENEWED_AFTER + PAUSE_MIN + self.rng.span(Duration::ZERO, RENEWAL_JITTER);
             self.renew_at = until - (LEASE - age);
         }
-    }
-
-    fn may_found(&self, view: &impl Electorate, asked: Instant) -> bool {
-        let has_no_voters =
-            |node| self.heard.get(&node).is_some_and(|heard| heard.asked >= asked && heard.status.edition.is_none());
-        view.is_joined()
-            && !view.has_earlier_release()
-            && self.expected.is_some_and(|expected| 2 * (view.candidates().count() + 1) > expected)
-            && view.candidates().all(has_no_voters)
-    }
-
-    /// Makes this node and those that have just answered the first voters.
-    fn found(&mut self, now: Instant, view: &impl Electorate) {
-        let others = self.recent_answers(now).filter(|(voter, _)| voter.node != self.me).map(|(voter, _)| voter);
-        let mut members: Vec<Voter> = [self.as_voter()].into_iter().chain(others).collect();
-        if members.iter().any(|voter| view.has_weight(voter.node)) {
-            members.retain(|voter| view.has_weight(voter.node));
-        }
-        let voters = Voters::founded(self.rng.next_u64(), members);
-        self.adopt(voters);
-        self.extend_lease(now + LEASE);
     }
 
     fn recent_answers(&self, now: Instant) -> impl Iterator<Item = (Voter, &Status)> {
@@ -388,33 +449,69 @@ impl Majority {
 
     /// Takes later voters of the same founding. Those of another founding count only while they have a majority, because they may be
     /// left over from a cluster that is gone.
-    fn hear_voters(&mut self, now: Instant, theirs: Voters, has_lease: bool) {
+    fn hear_voters(&mut self, now: Instant, theirs: Voters, lists: Option<Lists>, has_lease: bool) {
+        let of_one_era =
+            lists.as_ref().zip(self.state.lists.as_ref()).filter(|(theirs, own)| theirs.era() == own.era());
         let replaces = match self.edition() {
             None => true,
             Some(own) if own.is_related(theirs.edition) => theirs.edition > own,
+            // One of the two has been reset.
+            Some(_) if of_one_era.is_some() => of_one_era.is_some_and(|(theirs, own)| theirs.epoch() > own.epoch()),
             Some(own) => has_lease && (theirs.edition > own || !self.has_lease(now)),
         };
         if replaces && theirs.is_valid() {
-            self.adopt(theirs);
+            self.adopt(now, theirs, lists);
         }
     }
 
-    fn adopt(&mut self, voters: Voters) {
+    fn adopt(&mut self, now: Instant, voters: Voters, lists: Option<Lists>) {
+        if let Some(before) = std::mem::replace(&mut self.state.lists, lists) {
+            self.note_settled(before.settled_id());
+        }
         self.state.voters = Some(voters);
         self.state.vote = Vote::default();
+        self.state.accepted = None;
         self.is_unstored = true;
         self.proposal = None;
         self.absent_since = None;
+        self.obstructed_since = None;
+        self.pace.stir(now);
+        self.pace.note_wanted(now, false);
+        self.begin_probation_if_dropped(now);
+        self.renew_agreement();
     }
 
     fn as_voter(&self) -> Voter {
         Voter { node: self.me, token: self.state.token }
     }
 
-    fn status(&self) -> Status {
+    fn status(&self, view: &impl Electorate) -> Status {
+        let addendum = Addendum {
+            process_id: self.process_id,
+            asks_to_own: view.owns(self.me) && !self.is_on_probation(),
+            settled: self.state.lists.as_ref().map(Lists::settled_id),
+            store: self.store,
+            ..Addendum::default()
+        };
+        Status {
+            token: self.state.token,
+            edition: self.edition(),
+            is_leaving: self.leaving_since.is_some(),
+            vote: None,
+            addendum,
+        }
+    }
+
+    /// Only answers carry votes.
+    fn status_with_vote(&self, view: &impl Electorate, has_rider: bool) -> Status {
+        let mut status = self.status(view);
         let is_current = self.stored.voters.as_ref().map(|voters| voters.edition) == self.edition();
-        let vote = Some(&self.stored.vote).filter(|vote| is_current && **vote != Vote::default()).cloned();
-        Status { token: self.state.token, edition: self.edition(), is_leaving: self.leaving_since.is_some(), vote }
+        if is_current && self.stored.vote != Vote::default() {
+            status.vote = Some(self.stored.vote.clone());
+            status.addendum.accepted = self.stored.accepted.as_ref().filter(|_| has_rider).cloned();
+            status.addendum.omits_accepted = self.stored.accepted.is_some() && !has_rider;
+        }
+        status
     }
 
     /// Whether a member may want this node's voters.
@@ -422,26 +519,31 @@ impl Majority {
         self.edition().is_some_and(|own| theirs.edition.is_none_or(|theirs| !theirs.is_related(own) || theirs < own))
     }
 
-    fn reply(&mut self, now: Instant, view: &impl Electorate, to: NodeId, theirs: &Status, kind: Kind) {
-        let mut message = self.message(now, view, kind);
-        if self.knows_more_than(theirs) {
-            message.members = self.state.voters.as_ref().map(|voters| voters.members.clone());
+    fn reply(&mut self, to: NodeId, theirs: &Status, mut message: Message) {
+        if let Some(voters) = self.state.voters.as_ref().filter(|_| self.knows_more_than(theirs)) {
+            message.members = Some(voters.members.clone());
+            message.rider = Some(Rider { founding: voters.edition.founding, lists: self.state.lists.clone() });
         }
         self.outbox.push_back((to, message));
     }
 
-    fn send(&mut self, now: Instant, view: &impl Electorate, to: NodeId, kind: Kind) {
-        self.outbox.push_back((to, self.message(now, view, kind)));
-    }
-
     fn message(&self, now: Instant, view: &impl Electorate, kind: Kind) -> Message {
         let lease_ms = self.lease_until.since(now).as_millis() as u16;
-        Message { kind, sent: now, lease_ms, view: view.digest(), status: self.status(), members: None }
+        Message {
+            kind,
+            sent: now,
+            lease_ms,
+            view: view.digest(),
+            status: self.status(view),
+            members: None,
+            rider: None,
+        }
     }
 
     fn assert_invariants(&self, now: Instant) {
         debug_assert!(self.lease_until <= now + LEASE, "no lease begins in the future");
         debug_assert!(self.state.voters.as_ref().is_none_or(Voters::is_valid));
         debug_assert!(self.state.vote.is_valid());
+        debug_assert!(self.state.lists.is_none() || self.state.voters.is_some(), "voters have chosen the lists");
     }
 }

@@ -41,6 +41,9 @@ pub struct MemberReport {
     /// `None`: it does not obey the majority rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub majority: Option<MajorityReport>,
+    /// `None`: it has no store, does not obey the majority rule, or runs 0.1.3 or earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub epochs: Option<EpochsReport>,
     /// `None`: it has no store, or no memory limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Memory>,
@@ -171,6 +174,22 @@ pub struct MajorityReport {
     pub has_majority: bool,
     /// How many members count for a majority. 0: the cluster has not begun, or a member runs 0.1.2 or earlier.
     pub voters: usize,
+    /// Its `--expect`. `None`: it runs 0.1.3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected: Option<usize>,
+}
+
+/// What a store under the majority rule can promise.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EpochsReport {
+    /// `None`: epochs are off, and keys are not linearizable.
+    pub epoch: Option<u64>,
+    /// Whether it confirms only what is on its disk.
+    pub syncs: bool,
+    /// The most copies that one of its values has, and how many of all values would fit.
+    pub wanted_copies: u8,
+    pub fitting_copies: u8,
 }
 
 /// Values that are gone for good, because all members that had them came back empty or were given up.

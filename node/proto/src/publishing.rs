@@ -5,9 +5,10 @@ use std::sync::Arc;
 use swimring_membership::{Event, Instant, Membership, NodeId, State};
 use swimring_ring::{Placement, RingMember};
 
-use super::control::Control;
-use super::view::{Owners, Rings, View};
+use crate::control::Control;
+use crate::epochs::Agreement;
 use crate::transient_owners::TransientOwners;
+use crate::view::{Owners, Rings, View};
 
 /// What is published together.
 #[derive(Debug)]
@@ -36,6 +37,7 @@ pub struct Publishing {
     placement: Placement,
     rings: Arc<Rings>,
     published: Option<Published>,
+    agreement: Option<Arc<Agreement>>,
     /// The owners of the last edition.
     owners: Option<Arc<Owners>>,
     /// The roster's digest of the members that ran services and work in the last edition.
@@ -51,6 +53,7 @@ impl Publishing {
             placement,
             rings,
             published: None,
+            agreement: None,
             owners: None,
             servers: 0,
             transient_owners: TransientOwners::new(me),
@@ -87,9 +90,11 @@ impl Publishing {
         let mut retaken = std::mem::take(&mut self.retaken);
         // Other members take the keys of an ejected node without asking it.
         retaken |= self.published.is_some_and(|published| published.is_ejected != state.is_ejected);
-        if self.published == Some(state) && !retaken {
+        let agreement = control.majority().agreement();
+        if self.published == Some(state) && self.agreement.as_ref() == agreement && !retaken {
             return None;
         }
+        self.agreement = agreement.cloned();
         let view = View::after(self.owners.as_ref(), membership, self.placement, &self.rings);
         let transient = self.transient_owners.next(Arc::clone(view.owners()));
         retaken |= transient.retaken;
@@ -100,7 +105,11 @@ impl Publishing {
         self.owners = Some(Arc::clone(view.owners()));
         let fence = control.command(now, |membership| membership.hold(takes_new_fence));
         self.published = Some(Published { fence, ..state });
-        Some(Edition { view: view.with_fence(fence), retaken, passing: transient.owners })
+        Some(Edition {
+            view: view.with_fence(fence).with_agreement(self.agreement.clone()),
+            retaken,
+            passing: transient.owners,
+        })
     }
 }
 

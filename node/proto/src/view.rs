@@ -14,6 +14,7 @@ use self::roles::Roles;
 pub use self::roles::{RESERVED_PREFIX, listed_id};
 #[doc(hidden)]
 pub use self::routes::Routes;
+use crate::epochs::Agreement;
 
 mod rings;
 mod roles;
@@ -30,6 +31,7 @@ pub struct View {
     has_given_up_joining: bool,
     founding: Founding,
     fence: u64,
+    agreement: Option<Arc<Agreement>>,
     members: Members,
     owners: Arc<Owners>,
     /// Computed for the first call.
@@ -61,6 +63,7 @@ impl View {
             has_given_up_joining: membership.has_given_up_joining(),
             founding: membership.founding(),
             fence: membership.fence(),
+            agreement: None,
             members: membership.roster().members().clone(),
             owners: same.unwrap_or_else(owners),
             roles: Arc::default(),
@@ -113,7 +116,7 @@ impl View {
     pub fn ring_with(&self, others: &[RingMember]) -> Arc<Ring> {
         let members = self.ring_members().iter().chain(others).cloned();
         let members: BTreeMap<NodeId, RingMember> = members.map(|member| (member.id, member)).collect();
-        self.rings.ring(self.placement, &members.into_values().collect::<Vec<_>>(), &Arc::downgrade(self.ring()))
+        self.ring_of(&members.into_values().collect::<Vec<_>>())
     }
 
     /// The members that will own keys once every joining member is ready and every suspect is gone, sorted by id.
@@ -127,7 +130,7 @@ impl View {
 
     /// The ring of [`expected_members`](Self::expected_members).
     pub fn expected_ring(&self) -> Arc<Ring> {
-        self.rings.ring(self.placement, &self.expected_members(), &Arc::downgrade(self.ring()))
+        self.ring_of(&self.expected_members())
     }
 
     /// The same snapshot with another fence.
@@ -135,6 +138,22 @@ impl View {
     pub fn with_fence(mut self, fence: u64) -> Self {
         self.fence = fence;
         self
+    }
+
+    pub(crate) fn with_agreement(self, agreement: Option<Arc<Agreement>>) -> Self {
+        Self { agreement, ..self }
+    }
+
+    /// `None` without the majority rule.
+    #[doc(hidden)]
+    pub fn agreement(&self) -> Option<&Arc<Agreement>> {
+        self.agreement.as_ref()
+    }
+
+    /// The ring of other members, which are sorted by id.
+    #[doc(hidden)]
+    pub fn ring_of(&self, members: &[RingMember]) -> Arc<Ring> {
+        self.rings.ring(self.placement, members, &Arc::downgrade(self.ring()))
     }
 
     /// All members, sorted by id, including this node.

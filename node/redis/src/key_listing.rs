@@ -72,7 +72,12 @@ async fn page(store: &Store, scan: Scan<'_>) -> KeysResponse {
     while group < 1 << GROUPS_LOG2 && seen < scan.count {
         let mut found: Vec<Vec<u8>> = Vec::new();
         store.with(|replica| {
-            for entry in replica.entries().group(group as usize).iter().filter(|entry| entry.is_live(now)) {
+            for entry in replica
+                .entries()
+                .group(group as usize)
+                .iter()
+                .filter(|entry| entry.is_live(now) && !replica.is_leftover(entry.place()))
+            {
                 let Some(key) = entry.content().key().strip_prefix(&*prefix) else { continue };
                 seen += 1;
                 if scan.kind.is_empty() || scan.kind == kind_of(entry) {

@@ -164,9 +164,11 @@ async fn run_batch(
             copies: store.copies(),
             writer: None,
         };
-        if batch.watched.iter().any(|(key, version)| database.version(key.0) != *version) {
-            let keys = batch.watched.iter().map(|(key, _)| inline_key(number, key.0));
-            return (encode(&BatchReplies::None), Copied::of(store, replica, keys));
+        if !database.store.is_missing(request.hash)
+            && batch.watched.iter().any(|(key, version)| database.version(key.0) != *version)
+        {
+            let keys = batch.watched.iter().map(|(key, _)| (request.hash, inline_key(number, key.0)));
+            return (encode(&BatchReplies::None), Copied::of(store, replica, now, keys));
         }
         let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
         let commands = key_hashes.iter().copied().zip(commands);
@@ -232,6 +234,7 @@ fn run_all<'a>(
     let mut last_key_hash = None;
     let mut decision = Decision::Postpone;
     let mut replies = Vec::with_capacity(commands.len());
+    let mut refused = Vec::new();
     let mut count = 0;
     let mut reply_bytes = 0;
     let mut served = calls.served_counter();
@@ -256,7 +259,10 @@ fn run_all<'a>(
         }
         replies.push(match decision {
             Decision::Postpone => None,
-            Decision::Refuse => Some(may_be_missing()),
+            Decision::Refuse => {
+                refused.push(at);
+                Some(may_be_missing())
+            }
             Decision::Run(basis) => {
                 let is_too_much = worked > TOGETHER_WORK_BYTES_MAX || reply_bytes > TOGETHER_ANSWER_BYTES_MAX;
                 let reply = if is_too_much { too_much() } else { database.run_on(basis, &arguments) };
@@ -267,12 +273,12 @@ fn run_all<'a>(
             }
         });
     }
-    let answered = commands.zip(&replies).filter(|(_, reply)| reply.is_some());
-    let keys = answered.flat_map(|((_, arguments), _)| {
+    let have_run = commands.enumerate().filter(|(at, _)| replies[*at].is_some() && refused.binary_search(at).is_err());
+    let keys = have_run.flat_map(|(_, (key_hash, arguments))| {
         let count = count_keys(arguments[0]);
-        arguments.into_iter().skip(1).take(count)
+        arguments.into_iter().skip(1).take(count).map(move |key| (key_hash, inline_key(number, key)))
     });
-    let copied = Copied::of(store, database.store, keys.map(|key| inline_key(number, key)));
+    let copied = Copied::of(store, database.store, database.now, keys);
     (replies, copied)
 }
 

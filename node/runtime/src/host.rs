@@ -246,9 +246,9 @@ impl Host {
         self.0.gossip.published.keeper.get_or_init(|| keeper);
     }
 
-    /// Lets the node take keys, if it has started without them.
-    pub async fn release_keys(&self) {
-        self.ask(ControlRequest::ReleaseKeys).await;
+    /// Sets whether the node lacks what it needs to serve keys, such as its saved values or a working disk.
+    pub async fn withhold_keys(&self, withholds: bool) {
+        self.ask(ControlRequest::WithholdKeys(withholds)).await;
     }
 
     /// Begins a cluster without waiting any longer for a seed.

@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use swimring_membership::{Instant, NodeId};
+use swimring_proto::epochs::StoreStatus;
 use swimring_proto::majority::LEASE;
+
+use crate::lock::Lock;
 
 /// For how long after the loss of the majority calls wait for it instead of failing. A process that was paused has it again by then.
 const REGAINED_WITHIN: Duration = Duration::from_millis(900);
@@ -13,6 +16,7 @@ const REGAINED_WITHIN: Duration = Duration::from_millis(900);
 /// The state of the majority rule at a node that obeys it.
 #[derive(Debug, Default)]
 pub struct MajorityState {
+    pub(crate) expected: usize,
     /// When the lease ends, in nanoseconds of the clock. 0: the node has never had one.
     lease_until: AtomicU64,
     /// When the gossip thread noticed that the lease was over. 0: it has not.
@@ -23,6 +27,8 @@ pub struct MajorityState {
     may_leave: AtomicBool,
     /// The voters that were no members when the node first had a majority.
     absent_at_first: OnceLock<Vec<NodeId>>,
+    /// What the store tells the gossip thread in turn.
+    store: Lock<StoreStatus>,
 }
 
 /// Whether a call for a key may go ahead, has to wait for the majority, or fails.
@@ -41,6 +47,10 @@ pub(super) enum Change {
 }
 
 impl MajorityState {
+    pub(crate) fn expecting(expected: usize) -> Self {
+        Self { expected, ..Self::default() }
+    }
+
     pub(super) fn update(&self, now: Instant, lease_until: Instant, voters: usize, may_leave: bool) -> Option<Change> {
         self.voters.store(voters, Ordering::Relaxed);
         self.may_leave.store(may_leave, Ordering::Relaxed);
@@ -79,6 +89,14 @@ impl MajorityState {
 
     pub fn absent_at_first(&self) -> &[NodeId] {
         self.absent_at_first.get().map_or(&[], Vec::as_slice)
+    }
+
+    pub fn set_store_status(&self, status: StoreStatus) {
+        *self.store.lock() = status;
+    }
+
+    pub(crate) fn store_status(&self) -> StoreStatus {
+        *self.store.lock()
     }
 
     pub(crate) fn voters(&self) -> usize {

@@ -242,7 +242,8 @@ async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
     if !servers.close(GRACE).await {
         tracing::warn!("some clients have not taken their answers in time");
     }
-    if is_handed_over || args.options.save.is_none() {
+    // Epochs count on the files of a node however it has ended, and its vote has to be handed over.
+    if is_handed_over || args.options.save.is_none() || store.follows_epochs() {
         node.leave(GRACE).await;
     } else {
         // The other members then consider this node dead, and count on its files.
@@ -284,7 +285,8 @@ async fn hand_over(node: &Swimring, store: &Store) -> bool {
         if leftovers == 0 {
             return true;
         }
-        if leftovers < left {
+        // Each epoch counts anew.
+        if leftovers < left || leftovers > left && store.follows_epochs() {
             left = leftovers;
             last_progress = Instant::now();
         }

@@ -10,6 +10,7 @@ mod cuts;
 mod duplex;
 mod effects;
 mod entities;
+mod epochs;
 mod eviction;
 mod faults;
 mod full_stops;

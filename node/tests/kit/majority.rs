@@ -10,22 +10,22 @@ use tokio::time::sleep;
 
 use super::sharing::{ask, ask_together};
 
-const KEYS: u64 = 40;
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const KEYS: u64 = 40;
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 fn app(builder: Builder) -> Builder {
     builder.store(Store::default()).majority(3)
 }
 
-fn numbers(node: &Swimring) -> Map<str, u64> {
+pub(super) fn numbers(node: &Swimring) -> Map<str, u64> {
     node.map("numbers")
 }
 
-async fn write_all(node: &Swimring, value: u64) -> Vec<Result<u64, MapError>> {
+pub(super) async fn write_all(node: &Swimring, value: u64) -> Vec<Result<u64, MapError>> {
     join_all((0..KEYS).map(async |key| numbers(node).put(&key.to_string(), &value).await)).await
 }
 
-async fn read_all(node: &Swimring) -> Vec<Result<Option<u64>, MapError>> {
+pub(super) async fn read_all(node: &Swimring) -> Vec<Result<Option<u64>, MapError>> {
     join_all((0..KEYS).map(async |key| numbers(node).get(&key.to_string()).await)).await
 }
 
@@ -37,7 +37,7 @@ async fn start(sim: &Sim, count: usize) -> Vec<Swimring> {
     nodes
 }
 
-async fn assert_all_there(node: &Swimring) {
+pub(super) async fn assert_all_there(node: &Swimring) {
     assert_eq!(read_all(node).await, vec![Ok(Some(1)); KEYS as usize]);
 }
 

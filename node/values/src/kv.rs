@@ -114,6 +114,7 @@ impl Store {
         let options = WriteOptions { expires: None, copies: self.copies(), awaits_copies: true };
         let keys = [&*key];
         let step = self.run(&request, &keys, mode, |replica, now| match (&command, new.take()) {
+            _ if replica.is_missing(key_hash) => Err(HandlerError::Failed(Bytes::from_static(MAY_BE_MISSING))),
             (Command::Put { .. }, Some(_))
                 if sabotage::reads_are_stale() && replica.get(now, key_hash, &key).is_some() =>
             {
@@ -135,8 +136,9 @@ impl Store {
         });
         match step.await {
             Step::Done((result, copied)) => {
+                let answer = result?;
                 copied.wait().await?;
-                result
+                Ok(answer)
             }
             Step::Elsewhere => {
                 // The future of this function is `Sync`, as in 0.1.0.

@@ -27,7 +27,10 @@ pub struct ValuesSetup {
 }
 
 impl ValuesSetup {
-    pub fn check(&self, limits: &Limits) -> Result<(), StartError> {
+    pub fn check(&self, limits: &Limits, has_majority_rule: bool) -> Result<(), StartError> {
+        if self.store.as_ref().is_some_and(|store| store.syncs() && !(store.saves() && has_majority_rule)) {
+            return Err(StartError::SyncAlone);
+        }
         if let Some(name) = &self.functions.registered_twice {
             return Err(StartError::Method(name.clone()));
         }

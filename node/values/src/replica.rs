@@ -1,17 +1,16 @@
 //! The entries that a node keeps, and how they follow their keys from one owner to the next.
 //!
-//! A replica has four parts. Each owns its fields, and uses only those to its left:
+//! A replica has five parts. Each owns its fields, and uses only those to its left:
 //!
 //! ```text
 //! stored <- outages <- saving
 //!                   <- moving
+//!        <- epochs
 //! ```
 //!
-//! Only `Replica` knows them all. Another way to copy and move would stand beside `moving`: it would write
-//! `Stored::serving`, and answer the calls that the files of this folder make to `self.moving`.
+//! Only `Replica` knows them all. Either `moving` or `epochs` copies and moves the entries, as `switching.rs` decides.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -21,22 +20,27 @@ use swimring_proto::member_report::LostValues;
 use swimring_proto::report::{DataCounts, DeathImpact};
 use swimring_ring::KeyHash;
 
+use self::epochs::Epochs;
+#[cfg(feature = "store")]
+pub(crate) use self::epochs::{Receipt, is_segment};
 use self::moving::Moving;
-pub use self::moving::{MESSAGE_BYTES_MAX_MIN, Merger, Outgoing, Progress, RequestOutcome};
+pub use self::moving::{MESSAGE_BYTES_MAX_MIN, Merger};
 pub use self::outages::missing::Told;
 use self::saving::Saving;
 use self::stored::Stored;
 use self::stored::entries::{Entries, Entry, Eviction};
+pub use self::stored::requests::{Outgoing, Progress, RequestOutcome};
 pub use self::stored::tombstones::DroppedTombstones;
 use self::stored::versions::EARLIEST_TIME;
-use self::stored::view::ClusterView;
 pub use self::stored::wakeups::WatcherId;
 pub use self::stored::{Access, Basis, GROUPS_LOG2, StoreConfig};
+use self::switching::Switch;
 #[cfg(feature = "store")]
 pub(crate) use self::writes::Reserve;
 
 pub mod compat;
 mod delegation;
+mod epochs;
 mod files;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -46,6 +50,7 @@ pub mod moving;
 mod outages;
 pub mod saving;
 pub mod stored;
+mod switching;
 #[cfg(test)]
 mod tests;
 mod writes;
@@ -68,6 +73,9 @@ pub struct Replica<W> {
     pub(crate) stored: Stored<W>,
     pub(crate) saving: Saving,
     moving: Moving<W>,
+    /// While this is there, `moving` follows no view and has nothing to do.
+    epochs: Option<Box<Epochs<W>>>,
+    switch: Switch,
     /// See [`worked`](Self::worked).
     worked: AtomicUsize,
 }
@@ -79,16 +87,10 @@ impl<W> Replica<W> {
             stored: Stored::new(config),
             saving: Saving::default(),
             moving: Moving::new(config),
+            epochs: None,
+            switch: Switch::default(),
             worked: AtomicUsize::new(0),
         }
-    }
-
-    /// Follows a new view. To be called before any operation runs under it.
-    pub(crate) fn follow(&mut self, now: Instant, view: ClusterView) {
-        let view = Arc::new(view);
-        self.stored.follow(Arc::clone(&view));
-        self.moving.follow(now, &mut self.stored, Arc::clone(&view));
-        self.saving.follow(&mut self.stored, &view);
     }
 
     /// Tells the store its machine's time of day, for the case that no other store knows the time.
@@ -132,6 +134,11 @@ impl<W> Replica<W> {
         self.stored.released.pop()
     }
 
+    /// The next caller whose operation has run, and may or may not last.
+    pub(crate) fn poll_doubted(&mut self) -> Option<W> {
+        self.stored.doubted.pop()
+    }
+
     /// Whether [`handle_timeout`](Self::handle_timeout) has something to do before `planned`, because of what has just happened.
     pub fn is_due_before(&self, now: Instant, planned: Instant) -> bool {
         self.poll_timeout(now).is_some_and(|next| next < planned)
@@ -162,12 +169,18 @@ impl<W> Replica<W> {
     /// Whether any member is lost. If not, no key is in a gap.
     #[doc(hidden)]
     pub fn has_losses(&self) -> bool {
-        self.moving.outages.gaps().has_losses()
+        match &self.epochs {
+            Some(epochs) => epochs.has_missing(),
+            None => self.moving.outages.gaps().has_losses(),
+        }
     }
 
     /// The names of the lost members that may have values with so many copies: any, or one at `key_hash`. Empty: there is no gap.
     pub(crate) fn awaited_members(&self, key_hash: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
-        self.moving.outages.gaps().awaited(key_hash, copies)
+        match &self.epochs {
+            Some(epochs) => epochs.awaited_members(key_hash),
+            None => self.moving.outages.gaps().awaited(key_hash, copies),
+        }
     }
 
     /// Whether values still lack copies because a member is lost.
@@ -177,16 +190,25 @@ impl<W> Replica<W> {
 
     /// What the last deaths have cost, if each value had so many `copies`. `None` if there was no death.
     pub fn toll(&self, now: Instant, copies: u8) -> Option<DeathImpact> {
-        self.moving.outages.toll(now, copies)
+        match &self.epochs {
+            Some(epochs) => epochs.toll(now),
+            None => self.moving.outages.toll(now, copies),
+        }
     }
 
     /// The gaps of values with so many copies that have recently ended without these values.
     pub(crate) fn lost_values(&self, now: Instant, copies: u8) -> Option<LostValues> {
-        self.moving.outages.lost_values(now, copies)
+        match &self.epochs {
+            Some(epochs) => epochs.lost_values(now),
+            None => self.moving.outages.lost_values(now, copies),
+        }
     }
 
     /// The names of the members of the next such gap that is not logged yet.
     pub(crate) fn poll_lost_values(&mut self, copies: u8) -> Option<BTreeSet<String>> {
-        self.moving.outages.poll_lost_values(copies)
+        match &mut self.epochs {
+            Some(epochs) => epochs.poll_lost_values(),
+            None => self.moving.outages.poll_lost_values(copies),
+        }
     }
 }

@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::Instant;
+use swimring_proto::epochs::StoreStatus;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::retries::{Retries, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, Calls, Cork};
@@ -30,7 +31,6 @@ pub use self::operations::{Copied, Mode, Retry, Step};
 pub use self::reserving::Reservation;
 use self::saving::Saving;
 use self::time_of_day::DayOffset;
-use crate::replica::GROUPS_LOG2;
 use crate::replica::stored::cells::Cells;
 use crate::replica::stored::entries::{Eviction, KeyValue, StoreLimits};
 
@@ -58,12 +58,24 @@ const RETRY_AFTER: Duration = Duration::from_millis(5);
 const OWN_PAGES_FROM: usize = 128 * 1_024;
 
 /// What waits for a replica. It goes on once all its clones are dropped, so an answer that waits for many copies is woken once.
-pub type Caller = Arc<oneshot::Sender<()>>;
+pub type Caller = Arc<Doubt>;
+
+/// Sends a message only if the caller's operation may not last.
+#[derive(Debug)]
+pub struct Doubt(Lock<Option<oneshot::Sender<()>>>);
+
+impl Doubt {
+    fn raise(&self) {
+        if let Some(sender) = self.0.lock().take() {
+            _ = sender.send(());
+        }
+    }
+}
 
 /// A caller, and what completes when it may go on.
 pub(crate) fn caller() -> (Caller, oneshot::Receiver<()>) {
     let (sender, released) = oneshot::channel();
-    (Arc::new(sender), released)
+    (Arc::new(Doubt(Lock::new(Some(sender)))), released)
 }
 
 /// The entries of a node, and what they are waiting for.
@@ -102,12 +114,16 @@ struct Shared {
     timers: Notify,
     /// Notified when there may be requests for other stores.
     requests: Notify,
+    /// Notified when changes wait for the disk, and after each write to it.
+    unsaved: Notify,
+    saved: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Settings {
     eviction: Eviction,
     saving: Option<Arc<Saving>>,
+    syncs: bool,
     expected: usize,
 }
 
@@ -125,6 +141,8 @@ struct Held {
     planned: Instant,
     /// Held while the task that sends requests is about to look for some.
     cork: Option<Cork>,
+    /// What the voters were last told.
+    status: StoreStatus,
 }
 
 impl Default for Store {
@@ -162,6 +180,8 @@ impl Store {
             next: OnceLock::new(),
             timers: Notify::new(),
             requests: Notify::new(),
+            unsaved: Notify::new(),
+            saved: Notify::new(),
         }))
     }
 
@@ -174,6 +194,23 @@ impl Store {
         let directory = directory.into();
         self.settings().saving = Some(Arc::new(Saving::new(std::path::absolute(&directory).unwrap_or(directory))));
         self
+    }
+
+    /// Acknowledges a write only once it is on the disks of all nodes that keep it, so that crashes and power cuts lose nothing.
+    /// It needs [`saved_in`](Self::saved_in) and the majority rule. A node whose disk fails gives up its keys. Default: replies
+    /// do not wait for the disk.
+    #[must_use]
+    pub fn synced(self) -> Self {
+        self.settings().syncs = true;
+        self
+    }
+
+    pub(crate) fn saves(&self) -> bool {
+        self.saving().is_some()
+    }
+
+    pub(crate) fn syncs(&self) -> bool {
+        self.settings().syncs
     }
 
     /// How many members to wait for if none of those that are there has [saved values](Self::saved_in). A node that has lost its disk
@@ -228,7 +265,8 @@ impl Store {
     #[doc(hidden)]
     pub async fn claimed(&self, group: usize) {
         let (caller, served) = caller();
-        self.change(|replica| replica.await_claim(KeyHash((group as u64) << (64 - GROUPS_LOG2)), caller));
+        let now = self.now().unwrap_or_default();
+        self.change(|replica| replica.await_service(now, group as u16, None, caller));
         _ = served.await;
     }
 
@@ -241,6 +279,12 @@ impl Store {
     /// The event log of the node that the store belongs to.
     fn log(&self) -> EventLog {
         self.calls().map(|calls| calls.log.clone()).unwrap_or_default()
+    }
+
+    /// Whether each key is linearizable just now.
+    #[doc(hidden)]
+    pub fn follows_epochs(&self) -> bool {
+        self.with(Replica::follows_epochs) == Some(true)
     }
 
     pub(crate) fn obeys_majority(&self) -> bool {
@@ -275,7 +319,17 @@ impl Store {
 
     /// Wakes the callers that can go on, and the tasks that have something to do. Called after every change.
     fn release(&self, now: Instant, mut held: Locked<'_>) {
+        if held.replica.as_ref().is_some_and(Replica::follows_epochs) {
+            self.tell_voters(&mut held);
+        }
         let Held { replica: Some(replica), planned, cork, .. } = &mut *held else { return };
+        while let Some(caller) = replica.poll_doubted() {
+            caller.raise();
+        }
+        let durability = &replica.stored.durability;
+        if !durability.may_confirm(durability.last_step) {
+            self.0.unsaved.notify_one();
+        }
         let released: SmallVec<[Caller; 32]> = std::iter::from_fn(|| replica.poll_released()).collect();
         self.0.awaits_files.store(replica.awaits_files(), Relaxed);
         let sends = replica.has_requests() && cork.is_none();
@@ -293,6 +347,20 @@ impl Store {
         }
         if sends {
             self.0.requests.notify_one();
+        }
+    }
+
+    fn tell_voters(&self, held: &mut Held) {
+        if let Held { replica: Some(replica), is_alone: false, status, .. } = held
+            && let Some(majority) = self.majority()
+            && *status != replica.status()
+        {
+            let before = std::mem::replace(status, replica.status());
+            majority.set_store_status(*status);
+            let needs_epoch = (status.silent, status.wanted_copies) != (before.silent, before.wanted_copies);
+            if needs_epoch && let Some(calls) = self.calls() {
+                calls.confirm_majority();
+            }
         }
     }
 

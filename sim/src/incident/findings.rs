@@ -81,6 +81,7 @@ described! {
         LaterWrite: "if both sides have written a key, the later write wins",
         HoldersLost: "the owner and all copies of a key were lost at once",
         LastSecond: "a crash loses what was not saved yet",
+        MostCrashed: "after most nodes have crashed at once, they go on from their files",
         OldFiles: "old or damaged files fill a gap",
         WrongClocks: "after a stop of all nodes, values expire by the median of their clocks",
         Forgotten: "nodes that have restarted do not know what happened before",

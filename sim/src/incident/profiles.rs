@@ -11,8 +11,8 @@ mod disks;
 mod overlap;
 mod partitions;
 
-pub(crate) const NAMES: [&str; 7] =
-    ["partitions", "majority", "disks", "work", "overlap", "overlap-default", "overlap-majority"];
+pub(crate) const NAMES: [&str; 8] =
+    ["partitions", "majority", "disks", "work", "overlap", "overlap-default", "overlap-majority", "overlap-synced"];
 
 /// # Panics
 /// If the profile is none of [`NAMES`].
@@ -25,6 +25,7 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
         "work" => draw_work(&mut draft),
         "overlap" if seed.is_multiple_of(2) => overlap::draw(&mut draft, Mode::AllSidesServe),
         "overlap" | "overlap-majority" => overlap::draw(&mut draft, Mode::Majority),
+        "overlap-synced" => overlap::draw(&mut draft, Mode::Synced),
         "overlap-default" => overlap::draw(&mut draft, Mode::AllSidesServe),
         other => panic!("there is no profile {other}"),
     }
@@ -36,6 +37,8 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
 enum Mode {
     AllSidesServe,
     Majority,
+    /// The majority rule with `--save-sync`, and no disk is lost.
+    Synced,
 }
 
 struct Draft {

@@ -10,6 +10,7 @@ use super::script::{Kind, Script};
 pub(crate) struct Settings {
     pub(super) has_majority_rule: bool,
     pub(super) saves: bool,
+    pub(super) syncs: bool,
     pub(super) copies: u8,
     pub(super) eviction: Eviction,
     pub(super) has_small_stores: bool,
@@ -29,6 +30,7 @@ impl Settings {
         Self {
             has_majority_rule: options.majority,
             saves: options.save.is_some(),
+            syncs: options.save_sync,
             copies: options.copies,
             eviction,
             has_small_stores: options.max_entries.or(options.max_memory).is_some(),

@@ -238,7 +238,8 @@ async fn run_and_record(stage: Stage, settings: Settings, number: usize) {
     let now = stage.now();
     let operation = &mut stage.history().operations[request.number];
     operation.time.end = now;
-    operation.is_in_gap = gap_reports.contains(&true);
+    // Under the majority rule, a gap explains a refusal, and no answer.
+    operation.is_in_gap = gap_reports.contains(&true) && (!settings.has_majority_rule || answer.is_err());
     operation.outcome = Outcome::Done;
     match answer {
         // In a gap, a deletion counts even if it finds nothing.

@@ -1,8 +1,9 @@
 //! Connects the majority rule to membership and to the gossip connections. A node without a majority takes no keys.
 
-use swimring_membership::{Formats, Instant, Member, Membership, NodeId, Peer, State};
+use swimring_membership::{Formats, Instant, Member, Membership, NodeId, Peer, Phase, Profile, State};
 
 use super::Control;
+use crate::epochs::{LIST_BYTES_MAX, OWNER_BYTES, Owner};
 use crate::majority::{Electorate, Majority, Message};
 
 fn can_vote(member: &Member) -> bool {
@@ -24,6 +25,55 @@ impl Electorate for Membership {
 
     fn has_earlier_release(&self) -> bool {
         self.roster().iter().any(|(_, member)| member.state.is_present() && !can_vote(member))
+    }
+
+    fn allows_epochs(&self) -> bool {
+        let present = || self.roster().iter().map(|(_, member)| member).filter(|member| member.state.is_present());
+        let weighted = present().map(|member| member.record.profile()).filter(|profile| profile.weight > 0);
+        let bytes = weighted
+            .map(|profile| OWNER_BYTES + profile.name.as_str().len() + profile.zone.as_ref().map_or(0, String::len));
+        present().all(|member| member.record.formats().contains(Formats::EPOCHS))
+            && bytes.sum::<usize>() <= LIST_BYTES_MAX
+    }
+
+    fn owners(&self) -> impl Iterator<Item = Owner> {
+        self.roster().iter().filter(|(_, member)| member.owns()).map(|(_, member)| {
+            let Profile { name, weight, zone, .. } = member.record.profile();
+            Owner {
+                process: member.record.instance(),
+                directory: 0,
+                name: name.to_string(),
+                weight: *weight,
+                zone: zone.clone(),
+            }
+        })
+    }
+
+    fn owns(&self, node: NodeId) -> bool {
+        self.member(node).is_some_and(Member::owns)
+    }
+
+    fn is_draining(&self, node: NodeId) -> bool {
+        self.member(node).is_some_and(|member| member.record.phase() == Phase::Draining)
+    }
+
+    fn count_absent_seeds(&self) -> usize {
+        Self::count_absent_seeds(self)
+    }
+
+    fn count_joiners(&self) -> usize {
+        let joins = |member: &Member| {
+            member.is_healthy() && member.record.phase() == Phase::Joining && member.record.profile().weight > 0
+        };
+        self.roster().iter().filter(|(_, member)| joins(member)).count()
+    }
+
+    fn count_members(&self) -> usize {
+        self.roster().present_count()
+    }
+
+    fn is_overloaded(&self) -> bool {
+        Self::is_overloaded(self)
     }
 
     fn is_joined(&self) -> bool {
@@ -86,7 +136,8 @@ impl Control {
         while let Some((node, message)) = self.majority.poll_transmit() {
             self.send_repeated(now, node, message.encode());
         }
-        let lacks_majority = self.majority.lease_until().is_some_and(|until| until <= now);
+        let lacks_majority =
+            self.majority.lease_until().is_some_and(|until| until <= now) || self.majority.is_on_probation();
         if std::mem::replace(&mut self.lacks_majority, lacks_majority) != lacks_majority {
             self.update_phase(now);
         }

@@ -32,6 +32,11 @@ impl Survey {
         let ago = duration(losses.clone().map(|lost| lost.ago_s).min()?);
         let members = Vec::from_iter(losses.flat_map(|lost| &lost.members).collect::<BTreeSet<_>>());
         let who = if members.is_empty() { "the dead members".into() } else { names(&members) };
+        if self.is_linearizable() && self.data().all(|data| data.saving.is_some()) {
+            let text = format!("writes that only {who} had may be lost (noticed {ago} ago)");
+            let advice = "a crash of all nodes with a key costs its last second, unless they run with --save-sync; lost files cost all its values";
+            return Some(problem(Severity::Warning, "values_lost", &members, text, advice));
+        }
         let text = format!("the values that only {who} had are lost (noticed {ago} ago)");
         let advice = "store them again if you can; --save, --copies 2, and a --zone for each machine or rack make this less likely";
         // A cluster without any value has probably had none to lose.

@@ -2,7 +2,8 @@
 
 use super::survey::Survey;
 use super::{Problem, Severity, names, problem};
-use crate::member_report::MajorityReport;
+use crate::majority::EXPECTED_FOR_SEEDS;
+use crate::member_report::{EpochsReport, MajorityReport};
 
 impl Survey {
     fn obeying(&self) -> impl Iterator<Item = (&String, MajorityReport)> {
@@ -24,7 +25,9 @@ impl Survey {
                 Severity::Error,
                 "no_majority",
                 &lacking,
-                format!("no keys are served at {who}: a new cluster begins once more than half of --expect are there"),
+                format!(
+                    "no keys are served at {who}: a new cluster begins once more than half of --expect are there, and most seeds"
+                ),
                 "start the other members, or begin without them with `swimring majority reset`",
             ),
             voters => problem(
@@ -37,6 +40,80 @@ impl Survey {
             ),
         };
         Some(found)
+    }
+
+    /// Of the members that may own keys. `None`: it has no store, lacks the rule, or runs 0.1.3 or earlier.
+    fn epochs(&self) -> impl Iterator<Item = (&String, Option<EpochsReport>)> {
+        let owners = self.members.iter().filter(|member| member.answered && member.share > 0.0);
+        owners.map(|member| (&member.name, member.report.epochs))
+    }
+
+    pub(super) fn is_linearizable(&self) -> bool {
+        self.epochs().next().is_some()
+            && self.epochs().all(|(_, report)| report.is_some_and(|report| report.epoch.is_some()))
+    }
+
+    /// What a healthy cluster promises beyond the default mode, as the end of a sentence.
+    pub(super) fn promise(&self) -> &'static str {
+        let syncs = self.epochs().all(|(_, report)| report.is_some_and(|report| report.syncs));
+        match (self.is_linearizable(), syncs) {
+            (true, true) => "; keys are linearizable, and writes are synced",
+            (true, false) => "; keys are linearizable",
+            (false, _) => "",
+        }
+    }
+
+    /// Why the rule holds only as it did in 0.1.3.
+    pub(super) fn epochs_off(&self) -> Option<Problem> {
+        let copies = self.epochs().filter_map(|(_, report)| Some(report?.wanted_copies)).max()?;
+        if self.is_linearizable() || self.members_without_rule().is_some() {
+            return None;
+        }
+        let those = |holds: &dyn Fn(Option<EpochsReport>) -> bool| {
+            Vec::from_iter(self.epochs().filter(|(_, report)| holds(*report)).map(|(name, _)| name))
+        };
+        let unable = those(&|report| report.is_none());
+        let full = those(&|report| report.is_some_and(|report| report.fitting_copies < copies));
+        let (members, why, advice) = if !unable.is_empty() {
+            (
+                &unable,
+                format!("there is no store of 0.1.4 or later at {}", names(&unable)),
+                "upgrade these members, or give them a store or the weight 0",
+            )
+        } else if !full.is_empty() {
+            (
+                &full,
+                format!(
+                    "all values would get as many copies as any has ({copies}), which does not fit at {}",
+                    names(&full)
+                ),
+                "raise --max-memory and --max-entries there, add members, or let all maps keep fewer copies",
+            )
+        } else {
+            (
+                &full,
+                "epochs have not begun".into(),
+                "they begin once no values move or are missing, and all members run 0.1.4 or later; about 250 may own keys",
+            )
+        };
+        Some(problem(
+            Severity::Warning,
+            "not_linearizable",
+            members,
+            format!("keys are not linearizable yet: {why}"),
+            advice,
+        ))
+    }
+
+    pub(super) fn low_expectation(&self) -> Option<Problem> {
+        let voters = self.obeying().map(|(_, report)| report.voters).max()?;
+        let text = "new nodes that cannot reach this cluster could begin a second one".into();
+        let low =
+            self.obeying().filter(|(_, report)| report.expected.is_some_and(|expected| expected < EXPECTED_FOR_SEEDS));
+        let low = Vec::from_iter(low.map(|(name, _)| name));
+        (voters >= EXPECTED_FOR_SEEDS && !low.is_empty()).then(|| {
+            problem(Severity::Note, "expect_low", low, text, &format!("start all nodes with --expect {voters}"))
+        })
     }
 
     /// The members that would go on without a majority, while others would not.

@@ -15,7 +15,7 @@ fn stored_votes_keep_their_text() {
         promised: Ballot { round: 7, proposal: 8 },
         accepted: Some((Ballot { round: 5, proposal: 6 }, proposed)),
     };
-    let remembered = Remembered { token: 1, voters: Some(voters), vote };
+    let remembered = Remembered { token: 1, voters: Some(voters), vote, ..Remembered::default() };
     let text = concat!(
         r#"{"token":1,"voters":{"edition":{"founding":2,"number":3},"#,
         r#""members":[{"node":340282366920938463463374607431768211455,"token":4}]},"#,

@@ -2,11 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
-use swimring_membership::codec::Malformed;
+use swimring_membership::codec::{self, Malformed};
 
-use super::paxos::{Request, Vote};
+use super::paxos::{Request, Rider, Vote};
 use super::voters::{Edition, Voter};
 use crate::envelope;
+use crate::epochs::{EpochId, StoreStatus};
 
 /// Its kind in the envelope: the number after those of [`ReachMessage`](crate::reach::ReachMessage).
 const MAJORITY: u8 = 67;
@@ -25,6 +26,9 @@ pub(crate) struct Message {
     pub(super) status: Status,
     /// The sender's voters, if the receiver may lack them.
     pub(super) members: Option<Vec<Voter>>,
+    /// What belongs to the voters in `members`, or to those of the request. It is appended since 0.1.4.
+    #[serde(skip)]
+    pub(super) rider: Option<Rider>,
 }
 
 /// Answers and grants repeat when the message before them was sent. That proves a round trip since then, without any common clock.
@@ -43,16 +47,44 @@ pub(super) struct Status {
     pub(super) is_leaving: bool,
     /// On the list after `edition`.
     pub(super) vote: Option<Vote>,
+    #[serde(skip)]
+    pub(super) addendum: Addendum,
+}
+
+/// The part of a [`Status`] that is appended to the message since 0.1.4.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Addendum {
+    pub(super) process_id: u64,
+    /// What belongs to the voters that it has accepted. It is long, so only the answer to a `Prepare` has it.
+    pub(super) accepted: Option<Rider>,
+    pub(super) omits_accepted: bool,
+    /// Whether the process wants to be an owner in the epoch after the one that it knows.
+    pub(super) asks_to_own: bool,
+    /// `None`: epochs are off.
+    pub(super) settled: Option<EpochId>,
+    pub(super) store: StoreStatus,
 }
 
 impl Message {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        envelope::encode(MAJORITY, self)
+        if self.rider.is_none() && self.status.addendum == Addendum::default() {
+            return envelope::encode(MAJORITY, self);
+        }
+        envelope::encode(MAJORITY, &(self, &self.status.addendum, &self.rider))
     }
 
     /// `None` if the message is of another kind.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Result<Self, Malformed>> {
-        envelope::decode(MAJORITY, bytes)
+        envelope::body(MAJORITY, bytes).map(Self::decode_body)
+    }
+
+    fn decode_body(body: &[u8]) -> Result<Self, Malformed> {
+        let (mut message, appended): (Self, _) = codec::decode_long_prefix(body)?;
+        if !appended.is_empty() {
+            (message.status.addendum, message.rider) = codec::decode_long(appended)?;
+        }
+        let mut riders = message.rider.iter().chain(&message.status.addendum.accepted);
+        if riders.all(Rider::is_valid) { Ok(message) } else { Err(Malformed::OutOfRange("the lists of owners")) }
     }
 }
 
@@ -82,7 +114,13 @@ mod tests {
         let ballot = Ballot { round: 1, proposal: 2 };
         let members = vec![Voter { node: NodeId::from_u128(3), token: 4 }];
         let vote = Some(Vote { promised: ballot, accepted: Some((ballot, members.clone())) });
-        let status = Status { token: 5, edition: Some(Edition { founding: 6, number: 7 }), is_leaving: true, vote };
+        let status = Status {
+            token: 5,
+            edition: Some(Edition { founding: 6, number: 7 }),
+            is_leaving: true,
+            vote,
+            addendum: Addendum::default(),
+        };
         let echo = Instant::from_nanos(11);
         for (kind, bytes) in [
             (Kind::Poll(Some(Request::Prepare(ballot))), &[0, 1, 0, 1, 2][..]),
@@ -91,8 +129,15 @@ mod tests {
             (Kind::Grant(echo), &[2, 11]),
         ] {
             let sent = Instant::from_nanos(8);
-            let message =
-                Message { kind, sent, lease_ms: 9, view: 10, status: status.clone(), members: Some(members.clone()) };
+            let message = Message {
+                kind,
+                sent,
+                lease_ms: 9,
+                view: 10,
+                status: status.clone(),
+                members: Some(members.clone()),
+                rider: None,
+            };
             let rest = [8, 9, 10, 5, 1, 6, 7, 1, 1, 1, 2, 1, 1, 2, 1, 3, 4, 1, 1, 3, 4];
             assert_eq!(message.encode(), [&[67, 1, (bytes.len() + rest.len()) as u8, 0], bytes, &rest].concat());
             assert_eq!(Message::decode(&message.encode()), Some(Ok(message)));

@@ -1,24 +1,25 @@
 //! How the voters change: the present ones choose the next list by Paxos, so that no two lists ever have the same edition.
 //!
-//! Requests travel in polls, and votes in their answers. Any member may propose.
+//! Requests travel in polls, and votes in their answers. Any member may propose. A [`Rider`] is chosen together with the voters.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::Instant;
+use swimring_membership::{Instant, NodeId};
 
-use super::voters::{VOTERS_MAX, Voter};
+use super::voters::{VOTERS_MAX, Voter, Voters};
 use super::{Electorate, LastAnswer, Majority};
+use crate::epochs::Lists;
 
 /// With this many voters, the majority survives a crash, and absent ones are dropped at once.
-const VOTERS_ENOUGH: usize = 3;
+pub(super) const VOTERS_ENOUGH: usize = 3;
 /// How long the third voter keeps its vote while it is absent. A restart then changes nothing, and a second crash is over when either
 /// node returns.
 const ABSENT_FOR_MAX: Duration = Duration::from_secs(120);
 /// A proposal that takes longer lacks a quorum.
 const PROPOSAL_TAKES_MAX: Duration = Duration::from_secs(3);
 /// How long the proposer waits then.
-const PAUSE_WITHOUT_QUORUM: Duration = Duration::from_secs(10);
+const PAUSE_WITHOUT_QUORUM: Duration = Duration::from_secs(1);
 /// How long a proposer waits after it has met a higher ballot, at most. Otherwise two would outbid each other for ever.
 const BACKOFF_MAX: Duration = Duration::from_millis(600);
 
@@ -33,6 +34,28 @@ pub(super) struct Ballot {
 pub(super) enum Request {
     Prepare(Ballot),
     Accept(Ballot, Vec<Voter>),
+}
+
+/// What is chosen together with a list of voters. 0.1.3 knows nothing of it, so its choices turn epochs off.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Rider {
+    /// See [`Edition::founding`](super::voters::Edition::founding).
+    pub(super) founding: u64,
+    /// `None`: epochs are off.
+    pub(super) lists: Option<Lists>,
+}
+
+impl Rider {
+    pub(super) fn is_valid(&self) -> bool {
+        self.lists.as_ref().is_none_or(Lists::is_valid)
+    }
+}
+
+/// The value of one round of Paxos.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Choice {
+    pub(super) members: Vec<Voter>,
+    pub(super) rider: Rider,
 }
 
 /// What a node has said about the next list.
@@ -52,24 +75,37 @@ impl Vote {
 pub(super) struct Proposal {
     /// `None`: it has failed.
     request: Option<Request>,
+    /// Of an `Accept`.
+    rider: Option<Rider>,
     /// Until then, this node makes no other proposal.
     ends: Instant,
 }
 
 impl Proposal {
+    fn failed(ends: Instant) -> Self {
+        Self { request: None, rider: None, ends }
+    }
+
+    pub(super) fn rider(&self) -> Option<Rider> {
+        self.rider.clone()
+    }
+
     pub(super) fn is_active(&self) -> bool {
         self.request.is_some()
     }
 }
 
 impl Majority {
-    pub(super) fn vote_on(&mut self, request: &Request) {
+    pub(super) fn vote_on(&mut self, request: &Request, rider: Option<Rider>) {
         let (Request::Prepare(ballot) | Request::Accept(ballot, _)) = *request;
         if ballot < self.state.vote.promised {
             return;
         }
         let accepted = match request {
-            Request::Accept(_, members) if (1..=VOTERS_MAX).contains(&members.len()) => Some((ballot, members.clone())),
+            Request::Accept(_, members) if (1..=VOTERS_MAX).contains(&members.len()) => {
+                self.state.accepted = rider;
+                Some((ballot, members.clone()))
+            }
             _ => self.state.vote.accepted.clone(),
         };
         let vote = Vote { promised: ballot, accepted };
@@ -80,45 +116,76 @@ impl Majority {
     /// The request for the next poll.
     pub(super) fn next_request(&mut self, now: Instant) -> Option<Request> {
         if self.proposal.take_if(|proposal| proposal.ends <= now).is_some_and(|ended| ended.is_active()) {
-            self.proposal = Some(Proposal { request: None, ends: now + PAUSE_WITHOUT_QUORUM });
+            self.proposal = Some(Proposal::failed(now + PAUSE_WITHOUT_QUORUM));
         }
         self.proposal.as_ref()?.request.clone()
     }
 
-    /// Begins a proposal if the voters should change, or takes its next step.
+    /// Begins a proposal if voters or owners should change, or takes its next step.
     pub(super) fn advance_proposal(&mut self, now: Instant, view: &impl Electorate) {
-        let Some(voters) = self.state.voters.clone() else { return };
         let highest = self.votes().map(|vote| vote.promised).fold(self.state.vote.promised, Ballot::max);
-        let Some(proposal) = &self.proposal else {
-            if self.has_lease(now) && (self.highest_accepted().is_some() || self.wanted(now, view) != voters.members) {
-                let ballot = Ballot { round: highest.round + 1, proposal: self.rng.next_u64() };
-                self.proposal =
-                    Some(Proposal { request: Some(Request::Prepare(ballot)), ends: now + PROPOSAL_TAKES_MAX });
-            }
-            return;
-        };
+        let Some(proposal) = &self.proposal else { return self.propose_if_wanted(now, view, highest) };
         let ends = proposal.ends;
+        let is_preparing = matches!(proposal.request, Some(Request::Prepare(_)));
+        let is_whole = |heard: &LastAnswer| !is_preparing || !heard.status.addendum.omits_accepted;
         let have_voted = |is_for: &dyn Fn(&Vote) -> bool| {
-            self.is_quorum(&voters.members, |heard| self.vote_of(heard).is_some_and(is_for))
+            let counts = |heard: &LastAnswer| is_whole(heard) && self.vote_of(heard).is_some_and(is_for);
+            match &self.state.voters {
+                Some(voters) => self.is_quorum(&voters.members, counts),
+                None => self.is_founding_quorum(view, counts),
+            }
         };
         match proposal.request.clone() {
             Some(Request::Accept(ballot, members))
                 if have_voted(&|vote| vote.accepted.as_ref().is_some_and(|(accepted, _)| *accepted == ballot)) =>
             {
-                self.adopt(voters.followed_by(members));
+                let Rider { founding, lists } = proposal.rider().unwrap_or_default();
+                let voters = match &self.state.voters {
+                    Some(voters) => voters.followed_by(members),
+                    None => Voters::founded(founding, members),
+                };
+                self.adopt(now, voters, lists);
                 self.is_urgent = true;
             }
             Some(Request::Prepare(ballot) | Request::Accept(ballot, _)) if highest > ballot => {
-                self.proposal =
-                    Some(Proposal { request: None, ends: now + self.rng.span(BACKOFF_MAX / 3, BACKOFF_MAX) });
+                self.proposal = Some(Proposal::failed(now + self.rng.span(BACKOFF_MAX / 3, BACKOFF_MAX)));
             }
             Some(Request::Prepare(ballot)) if have_voted(&|vote| vote.promised == ballot) => {
-                let accepted = self.highest_accepted().map(<[Voter]>::to_vec);
-                let members = accepted.unwrap_or_else(|| self.wanted(now, view));
-                self.proposal = Some(Proposal { request: Some(Request::Accept(ballot, members)), ends });
+                let accepted = self.highest_accepted(is_whole).map(|(members, rider)| Choice {
+                    members: members.into(),
+                    rider: rider.cloned().unwrap_or_default(),
+                });
+                let choice = accepted.or_else(|| self.wanted(now, view));
+                self.proposal = choice.map(|Choice { members, rider }| Proposal {
+                    request: Some(Request::Accept(ballot, members)),
+                    rider: Some(rider),
+                    ends,
+                });
             }
             _ => {}
         }
+    }
+
+    fn propose_if_wanted(&mut self, now: Instant, view: &impl Electorate, highest: Ballot) {
+        let may_propose = if self.state.voters.is_some() { self.has_lease(now) } else { self.may_found(view) };
+        let is_wanted = may_propose && (self.highest_accepted(|_| true).is_some() || self.wanted(now, view).is_some());
+        self.pace.note_wanted(now, is_wanted);
+        if is_wanted && self.has_turn(now, view) {
+            let ballot = Ballot { round: highest.round.saturating_add(1), proposal: self.rng.next_u64() };
+            self.proposal =
+                Some(Proposal { request: Some(Request::Prepare(ballot)), rider: None, ends: now + PROPOSAL_TAKES_MAX });
+            self.pace.stir(now);
+        }
+    }
+
+    /// `None` if nothing should change.
+    fn wanted(&mut self, now: Instant, view: &impl Electorate) -> Option<Choice> {
+        let Some(edition) = self.edition() else { return self.wanted_founding(now, view) };
+        let members = self.wanted_voters(now, view);
+        let lists = self.wanted_lists(now, view, &members);
+        let is_same =
+            lists == self.state.lists && self.state.voters.as_ref().is_some_and(|voters| voters.members == members);
+        (!is_same).then_some(Choice { members, rider: Rider { founding: edition.founding, lists } })
     }
 
     /// What a member has said about the list after the present one.
@@ -130,14 +197,24 @@ impl Majority {
         self.heard.values().filter_map(|heard| self.vote_of(heard))
     }
 
-    /// The only list that may have been chosen without this node's knowledge.
-    pub(super) fn highest_accepted(&self) -> Option<&[Voter]> {
-        let accepted = self.votes().filter_map(|vote| vote.accepted.as_ref());
-        accepted.max_by_key(|(ballot, _)| *ballot).map(|(_, members)| &members[..])
+    /// The only choice that may have been made without this node's knowledge, by the answers that count.
+    pub(super) fn highest_accepted(&self, counts: impl Fn(&LastAnswer) -> bool) -> Option<(&[Voter], Option<&Rider>)> {
+        let counted = self.heard.values().filter(|heard| counts(heard));
+        let accepted = counted.filter_map(|heard| {
+            Some((self.vote_of(heard)?.accepted.as_ref()?, heard.status.addendum.accepted.as_ref()))
+        });
+        let ((_, members), rider) = accepted.max_by_key(|((ballot, _), rider)| (*ballot, rider.is_some()))?;
+        Some((members, rider))
+    }
+
+    /// Whether a member is known to have stored its vote on a request. An `Accept` is too long to repeat without need.
+    pub(super) fn has_accepted(&self, node: NodeId, request: Option<&Request>) -> bool {
+        let accepted = self.heard.get(&node).and_then(|heard| self.vote_of(heard)?.accepted.as_ref());
+        matches!((request, accepted), (Some(Request::Accept(ballot, _)), Some((accepted, _))) if accepted == ballot)
     }
 
     /// The voters that there should be.
-    fn wanted(&mut self, now: Instant, view: &impl Electorate) -> Vec<Voter> {
+    fn wanted_voters(&mut self, now: Instant, view: &impl Electorate) -> Vec<Voter> {
         let members = self.state.voters.as_ref().map_or(&[][..], |voters| &voters.members);
         let is_eligible =
             |voter: &Voter| (voter.node == self.me || view.is_candidate(voter.node)) && view.has_weight(voter.node);

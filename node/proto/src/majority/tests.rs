@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::epochs::{List, Readiness};
 
 const STEP: Duration = Duration::from_millis(25);
 
-struct View(BTreeSet<NodeId>);
+/// The other members, and this one. All of them own keys.
+struct View(BTreeSet<NodeId>, NodeId);
 
 impl Electorate for View {
     fn candidates(&self) -> impl Iterator<Item = NodeId> {
@@ -23,6 +25,45 @@ impl Electorate for View {
     }
 
     fn has_earlier_release(&self) -> bool {
+        false
+    }
+
+    fn allows_epochs(&self) -> bool {
+        true
+    }
+
+    fn owners(&self) -> impl Iterator<Item = Owner> {
+        let nodes = BTreeSet::from_iter(self.candidates().chain([self.1]));
+        nodes.into_iter().map(|node| Owner {
+            process: process(node),
+            directory: 0,
+            name: node.to_string(),
+            weight: 1,
+            zone: None,
+        })
+    }
+
+    fn owns(&self, node: NodeId) -> bool {
+        node == self.1 || self.is_candidate(node)
+    }
+
+    fn is_draining(&self, _: NodeId) -> bool {
+        false
+    }
+
+    fn count_absent_seeds(&self) -> usize {
+        0
+    }
+
+    fn count_joiners(&self) -> usize {
+        0
+    }
+
+    fn count_members(&self) -> usize {
+        self.0.len() + 1
+    }
+
+    fn is_overloaded(&self) -> bool {
         false
     }
 
@@ -61,7 +102,7 @@ struct Cluster {
     nodes: Vec<Node>,
     in_flight: Vec<Packet>,
     /// Each list that any node has adopted.
-    chosen: BTreeMap<Edition, Vec<Voter>>,
+    chosen: BTreeMap<Edition, (Vec<Voter>, List)>,
     /// The share of messages that are lost, and of those that are doubled, in millionths.
     fault_rate: u32,
     rng: Rng,
@@ -69,6 +110,16 @@ struct Cluster {
 
 fn id(number: usize) -> NodeId {
     NodeId::from_u128(number as u128)
+}
+
+fn process(node: NodeId) -> Instance {
+    Instance { node, life: node.to_u128() as u64 }
+}
+
+fn rule_with_store(number: usize, seed: u64) -> Majority {
+    let mut rule = Majority::new(process(id(number)), Rng::new(seed));
+    rule.set_store_status(Instant::ORIGIN, StoreStatus { readiness: Readiness::Blank, ..StoreStatus::default() });
+    rule
 }
 
 impl Cluster {
@@ -83,9 +134,15 @@ impl Cluster {
             rng: Rng::new(seed),
         };
         for number in 0..count {
-            let mut rule = Majority::new(id(number), Rng::new(cluster.rng.next_u64()));
+            let mut rule = rule_with_store(number, cluster.rng.next_u64());
             rule.obey(count);
-            cluster.nodes.push(Node { rule, view: View(BTreeSet::new()), disk: None, writing: None, side: 0 });
+            cluster.nodes.push(Node {
+                rule,
+                view: View(BTreeSet::new(), id(number)),
+                disk: None,
+                writing: None,
+                side: 0,
+            });
         }
         cluster.notice_sides();
         cluster.run(Duration::from_secs(10));
@@ -93,7 +150,7 @@ impl Cluster {
     }
 
     fn restart(&mut self, number: usize) {
-        let mut rule = Majority::new(id(number), Rng::new(self.rng.next_u64()));
+        let mut rule = rule_with_store(number, self.rng.next_u64());
         rule.obey(self.nodes.len());
         let node = &mut self.nodes[number];
         rule.remember(self.now, node.disk.clone().expect("it has stored its voters"));
@@ -105,7 +162,7 @@ impl Cluster {
     fn notice_side(&mut self, number: usize) {
         let side = self.nodes[number].side;
         let others = (0..self.nodes.len()).filter(|other| *other != number && self.nodes[*other].side == side);
-        self.nodes[number].view = View(others.map(id).collect());
+        self.nodes[number].view = View(others.map(id).collect(), id(number));
     }
 
     fn notice_sides(&mut self) {
@@ -158,8 +215,13 @@ impl Cluster {
             self.in_flight.push(Packet { from: number, to: to.to_u128() as usize, message });
         }
         if let Some(voters) = &node.rule.state.voters {
-            let chosen = self.chosen.entry(voters.edition).or_insert(voters.members.clone());
-            assert_eq!(*chosen, voters.members, "two lists have one edition");
+            let owners = node.rule.state.lists.as_ref().expect("blank stores begin with epochs").present();
+            let choice = (voters.members.clone(), owners);
+            assert_eq!(
+                *self.chosen.entry(voters.edition).or_insert(choice.clone()),
+                choice,
+                "two lists have one edition"
+            );
         }
     }
 

@@ -56,12 +56,8 @@ impl Voters {
 }
 
 /// Whether those that have answered are more than half of the voters, or half with the oldest. `token_of` has the token of each that has.
-///
-/// If all nodes have answered, their tokens do not matter: no other side is left.
 pub(super) fn is_quorum(members: &[Voter], token_of: impl Fn(NodeId) -> Option<u64>) -> bool {
     let has_answered = |voter: &Voter| token_of(voter.node) == Some(voter.token);
     let answered = members.iter().filter(|voter| has_answered(voter)).count();
-    2 * answered > members.len()
-        || 2 * answered == members.len() && members.first().is_some_and(has_answered)
-        || members.iter().all(|voter| token_of(voter.node).is_some())
+    2 * answered > members.len() || 2 * answered == members.len() && members.first().is_some_and(has_answered)
 }

@@ -22,6 +22,9 @@ impl<W> Database<'_, W> {
         basis: Basis,
         commands: impl Iterator<Item = impl AsRef<[&'a [u8]]>>,
     ) -> Option<Basis> {
+        if self.store.is_missing(self.place) {
+            return None;
+        }
         let mut first_key = None;
         let mut has_several_keys = false;
         let mut builds_on_gap = false;

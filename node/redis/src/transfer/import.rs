@@ -94,11 +94,17 @@ async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<(Vec<Option<V
             for (key_hash, record) in key_hashes.iter().zip(records) {
                 verdicts.push(owner.store(replica, now, *key_hash, record));
             }
-            Copied::of(store, replica, records.iter().map(|record| &record.key.0))
+            let keys = key_hashes.iter().copied().zip(records.iter().map(|record| &record.key.0));
+            let served: Vec<_> = keys.filter(|(key_hash, _)| is_served(replica, *key_hash)).collect();
+            Copied::of(store, replica, now, served)
         }));
         tokio::task::yield_now().await;
     }
     Some((verdicts, copies))
+}
+
+fn is_served(replica: &Replica, key_hash: KeyHash) -> bool {
+    replica.access(key_hash) == Access::Served && !replica.is_missing(key_hash)
 }
 
 struct Owner<'a> {
@@ -110,7 +116,7 @@ struct Owner<'a> {
 
 impl Owner<'_> {
     fn store(&self, replica: &mut Replica, now: Instant, key_hash: KeyHash, record: &Record) -> Option<Verdict> {
-        if replica.access(key_hash) != Access::Served {
+        if !is_served(replica, key_hash) {
             return None;
         }
         let key = &*record.key.0;

@@ -31,8 +31,8 @@ pub(crate) enum ControlRequest {
     ConfirmMajority,
     /// The joining node has its ring, and has dialled the members that it will call.
     Prepared,
-    /// Stop withholding the keys.
-    ReleaseKeys,
+    /// Take no keys while this is true.
+    WithholdKeys(bool),
     /// Return whether the node has joined its cluster, or begun one.
     IsJoined(oneshot::Sender<bool>),
     /// Return the peers that cannot be connected to for gossip.
@@ -91,7 +91,7 @@ impl Driver {
             ControlRequest::BeginAlone => self.begin_alone(now),
             ControlRequest::ResetMajority(reply) => _ = reply.send(self.reset_majority(now)),
             ControlRequest::ConfirmMajority => self.control.command_majority(now, |majority| majority.renew_soon(now)),
-            ControlRequest::ReleaseKeys => self.control.withhold_keys(now, false),
+            ControlRequest::WithholdKeys(withholds) => self.control.withhold_keys(now, withholds),
             ControlRequest::IsJoined(reply) => _ = reply.send(self.control.membership().is_joined()),
             ControlRequest::Connections(done) => {
                 let _ = done.send(self.conns.values().map(|conn| conn.connection.clone()).collect());

@@ -10,10 +10,13 @@ use crate::log_event;
 use crate::majority::Change;
 
 impl Driver {
-    /// Tells the rule which of its votes have reached the disk.
+    /// Tells the rule which of its votes have reached the disk, and how far the store is.
     pub(super) fn follow_stored_votes(&mut self, now: Instant) {
         if let Some(stored) = self.state.poll_stored_votes() {
             self.control.command_majority(now, |majority| majority.handle_stored(stored));
+        }
+        if let Some(state) = &self.majority {
+            self.control.command_majority(now, |majority| majority.set_store_status(now, state.store_status()));
         }
     }
 

@@ -18,8 +18,12 @@ impl Host {
     }
 
     pub(super) fn majority_report(&self) -> Option<MajorityReport> {
-        let voters = self.0.calls.majority.as_ref()?.voters();
-        Some(MajorityReport { has_majority: self.has_majority(), voters })
+        let majority = self.0.calls.majority.as_ref()?;
+        Some(MajorityReport {
+            has_majority: self.has_majority(),
+            voters: majority.voters(),
+            expected: Some(majority.expected),
+        })
     }
 
     /// Whether the cluster still needs this node's vote.

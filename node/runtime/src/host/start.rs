@@ -26,6 +26,7 @@ use crate::calls::long_streams::{LongStreams, StreamService};
 use crate::calls::{Calls, CallsStart, Connections, Readiness, Routing};
 use crate::gossip::{self, GossipStart};
 use crate::log_event;
+use crate::majority::MajorityState;
 use crate::service::{Entry, Services};
 use crate::state::{Found, State};
 use crate::telemetry::event_log::EventLog;
@@ -370,8 +371,10 @@ impl Prepared {
         control.command(clock.now(), |membership| membership.update_offers(clock.now(), |own| *own = offers));
         state.remind(clock.now(), &mut control);
         let majority = settings.majority.map(|expected| {
+            control
+                .command_majority(clock.now(), |majority| majority.set_time_of_day(clock.now(), clock.time_of_day()));
             control.obey_majority(clock.now(), expected);
-            Arc::default()
+            Arc::new(MajorityState::expecting(expected))
         });
         control.withhold_keys(clock.now(), withholds_keys);
         // Saved values and voters say more exactly than seeds which members a node has to wait for.

@@ -19,6 +19,11 @@ pub enum StartError {
     /// The identity directory or the token is incomplete or invalid.
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    /// The store is to sync its writes, and lacks a directory or the majority rule.
+    #[error(
+        "--save-sync needs --save and --majority (in the library, `Store::synced` needs `Store::saved_in` and `Builder::majority`)"
+    )]
+    SyncAlone,
     /// The certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),

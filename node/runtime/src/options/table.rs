@@ -81,9 +81,8 @@ table! {
     /// Number of members that the cluster should have; `swimring health` reports when the node sees fewer. With --save
     /// and no saved values, the node waits for this many
     expect: usize = one(whole(0..=usize::MAX)) { value: "EXPECT", default: "1", scope: AllNodes }
-    /// Serve only while this node reaches a majority of the members. That stops the minority of a partition, but does
-    /// not make values linearizable. Set it at all nodes. A new cluster begins once more than half of --expect are
-    /// there
+    /// Serve only while this node reaches a majority of the members. Each key is then linearizable or refused. Set it
+    /// at all nodes. A new cluster begins once more than half of --expect are there
     majority: bool = one(switch) { form: Switch, default: "false", scope: AllNodes }
     /// Address to serve the key-value service and health checks on, over plain HTTP and without authentication; by
     /// default, none
@@ -111,6 +110,9 @@ table! {
     eviction: Setting = unparsed() { value: "POLICY", default: "noeviction", choices: EVICTIONS, scope: Store }
     /// Directory to save the values in, so that they survive a stop of all nodes; by default, they are in memory only
     save: Option<PathBuf> = path() { value: "DIR", scope: Store }
+    /// Acknowledge a write only once it is on the disks, so that crashes and power cuts lose nothing; needs --save and
+    /// --majority
+    save_sync: bool = one(switch) { form: Switch, default: "false", scope: Store }
     /// How many other nodes keep a copy of each value, from 0 to 2; the answer to a write waits for them, so a crash
     /// loses no acknowledged write
     copies: u8 = one(whole(0..=2)) { value: "N", default: "1", scope: Store }

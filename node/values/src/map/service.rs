@@ -106,9 +106,13 @@ impl Owner {
     /// The most frequent operations take the lock of the store once, and copy no entry.
     fn attempt(&self, request: &Request, operation: &Operation<'_>, in_gap: InGap) -> Result<(Served, Copied), Retry> {
         let keys = StoredKeys::new(request.hash, operation.map, &request.key);
-        if self.refuses_in_gaps(operation, in_gap) {
-            let may_be_missing = |replica: &mut Replica, _| keys.may_be_missing(replica, operation.copies.count);
-            if let (true, copied) = self.store.attempt(request, &keys.both, Mode::Normal, may_be_missing)? {
+        let refuses_in_gaps = self.refuses_in_gaps(operation, in_gap);
+        if refuses_in_gaps || self.store.obeys_majority() {
+            let may_be_missing = |replica: &mut Replica, _| {
+                replica.is_missing(request.hash)
+                    || refuses_in_gaps && keys.may_be_missing(replica, operation.copies.count)
+            };
+            if let (true, copied) = self.store.attempt(request, &[] as &[&[u8]], Mode::Normal, may_be_missing)? {
                 return Ok((Served::unchanged(encode(&Reply::Failed(Failure::MayBeMissing))), copied));
             }
         }

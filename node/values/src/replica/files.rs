@@ -10,6 +10,11 @@ use super::saving::blocks::Batch;
 use super::saving::reading::Reader;
 use super::saving::start::{Resumption, StartStatus};
 use super::saving::taking::Taking;
+use super::stored::durability::{SavePolicy, Seal, Step};
+use super::stored::positions::Scheme;
+
+/// For how many of the earliest and of the latest processes a store vouches while no epoch settles.
+const PREDECESSORS_AT_EACH_END: usize = 64;
 
 impl<W> Replica<W> {
     /// What to tell a store that starts, apart from this node's files.
@@ -30,6 +35,9 @@ impl<W> Replica<W> {
     /// Continues the time, the history and the gaps of the saved values. To be called before they are taken.
     pub(crate) fn continue_history(&mut self, now: Instant, resumption: &Resumption) {
         self.saving.continue_history(now, &mut self.stored, resumption);
+        if self.epochs.is_some() {
+            return;
+        }
         self.moving.continue_outages(
             now,
             &self.stored,
@@ -40,6 +48,14 @@ impl<W> Replica<W> {
 
     /// Takes the entries of one group of saved values, whatever the limits say. Returns how many values it has left out.
     pub(crate) fn take_saved(&mut self, now: Instant, reader: &mut Reader, group: usize, taking: Taking) -> usize {
+        if let Some(epochs) = &mut self.epochs {
+            let mut entries = reader.entries.take_group(group);
+            for change in &mut entries {
+                self.saving.restore_deadline(now, &self.stored, change, taking);
+            }
+            epochs.take_saved(now, &mut self.stored, group as u16, reader.positions.as_ref(), entries);
+            return 0;
+        }
         let mut left_out = 0;
         for mut change in reader.entries.take_group(group) {
             if taking.doubts(&change) && !self.moving.outages.gaps().cover(change.place, change.copies) {
@@ -55,6 +71,61 @@ impl<W> Replica<W> {
     pub(crate) fn resume(&mut self, now: Instant, time_of_day: Duration, has_files_to_replace: bool) {
         self.saving.resume(now, &mut self.stored, time_of_day, has_files_to_replace);
         self.moving.check_all(now);
+        if let Some(epochs) = &mut self.epochs {
+            // New notes would not follow from what this node's own files have.
+            if has_files_to_replace {
+                self.saving.abandon_log(&mut self.stored);
+            }
+            epochs.begin_epoch(now, &mut self.stored);
+        }
+    }
+
+    /// What positions have to refer to, under epochs.
+    pub(crate) fn scheme(&self) -> Option<Scheme> {
+        self.epochs.as_ref().map(|epochs| epochs.positions.scheme)
+    }
+
+    /// Lets the store vouch for the processes whose files it has taken under its present scheme.
+    pub(crate) fn inherit(&mut self, seal: &Seal) {
+        if seal.scheme.is_none() || seal.scheme == self.scheme() {
+            let predecessors = &mut self.stored.durability.predecessors;
+            predecessors.extend(&seal.complete_for);
+            // In a crash loop, the first ones were owners, and perhaps the last.
+            if predecessors.len() > 2 * PREDECESSORS_AT_EACH_END {
+                predecessors.drain(PREDECESSORS_AT_EACH_END..predecessors.len() - PREDECESSORS_AT_EACH_END);
+            }
+        }
+    }
+
+    pub(crate) fn continue_rewrite(&mut self, bytes_max: usize) -> bool {
+        self.saving.continue_rewrite(&mut self.stored, self.epochs.as_ref().map(|epochs| &epochs.positions), bytes_max)
+    }
+
+    /// Confirms nothing more, so that the last batch can say that the files are complete.
+    pub(crate) fn close(&mut self) {
+        if let Some(epochs) = &mut self.epochs {
+            epochs.close(&mut self.stored);
+        }
+    }
+
+    /// Notes that the batch with this step is on the disk.
+    pub(crate) fn note_saved(&mut self, now: Instant, step: Step) {
+        if !self.has_unsaved() {
+            self.stored.durability.saved_step = step;
+        }
+        if let Some(epochs) = &mut self.epochs {
+            epochs.on_saved(now, &mut self.stored);
+        }
+    }
+
+    fn seal(&self) -> Option<Seal> {
+        let syncs = self.stored.durability.policy == SavePolicy::Synced;
+        let has_ended = self.epochs.as_ref().is_some_and(|epochs| epochs.is_closed()) && !self.has_unsaved();
+        let mut complete_for =
+            if self.epochs.is_some() { self.stored.durability.predecessors.clone() } else { Vec::new() };
+        complete_for.extend((syncs || has_ended).then_some(self.stored.config.process_id));
+        (self.epochs.is_some() || syncs && self.stored.past.history.since == 0)
+            .then(|| Seal { scheme: self.scheme(), complete_for })
     }
 
     /// Whether changes are missing in the files and in the log.
@@ -73,6 +144,9 @@ impl<W> Replica<W> {
             // Timers may be due.
             self.moving.check_all(now);
         }
-        self.saving.take_batch(now, &mut self.stored, &self.moving.outages, time_of_day, hash_sample, copies)
+        let mut batch =
+            self.saving.take_batch(now, &mut self.stored, &self.moving.outages, time_of_day, hash_sample, copies)?;
+        batch.trailer.seal = self.seal();
+        Some(batch)
     }
 }

@@ -27,9 +27,7 @@ use self::majority::Majority;
 pub use self::merging::Merger;
 use self::outdated::OutdatedBases;
 use self::peers::Peers;
-pub use self::progress::Progress;
 use self::requests::Requests;
-pub use self::requests::{Outgoing, RequestOutcome};
 use super::outages::{Observation, Outages};
 use super::stored::view::ClusterView;
 use super::stored::{Access, StoreConfig, Stored, cells};
@@ -160,6 +158,17 @@ impl<W> Moving<W> {
         self.assert_invariants(stored);
     }
 
+    /// Forgets all, because epochs take over. Returns the callers that wait for copies, with their key hashes.
+    pub(super) fn retire(&mut self, stored: &mut Stored<W>) -> Vec<(KeyHash, W)> {
+        let retired = std::mem::replace(self, Self::new(self.config));
+        self.merger = retired.merger;
+        self.conflicts = retired.conflicts;
+        self.peers = retired.peers.emptied();
+        self.requests = retired.requests.emptied();
+        stored.released.extend(retired.claims.into_callers());
+        retired.awaited.into_callers().collect()
+    }
+
     /// Whether other nodes may have served this node's keys before this view.
     fn may_have_shared_keys(&self, view: &ClusterView) -> bool {
         // Two clusters that began apart may both have served all keys.
@@ -244,7 +253,6 @@ impl<W> Moving<W> {
             && self.peers.values().all(|peer| peer.offers.is_empty())
     }
 
-    #[cfg(test)]
     pub(super) fn has_passed_barrier(&self) -> bool {
         self.barrier.is_passed()
     }

@@ -13,8 +13,10 @@ use self::notes::{Moment, Stamp};
 use self::taking::UnsetClock;
 use super::outages::{Losses, Outages};
 use super::stored::Stored;
+use super::stored::durability::SavePolicy;
 use super::stored::log::Checkpoint;
 use super::stored::past::Coverage;
+use super::stored::positions::{PositionNote, Positions};
 use super::stored::view::ClusterView;
 
 pub(crate) mod blocks;
@@ -35,8 +37,6 @@ const KEPT_FOR: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct Saving {
-    /// Whether the store saves its values.
-    pub(crate) is_on: bool,
     /// See [`Checkpoint::complete_until`].
     complete_until: u64,
     /// Whether the files have nothing but the present entries, apart from the log.
@@ -64,7 +64,7 @@ impl Saving {
             self.rewrite = None;
         }
         // A store that saves nothing would never forget them.
-        if self.is_on {
+        if stored.durability.policy != SavePolicy::Never {
             for member in view.present().filter(|member| member.has_weight) {
                 self.members.insert(member.process.node, member.name.clone());
             }
@@ -91,14 +91,27 @@ impl Saving {
     }
 
     /// Does a little of a rewrite, unless the log has `bytes_max`. Returns whether it has done something.
-    pub(crate) fn continue_rewrite<W>(&mut self, stored: &mut Stored<W>, bytes_max: usize) -> bool {
+    pub(crate) fn continue_rewrite<W>(
+        &mut self,
+        stored: &mut Stored<W>,
+        positions: Option<&Positions>,
+        bytes_max: usize,
+    ) -> bool {
         let until = bytes_max.min(stored.entries.log.len() + REWRITE_STEP_BYTES);
         let before = self.rewrite;
         stored.entries.log.is_rewriting = true;
         while let Some(group) = self.rewrite.filter(|group| *group < stored.config.layout.groups())
             && stored.entries.log.len() < until
         {
-            stored.entries.log_group(group);
+            let log = &mut stored.entries.log;
+            log.mended_groups = log.mended_groups.max(group as u64 + 1);
+            if let Some(positions) = positions {
+                log.end_step();
+                log.note(group as u16, || {
+                    PositionNote::Group(positions.scheme, group as u16, positions.group(group as u16).to_vec())
+                });
+            }
+            stored.entries.log_group(group, |_| true);
             self.rewrite = Some(group + 1);
         }
         stored.entries.log.is_rewriting = false;
@@ -168,7 +181,8 @@ impl Saving {
         let has_new_losses = self.saved_revision.replace(outages.revision()) != Some(outages.revision());
         let losses =
             has_new_losses.then(|| Losses { outages: outages.gaps().saved(now), missing: outages.missing().told(now) });
-        Some(Batch { records: stored.entries.log.take(), trailer: Trailer { stamp, losses, checkpoint, rewritten } })
+        let trailer = Trailer { stamp, losses, seal: None, step: stored.durability.last_step, checkpoint, rewritten };
+        Some(Batch { records: stored.entries.log.take(), trailer })
     }
 
     /// Forgets the members that are gone, unless some values may be in their files only. A node without keys cannot know.

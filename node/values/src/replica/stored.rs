@@ -13,6 +13,7 @@ use swimring_ring::KeyHash;
 use self::agenda::Agenda;
 use self::cells::{Cells, Layout};
 use self::clock::HybridClock;
+use self::durability::Durability;
 use self::entries::{Change, Entries, Eviction, Evictions, Full, KeyValue, StoreLimits};
 use self::past::Past;
 use self::reservations::Reservations;
@@ -22,11 +23,13 @@ use self::view::ClusterView;
 use self::wakeups::Wakeups;
 
 pub(crate) mod agenda;
+pub(crate) mod arcs;
 pub mod cells;
 pub(super) mod clock;
 #[doc(hidden)]
 pub mod collection;
 pub mod counter;
+pub(crate) mod durability;
 pub mod encoding;
 pub mod entity;
 pub mod entries;
@@ -34,6 +37,8 @@ pub mod history;
 pub(crate) mod log;
 pub(crate) mod outbox;
 pub(crate) mod past;
+pub(crate) mod positions;
+pub(crate) mod requests;
 pub(super) mod reservations;
 pub(super) mod tombstones;
 mod tree;
@@ -113,6 +118,7 @@ pub(crate) struct Stored<W> {
     pub(super) clock: HybridClock,
     pub(super) versions: Versions,
     pub(super) past: Past,
+    pub(crate) durability: Durability,
     pub(super) evictions: Evictions,
     dropped_tombstones: DroppedTombstones,
 
@@ -121,6 +127,8 @@ pub(crate) struct Stored<W> {
     wakeups: Wakeups<W>,
     agenda: Agenda<W>,
     pub(super) released: Vec<W>,
+    /// Callers whose operations have run, and will never be confirmed.
+    pub(super) doubted: Vec<W>,
 }
 
 impl<W> Stored<W> {
@@ -135,12 +143,14 @@ impl<W> Stored<W> {
             clock,
             versions: Versions::new(config.process_id),
             past: Past::default(),
+            durability: Durability::default(),
             evictions: Evictions::default(),
             dropped_tombstones: DroppedTombstones::default(),
             reservations: Reservations::default(),
             wakeups: Wakeups::default(),
             agenda: Agenda::default(),
             released: Vec::new(),
+            doubted: Vec::new(),
         }
     }
 
@@ -163,6 +173,15 @@ impl<W> Stored<W> {
     /// Whether the node owns any keys.
     pub(super) fn owns_keys(&self) -> bool {
         self.view.as_ref().is_some_and(|view| !view.owned.is_empty())
+    }
+
+    /// How many entries other nodes still have to take over from this one, tombstones included. 0 if no node could.
+    pub(crate) fn leftovers(&self) -> usize {
+        let can_take = |view: &ClusterView| {
+            !view.ring.members().is_empty() || !view.down.is_empty() || view.others.values().any(|other| other.joins)
+        };
+        let held = self.entries.len() + self.entries.deleted();
+        if self.view.as_deref().is_some_and(can_take) { held } else { 0 }
     }
 
     /// Takes an entry of another store. An owner does so beyond all limits, or it would call the value absent. A cache may.

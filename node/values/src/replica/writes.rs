@@ -76,10 +76,10 @@ impl<W> Replica<W> {
         options: WriteOptions,
         basis: Basis,
     ) -> Result<u64, Full> {
-        if self.is_too_long(content.bytes()) {
+        if self.is_too_long(content.bytes()) || !self.may_write(key_hash) {
             return Err(Full);
         }
-        if !self.stored.entries.fits(Room::for_new(&content), 1)
+        if !(self.stored.entries.fits(Room::for_new(&content), 1) && self.may_grow(key_hash))
             && let Some(growth) = self.stored.entries.growth(now, key_hash, &content)
         {
             self.make_room(now, key_hash, growth)?;
@@ -97,7 +97,7 @@ impl<W> Replica<W> {
         basis: Basis,
         reserve: Reserve,
     ) -> Result<u64, Full> {
-        if self.is_too_long(content.bytes()) {
+        if self.is_too_long(content.bytes()) || !self.may_write(key_hash) {
             return Err(Full);
         }
         let fits = self.stored.entries.growth(now, key_hash, &content).is_none_or(|growth| match reserve {
@@ -124,7 +124,7 @@ impl<W> Replica<W> {
         let writes = self.get(now, key_hash, content.key()).map_or(0, Entry::writes).saturating_add(1);
         let key = self.stored.entries.key_number(content.key());
         let due = entity::due(&content);
-        let WriteOptions { expires, copies, awaits_copies } = options;
+        let WriteOptions { expires, copies, .. } = options;
         self.stored.entries.replace(Change {
             place: key_hash,
             content,
@@ -135,9 +135,40 @@ impl<W> Replica<W> {
             is_deleted: false,
         });
         let change = VersionRef { group: self.stored.group(key_hash), key, version };
-        self.moving.copy(now, key_hash, change, copies, awaits_copies);
+        self.copy(now, key_hash, change, None, options);
         self.stored.on_write(now, key_hash, change, due);
         version
+    }
+
+    /// Under epochs, only the owner's writes may change an arc, whatever a caller has overlooked.
+    fn may_write(&self, key_hash: KeyHash) -> bool {
+        self.epochs.is_none() || self.stored.serving.has(key_hash)
+    }
+
+    fn may_grow(&self, key_hash: KeyHash) -> bool {
+        self.epochs.as_ref().is_none_or(|epochs| epochs.may_grow(&self.stored, key_hash))
+    }
+
+    fn copy(
+        &mut self,
+        now: Instant,
+        key_hash: KeyHash,
+        change: VersionRef,
+        edits: Option<&[u8]>,
+        options: WriteOptions,
+    ) {
+        self.switch.wanted_copies = self.switch.wanted_copies.max(options.copies);
+        match &mut self.epochs {
+            Some(epochs) => epochs.copy(&mut self.stored, key_hash, change.key, edits),
+            None => self.moving.copy(now, key_hash, change, options.copies, options.awaits_copies),
+        }
+    }
+
+    fn sweep(&mut self, now: Instant) -> bool {
+        match &mut self.epochs {
+            Some(epochs) => epochs.sweep(now, &mut self.stored),
+            None => self.moving.sweep(now, &mut self.stored),
+        }
     }
 
     /// The collection under a key. Drop it before an [`edit`](Self::edit), which otherwise has to copy parts of it.
@@ -158,7 +189,7 @@ impl<W> Replica<W> {
         edits: &[u8],
         options: WriteOptions,
     ) -> Result<(), Full> {
-        let held = self.get(now, key_hash, key).ok_or(Full)?;
+        let held = self.get(now, key_hash, key).filter(|_| self.may_write(key_hash)).ok_or(Full)?;
         let writes = held.writes().saturating_add(1);
         let (elements, bytes) = collection::growth(edits);
         if elements > 0 {
@@ -168,12 +199,12 @@ impl<W> Replica<W> {
             let cached_bytes = held.cached_bytes().unwrap_or(0);
             self.make_room(now, key_hash, Room::for_bytes(cached_bytes + bytes + elements * ELEMENT_BYTES))?;
         }
-        let WriteOptions { expires, copies, awaits_copies } = options;
+        let WriteOptions { expires, copies, .. } = options;
         let version = self.moving.version_for(now, &mut self.stored, key_hash, key, copies, Basis::EarlierValue);
         self.stored.entries.edit(Edited { key_hash, key, edits, version, expires, writes, copies }).ok_or(Full)?;
         let change =
             VersionRef { group: self.stored.group(key_hash), key: self.stored.entries.key_number(key), version };
-        self.moving.copy(now, key_hash, change, copies, awaits_copies);
+        self.copy(now, key_hash, change, Some(edits), options);
         if self.get(now, key_hash, key).and_then(Entry::collection).is_some_and(|collection| collection.len() == 0) {
             self.remove(now, key_hash, key, options, Basis::EarlierValue);
         }
@@ -203,7 +234,7 @@ impl<W> Replica<W> {
 
     /// Like [`delete`](Self::delete), for a deletion that may depend on the earlier value.
     pub fn remove(&mut self, now: Instant, key_hash: KeyHash, key: &[u8], options: WriteOptions, basis: Basis) -> bool {
-        let held_copies = self.get(now, key_hash, key).map(Entry::copies);
+        let held_copies = self.get(now, key_hash, key).filter(|_| self.may_write(key_hash)).map(Entry::copies);
         // In a gap, the value may be at a lost member, and must not come back with it.
         if held_copies.is_some()
             || basis == Basis::Nothing && self.moving.outages.gaps().cover(key_hash, options.copies)
@@ -223,7 +254,7 @@ impl<W> Replica<W> {
         options: WriteOptions,
         basis: Basis,
     ) {
-        let WriteOptions { expires, copies, awaits_copies } = options;
+        let WriteOptions { expires, copies, .. } = options;
         let version = self.moving.version_for(now, &mut self.stored, key_hash, content.key(), copies, basis);
         let change = VersionRef {
             group: self.stored.group(key_hash),
@@ -239,7 +270,7 @@ impl<W> Replica<W> {
             copies,
             is_deleted: true,
         });
-        self.moving.copy(now, key_hash, change, copies, awaits_copies);
+        self.copy(now, key_hash, change, None, options);
         self.stored.on_write(now, key_hash, change, None);
     }
 
@@ -251,14 +282,14 @@ impl<W> Replica<W> {
         let limits = self.stored.entries.limits();
         let has_peers = self.stored.view.as_ref().is_some_and(|view| !view.others.is_empty());
         let mut freed = Room::default();
-        if growth.entries > limits.entries_max || growth.bytes > limits.bytes_max {
+        if growth.entries > limits.entries_max || growth.bytes > limits.bytes_max || !self.may_grow(key_hash) {
             return Err(Full);
         }
         while !self.stored.entries.fits(growth, 1) {
             if freed.entries > growth.entries && freed.bytes >= 2 * growth.bytes {
                 break;
             }
-            if self.moving.sweep(now, &mut self.stored) {
+            if self.sweep(now) {
                 continue;
             }
             let has_held_values = Cell::new(false);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::Either;
 use futures_util::stream::FuturesUnordered;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Outcome, Why};
@@ -16,17 +17,21 @@ use swimring_membership::Instant;
 use swimring_runtime::calls::lanes::yield_once;
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::keeper::Keeper;
-use swimring_runtime::service::{Entry, Request, handler};
+use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_runtime::telemetry::metrics;
 
 use super::tombstones::TombstoneWarnings;
 use super::{Held, Replica, Store};
-use crate::replica::{Outgoing, RequestOutcome};
+use crate::replica::stored::encoding::encode;
+use crate::replica::{Outgoing, Receipt, RequestOutcome, is_segment};
 
 /// The service through which stores talk to each other.
 pub(crate) const SERVICE: &str = "swimring.store";
 /// How long a request to another store may take. A process that is gone is noticed earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a receipt waits for the disk. The owner then asks again, and its other messages go on.
+const DISK_AWAITED_FOR: Duration = Duration::from_millis(200);
+
 /// So many changes leave without waiting for more.
 const WORTH_A_REQUEST: usize = 16;
 /// The shortest time between two runs of the timers.
@@ -39,13 +44,35 @@ const PAUSE_MAX: Duration = Duration::from_millis(3);
 /// The service that answers other stores. `store` has the node's store, if there is one.
 pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
     let answer = move |Request { received, caller, body, .. }| {
-        let answer = store.get().map(|store| store.change(|replica| replica.handle_request(received, caller, &body)));
-        std::future::ready(Ok(answer.unwrap_or_default().into()))
+        let answered = |body: Vec<u8>| Either::Left(std::future::ready(Ok(body.into())));
+        let Some(store) = store.get() else { return answered(Vec::new()) };
+        if !is_segment(&body) {
+            return answered(store.change(|replica| replica.handle_request(received, caller, &body)));
+        }
+        match store.change(|replica| replica.handle_segment(received, caller, &body)) {
+            Some(receipt) if receipt.confirms => answered(encode(&receipt)),
+            Some(receipt) => Either::Right(Box::pin(store.clone().confirm_once_saved(receipt))),
+            None => answered(Vec::new()),
+        }
     };
     Entry::new(handler(answer)).quick().everywhere()
 }
 
 impl Store {
+    async fn confirm_once_saved(self, mut receipt: Receipt) -> Result<Bytes, ServiceError> {
+        let saved = async {
+            loop {
+                let next_write = self.0.saved.notified();
+                if self.with(|replica| replica.stored.durability.may_confirm(receipt.step)) == Some(true) {
+                    return;
+                }
+                next_write.await;
+            }
+        };
+        receipt.confirms = tokio::time::timeout(DISK_AWAITED_FOR, saved).await.is_ok();
+        Ok(encode(&receipt).into())
+    }
+
     /// Sends requests to other stores, and hands their answers to the replica.
     pub(super) async fn send_requests(self, calls: Arc<Calls>) {
         let mut in_flight = FuturesUnordered::new();
@@ -145,6 +172,7 @@ impl Store {
         if !self.0.was_complete.load(Relaxed) && replica.is_complete() && replica.owns_keys() {
             self.0.was_complete.store(true, Relaxed);
         }
+        self.tell_voters(&mut held);
         self.release(now, held);
         // Not in `planned`: `release` would find a timer that is due earlier, and wake this task again at once.
         (!has_more).then_some(next.max(now + TURN))

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::BoxFuture;
 use swimring_membership::Instant;
-use swimring_proto::member_report::{LostWrites, MemberReport};
+use swimring_proto::member_report::{EpochsReport, LostWrites, MemberReport};
 use swimring_proto::report::DataCounts;
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
@@ -16,7 +16,8 @@ use swimring_runtime::transport::system::{OperatingSystem, System};
 use super::{Held, Replica, Store, content};
 use crate::node::Values;
 use crate::replica::stored::cells::Layout;
-use crate::replica::stored::view::{ClusterView, MajorityView};
+use crate::replica::stored::durability::SavePolicy;
+use crate::replica::stored::view::{Chosen, ClusterView, MajorityView};
 use crate::replica::{GROUPS_LOG2, MESSAGE_BYTES_MAX_MIN, StoreConfig};
 
 impl Store {
@@ -62,7 +63,12 @@ impl Store {
         let mut cluster = ClusterView::of(view, layout, known.as_ref(), retaken);
         let calls = self.calls();
         let eviction = self.eviction();
-        let saves = self.saving().is_some();
+        let policy = match (self.saving(), self.syncs()) {
+            (None, _) => SavePolicy::Never,
+            (Some(_), false) => SavePolicy::Behind,
+            (Some(_), true) => SavePolicy::Synced,
+        };
+        let chosen = Chosen::of(view);
         let message_bytes_max = calls.as_ref().map_or(usize::MAX, |calls| calls.body_bytes_max);
         let mut held = self.lock();
         if held.replica.is_some() && held.version > view.version() && !retaken {
@@ -79,6 +85,7 @@ impl Store {
             lapses: majority.lapses(),
             confirmed_at: majority.confirmed_at(),
             absent_voters: majority.absent_at_first().to_vec(),
+            chosen: chosen.filter(|_| !is_alone),
         });
         let replica = held.replica.get_or_insert_with(|| {
             let clock = calls.as_ref().map(|calls| calls.clock());
@@ -95,13 +102,14 @@ impl Store {
                 replica.set_time_of_day(now, clock.time_of_day());
             }
             replica.set_eviction(eviction);
-            replica.saving.is_on = saves;
+            replica.configure(self.copies(), policy);
             replica
         });
         replica.follow(now, cluster);
         if is_alone {
             replica.drop_lost(retaken);
         }
+        self.tell_voters(&mut held);
         self.release(now, held);
     }
 }
@@ -121,7 +129,7 @@ impl Keeper for Store {
     }
 
     fn has_leftovers(&self) -> bool {
-        self.leftovers() > 0 || self.runs_effects()
+        self.leftovers() > 0 || self.runs_effects() || self.with(Replica::is_needed_as_witness) == Some(true)
     }
 
     fn wind_down(&self) -> BoxFuture<'_, ()> {
@@ -140,6 +148,7 @@ impl Keeper for Store {
                 && let Some(saving) = self.saving()
                 && let Some((_, clock)) = self.0.node.get()
             {
+                self.change(Replica::close);
                 saving.close(clock).await;
             }
         })
@@ -158,6 +167,14 @@ impl Keeper for Store {
 
     fn add_to(&self, report: &mut MemberReport) {
         report.gap_members = self.gap_members();
+        if self.obeys_majority() {
+            report.epochs = self.with(Replica::status).map(|status| EpochsReport {
+                epoch: status.followed.map(|followed| followed.epoch),
+                syncs: self.syncs(),
+                wanted_copies: status.wanted_copies,
+                fitting_copies: status.fitting_copies,
+            });
+        }
         report.effects = self.effect_reports();
         report.effects.retain(|effect| !effect.is_idle());
         let lost = self.with(Replica::lost_writes).filter(|lost| lost.count > 0);

@@ -83,6 +83,13 @@ impl Store {
     /// Lets a cluster that waits for nodes with saved values go on without them. Values that only they have are
     /// [missing](Self::gap_members) until they start with their files. Returns false if this node does not wait.
     pub fn resume(&self) -> bool {
+        if let Some(now) = self.now()
+            && self.follows_epochs()
+            && !self.gap_members().is_empty()
+        {
+            self.change(|replica| replica.give_up_gaps(now));
+            return true;
+        }
         self.saving().is_some_and(|saving| {
             let mut state = saving.state();
             state.is_forced = state.report.is_loading;
@@ -168,8 +175,11 @@ impl Store {
             self.change(|replica| replica.stored.expect_files());
         }
         async move {
+            let had_epochs = loaded.series.iter().any(|series| series.reader.positions.is_some());
             let _closed = saving.closed.clone().drop_guard();
-            let Some(resumption) = saving.closing.run_until_cancelled(store.await_members(&node, &saving)).await else {
+            let Some(resumption) =
+                saving.closing.run_until_cancelled(store.await_members(&node, &saving, had_epochs)).await
+            else {
                 return;
             };
             let Loaded { mut files, series, hash_sample } = loaded;
@@ -183,12 +193,11 @@ impl Store {
             }
             store.0.awaits_nodes.store(false, Relaxed);
             log_event!(node.log(), INFO, event = "loaded", values = store.len(), "this node has its saved values");
-            node.release_keys().await;
-            Writer::new(store, Arc::clone(&saving), node.calls().clock(), files, hash_sample).run().await;
+            Writer::new(store, Arc::clone(&saving), node, files, hash_sample).run().await;
         }
     }
 
-    async fn await_members(&self, node: &Host, saving: &Saving) -> Resumption {
+    async fn await_members(&self, node: &Host, saving: &Saving, had_epochs: bool) -> Resumption {
         let expected = self.settings().expected;
         let mut start = Start::new(node.cluster().clone(), node.name().to_string(), expected, self.copies());
         let clock = node.calls().clock();
@@ -216,7 +225,13 @@ impl Store {
             };
             let answers = join_all(others.map(ask).collect::<Vec<_>>()).await;
             let is_forced = saving.state().is_forced;
-            match start.decide(clock.now(), &self.start_status(&clock), &answers, is_forced) {
+            // Under epochs, each arc waits for its own holders. Only a majority knows whether epochs are still on.
+            let follows_epochs = self.follows_epochs();
+            let is_unconfirmed = view.agreement().is_some_and(|agreement| !agreement.is_confirmed);
+            let awaits_voters = is_unconfirmed && (follows_epochs || had_epochs) && !is_forced;
+            let goes_on = is_forced || follows_epochs && !awaits_voters;
+            match start.decide(clock.now(), &self.start_status(&clock), &answers, goes_on) {
+                Ok(_) if awaits_voters => {}
                 Ok(resumption) => return resumption,
                 Err(awaited) => self.note_awaited(saving, awaited),
             }
@@ -245,7 +260,8 @@ impl Store {
 
     async fn take_values(&self, node: &Host, resumption: &Resumption, series: Vec<Series>, files: &mut Files) {
         let clock = node.calls().clock();
-        if !resumption.lacking.is_empty() {
+        let scheme = self.with(Replica::scheme).flatten();
+        if !resumption.lacking.is_empty() && scheme.is_none() {
             let lacking = resumption.lacking.values().cloned().collect::<Vec<_>>().join(",");
             tracing::warn!(lacking, "the cluster goes on without complete and current files of some nodes");
         }
@@ -264,12 +280,26 @@ impl Store {
                 ))
             };
             let Some(taking) = self.change(begin) else { return };
+            let has_values = !series.reader.entries.is_empty();
             let mut left_out = 0;
             for group in 0..1 << GROUPS_LOG2 {
                 left_out += self.change(|replica| replica.take_saved(clock.now(), &mut series.reader, group, taking));
                 tokio::task::coop::consume_budget().await;
             }
-            if resumption.is_outdated(&saved.checkpoint) || left_out > 0 {
+            if let Some(seal) = &series.reader.seal {
+                self.change(|replica| {
+                    if replica.scheme() == scheme {
+                        replica.inherit(seal);
+                    }
+                });
+            }
+            let is_outdated = match scheme {
+                Some(scheme) => {
+                    has_values && series.reader.positions.is_none_or(|positions| positions.scheme != scheme)
+                }
+                None => resumption.is_outdated(&saved.checkpoint) || left_out > 0,
+            };
+            if is_outdated {
                 tracing::info!(
                     of = saved.node,
                     left_out,

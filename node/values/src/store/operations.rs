@@ -49,19 +49,31 @@ pub enum Retry {
 #[must_use]
 pub struct Copied {
     copied: Option<oneshot::Receiver<()>>,
-    /// With the majority rule: how often the node had lost its majority when the wait began.
+    /// With the rule of 0.1.3: how often the node had lost its majority when the wait began.
     majority: Option<(Arc<MajorityState>, u64)>,
 }
 
 impl Copied {
-    /// The copies of the last changes of `keys`.
+    /// The copies of the last changes of `keys`, on which an operation has run at `now`.
     #[doc(hidden)]
-    pub fn of(store: &Store, replica: &mut Replica, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+    pub fn of(
+        store: &Store,
+        replica: &mut Replica,
+        now: Instant,
+        keys: impl IntoIterator<Item = (KeyHash, impl AsRef<[u8]>)>,
+    ) -> Self {
+        if replica.follows_epochs() {
+            let mut waiting = None;
+            for (key_hash, _) in keys {
+                replica.await_confirmation(now, key_hash, || waiting.get_or_insert_with(caller).0.clone());
+            }
+            return Self { copied: waiting.map(|(_, copied)| copied), majority: None };
+        }
         if replica.awaited_changes() == 0 {
             return Self::default();
         }
         let mut waiting = None;
-        for key in keys {
+        for (_, key) in keys {
             replica.await_copies(key.as_ref(), || waiting.get_or_insert_with(caller).0.clone());
         }
         let majority = if waiting.is_some() { store.majority() } else { None };
@@ -80,10 +92,12 @@ impl Copied {
     /// Waits until the copies exist.
     ///
     /// # Errors
-    /// If the node has lost its majority meanwhile. The other side goes on without the change, so it must not be acknowledged.
+    /// If another owner may go on without the change, so it must not be acknowledged.
     pub async fn wait(self) -> Result<(), HandlerError> {
-        if let Some(copied) = self.copied {
-            _ = copied.await;
+        if let Some(doubt) = self.copied
+            && doubt.await.is_ok()
+        {
+            return Err(HandlerError::Unknown);
         }
         let has_lost_majority = self.majority.is_some_and(|(majority, lapses)| majority.lapses() != lapses);
         if has_lost_majority { Err(HandlerError::Unknown) } else { Ok(()) }
@@ -185,7 +199,7 @@ impl Store {
             Access::Elsewhere if mode != Mode::Anywhere => return Err(Retry::Elsewhere),
             Access::Claiming if mode != Mode::Anywhere => {
                 let (caller, served) = caller();
-                replica.await_claim(request.hash, caller);
+                replica.await_service(now, replica.entries().group_of(request.hash) as u16, Some(request.hash), caller);
                 Err(Retry::Waiting(served))
             }
             Access::Served if mode == Mode::Normal && replica.is_reserved(request.hash) => {
@@ -193,7 +207,10 @@ impl Store {
                 replica.stored.await_end_of_reservation(request.hash, caller);
                 Err(Retry::Waiting(free))
             }
-            _ => Ok((operation(replica, now), Copied::of(self, replica, keys))),
+            _ => Ok((
+                operation(replica, now),
+                Copied::of(self, replica, now, keys.iter().map(|key| (request.hash, key))),
+            )),
         };
         self.release(now, held);
         attempt

@@ -12,6 +12,7 @@ use crate::replica::stored::entries::{Eviction, StoreLimits};
 pub fn store(options: &NodeOptions, eviction: Eviction, memory_limit: Option<u64>) -> Store {
     let limits = limits(options, eviction, memory_limit);
     let store = Store::new(limits, options.copies).evicting(eviction).expecting(options.expect);
+    let store = if options.save_sync { store.synced() } else { store };
     match &options.save {
         Some(directory) => store.saved_in(directory),
         None => store,

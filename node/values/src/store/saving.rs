@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use swimring_membership::{Backoff, Instant};
 use swimring_proto::report::SavingReport;
+use swimring_runtime::host::Host;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::log_event;
 use swimring_runtime::transport::system::{Clock, spawn_blocking};
@@ -34,6 +35,9 @@ const REWRITE_FROM_BYTES: u64 = 64 << 20;
 const RECORD_BYTES: usize = 40;
 /// The first and the longest pause after the disk has failed.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+/// A node that syncs gives up its keys if a write takes longer.
+const HANGS_AFTER: Duration = Duration::from_secs(4);
+
 /// How long a node that ends waits for one write.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -102,6 +106,9 @@ fn needed_bytes(replica: &Replica) -> usize {
 pub(super) struct Writer {
     store: Store,
     saving: Arc<Saving>,
+    node: Host,
+    /// Whether the node takes no keys. If it syncs, that lasts until a write has succeeded.
+    withholds_keys: bool,
     clock: Clock,
     /// See [`Checkpoint::hash_sample`].
     hash_sample: u64,
@@ -118,13 +125,15 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(store: Store, saving: Arc<Saving>, clock: Clock, files: Files, hash_sample: u64) -> Self {
+    pub(super) fn new(store: Store, saving: Arc<Saving>, node: Host, files: Files, hash_sample: u64) -> Self {
         let size = files.size();
         let files = Arc::new(Lock::new(files));
         Self {
             store,
             saving,
-            clock,
+            clock: node.calls().clock(),
+            node,
+            withholds_keys: true,
             hash_sample,
             files,
             size,
@@ -137,12 +146,15 @@ impl Writer {
 
     /// Writes until the node ends.
     pub(super) async fn run(mut self) {
+        self.withhold_keys(true).await;
         loop {
             let is_last = self.saving.closing.is_cancelled();
             self.verify_files(is_last).await;
             let had_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
             let written = self.write_next(is_last).await;
             let has_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
+            let has_failed = written.is_err();
+            self.withhold_keys(has_failed || has_unsaved).await;
             let pause = match written {
                 Err(problem) => self.note_failure(&problem, is_last).await,
                 Ok(is_rewriting) if is_rewriting && (has_unsaved || !is_last) => continue,
@@ -154,19 +166,40 @@ impl Writer {
             if is_last {
                 return;
             }
-            _ = tokio::time::timeout(pause, self.saving.closing.cancelled()).await;
+            tokio::select! {
+                biased;
+                () = self.saving.closing.cancelled() => {}
+                // What has arrived during one write goes into the next.
+                () = self.store.0.unsaved.notified(), if !has_failed => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    /// A node that syncs could confirm nothing without its disk. Any other serves from memory.
+    async fn withhold_keys(&mut self, lacks_disk: bool) {
+        let withholds = lacks_disk && self.store.syncs();
+        if std::mem::replace(&mut self.withholds_keys, withholds) != withholds {
+            self.node.withhold_keys(withholds).await;
         }
     }
 
     /// Runs work on the files where it holds up no other task.
     async fn on_disk<T: Send + 'static>(
-        &self,
+        &mut self,
         work: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let files = Arc::clone(&self.files);
         let work = move || work(&mut files.lock());
         self.saving.state().writing_since = Some(self.clock.now());
-        let done = spawn_blocking(self.clock.system().has_threads(), &Handle::current(), work).await;
+        let mut writing = std::pin::pin!(spawn_blocking(self.clock.system().has_threads(), &Handle::current(), work));
+        let done = match tokio::time::timeout(HANGS_AFTER, &mut writing).await {
+            Ok(done) => done,
+            Err(_) => {
+                self.withhold_keys(true).await;
+                writing.await
+            }
+        };
         self.saving.state().writing_since = None;
         done.map_err(io::Error::other)?
     }
@@ -177,8 +210,9 @@ impl Writer {
             return;
         }
         self.verify_at = self.clock.now() + VERIFY_EVERY;
+        let removed = self.on_disk(Files::find_removed).await;
         let directory = self.saving.directory.display();
-        match self.on_disk(Files::find_removed).await {
+        match removed {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => {
                 let files = removed.join(",");
@@ -211,7 +245,7 @@ impl Writer {
             begins
         });
         let bytes_max = store.with(|replica| replica.saving.rewrite_batch_bytes(&replica.stored)).unwrap_or(0);
-        while store.change(|replica| replica.saving.continue_rewrite(&mut replica.stored, bytes_max)) {
+        while store.change(|replica| replica.continue_rewrite(bytes_max)) {
             tokio::task::yield_now().await;
         }
         let now = clock.now();
@@ -222,7 +256,7 @@ impl Writer {
         if !is_last && !self.is_needed(now, &batch) {
             return Ok(false);
         }
-        let Trailer { ref checkpoint, rewritten, .. } = batch.trailer;
+        let Trailer { ref checkpoint, rewritten, step, .. } = batch.trailer;
         let checkpoint = checkpoint.clone();
         self.saving.state().unsaved_since.get_or_insert(now);
         let write = move |files: &mut Files| {
@@ -237,6 +271,8 @@ impl Writer {
         if rewritten == Some(true) {
             store.change(|replica| replica.saving.end_rewrite(&mut replica.stored));
         }
+        store.change(|replica| replica.note_saved(clock.now(), step));
+        store.0.saved.notify_waiters();
         self.note_success();
         Ok(rewritten == Some(false))
     }
@@ -276,7 +312,8 @@ impl Writer {
         if is_last {
             tracing::error!(%directory, %problem, "the node ends, and cannot save its last changes");
         } else if !was_failing {
-            log_event!(self.store.log(), WARN, %directory, %problem, "cannot save values; the node serves from memory, and tries again");
+            let meanwhile = if self.store.syncs() { "gives up its keys" } else { "serves from memory" };
+            log_event!(self.store.log(), WARN, %directory, %problem, "cannot save values; the node {meanwhile}, and tries again");
         }
         {
             let mut state = self.saving.state();
@@ -287,7 +324,11 @@ impl Writer {
         if was_failing && let Err(problem) = self.on_disk(Files::undo_rewrite).await {
             tracing::debug!(%problem, "cannot remove an unfinished file");
         }
-        if !is_last && matches!(problem.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+        // The latest files of a node that syncs have what it has confirmed.
+        if !is_last
+            && !self.store.syncs()
+            && matches!(problem.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        {
             let values_max = self.store.with(needed_bytes).unwrap_or(0).max(self.store.limits().bytes_max);
             let bytes_max = REWRITE_FROM_BYTES.max(values_max.saturating_mul(2) as u64);
             if let Err(problem) = self.on_disk(move |files| files.make_room(bytes_max)).await {

@@ -83,6 +83,7 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Duration], operation: &Operation
         _ if at_some_time(lacks_readiness) => Some(Rule::NotReady),
         _ if follows_change(run.settings.detection) => Some(Rule::Detection),
         _ if at_some_time(limits_ejection) => Some(Rule::EjectionLimit),
+        _ if run.settings.has_majority_rule && at_some_time(has_single_owner) => Some(Rule::AwaitsMembers),
         _ if at_some_time(has_poor_link) => Some(Rule::PoorLink),
         _ if follows_change(run.settings.recovery()) && run.phases.iter().any(is_alone) => Some(Rule::Isolation),
         _ => None,
@@ -112,6 +113,12 @@ fn limits_ejection(now: &Snapshot, caller: usize, _holders: &[usize]) -> bool {
     !impaired.is_empty() && impaired.len() + ejected > healthy.len() || impaired.iter().any(lacks_accusers)
 }
 
+/// Whether the caller is all that is left of a majority in which the other member is ejected.
+fn has_single_owner(now: &Snapshot, caller: usize, _holders: &[usize]) -> bool {
+    let members = now.nodes_with(|node| node.process != Process::Spare);
+    members.len() > 2 && now.nodes[caller].present.len() == 1 && now.nodes.iter().any(|node| node.is_ejected)
+}
+
 fn has_poor_link(snapshot: &Snapshot, caller: usize, holders: &[usize]) -> bool {
     holders.iter().chain([&caller]).any(|node| {
         !snapshot.nodes[*node].links.poor.is_empty()
@@ -132,7 +139,9 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
     let members = phase.nodes_with(|process| process != Process::Spare);
     let mut intact = phase.nodes_with(Process::exists);
     intact.retain(|node| run.history.disk_losses.iter().all(|loss| loss.node != *node));
-    let awaits_majority = run.settings.has_majority_rule && 2 * intact.len() <= members.len();
+    // A node that has never been ready has no vote.
+    let voters: Nodes = run.history.snapshots.iter().flat_map(|now| now.nodes_with(|node| node.is_ready)).collect();
+    let awaits_majority = run.settings.has_majority_rule && 2 * (&intact & &voters).len() <= voters.len();
     let awaits_files = intact != members && last.nodes.iter().any(|node| node.awaits_nodes);
     let is_off = phase.nodes_with(Process::exists).is_empty();
     let rule = (awaits_majority || awaits_files || is_off).then_some(Rule::AwaitsMembers);

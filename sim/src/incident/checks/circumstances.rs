@@ -150,6 +150,19 @@ impl<'a> Circumstances<'a> {
         all
     }
 
+    /// Whether a side has served whose processes have all started since the cluster was settled.
+    pub(super) fn has_resumed(&self, period: &Period) -> bool {
+        self.episodes_in(period).any(|episode| {
+            let mut new = Nodes::new();
+            let since =
+                self.episodes.iter().find(|whole| overlap(whole, &episode)).map_or(episode.start, |whole| whole.start);
+            self.around(&(since..episode.end)).iter().any(|now| {
+                new.extend(now.nodes_with(|node| !node.process.exists()));
+                now.nodes.iter().any(|node| node.is_ready && node.present.is_subset(&new))
+            })
+        })
+    }
+
     /// After a stop of all nodes, the cluster's clock goes on from the median of theirs.
     pub(super) fn has_restarted_with_wrong_clocks(&self, period: &Period) -> bool {
         let steps = self

@@ -39,7 +39,7 @@ impl<'a> Case<'a> {
     pub(super) fn rule(&self) -> Option<Rule> {
         let of_all_modes = || self.rule_of_lost_holders().or_else(|| self.rule_of_operators());
         if self.run.settings.has_majority_rule {
-            return of_all_modes();
+            return of_all_modes().or_else(|| self.rule_of_waiting_arcs());
         }
         let forgotten = || self.sides_without_past().any(|has_restarted| has_restarted).then_some(Rule::Forgotten);
         self.rule_of_reads().or_else(|| self.rule_of_merges()).or_else(of_all_modes).or_else(forgotten)
@@ -142,7 +142,7 @@ impl<'a> Case<'a> {
             lost.iter().any(|holders| holders.iter().all(|holder| lacks_it(*holder)))
         };
         let unsaved = self.run.lost_in(&(self.write.time.start..self.write.time.end + SAVED_WITHIN));
-        let is_gone = |holder| unsaved.contains(&holder) || self.has_lost_files(holder);
+        let is_gone = |holder| !self.run.settings.syncs && unsaved.contains(&holder) || self.has_lost_files(holder);
         let is_away = |holder: usize| {
             self.run.around(&self.reader.time).iter().any(|snapshot| !is_serving(&snapshot.nodes[holder]))
         };
@@ -159,8 +159,33 @@ impl<'a> Case<'a> {
         }
     }
 
+    /// Without `--save-sync`, the files of a node that has crashed prove nothing. Its arcs wait for their other holders,
+    /// unless most nodes have crashed.
+    fn rule_of_waiting_arcs(&self) -> Option<Rule> {
+        if self.run.settings.syncs || !self.run.settings.saves {
+            return None;
+        }
+        if !self.reader.is_done() {
+            let is_gone =
+                |holder: &usize| self.has_lost_files(*holder) || !self.run.last().nodes[*holder].process.exists();
+            let lacks_holder =
+                self.run.lost_holders(&self.period, self.key).iter().any(|holders| holders.iter().any(is_gone));
+            return (self.reader.is_in_gap && lacks_holder).then_some(Rule::Gap);
+        }
+        let unsaved = self.run.lost_in(&(self.write.time.start..self.write.time.end + SAVED_WITHIN));
+        let is_unsaved = self
+            .run
+            .holders_in(&self.write.time, self.key)
+            .iter()
+            .any(|holders| holders.iter().any(|holder| unsaved.contains(holder)));
+        (is_unsaved && self.run.has_resumed(&self.period)).then_some(Rule::MostCrashed)
+    }
+
     /// While a holder is silent, the owner puts the copy at any other node.
     fn has_lost_spare_copies(&self) -> bool {
+        if self.run.settings.has_majority_rule {
+            return false;
+        }
         let owners = self.run.holders_in(&self.write.time, self.key);
         self.run.episodes.iter().filter(|episode| overlap(episode, &self.write.time)).any(|episode| {
             let lost = self.run.lost_in(&(self.period.start..episode.end.min(self.period.end)));

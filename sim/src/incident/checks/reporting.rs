@@ -74,7 +74,12 @@ impl Aftermath<'_> {
     fn check_lost_values(&self, judged: &[Judged], findings: &mut Findings) {
         let is_loss = |judged: &&Judged| {
             let is_now = self.operation(judged.miss.write).lost_at.is_some_and(|at| self.period.contains(&at));
-            judged.miss.is_loss && is_now && matches!(judged.rule, Some(Rule::HoldersLost | Rule::Gap))
+            let is_told = match judged.rule {
+                Some(Rule::HoldersLost | Rule::Gap | Rule::MostCrashed) => true,
+                Some(Rule::LastSecond) => self.run.settings.has_majority_rule,
+                _ => false,
+            };
+            judged.miss.is_loss && is_now && is_told
         };
         let Some((loss, status)) = judged.iter().find(is_loss).zip(self.status()) else { return };
         if status.problems.iter().any(|kind| ABOUT_VALUES.contains(&&**kind)) {

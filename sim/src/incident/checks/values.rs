@@ -150,7 +150,10 @@ fn check_order(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mut F
         Search::Undecided => _ = findings.undecided.insert(run.history.keys[key].name.clone()),
         Search::FailsAt(number) => {
             let ended = run.history.operations[number].time.end;
-            let rule = run.lost_holders(&(Duration::ZERO..ended), key).first().map(|_| Rule::HoldersLost);
+            let forgets =
+                |holder: &usize| !run.settings.syncs || run.history.disk_losses.iter().any(|loss| loss.node == *holder);
+            let lost = run.lost_holders(&(Duration::ZERO..ended), key);
+            let rule = lost.iter().any(|holders| holders.iter().all(forgets)).then_some(Rule::HoldersLost);
             findings.classify(property, ended, rule, || {
                 format!("no order of the operations explains {}", run.history.describe(number))
             });

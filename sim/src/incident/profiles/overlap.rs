@@ -16,6 +16,7 @@ const ZONES: [&str; 3] = ["a", "b", "c"];
 struct Generator<'a> {
     draft: &'a mut Draft,
     nodes: Vec<usize>,
+    mode: Mode,
     saves: bool,
     has_spares: bool,
 }
@@ -30,23 +31,26 @@ pub(super) fn draw(draft: &mut Draft, mode: Mode) {
             "nodes 1".into()
         });
     }
-    let saves = draft.percent(40);
-    let mut generator = Generator { draft, nodes: (1..=count).collect(), saves, has_spares: false };
-    generator.add_options(mode);
+    let saves = draft.percent(40) || mode == Mode::Synced;
+    let mut generator = Generator { draft, nodes: (1..=count).collect(), mode, saves, has_spares: false };
+    generator.add_options();
     generator.add_workload();
     generator.add_faults();
 }
 
 impl Generator<'_> {
-    fn add_options(&mut self, mode: Mode) {
-        if mode == Mode::Majority {
+    fn add_options(&mut self) {
+        if self.mode != Mode::AllSidesServe {
             self.draft.add("options --majority");
         }
-        if mode == Mode::Majority || self.saves {
+        if self.mode != Mode::AllSidesServe || self.saves {
             self.draft.add(format!("options --expect {}", self.nodes.len()));
         }
         if self.saves {
             self.draft.add("options --save /values");
+        }
+        if self.mode == Mode::Synced || self.mode == Mode::Majority && self.saves && self.draft.percent(40) {
+            self.draft.add("options --save-sync");
         }
         if self.draft.percent(20) {
             self.draft.add("options --copies 2");
@@ -107,6 +111,9 @@ impl Generator<'_> {
             57..64 => format!("leave {one}"),
             64..70 if !self.has_spares => self.add_new_nodes(at),
             70..75 if self.saves => format!("power-cut {}", if self.draft.percent(50) { Who::All } else { some }),
+            75..80 if self.mode == Mode::Synced => {
+                format!("power-cut {}", who(&order[..self.draft.between(2, order.len())]))
+            }
             75..78 => {
                 return self
                     .draft

@@ -133,6 +133,10 @@ impl<W> Claims<W> {
         }
     }
 
+    pub(super) fn into_callers(mut self) -> Vec<W> {
+        self.open.values_mut().flat_map(|claim| claim.waiting.drain(..)).collect()
+    }
+
     pub(super) fn expected_until(&self) -> Instant {
         self.expected_until
     }

@@ -51,6 +51,12 @@ impl<W> AwaitedCopies<W> {
         self.pending.contains_key(&key)
     }
 
+    pub(super) fn into_callers(self) -> impl Iterator<Item = (KeyHash, W)> {
+        self.pending.into_values().flat_map(|Pending { key_hash, waiting, .. }| {
+            waiting.into_iter().map(move |(_, caller)| (key_hash, caller))
+        })
+    }
+
     /// When to look for copies that take too long.
     pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
         (!self.pending.is_empty()).then(|| now + SPREAD_AFTER / 4)

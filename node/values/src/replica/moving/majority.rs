@@ -1,4 +1,4 @@
-//! What a store does differently under the majority rule.
+//! The majority rule of 0.1.3, which holds while epochs are off: in a cluster with earlier releases, or with members without the rule.
 //!
 //! It refuses keys in gaps instead of guessing. A spare copy counts only once the node has reached a majority after the write, and any
 //! copy only once it has reached one under its present ring. So each acknowledged write is on the large side of a partition, or that side

@@ -13,7 +13,7 @@ use super::conflicts::Replaced;
 use crate::replica::outages::gaps::OutageReport;
 use crate::replica::outages::missing::Told;
 use crate::replica::outages::silent_seeds::Seeds;
-use crate::replica::stored::encoding::{Item, encode_long};
+use crate::replica::stored::encoding::{Item, encode, encode_long};
 use crate::replica::stored::entries::{Base, Entry, Lacked};
 use crate::replica::stored::past::History;
 
@@ -175,6 +175,14 @@ pub(crate) fn decode_request(bytes: &[u8]) -> Result<(Request<'_>, RequestOption
     let (takes_other_ring, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let apart_since = codec::decode_long(rest).unwrap_or_default();
     Ok((request, RequestOptions { takes_other_ring, apart_since }))
+}
+
+/// What a store under epochs answers to one without. That one tries again, and passes its barrier alone.
+pub(crate) fn answer_under_epochs(request: &[u8]) -> Vec<u8> {
+    match decode_request(request) {
+        Ok((Request::Barrier(_), _)) | Err(_) => Vec::new(),
+        Ok(_) => encode(&Response::OtherRing),
+    }
 }
 
 /// What follows [`Response::Have`] and some [`Response::Copied`], as far as the responder's release knows it.

@@ -44,13 +44,11 @@ impl<W> Moving<W> {
         let mut repairs = BTreeSet::new();
         let mut offers = BTreeSet::new();
         let mut has_unable_owner = false;
-        let mut timers = Vec::new();
         for entry in stored.entries.group(group.into()) {
             let key_hash = entry.place();
             let copies = entry.copies();
             let access = stored.access(key_hash);
             if access == Access::Served {
-                timers.extend(entry.due().map(|due| (stored.entries.key_number(entry.content().key()), due)));
                 let holders = self.holders(key_hash, copies);
                 repairs.extend(holders.into_iter().filter(|node| !entry.is_at(self.peers[node].id)));
             } else if access == Access::Elsewhere {
@@ -70,10 +68,7 @@ impl<W> Moving<W> {
                 }
             }
         }
-        stored.plan_group(now, group, timers.iter().map(|(key, _)| *key));
-        for (key, due) in timers {
-            stored.schedule(now, group, key, Some(due));
-        }
+        stored.plan_served(now, group);
         for node in repairs {
             if let Some(peer) = self.peers.get_mut(&node) {
                 peer.repairs.insert(group);

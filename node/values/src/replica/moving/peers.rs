@@ -37,6 +37,11 @@ impl Peers {
         returned
     }
 
+    /// Entries still name the peers so far, so later ones get other ids.
+    pub(super) fn emptied(self) -> Self {
+        Self { by_node: BTreeMap::new(), ..self }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.by_node.len()
     }

@@ -5,28 +5,11 @@ use std::collections::BTreeSet;
 use super::Moving;
 use super::peer::{Kind, Peer};
 use crate::replica::stored::Stored;
-use crate::replica::stored::view::ClusterView;
+use crate::replica::stored::requests::Progress;
 
 /// Most entries that are looked at to estimate how many copies are missing. The store is locked meanwhile: for 1 ms with five
 /// members, and for 50 ms with a thousand.
 const SAMPLE_ENTRIES: usize = 2_000;
-
-/// What a store is still busy with.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
-#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
-pub struct Progress {
-    /// The groups of keys that this node owns and does not serve completely.
-    pub claiming: usize,
-    /// The changes and groups that other nodes have to copy.
-    pub copying: usize,
-    /// The groups of which other nodes lack copies. Unlike [`copying`](Self::copying), it does not count changes on their way.
-    pub repairing: usize,
-    /// The groups that this node has of other owners, and has to offer to them.
-    pub offering: usize,
-    /// The groups that are not checked yet since the members have changed, or since a value was merged with that of another node.
-    /// One more until this store has heard that all others have finished.
-    pub checking: usize,
-}
 
 impl<W> Moving<W> {
     /// Whether this node serves all keys that it owns, and has sent all copies that others should have, except of recent changes.
@@ -36,15 +19,6 @@ impl<W> Moving<W> {
             self.checks.unchecked().is_empty() && self.peers.values().all(|peer| peer.repairs.is_empty()) && !repairs()
         };
         self.claims.is_empty() && (stored.entries.is_empty() || is_copied())
-    }
-
-    /// How many entries other nodes still have to take over from this one, tombstones included. 0 if no node could.
-    pub(crate) fn leftovers(&self, stored: &Stored<W>) -> usize {
-        let can_take = |view: &ClusterView| {
-            !view.ring.members().is_empty() || !view.down.is_empty() || view.others.values().any(|other| other.joins)
-        };
-        let held = stored.entries.len() + stored.entries.deleted();
-        if self.view.as_deref().is_some_and(can_take) { held } else { 0 }
     }
 
     /// What moves, and what is missing.

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
-use std::ops::Range;
 use std::time::Duration;
 
 use swimring_membership::{Backoff, Instance, Instant, NodeId};
@@ -15,6 +14,7 @@ use super::peer::Kind;
 use super::window::Window;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::PeerId;
+use crate::replica::stored::requests::{Outgoing, RequestOutcome, held_up_for};
 use crate::replica::stored::{Stored, VersionRef};
 
 /// How long to wait after a request has failed. It doubles with each further failure.
@@ -25,33 +25,6 @@ const OTHER_RING_RETRY_AFTER: Duration = Duration::from_millis(3);
 const OTHER_RING_RETRY_AFTER_MAX_PER_PEER: Duration = Duration::from_millis(20);
 /// The longest wait if calls wait for the claim.
 const URGENT_RETRY_AFTER_MAX: Duration = Duration::from_millis(200);
-
-/// The clocks of two stores may differ by the least of these delays, and no request is older than the longest.
-const HELD_UP_FOR: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(10);
-
-/// A request for another process.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
-pub struct Outgoing {
-    /// Names the request in `handle_answer`.
-    pub id: u64,
-    /// The process.
-    pub to: Instance,
-    /// The encoded request.
-    pub body: Vec<u8>,
-}
-
-/// What became of a request.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-#[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
-pub enum RequestOutcome<'a> {
-    /// The body of the answer.
-    Body(&'a [u8]),
-    /// There was none.
-    Failed,
-    /// The process cannot keep entries of others: it runs 0.1.0.
-    Unable,
-}
 
 /// A request in flight.
 #[derive(Debug)]
@@ -126,6 +99,11 @@ impl Requests {
             self.ready.insert(released);
         }
         next_of(&self.ready, me)
+    }
+
+    /// Answers may still arrive, so later requests get other ids.
+    pub(super) fn emptied(self) -> Self {
+        Self { last_id: self.last_id, ..Self::default() }
     }
 
     pub(super) fn last_id(&self) -> u64 {
@@ -395,11 +373,9 @@ impl<W> Moving<W> {
     }
 }
 
-/// Shortens the lifetimes in a message that a partition has held up. Otherwise a lock would outlive its expiry.
+/// Shortens the lifetimes in a message that a partition has held up.
 fn deduct_delay(items: &mut [Item<'_>], delay: Duration) {
-    if HELD_UP_FOR.contains(&delay) {
-        for ttl_ms in items.iter_mut().filter_map(|item| item.ttl_ms.as_mut()) {
-            *ttl_ms = ttl_ms.saturating_sub((delay - HELD_UP_FOR.start).as_millis() as u64);
-        }
+    for ttl_ms in items.iter_mut().filter_map(|item| item.ttl_ms.as_mut()) {
+        *ttl_ms = ttl_ms.saturating_sub(held_up_for(delay).as_millis() as u64);
     }
 }

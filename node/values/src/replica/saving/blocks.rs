@@ -4,6 +4,7 @@ use swimring_membership::codec;
 
 use super::notes::{EarlierFile, Note, Stamp};
 use crate::replica::outages::Losses;
+use crate::replica::stored::durability::{Seal, Step};
 use crate::replica::stored::log::{Checkpoint, Record, Records};
 
 /// The version of the format, which each block names.
@@ -26,6 +27,9 @@ pub(crate) struct Trailer {
     pub(super) stamp: Stamp,
     /// `None` if they have not changed.
     pub(crate) losses: Option<Losses>,
+    pub(crate) seal: Option<Seal>,
+    /// The last change that the batch has.
+    pub(crate) step: Step,
     pub(crate) checkpoint: Checkpoint,
     /// During a rewrite: whether this is its last batch.
     pub(crate) rewritten: Option<bool>,
@@ -43,6 +47,9 @@ impl Batch {
         Note::Stamp(Stamp { files, ..self.trailer.stamp }).encode(&mut trailer);
         if let Some(losses) = &self.trailer.losses {
             Note::Losses(losses.clone()).encode(&mut trailer);
+        }
+        if let Some(seal) = &self.trailer.seal {
+            Note::Seal(seal.clone()).encode(&mut trailer);
         }
         codec::encode(&Record::Checkpoint(self.trailer.checkpoint.clone()), &mut trailer);
 

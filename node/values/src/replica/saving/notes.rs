@@ -7,17 +7,19 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Slice};
 
 use crate::replica::outages::Losses;
-use crate::replica::stored::log::Record;
+use crate::replica::stored::durability::Seal;
+use crate::replica::stored::log::{NOTE_PREFIX, Record};
 use crate::replica::stored::past::Coverage;
-
-/// The first byte of the key: that of a map whose name is empty.
-const PREFIX: u8 = 0x80;
+use crate::replica::stored::positions::PositionNote;
 
 /// Later releases may add kinds, and append fields.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) enum Note {
     Stamp(Stamp),
     Losses(Losses),
+    /// Since 0.1.4. The log writes these.
+    Positions(PositionNote),
+    Seal(Seal),
 }
 
 /// Precedes each checkpoint.
@@ -52,7 +54,7 @@ pub(crate) struct EarlierFile {
 impl Note {
     /// Appends its record.
     pub(super) fn encode(&self, records: &mut Vec<u8>) {
-        let mut key = vec![PREFIX];
+        let mut key = vec![NOTE_PREFIX];
         codec::encode(self, &mut key);
         codec::encode(&Record::Remove(0, Slice(&key)), records);
     }
@@ -60,7 +62,7 @@ impl Note {
     /// `None` if the record is no note, or one of a later release.
     pub(super) fn decode(record: &Record<'_>) -> Option<Self> {
         let Record::Remove(0, key) = record else { return None };
-        codec::decode_long(key.0.strip_prefix(&[PREFIX])?).ok()
+        codec::decode_long(key.0.strip_prefix(&[NOTE_PREFIX])?).ok()
     }
 }
 

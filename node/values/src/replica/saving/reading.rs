@@ -10,9 +10,11 @@ use super::notes::{Note, Stamp};
 use crate::replica::outages::Losses;
 use crate::replica::stored::GROUPS_LOG2;
 use crate::replica::stored::cells::Layout;
+use crate::replica::stored::durability::Seal;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::{Change, Edited, Entries, Entry, KeyValue, StoreLimits};
 use crate::replica::stored::log::{Checkpoint, Record};
+use crate::replica::stored::positions::Positions;
 
 /// A file has a format that this release does not know.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -38,6 +40,9 @@ pub struct Reader {
     pub(crate) checkpoint: Option<Checkpoint>,
     /// The last note of its kind.
     pub(crate) losses: Option<Losses>,
+    pub(crate) positions: Option<Positions>,
+    /// Of the last checkpoint.
+    pub(crate) seal: Option<Seal>,
     now: Instant,
     time_of_day_ms: u64,
     allocate: fn(&[u8], &[u8]) -> KeyValue,
@@ -48,7 +53,16 @@ impl Reader {
     pub fn new(now: Instant, time_of_day: Duration, seed: u64, allocate: fn(&[u8], &[u8]) -> KeyValue) -> Self {
         let limits = StoreLimits { entries_max: usize::MAX, bytes_max: usize::MAX };
         let entries = Entries::new(Layout::new(GROUPS_LOG2, 0), limits, seed);
-        Self { entries, checkpoint: None, losses: None, now, time_of_day_ms: time_of_day.as_millis() as u64, allocate }
+        Self {
+            entries,
+            checkpoint: None,
+            losses: None,
+            positions: None,
+            seal: None,
+            now,
+            time_of_day_ms: time_of_day.as_millis() as u64,
+            allocate,
+        }
     }
 
     /// Replays the next file, whose name has this marker.
@@ -75,6 +89,7 @@ impl Reader {
 
     fn replay(&mut self, content: &[u8]) -> Result<(), LaterFormat> {
         let mut records = content.strip_prefix(&[VERSION]).ok_or(LaterFormat)?;
+        let mut seal = None;
         while !records.is_empty() {
             let record;
             (record, records) = codec::decode_long_prefix(records).map_err(|_| LaterFormat)?;
@@ -105,14 +120,22 @@ impl Reader {
                         self.entries.edit(Edited { key_hash, key, edits, version, expires, writes, copies });
                     }
                 }
-                Record::Remove(key_hash, key) => {
-                    if let Some(Note::Losses(losses)) = Note::decode(&record) {
-                        self.losses = Some(losses);
-                    }
-                    self.entries
-                        .remove_by_number(self.entries.group_of(KeyHash(key_hash)), self.entries.key_number(key.0));
+                Record::Remove(key_hash, key) => match Note::decode(&record) {
+                    Some(Note::Losses(losses)) => self.losses = Some(losses),
+                    Some(Note::Positions(note)) => Positions::replay(&mut self.positions, &mut self.entries, note),
+                    Some(Note::Seal(found)) => seal = Some(found),
+                    Some(Note::Stamp(_)) => {}
+                    None => self
+                        .entries
+                        .remove_by_number(self.entries.group_of(KeyHash(key_hash)), self.entries.key_number(key.0)),
+                },
+                Record::Checkpoint(checkpoint) => {
+                    self.checkpoint = Some(checkpoint);
+                    self.seal = seal.take();
+                    self.positions.take_if(|positions| {
+                        self.seal.as_ref().is_none_or(|seal| seal.scheme != Some(positions.scheme))
+                    });
                 }
-                Record::Checkpoint(checkpoint) => self.checkpoint = Some(checkpoint),
             }
         }
         Ok(())

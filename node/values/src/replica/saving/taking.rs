@@ -129,6 +129,7 @@ impl Saving {
     ) {
         self.is_exact &= !has_files_to_replace;
         stored.past.has_files = false;
+        stored.past.is_loading = false;
         self.saved_revision = None;
         stored.entries.log.changes_max = log_bytes_max(stored.config.limits.bytes_max);
         let of_machine = offset_ms(now, time_of_day.as_millis() as u64) as u64;

@@ -536,9 +536,7 @@ impl Entries {
     ///
     /// If `keeps` says so, an expired value leaves a tombstone, and an expired tombstone stays for another while.
     pub fn sweep_next(&mut self, now: Instant, mut keeps: impl FnMut(&Entry) -> bool) -> bool {
-        let Some(group) = self.due.first().filter(|(due, _)| *due <= now).map(|(_, group)| *group as usize) else {
-            return false;
-        };
+        let Some(group) = self.overdue_group(now) else { return false };
         let mut expired = Vec::new();
         let mut forgotten = self.forgotten;
         self.retain(group, |entry| {
@@ -561,6 +559,29 @@ impl Entries {
             self.add(entry);
         }
         true
+    }
+
+    /// The group that is most overdue.
+    pub(crate) fn overdue_group(&self, now: Instant) -> Option<usize> {
+        self.due.first().filter(|(due, _)| *due <= now).map(|(_, group)| *group as usize)
+    }
+
+    pub(crate) fn is_overdue(&self, now: Instant, group: usize) -> bool {
+        self.groups[group].next_expiry <= now
+    }
+
+    /// Removes the expired tombstones of a group. Its expired values stay, and no longer make it overdue.
+    pub(crate) fn sweep_tombstones(&mut self, now: Instant, group: usize) {
+        if !self.is_overdue(now, group) {
+            return;
+        }
+        let has_ended = |entry: &Entry| entry.is_deleted && entry.expires <= now;
+        let ended = self.group(group).iter().filter(|entry| has_ended(entry));
+        self.forgotten = ended.map(|entry| written_at(entry.version)).fold(self.forgotten, u64::max);
+        self.retain(group, |entry| !has_ended(entry));
+        let next = self.group(group).iter().map(|entry| entry.expires).filter(|at| *at > now).min().unwrap_or(NEVER);
+        let due = std::mem::replace(&mut self.groups[group].next_expiry, next);
+        self.schedule(group, due);
     }
 
     /// When the next entry expires.

@@ -9,15 +9,22 @@ use swimring_membership::codec::{self, Slice};
 use swimring_ring::KeyHash;
 
 use super::GROUPS_LOG2;
-use super::encoding::Item;
+use super::encoding::{Item, encode};
 use super::entries::Entry;
 use super::entries::open::Base;
 use super::past::History;
+use super::positions::PositionNote;
 
 /// A block ends after so many bytes. Damage costs a whole block.
 const BLOCK_BYTES: usize = 16 << 10;
 /// Most memory that is reserved for the next batch.
 const ROOM_BYTES_MAX: usize = 16 << 20;
+
+/// The first byte of the key of a note: that of a map whose name is empty.
+pub(crate) const NOTE_PREFIX: u8 = 0x80;
+
+/// The kind of the notes about positions, among all notes.
+const POSITION_NOTE: u8 = 2;
 
 /// A line of the log. Later releases have to read these, so new forms come at the end.
 ///
@@ -69,6 +76,10 @@ pub(crate) struct Log {
     group: u64,
     /// Whether changes were not logged since the last complete rewrite.
     pub(crate) has_gap: bool,
+    /// Whether positions describe the files. A block then ends only where [`end_step`](Self::end_step) allows it.
+    pub(crate) has_positions: bool,
+    /// While there is a gap: how many groups are rewritten. Changes of the others would not follow from their positions in the files.
+    pub(crate) mended_groups: u64,
     pub(crate) omits_removals: bool,
     /// Whether a removal was omitted since the last batch.
     pub(crate) has_omitted: bool,
@@ -92,6 +103,7 @@ impl Log {
     pub(crate) fn abandon(&mut self) {
         *self = Self {
             has_gap: true,
+            has_positions: self.has_positions,
             omits_removals: self.omits_removals,
             changes_max: self.changes_max,
             ..Self::default()
@@ -158,12 +170,27 @@ impl Log {
         }
     }
 
+    pub(crate) fn note(&mut self, group: u16, note: impl FnOnce() -> PositionNote) {
+        if self.is_on() {
+            let key = encode(&(NOTE_PREFIX, POSITION_NOTE, note()));
+            self.push(KeyHash(u64::from(group) << (64 - GROUPS_LOG2)), &Record::Remove(0, Slice(&key)));
+        }
+    }
+
+    /// Lets a block end here.
+    pub(crate) fn end_step(&mut self) {
+        if self.len() - self.ends.last().unwrap_or(&0) >= BLOCK_BYTES {
+            self.ends.push(self.len());
+        }
+    }
+
     fn push(&mut self, key_hash: KeyHash, record: &Record<'_>) {
         let group = key_hash.0 >> (64 - GROUPS_LOG2);
-        if std::mem::replace(&mut self.group, group) != group
-            && self.len() - self.ends.last().unwrap_or(&0) >= BLOCK_BYTES
-        {
-            self.ends.push(self.len());
+        if self.has_positions && self.has_gap && group >= self.mended_groups {
+            return;
+        }
+        if std::mem::replace(&mut self.group, group) != group && !self.has_positions {
+            self.end_step();
         }
         let before = self.len();
         codec::encode(record, &mut self.bytes);

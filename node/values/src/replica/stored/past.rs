@@ -95,6 +95,8 @@ pub(crate) struct Past {
     replaced_at: u64,
     /// Whether the node has saved values that this store has not taken or rejected yet.
     pub(crate) has_files: bool,
+    /// Whether the store saves, and has not begun to log yet. It may have no files.
+    pub(crate) is_loading: bool,
     /// Of the files with which the process has started. `None`: it saves nothing.
     pub(crate) coverage: Option<Coverage>,
     /// Whether the store has all tombstones from the time in which its node was away.

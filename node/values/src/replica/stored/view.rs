@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use swimring_membership::{Formats, Founding, Instance, Instant, Name, NodeId, Phase, Record, State};
+use swimring_proto::epochs::{List, Lists};
 use swimring_proto::view::View;
 use swimring_ring::Ring;
 
@@ -52,6 +53,33 @@ pub(crate) struct MajorityView {
     pub(crate) lapses: u64,
     /// The voters that were absent when it first had one.
     pub(crate) absent_voters: Vec<NodeId>,
+    /// `None`: epochs are off.
+    pub(crate) chosen: Option<Arc<Chosen>>,
+}
+
+/// The lists that the voters have chosen, with the ring of the present one. Calls still go by the ring of the view, and
+/// wait at their owner while the two differ.
+#[derive(Debug)]
+pub(crate) struct Chosen {
+    pub(crate) lists: Lists,
+    pub(crate) present: List,
+    pub(crate) ring: Arc<Ring>,
+    /// The random number of this node's state directory.
+    pub(crate) directory: u64,
+}
+
+impl Chosen {
+    pub(crate) fn of(view: &View) -> Option<Arc<Self>> {
+        let agreement = view.agreement()?;
+        let lists = agreement.lists.clone()?;
+        let present = lists.present();
+        Some(Arc::new(Self {
+            ring: view.ring_of(&present.ring_members()),
+            lists,
+            present,
+            directory: agreement.directory,
+        }))
+    }
 }
 
 impl PresentMember {

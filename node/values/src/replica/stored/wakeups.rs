@@ -6,6 +6,7 @@ use std::time::Duration;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
+use super::entries::Entry;
 use super::outbox::NEVER;
 use super::{Access, Stored};
 
@@ -42,6 +43,19 @@ impl<W> Default for Wakeups<W> {
 }
 
 impl<W> Stored<W> {
+    /// Plans the timers and effects of the entities of a group that this node serves.
+    pub(crate) fn plan_served(&mut self, now: Instant, group: u16) {
+        let timer_of = |entry: &Entry| {
+            let due = entry.due().filter(|_| self.access(entry.place()) == Access::Served)?;
+            Some((self.entries.key_number(entry.content().key()), due))
+        };
+        let timers: Vec<(u64, u64)> = self.entries.group(group.into()).iter().filter_map(timer_of).collect();
+        self.plan_group(now, group, timers.iter().map(|(key, _)| *key));
+        for (key, due) in timers {
+            self.schedule(now, group, key, Some(due));
+        }
+    }
+
     /// Notes when the first timer of an entity is due.
     pub(crate) fn schedule(&mut self, now: Instant, group: u16, key: u64, due: Option<u64>) {
         let due = due.filter(|due| *due != NEVER).map(|due| due.min(self.time(now) + LOOKED_AT_WITHIN));

@@ -101,6 +101,10 @@ impl Files {
             }
             self.files.push(file);
         }
+        if series.is_damaged {
+            series.reader.positions = None;
+            series.reader.seal = None;
+        }
         Ok(series)
     }
 

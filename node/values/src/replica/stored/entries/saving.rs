@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use swimring_membership::Instant;
+use swimring_ring::KeyHash;
 
 use super::content::Content;
 use super::group::Group;
 use super::{Change, Entries, Entry, KeyValue};
 
 impl Entries {
-    /// Adds all entries of a group to the log.
-    pub(crate) fn log_group(&mut self, group: usize) {
-        for entry in &self.groups[group].entries {
+    /// Adds the entries of a group to the log, by their key hashes.
+    pub(crate) fn log_group(&mut self, group: usize, is_meant: impl Fn(KeyHash) -> bool) {
+        for entry in self.groups[group].entries.iter().filter(|entry| is_meant(entry.key_hash)) {
             self.log.put(entry);
         }
     }

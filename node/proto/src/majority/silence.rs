@@ -1,0 +1,59 @@
+//! Drops an owner whose store leaves others without an answer, because all writes of which it has copies wait for it.
+//!
+//! That is quicker than an ejection, and also ends a block between two members. The owner then gives up its keys for a while.
+
+use std::time::Duration;
+
+use swimring_membership::{Backoff, Instant, NodeId};
+
+use super::{Electorate, Majority};
+use crate::epochs::{EpochId, Owner};
+
+/// How long a dropped owner stays without keys. It doubles each time.
+const PROBATION: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_secs(300));
+
+/// After so long, earlier drops no longer count.
+const FORGIVEN_AFTER: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Default)]
+pub(super) struct Probation {
+    pub(super) until: Option<Instant>,
+    /// The last epoch that has dropped this process, when it began, and how long the probation was.
+    last: Option<(EpochId, Instant, Duration)>,
+}
+
+impl Majority {
+    pub(crate) fn is_on_probation(&self) -> bool {
+        self.probation.until.is_some()
+    }
+
+    pub(super) fn begin_probation_if_dropped(&mut self, now: Instant) {
+        let Some(lists) = self.state.lists.as_ref().filter(|lists| lists.silent() == Some(self.process_id)) else {
+            return;
+        };
+        let length = match self.probation.last {
+            Some((epoch, ..)) if epoch == lists.present_id() => return,
+            Some((_, at, length)) if now < at + FORGIVEN_AFTER => PROBATION.after(length),
+            _ => PROBATION.pause(0),
+        };
+        self.probation = Probation { until: Some(now + length), last: Some((lists.present_id(), now, length)) };
+    }
+
+    /// Removes the owner with the most complaints in this epoch, if the others are a majority. Returns the id of its process.
+    pub(super) fn drop_silent(&self, view: &impl Electorate, owners: &mut Vec<Owner>, voters: usize) -> Option<u64> {
+        if view.is_overloaded() || 2 * owners.len().saturating_sub(1) <= voters {
+            return None;
+        }
+        let lists = self.state.lists.as_ref()?;
+        let stores = owners.iter().filter_map(|owner| self.store_of(owner.process));
+        let complaints: Vec<NodeId> = stores
+            .filter(|store| store.followed == Some(lists.present_id()))
+            .filter_map(|store| store.silent)
+            .collect();
+        let accused =
+            complaints.iter().max_by_key(|accused| complaints.iter().filter(|other| other == accused).count())?;
+        let listed = lists.owners().find(|owner| owner.process.node == *accused)?;
+        let at = owners.iter().position(|owner| owner.process == listed.process)?;
+        Some(owners.remove(at).process.life)
+    }
+}

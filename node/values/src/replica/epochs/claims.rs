@@ -1,0 +1,292 @@
+//! Which arcs an owner still has to claim in an epoch, and when it looks at each group.
+//!
+//! Groups for which calls wait come first. The others follow in turns, as fast as the holders take them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swimring_membership::{Instance, Instant, NodeId};
+
+use super::Epochs;
+use super::evidence::{Evidence, Inquiry, Witness};
+use super::message::{Message, Report};
+use crate::replica::stored::Stored;
+use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
+use crate::replica::stored::durability::Step;
+use crate::replica::stored::positions::{Bundle, Position, Replacement};
+
+/// How long an owner waits for reports that it can do without. With them, it also keeps the writes that were open.
+const REPORTED_WITHIN: Duration = Duration::from_secs(2);
+
+/// How long the nodes wait for a missing machine after a stop of all, if another one has files with its arcs.
+const RESUMES_AFTER: Duration = Duration::from_secs(10);
+
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+
+/// About how many arcs and entries one turn looks at. It sends a message to each holder, so it grows with these.
+const WORK_OF_TURN: usize = 4_096;
+const WORK_PER_OWNER: usize = 256;
+
+/// With a longer backlog to any store, turns have one group, and wait for a receipt. Writes queue behind that backlog.
+const BACKLOG_BYTES: usize = 256 << 10;
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Arcs that another process has reported.
+#[derive(Debug)]
+pub(super) struct Offer {
+    /// The place of its link.
+    pub(super) from: usize,
+    pub(super) arcs: Arcs,
+    pub(super) position: Position,
+    pub(super) used: Arcs,
+    /// Those that are on their way.
+    pub(super) fetched: Arcs,
+}
+
+/// The arcs of one group that the store owns and does not serve.
+#[derive(Debug, Default)]
+pub(super) struct Claim {
+    pub(super) arcs: Arcs,
+    pub(super) offers: Vec<Offer>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Claims {
+    pub(super) began: Instant,
+    pub(super) open: BTreeMap<u16, Claim>,
+    /// The arcs of open claims that need absent holders, and the names of these.
+    pub(super) missing: BTreeMap<u16, Arcs>,
+    pub(super) awaited: BTreeSet<String>,
+    /// The same names as each owner has told them, by its place.
+    pub(super) awaited_by: BTreeMap<usize, BTreeSet<String>>,
+    /// By the place of the link, with the time of their arrival.
+    pub(super) reports: BTreeMap<usize, (Report, Instant)>,
+    /// The places whose reports count, because their processes are present.
+    pub(super) witnesses: BTreeSet<usize>,
+    /// By group: where the callers of each place wait.
+    pub(super) orphans: BTreeMap<u16, Vec<(usize, ArcId, Position)>>,
+    /// `None` while the store waits for more reports.
+    pub(super) evidence: Option<Evidence>,
+    /// When the evidence has to be gathered again.
+    reconsider_at: Option<Instant>,
+    /// What other owners have fetched and not got yet, with the places of their links.
+    pub(super) fetched_by_others: BTreeMap<u16, Vec<(usize, Bundle)>>,
+    /// The groups to look at.
+    pub(super) due: BTreeSet<u16>,
+    paused_until: Instant,
+    /// How many groups each owner has last said that it claims, and when this store has said so.
+    pub(super) claimed_by: BTreeMap<usize, u16>,
+    told_at: Instant,
+    /// The places of the owners that have stamped all their arcs, and this store's last change by then.
+    pub(super) finished: BTreeSet<usize>,
+    pub(super) finished_in: Step,
+}
+
+impl Claims {
+    pub(super) fn add_report(&mut self, now: Instant, place: usize, report: Report) {
+        for &(arc, position) in &report.orphans {
+            self.orphans.entry(arc.group).or_default().push((place, arc, position));
+        }
+        self.reports.insert(place, (report, now));
+        if !self.open.is_empty() {
+            self.reconsider_at = Some(now);
+        }
+    }
+
+    pub(super) fn end_pause(&mut self) {
+        self.paused_until = Instant::ORIGIN;
+    }
+
+    pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
+        let next_turn = (!self.due.is_empty()).then(|| self.paused_until.max(now));
+        next_turn.into_iter().chain(self.reconsider_at).min()
+    }
+}
+
+impl<W> Epochs<W> {
+    pub(super) fn begin_claims(&mut self, now: Instant) {
+        self.claims.began = now;
+        if self.own_place().is_none() {
+            return;
+        }
+        let division = self.positions.scheme.division;
+        for group in 0..GROUPS {
+            let is_own = |number: &u16| {
+                self.chosen.ring.owner(division.start_of(ArcId { group, number: *number })) == Ok(self.me.node)
+            };
+            let arcs: Arcs = (0..division.arcs_of_group()).filter(is_own).collect();
+            if !arcs.is_empty() {
+                self.claims.open.insert(group, Claim { arcs, offers: Vec::new() });
+            }
+        }
+    }
+
+    /// Looks at all groups again, because the members or the lists have changed.
+    pub(super) fn reconsider(&mut self, now: Instant, stored: &mut Stored<W>) {
+        if self.is_active {
+            let has_work = |group: &u16| !stored.entries.group((*group).into()).is_empty() || self.may_drop_leftovers();
+            let groups: BTreeSet<u16> = (0..GROUPS).filter(has_work).collect();
+            self.claims.due = &self.claims.due | &groups;
+        }
+        self.reconsider_claims(now, stored);
+    }
+
+    fn reconsider_claims(&mut self, now: Instant, stored: &mut Stored<W>) {
+        self.gather_evidence(now);
+        if self.claims.evidence.is_some() {
+            self.claims.due.extend(self.claims.open.keys());
+        }
+        let urgent: BTreeSet<u16> = self.waiters.unserved_groups().chain(self.claims.orphans.keys().copied()).collect();
+        for group in urgent {
+            self.check(now, stored, group);
+        }
+        self.finish_if_served(stored);
+    }
+
+    fn gather_evidence(&mut self, now: Instant) {
+        let claims = &mut self.claims;
+        claims.reconsider_at = None;
+        claims.evidence = None;
+        if claims.open.is_empty() {
+            return;
+        }
+        let is_present = |process: Instance| process == self.me || self.view.has_other(process);
+        claims.witnesses =
+            claims.reports.keys().copied().filter(|place| is_present(self.links[*place].process)).collect();
+        let witness = |place: &usize| {
+            let (report, received) = &claims.reports[place];
+            Witness { node: self.links[*place].process.node, report, received: *received }
+        };
+        let witnesses: Vec<Witness<'_>> = claims.witnesses.iter().map(witness).collect();
+        let listed = || self.chosen.lists.past_and_present_owners().map(|owner| owner.process);
+        let weighted = self.view.others.values().filter(|other| other.has_weight).map(|other| other.process.node);
+        let mut unheard: BTreeSet<NodeId> = listed()
+            .map(|process| process.node)
+            .filter(|node| self.view.others.contains_key(node))
+            .chain(weighted)
+            .collect();
+        for witness in &witnesses {
+            unheard.remove(&witness.node);
+        }
+
+        let overdue_at = claims.began + REPORTED_WITHIN;
+        let is_expected = |process: Instance| is_present(process) && Some(process.life) != self.chosen.lists.silent();
+        if now < overdue_at && listed().any(|process| is_expected(process) && unheard.contains(&process.node)) {
+            claims.reconsider_at = Some(overdue_at);
+            return;
+        }
+        let resumes_at = self.active_since.unwrap_or(now) + RESUMES_AFTER;
+        let is_vouched = |owner: u64| witnesses.iter().any(|witness| witness.report.vouches_for.contains(&owner));
+        let bonds = witnesses.iter().flat_map(|witness| witness.bonds(now));
+        let unbound_at = bonds.filter(|(owner, _)| !is_vouched(*owner)).map(|(_, until)| until).max();
+        claims.reconsider_at = unbound_at.into_iter().chain([overdue_at, resumes_at]).filter(|at| now < *at).min();
+        let inquiry = Inquiry {
+            now,
+            lists: &self.chosen.lists,
+            witnesses,
+            unheard,
+            is_overdue: now >= overdue_at,
+            may_resume: now >= resumes_at,
+            given_up_before: self.given_up_before,
+        };
+        claims.evidence = Some(inquiry.conclude(&self.chosen.ring));
+    }
+
+    /// Takes a turn, if one is due. Returns whether the next one is.
+    pub(super) fn advance_claims(&mut self, now: Instant, stored: &mut Stored<W>) -> bool {
+        if self.claims.reconsider_at.is_some_and(|at| at <= now) {
+            self.reconsider_claims(now, stored);
+        }
+        self.tell_progress(now);
+        let mut work = 0;
+        while self.claims.paused_until <= now
+            && let Some(group) = self.claims.due.pop_first()
+        {
+            let entries = stored.entries.group(group.into()).len();
+            work += 1 + entries + self.claims.open.get(&group).map_or(0, |claim| claim.arcs.len());
+            self.check(now, stored, group);
+            if entries > 0 && self.links.backlog_bytes() > BACKLOG_BYTES {
+                self.claims.paused_until = now + PAUSE_MAX;
+            } else if work >= WORK_OF_TURN.max(WORK_PER_OWNER * self.count_owners()) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// A node that leaves waits for as long as there is progress.
+    fn tell_progress(&mut self, now: Instant) {
+        if !self.claims.open.is_empty()
+            && !self.claims.due.is_empty()
+            && now >= self.claims.told_at.max(self.claims.began) + PROGRESS_EVERY
+        {
+            self.claims.told_at = now;
+            for (place, _) in self.claims.reports.range(self.count_owners()..) {
+                self.links.send(*place, &Message::Claiming(self.claims.open.len() as u16));
+            }
+        }
+    }
+
+    /// Whether calls wait for the claim of a group, here or at its last owner.
+    pub(super) fn is_urgent(&self, group: u16) -> bool {
+        self.waiters.await_claim_of(group) || self.claims.orphans.contains_key(&group)
+    }
+
+    /// Does all that can be done for a group.
+    pub(super) fn check(&mut self, now: Instant, stored: &mut Stored<W>, group: u16) {
+        self.hand_over(stored, group);
+        self.claim(now, stored, group);
+        self.drop_leftovers(stored, group);
+        self.expire_group(now, stored, group);
+        stored.plan_served(now, group);
+        stored.entries.log.end_step();
+        self.release_served(stored, group);
+    }
+
+    /// Tells the other stores once this one has stamped all arcs that it can.
+    pub(super) fn finish_if_served(&mut self, stored: &Stored<W>) {
+        if !self.is_active || self.claims.open.len() > self.claims.missing.len() {
+            return;
+        }
+        let Some(place) = self.own_place() else { return };
+        if self.has_missing() {
+            if self.claims.awaited_by.get(&place) != Some(&self.claims.awaited) {
+                self.claims.awaited_by.insert(place, self.claims.awaited.clone());
+                self.tell_all(&Message::Awaits(self.claims.awaited.clone()));
+            }
+        } else if self.claims.finished.insert(place) {
+            self.claims.awaited_by.remove(&place);
+            self.claims.finished_in = stored.durability.last_step;
+            self.tell_all(&Message::Finished);
+        }
+    }
+
+    /// A process that has never been an owner keeps what its files had: the holders may all have crashed since.
+    fn may_drop_leftovers(&self) -> bool {
+        self.is_active && self.chosen.lists.is_settled() && self.first_owned.is_some()
+    }
+
+    fn drop_leftovers(&mut self, stored: &mut Stored<W>, group: u16) {
+        if !self.may_drop_leftovers() {
+            return;
+        }
+        let arcs = self.positions.arcs_where(group, |position| position.stamp < self.epoch());
+        if !arcs.is_empty() {
+            self.positions
+                .replace(&mut stored.entries, &Replacement { group, arcs, kept: Arcs::default(), position: None });
+        }
+    }
+
+    /// Makes all owners go on without the holders that are absent now.
+    pub(crate) fn give_up(&mut self, now: Instant, stored: &mut Stored<W>) {
+        if self.is_active {
+            self.tell_all(&Message::GiveUp);
+        }
+        self.note_given_up(now, stored);
+    }
+
+    pub(super) fn note_given_up(&mut self, now: Instant, stored: &mut Stored<W>) {
+        self.given_up_before = self.epoch();
+        self.reconsider_claims(now, stored);
+    }
+}

@@ -1,0 +1,268 @@
+//! The streams between a store and the others in one epoch, and the calls that carry them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Index, IndexMut};
+use std::time::Duration;
+
+use swimring_membership::codec::Slice;
+use swimring_membership::{Backoff, Instance, Instant, NodeId};
+use swimring_proto::epochs::Owner;
+
+use super::Epochs;
+use super::message::{Message, Receipt, Segment};
+use super::stream::{Inbound, Outbound};
+use super::waiters::Obstacle;
+use crate::replica::stored::Stored;
+use crate::replica::stored::encoding::decode;
+use crate::replica::stored::requests::{Outgoing, RequestOutcome};
+use crate::replica::stored::view::ClusterView;
+
+/// The pauses after failed calls. Most fail because the receiver is a few milliseconds behind.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(400));
+
+/// An owner that has not answered for so long is silent. Calls have a deadline of 5 s by default.
+const SILENT_AFTER: Duration = Duration::from_millis(3_500);
+
+/// From then on, the store tests whether others answer. If none does, the fault is its own.
+const DOUBTED_AFTER: Duration = Duration::from_secs(2);
+const WATCH_EVERY: Duration = Duration::from_millis(250);
+
+/// Tells the ids of these requests from those that a store has made without epochs.
+const OWN_REQUEST: u64 = 1 << 63;
+
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) process: Instance,
+    pub(super) outbound: Outbound,
+    pub(super) inbound: Inbound,
+    /// When the last segment was sent for which there is a receipt.
+    pub(super) answered_for: Option<Instant>,
+    pub(super) is_full: bool,
+    /// Whether the view has the process in service.
+    is_present: bool,
+    in_flight: usize,
+    /// Since when requests have been waiting without any answer.
+    unanswered_since: Option<Instant>,
+    /// The last pause after a failure. Zero after a success.
+    pause: Duration,
+}
+
+/// A link has the place of its owner in the list. Those to other processes follow.
+#[derive(Debug)]
+pub(super) struct Links {
+    all: Vec<Link>,
+    places: BTreeMap<Instance, usize>,
+    /// The links that may have something to send, and when those that have failed may try again.
+    ready: BTreeSet<usize>,
+    paused: BTreeMap<usize, Instant>,
+    /// The link of each request in flight, and when it was sent.
+    in_flight: BTreeMap<u64, (usize, Instant)>,
+    last_request: u64,
+    /// When to look for a silent owner next.
+    watch_at: Option<Instant>,
+    /// Since when other stores have answered during the present silence.
+    others_answer_since: Option<Instant>,
+    pub(super) silent: Option<NodeId>,
+}
+
+impl Links {
+    pub(super) fn new(owners: &[Owner], last_request: u64) -> Self {
+        let mut links = Self {
+            all: Vec::new(),
+            places: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            paused: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            last_request,
+            watch_at: None,
+            others_answer_since: None,
+            silent: None,
+        };
+        for owner in owners {
+            links.place_of(owner.process);
+        }
+        links
+    }
+
+    pub(super) fn last_request(&self) -> u64 {
+        self.last_request
+    }
+
+    /// Adds a link if there is none.
+    pub(super) fn place_of(&mut self, process: Instance) -> usize {
+        *self.places.entry(process).or_insert_with(|| {
+            self.all.push(Link {
+                process,
+                outbound: Outbound::default(),
+                inbound: Inbound::default(),
+                answered_for: None,
+                is_full: false,
+                is_present: true,
+                in_flight: 0,
+                unanswered_since: None,
+                pause: Duration::ZERO,
+            });
+            self.all.len() - 1
+        })
+    }
+
+    /// Nothing is sent to a process while it is absent.
+    pub(super) fn follow(&mut self, view: &ClusterView) {
+        for link in &mut self.all {
+            link.is_present = view.has_other(link.process);
+        }
+        self.ready.extend(0..self.all.len());
+    }
+
+    pub(super) fn send(&mut self, place: usize, message: &Message<'_>) {
+        self.all[place].outbound.push(message);
+        self.ready.insert(place);
+    }
+
+    pub(super) fn ask_for_receipt(&mut self, place: usize) {
+        if !std::mem::replace(&mut self.all[place].outbound.needs_receipt, true) {
+            self.ready.insert(place);
+        }
+    }
+
+    /// Ends the pause of a link whose process has shown that it is in this epoch.
+    pub(super) fn resume(&mut self, place: usize) {
+        if self.paused.remove(&place).is_some() {
+            self.ready.insert(place);
+        }
+    }
+
+    /// The longest backlog to a present process, in bytes.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.all.iter().filter(|link| link.is_present).map(|link| link.outbound.backlog_bytes()).max().unwrap_or(0)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.paused.values().copied().chain(self.watch_at).min()
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        self.ready.extend(self.paused.iter().filter(|(_, until)| **until <= now).map(|(place, _)| *place));
+        self.paused.retain(|_, until| now < *until);
+    }
+
+    /// Finds out whether one of the first links, those to the `owners`, is silent.
+    pub(super) fn watch(&mut self, now: Instant, owners: usize) {
+        if self.watch_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        self.silent = None;
+        let present = self.all.iter().take(owners).filter(|link| link.is_present);
+        let Some((since, node)) = present.filter_map(|link| Some((link.unanswered_since?, link.process.node))).min()
+        else {
+            return;
+        };
+        let doubted_at = since + DOUBTED_AFTER;
+        self.watch_at = Some(doubted_at.max(now + WATCH_EVERY));
+        // The other answer has to be recent, and yet the silent one must have had time since.
+        let answers = self
+            .all
+            .iter()
+            .filter_map(|link| link.answered_for)
+            .max()
+            .filter(|sent| *sent >= doubted_at && now < *sent + DOUBTED_AFTER);
+        self.others_answer_since =
+            answers.and(self.others_answer_since.filter(|first| *first >= doubted_at).or(answers));
+        if self.others_answer_since.is_some_and(|first| now >= first + (SILENT_AFTER - DOUBTED_AFTER)) {
+            self.silent = Some(node);
+        }
+        if now >= doubted_at
+            && let Some(other) = self.all.iter().position(|link| link.is_present && link.unanswered_since.is_none())
+        {
+            self.ask_for_receipt(other);
+        }
+    }
+}
+
+impl Index<usize> for Links {
+    type Output = Link;
+
+    fn index(&self, place: usize) -> &Link {
+        &self.all[place]
+    }
+}
+
+impl IndexMut<usize> for Links {
+    fn index_mut(&mut self, place: usize) -> &mut Link {
+        &mut self.all[place]
+    }
+}
+
+impl<W> Epochs<W> {
+    /// Sends a message to all owners, and to the other processes that have reported.
+    pub(super) fn tell_all(&mut self, message: &Message<'_>) {
+        for place in 0..self.links.all.len() {
+            if self.links[place].process != self.me {
+                self.links.send(place, message);
+            }
+        }
+    }
+
+    pub(crate) fn has_requests(&self) -> bool {
+        !self.links.ready.is_empty()
+    }
+
+    pub(crate) fn poll_request(&mut self, now: Instant, stored: &Stored<W>) -> Option<Outgoing> {
+        let links = &mut self.links;
+        while let Some(&place) = links.ready.first() {
+            let link = &mut links.all[place];
+            // One call is enough to find out whether it answers.
+            let is_answering = link.answered_for.is_some() && link.pause.is_zero();
+            let may_send =
+                link.is_present && !links.paused.contains_key(&place) && (is_answering || link.in_flight == 0);
+            if may_send && let Some((number, piece)) = link.outbound.poll_segment() {
+                let segment = Segment {
+                    epoch: self.chosen.lists.present_id(),
+                    to: link.process.life,
+                    time: stored.time(now),
+                    clock_ms: now.as_millis(),
+                    number,
+                    ends_frame: piece.ends_frame,
+                    bytes: Slice(&piece.bytes),
+                };
+                link.in_flight += 1;
+                link.unanswered_since.get_or_insert(now);
+                links.watch_at.get_or_insert(now + DOUBTED_AFTER);
+                links.last_request += 1;
+                let id = links.last_request | OWN_REQUEST;
+                links.in_flight.insert(id, (place, now));
+                return Some(Outgoing { id, to: link.process, body: segment.encode() });
+            }
+            links.ready.remove(&place);
+        }
+        None
+    }
+
+    /// An answer to a request of an earlier epoch counts for nothing.
+    pub(crate) fn handle_answer(&mut self, now: Instant, stored: &mut Stored<W>, id: u64, answer: RequestOutcome<'_>) {
+        let Some((place, sent_at)) = self.links.in_flight.remove(&id) else { return };
+        self.links.ready.insert(place);
+        let link = &mut self.links.all[place];
+        link.in_flight -= 1;
+        if matches!(answer, RequestOutcome::Body(_)) {
+            link.unanswered_since = (link.in_flight > 0).then_some(now);
+        }
+        let receipt = if let RequestOutcome::Body(body) = answer { decode::<Receipt>(body).ok() } else { None };
+        let Some(receipt) = receipt else {
+            link.outbound.rewind();
+            link.is_present = self.view.has_other(link.process);
+            self.links.paused.entry(place).or_insert_with(|| {
+                link.pause = BACKOFF.after(link.pause);
+                now + link.pause
+            });
+            return;
+        };
+        link.outbound.handle_receipt(&receipt);
+        link.answered_for = link.answered_for.max(Some(sent_at));
+        link.is_full = receipt.is_full;
+        link.pause = Duration::ZERO;
+        stored.clock.hear(now, receipt.time);
+        self.claims.end_pause();
+        self.wake(now, stored, Obstacle::Holder(place));
+    }
+}

@@ -1,0 +1,132 @@
+//! What stores say to each other under epochs: [`Message`]s, in one ordered stream for each pair of processes and each epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::codec::Slice;
+use swimring_proto::epochs::{Epoch, EpochId};
+
+use crate::replica::stored::arcs::{ArcId, Arcs};
+use crate::replica::stored::durability::Step;
+use crate::replica::stored::encoding::{Item, decode, encode_long};
+use crate::replica::stored::entries::Entry;
+use crate::replica::stored::past::History;
+use crate::replica::stored::positions::{Bundle, Position};
+
+/// The first byte of a [`Segment`]. Stores without epochs take it for an unknown request, and answer with an empty body.
+const SEGMENT: u8 = 64;
+
+pub(crate) fn is_segment(request: &[u8]) -> bool {
+    request.first() == Some(&SEGMENT)
+}
+
+/// A part of a stream, as the body of a call. A later release may append fields.
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Segment<'a> {
+    pub(super) epoch: EpochId,
+    /// The id of the receiver's process.
+    pub(super) to: u64,
+    /// The sender's HLC time.
+    pub(super) time: u64,
+    /// The sender's own clock, by which the `ttl_ms` of each item is a deadline.
+    pub(super) clock_ms: u64,
+    pub(super) number: u64,
+    /// Whether it is the last one of a *frame*: of messages that take effect together.
+    pub(super) ends_frame: bool,
+    #[serde(borrow)]
+    pub(super) bytes: Slice<'a>,
+}
+
+impl<'a> Segment<'a> {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        encode_long(&(SEGMENT, self), 0, self.bytes.0.len())
+    }
+
+    pub(super) fn decode(request: &'a [u8]) -> Option<Self> {
+        decode(request.strip_prefix(&[SEGMENT])?).ok()
+    }
+}
+
+/// The answer to a [`Segment`] of the receiver's own epoch. Any other gets an empty body.
+#[derive(Copy, Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Receipt {
+    /// The sender's HLC time.
+    pub(super) time: u64,
+    /// All segments before this one have arrived.
+    pub(super) next: u64,
+    /// False while their changes wait for the disk.
+    pub(crate) confirms: bool,
+    /// Whether copies have used up the store's reserve.
+    pub(super) is_full: bool,
+    /// The last change that they have made at the sender.
+    #[serde(skip)]
+    pub(crate) step: Step,
+}
+
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(super) enum Message<'a> {
+    /// From an owner: a write, and the count of its bundle. With `is_edit`, the value is the edits of a collection.
+    Write {
+        count: u64,
+        is_edit: bool,
+        #[serde(borrow)]
+        item: Item<'a>,
+    },
+    /// From an owner: it serves these arcs. The entries of those that the holder does not keep follow.
+    Stamp {
+        group: u16,
+        arcs: Arcs,
+        kept: Arcs,
+    },
+    Entry(Item<'a>),
+    /// To an owner: the sender has these arcs of it.
+    Have {
+        group: u16,
+        bundle: Bundle,
+        /// Those that have entries. The others need not be fetched.
+        used: Arcs,
+    },
+    /// To an owner, after the last `Have`.
+    Report(Report),
+    /// From an owner: it wants these arcs.
+    Fetch(u16, Bundle),
+    /// Calls wait for what it has fetched of this group.
+    Hurry(u16),
+    /// The answer to a `Fetch`. The entries follow.
+    Fetched(u16, Bundle),
+    /// From an owner that takes long, to a store that may want to leave: it still claims so many groups.
+    Claiming(u16),
+    /// From an owner: it has stamped all its arcs.
+    Finished,
+    /// From an owner: it has stamped all that it can without these absent members.
+    Awaits(BTreeSet<String>),
+    /// The history of an arc has gone on from this position, and all holders know.
+    WentOn(ArcId, Position),
+    /// An owner has gone on without the last writes of these members.
+    MayHaveLost(BTreeSet<String>),
+    /// An operator has given up the absent holders of all earlier epochs.
+    GiveUp,
+}
+
+/// What a process tells an owner of itself, once it has stopped confirming for earlier epochs.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Report {
+    pub(super) directory: u64,
+    /// The ids of the processes of which it has all that they have confirmed.
+    pub(super) vouches_for: Vec<u64>,
+    /// For how many more milliseconds each of these processes may read under its confirmation.
+    pub(super) bound_ms: BTreeMap<u64, u16>,
+    /// The first epoch in which it was an owner.
+    pub(super) first_owned: Option<Epoch>,
+    /// Whether it has started with files of this era.
+    pub(super) has_files: bool,
+    pub(super) given_up_before: Epoch,
+    pub(super) history: History,
+    /// The positions at which its callers wait.
+    pub(super) orphans: BTreeSet<(ArcId, Position)>,
+}
+
+/// An entry for a stream. Its deadline is rounded up, so that no copy expires before the original.
+pub(super) fn item_of<'a>(entry: &'a Entry, value: &'a [u8]) -> Item<'a> {
+    Item::of(entry, value, |at| at.as_nanos().div_ceil(1_000_000))
+}

@@ -1,0 +1,263 @@
+//! What a store does with the messages of another one, and with the arcs of its files.
+
+use std::time::Duration;
+
+use swimring_membership::codec::{self, Malformed};
+use swimring_membership::{Instance, Instant};
+
+use super::Epochs;
+use super::claims::Offer;
+use super::message::{Message, Receipt, Segment};
+use super::reporting::BOUND_FOR;
+use super::stream::Inbound;
+use crate::replica::stored::Stored;
+use crate::replica::stored::arcs::{Arcs, GROUPS};
+use crate::replica::stored::encoding::Item;
+use crate::replica::stored::entries::{Change, Edited, Merged, Room};
+use crate::replica::stored::positions::{Bundle, Position, PositionNote, Positions, Replacement};
+use crate::replica::stored::requests::held_up_for;
+
+/// A frame while its messages take effect.
+struct Frame {
+    now: Instant,
+    /// The place of its link.
+    from: usize,
+    /// What the sender's clock shows now, at least.
+    clock_ms: u64,
+    /// The group and the arcs whose entries follow.
+    receives: (u16, Arcs),
+    /// The groups of which fetched arcs have arrived.
+    fetched: Vec<u16>,
+}
+
+impl Frame {
+    fn expiry_of(&self, item: &Item<'_>) -> Option<Instant> {
+        item.ttl_ms.map(|deadline| self.now + Duration::from_millis(deadline.saturating_sub(self.clock_ms)))
+    }
+
+    fn change_of<W>(&self, stored: &Stored<W>, item: &Item<'_>) -> Change {
+        let Item { version, writes, copies, is_deleted, key, value, .. } = *item;
+        Change {
+            place: item.key_hash(),
+            content: stored.allocate(key.0, value.0),
+            version,
+            expires: self.expiry_of(item),
+            writes,
+            copies,
+            is_deleted,
+        }
+    }
+}
+
+impl<W> Epochs<W> {
+    /// `None` if the segment is not for this process in its present epoch.
+    pub(crate) fn handle_segment(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        from: Instance,
+        body: &[u8],
+    ) -> Option<Receipt> {
+        let segment = Segment::decode(body)?;
+        if !self.is_active || segment.epoch != self.chosen.lists.present_id() || segment.to != self.me.life {
+            return None;
+        }
+        let delay = held_up_for(Duration::from_nanos(stored.time(now).saturating_sub(segment.time)));
+        let clock_ms = segment.clock_ms.saturating_add(delay.as_millis() as u64);
+        stored.clock.hear(now, segment.time);
+        let lease = self.leases.entry(from.life).or_default();
+        *lease = (now + BOUND_FOR).max(*lease);
+        let place = self.links.place_of(from);
+        self.links.resume(place);
+        self.links[place].inbound.handle_segment(&segment);
+        while let Some(bytes) = self.links[place].inbound.poll_frame() {
+            let frame = Frame { now, from: place, clock_ms, receives: Default::default(), fetched: Vec::new() };
+            if self.apply_frame(stored, frame, &bytes).is_err() {
+                // The stream has a hole now, so nothing more of it may be confirmed.
+                self.links[place].inbound = Inbound::default();
+                return None;
+            }
+        }
+        self.assert_invariants(stored);
+        let Inbound { next, last_step: step, .. } = self.links[place].inbound;
+        let is_full = !stored.entries.fits(Room { entries: 1, bytes: 0 }, 2);
+        Some(Receipt { time: stored.time(now), next, confirms: stored.durability.may_confirm(step), is_full, step })
+    }
+
+    fn apply_frame(&mut self, stored: &mut Stored<W>, mut frame: Frame, mut bytes: &[u8]) -> Result<(), Malformed> {
+        while !bytes.is_empty() {
+            let message;
+            (message, bytes) = codec::decode_long_prefix(bytes)?;
+            self.apply(stored, &mut frame, message)?;
+        }
+        stored.entries.log.end_step();
+        for group in frame.fetched {
+            if self.is_urgent(group) {
+                self.check(frame.now, stored, group);
+            } else {
+                self.claims.due.insert(group);
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, stored: &mut Stored<W>, frame: &mut Frame, message: Message<'_>) -> Result<(), Malformed> {
+        let Frame { now, from, .. } = *frame;
+        match message {
+            Message::Write { item, .. } | Message::Entry(item) if item.key.0.len() > u16::MAX.into() => {
+                return Err(Malformed::TooLong);
+            }
+            Message::Stamp { group, .. } | Message::Fetch(group, _) if group >= GROUPS => {
+                return Err(Malformed::OutOfRange("the group"));
+            }
+            Message::Write { count, is_edit, item } => {
+                self.apply_write(stored, frame, count, is_edit, &item).ok_or(Malformed::Body)?
+            }
+            Message::Stamp { group, arcs, kept } => self.apply_stamp(stored, frame, group, arcs, kept),
+            Message::Entry(item) => {
+                let arc = self.positions.arc_of(item.key_hash());
+                if arc.group == frame.receives.0 && frame.receives.1.has(arc.number) {
+                    self.merge(now, stored, frame.change_of(stored, &item));
+                }
+            }
+            Message::Have { group, bundle: Bundle { arcs, position, .. }, used } => {
+                if let Some(claim) = self.claims.open.get_mut(&group) {
+                    claim.offers.push(Offer { from, arcs, position, used, fetched: Arcs::default() });
+                }
+            }
+            Message::Report(report) => {
+                stored.hear_history(now, report.history);
+                self.given_up_before = self.given_up_before.max(report.given_up_before);
+                self.claims.add_report(now, from, report);
+                if self.has_missing() {
+                    self.links.send(from, &Message::Awaits(self.claims.awaited.clone()));
+                }
+            }
+            Message::Fetch(group, bundle) => {
+                self.claims.fetched_by_others.entry(group).or_default().push((from, bundle));
+                self.claims.due.insert(group);
+            }
+            Message::Hurry(group) => self.hand_over(stored, group),
+            Message::Fetched(group, bundle) => self.apply_fetched(stored, frame, group, &bundle),
+            Message::Claiming(groups) => _ = self.claims.claimed_by.insert(from, groups),
+            Message::Awaits(members) => _ = self.claims.awaited_by.insert(from, members),
+            Message::Finished => {
+                self.claims.awaited_by.remove(&from);
+                self.claims.finished.insert(from);
+                self.claims.finished_in = stored.durability.last_step;
+            }
+            Message::WentOn(arc, position) => self.note_went_on(now, stored, arc, position),
+            Message::MayHaveLost(members) => _ = self.losses.add(now, self.epoch(), &members),
+            Message::GiveUp => self.note_given_up(now, stored),
+        }
+        Ok(())
+    }
+
+    /// `None` if the write does not follow from what this store has.
+    fn apply_write(
+        &mut self,
+        stored: &mut Stored<W>,
+        frame: &Frame,
+        count: u64,
+        is_edit: bool,
+        item: &Item<'_>,
+    ) -> Option<()> {
+        let arc = self.positions.arc_of(item.key_hash());
+        let base = Position { stamp: self.epoch(), count: count.checked_sub(1)? };
+        let bundle = self.positions.bundle_mut(arc).filter(|bundle| bundle.position == base)?;
+        stored.hear_version(frame.now, item.version);
+        if is_edit {
+            let Item { version, writes, copies, key, value, .. } = *item;
+            stored.entries.edit(Edited {
+                key_hash: item.key_hash(),
+                key: key.0,
+                edits: value.0,
+                version,
+                expires: frame.expiry_of(item),
+                writes,
+                copies,
+            })?;
+        } else {
+            stored.entries.replace(frame.change_of(stored, item));
+        }
+        bundle.position.count = count;
+        self.wanted_copies = self.wanted_copies.max(item.copies);
+        stored.entries.log.note(arc.group, || PositionNote::Written(arc, count));
+        self.links[frame.from].inbound.last_step = stored.durability.next_step();
+        Some(())
+    }
+
+    fn apply_stamp(&mut self, stored: &mut Stored<W>, frame: &mut Frame, group: u16, arcs: Arcs, kept: Arcs) {
+        stored.entries.log.end_step();
+        frame.receives = (group, arcs.without(&kept));
+        let position = Some(Position { stamp: self.epoch(), count: 0 });
+        self.positions.replace(&mut stored.entries, &Replacement { group, arcs, kept, position });
+        self.links[frame.from].inbound.last_step = stored.durability.next_step();
+    }
+
+    fn apply_fetched(&mut self, stored: &mut Stored<W>, frame: &mut Frame, group: u16, bundle: &Bundle) {
+        stored.entries.log.end_step();
+        frame.receives = Default::default();
+        let Some(claim) = self.claims.open.get_mut(&group) else { return };
+        // No position shows that unstamped entries have been merged.
+        for offer in claim.offers.iter_mut().filter(|offer| offer.from == frame.from && !offer.position.is_stamped()) {
+            offer.arcs.remove(&bundle.arcs);
+        }
+        let unserved = bundle.arcs.among(&claim.arcs);
+        for offer in claim.offers.iter_mut().filter(|offer| offer.from == frame.from) {
+            offer.fetched.remove(&bundle.arcs);
+        }
+        let is_last = claim
+            .offers
+            .iter()
+            .all(|offer| offer.fetched.among(&claim.arcs).is_empty() || !self.claims.witnesses.contains(&offer.from));
+        frame.receives = (group, self.make_way(stored, group, bundle.position, &unserved));
+        if is_last || self.is_urgent(group) {
+            frame.fetched.push(group);
+        }
+    }
+
+    /// Prepares for the entries of arcs at another position. Returns the arcs whose entries it wants.
+    pub(super) fn make_way(&mut self, stored: &mut Stored<W>, group: u16, position: Position, arcs: &Arcs) -> Arcs {
+        let arcs = self.lower_than(group, position, arcs);
+        let kept = if position.is_stamped() { Arcs::default() } else { arcs.clone() };
+        self.positions
+            .replace(&mut stored.entries, &Replacement { group, arcs: arcs.clone(), kept, position: Some(position) });
+        arcs
+    }
+
+    /// Only in an unstamped arc can the key have an entry already.
+    fn merge(&mut self, now: Instant, stored: &mut Stored<W>, change: Change) {
+        stored.hear_version(now, change.version);
+        self.wanted_copies = self.wanted_copies.max(change.copies);
+        let theirs = (change.version, change.is_deleted, change.content.value());
+        if stored.entries.compare(change.place, change.content.key(), theirs) == Merged::Newer {
+            stored.entries.replace(change);
+        }
+    }
+
+    /// Takes one group of saved files, like arcs that it has fetched.
+    pub(crate) fn take_saved(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        group: u16,
+        saved: Option<&Positions>,
+        entries: Vec<Change>,
+    ) {
+        let saved = saved.filter(|saved| saved.scheme == self.positions.scheme);
+        self.has_files |= saved.is_some();
+        let mut wanted = Arcs::default();
+        for bundle in saved.map_or(&[][..], |saved| saved.group(group)) {
+            self.followed = self.followed.max(bundle.position.stamp);
+            wanted.add(&self.make_way(stored, group, bundle.position, &bundle.arcs));
+        }
+        let unwanted = self.positions.arcs_where(group, Position::is_stamped).without(&wanted);
+        for change in entries {
+            if !unwanted.has(self.positions.arc_of(change.place).number) {
+                self.merge(now, stored, change);
+            }
+        }
+        self.positions.add_unstamped(&stored.entries, group);
+    }
+}

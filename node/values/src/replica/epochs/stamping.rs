@@ -1,0 +1,169 @@
+//! How an owner comes to serve the arcs of a group: it fetches the highest position, judges the evidence, and stamps them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use swimring_membership::Instant;
+
+use super::Epochs;
+use super::claims::{Claim, Offer};
+use super::evidence::Verdict;
+use super::message::Message;
+use super::reporting::place_in;
+use crate::replica::stored::Stored;
+use crate::replica::stored::arcs::{ArcId, Arcs};
+use crate::replica::stored::positions::{Bundle, Holders, Position, PositionNote, Replacement};
+
+impl<W> Epochs<W> {
+    pub(super) fn claim(&mut self, now: Instant, stored: &mut Stored<W>, group: u16) {
+        if self.claims.evidence.is_none() {
+            return;
+        }
+        let Some(mut claim) = self.claims.open.remove(&group) else { return };
+        let behind = self.fetch_higher(stored, group, &mut claim);
+        // Arcs that are stamped together make fewer bundles.
+        if !behind.is_empty() && !self.is_urgent(group) {
+            self.claims.open.insert(group, claim);
+            return;
+        }
+        let proven = self.judge(now, group, &claim.arcs.without(&behind));
+        for (holders, arcs) in proven.split_by(|number| self.holders_of(ArcId { group, number })) {
+            // Their reports say what they lack.
+            if places(holders).all(|place| self.claims.witnesses.contains(&place)) {
+                self.stamp(now, stored, group, &arcs, holders, &claim.offers);
+                claim.arcs.remove(&arcs);
+            }
+        }
+        if !claim.arcs.is_empty() {
+            self.claims.open.insert(group, claim);
+        }
+        self.finish_if_served(stored);
+    }
+
+    /// Asks for the arcs of which a witness has more than this store, and returns them.
+    fn fetch_higher(&mut self, stored: &mut Stored<W>, group: u16, claim: &mut Claim) -> Arcs {
+        let mut behind = Arcs::default();
+        // Of equal offers, the one that was asked stays the first.
+        claim.offers.sort_by_key(|offer| Reverse(offer.position));
+        for offer in &mut claim.offers {
+            if !self.claims.witnesses.contains(&offer.from) {
+                continue;
+            }
+            let higher = self.lower_than(group, offer.position, &offer.arcs.among(&claim.arcs)).without(&behind);
+            let empty = higher.without(&offer.used);
+            if !empty.is_empty() && offer.position.is_stamped() {
+                self.make_way(stored, group, offer.position, &empty);
+            }
+            let wanted = higher.among(&offer.used);
+            let unasked = wanted.without(&offer.fetched);
+            if !unasked.is_empty() {
+                offer.fetched.add(&unasked);
+                self.links.send(offer.from, &Message::Fetch(group, Bundle::new(unasked, offer.position)));
+            }
+            if !wanted.is_empty() && self.is_urgent(group) {
+                self.links.send(offer.from, &Message::Hurry(group));
+            }
+            behind.add(&wanted);
+        }
+        behind
+    }
+
+    /// Those arcs to which this position adds something. Unstamped entries are merged, so they add to each other.
+    pub(super) fn lower_than(&self, group: u16, position: Position, arcs: &Arcs) -> Arcs {
+        arcs.without(&self.positions.arcs_where(group, |held| held.is_stamped() && held >= position))
+    }
+
+    /// Returns the arcs that may be served, of those at their highest position. Notes which are missing or may have lost writes.
+    fn judge(&mut self, now: Instant, group: u16, arcs: &Arcs) -> Arcs {
+        let Some(evidence) = &self.claims.evidence else { return Arcs::default() };
+        let start_of = |number| self.positions.scheme.division.start_of(ArcId { group, number });
+        let stamp_of = |number| self.positions.of(ArcId { group, number }).stamp;
+        let mut proven = Arcs::default();
+        let mut lost = BTreeSet::new();
+        self.claims.missing.remove(&group);
+        for (verdict, arcs) in arcs.split_by(|number| evidence.verdict(start_of(number), stamp_of(number))) {
+            // All groups are alike, so one arc of each soon names all members.
+            let blamed = || {
+                arcs.iter()
+                    .take(1)
+                    .flat_map(|number| evidence.blamed(start_of(number), stamp_of(number), verdict))
+                    .map(String::from)
+            };
+            match verdict {
+                Verdict::Proven => proven.add(&arcs),
+                Verdict::MayHaveLost => {
+                    lost.extend(blamed());
+                    proven.add(&arcs);
+                }
+                Verdict::Pending => {}
+                Verdict::Missing => {
+                    self.claims.awaited.extend(blamed());
+                    self.claims.missing.insert(group, arcs);
+                }
+            }
+        }
+        if self.losses.add(now, self.epoch(), &lost) {
+            self.tell_all(&Message::MayHaveLost(lost));
+        }
+        proven
+    }
+
+    fn holders_of(&self, arc: ArcId) -> Holders {
+        let list = &self.chosen.present;
+        let first = self.chosen.ring.owners(self.positions.scheme.division.start_of(arc), usize::from(list.copies) + 1);
+        let mut holders: Holders = std::array::from_fn(|at| Some(place_in(list, first.get(at + 1)?.id)? as u16));
+        holders.sort_unstable();
+        holders
+    }
+
+    /// From now on, these arcs outrank all that earlier owners have left anywhere.
+    fn stamp(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        group: u16,
+        arcs: &Arcs,
+        holders: Holders,
+        offers: &[Offer],
+    ) {
+        let step = stored.durability.next_step();
+        for place in places(holders) {
+            let mut kept = Arcs::default();
+            for offer in offers.iter().filter(|offer| offer.from == place && offer.position.is_stamped()) {
+                kept.add(
+                    &offer.arcs.among(arcs).among(&self.positions.arcs_where(group, |held| held == offer.position)),
+                );
+            }
+            let lacking = arcs.without(&kept);
+            self.links.send(place, &Message::Stamp { group, arcs: arcs.clone(), kept });
+            self.links[place].outbound.note_step(step);
+            self.send_entries(stored, place, group, &lacking);
+        }
+        let orphans = self.orphans_in(group, arcs);
+        let position = Position { stamp: self.epoch(), count: 0 };
+        self.log_stamp(stored, group, arcs, position);
+        let bundle = self.positions.set(group, arcs, Some(position)).expect("there are arcs to stamp");
+        bundle.holders = holders;
+        bundle.changed_in = step;
+        self.positions.scheme.division.add_cells(arcs, stored.serving.group_mut(group.into()));
+        stored.clock.begin();
+        stored.begin_history(now);
+        self.adopt_orphans(now, stored, orphans);
+    }
+
+    /// Of unstamped arcs, the files may have other entries than the store.
+    fn log_stamp(&self, stored: &mut Stored<W>, group: u16, arcs: &Arcs, position: Position) {
+        if !stored.entries.log.is_on() {
+            return;
+        }
+        let kept = arcs.among(&self.positions.arcs_where(group, Position::is_stamped));
+        let unstamped = arcs.without(&kept);
+        let replacement = Replacement { group, arcs: arcs.clone(), kept, position: Some(position) };
+        stored.entries.log.note(group, || PositionNote::Replaced(self.positions.scheme, replacement));
+        stored.entries.log_group(group.into(), |key_hash| unstamped.has(self.positions.arc_of(key_hash).number));
+    }
+}
+
+pub(super) fn places(holders: Holders) -> impl Iterator<Item = usize> {
+    holders.into_iter().flatten().map(usize::from)
+}

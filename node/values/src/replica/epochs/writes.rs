@@ -1,0 +1,82 @@
+//! How an owner passes its writes on to the holders. An expiry is such a write: no holder removes a value by itself.
+
+use std::borrow::Cow;
+
+use swimring_membership::Instant;
+use swimring_ring::KeyHash;
+
+use super::Epochs;
+use super::message::{Message, item_of};
+use super::stamping::places;
+use crate::replica::stored::Stored;
+use crate::replica::stored::entries::{Change, Entry, Eviction, KeyValue, deletion_ends};
+use crate::replica::stored::positions::PositionNote;
+
+/// With a longer backlog to a holder, the owner refuses writes that grow. The holder is dropped long before, unless values are large.
+const BACKLOG_BYTES_MAX: usize = 256 << 20;
+
+impl<W> Epochs<W> {
+    /// Sends the holders the entry of the key with this number, or the edits that have made it.
+    pub(crate) fn copy(&mut self, stored: &mut Stored<W>, key_hash: KeyHash, key: u64, edits: Option<&[u8]>) {
+        debug_assert!(stored.serving.has(key_hash), "only an owner writes");
+        let arc = self.positions.arc_of(key_hash);
+        let bundle = self.positions.bundle_mut(arc).expect("an arc that is served has a position");
+        bundle.position.count += 1;
+        bundle.changed_in = stored.durability.next_step();
+        let count = bundle.position.count;
+        stored.entries.log.note(arc.group, || PositionNote::Written(arc, count));
+        let entry = stored.entries.get_by_number(arc.group.into(), key).expect("it has just been written");
+        self.wanted_copies = self.wanted_copies.max(entry.copies());
+        self.waiters.needed_copies = self.waiters.needed_copies.max(entry.copies());
+        let value = edits.map_or_else(|| entry.whole(), Cow::from);
+        let write = Message::Write { count, is_edit: edits.is_some(), item: item_of(entry, &value) };
+        for place in places(bundle.holders) {
+            self.links.send(place, &write);
+            self.links[place].outbound.note_step(bundle.changed_in);
+        }
+    }
+
+    /// Whether the holders of a key have room for more. A cache makes room by itself.
+    pub(crate) fn may_grow(&self, stored: &Stored<W>, key_hash: KeyHash) -> bool {
+        let evicts = stored.evictions.policy != Eviction::None;
+        let has_room = |place: usize| {
+            (evicts || !self.links[place].is_full) && self.links[place].outbound.backlog_bytes() < BACKLOG_BYTES_MAX
+        };
+        self.positions
+            .bundle(self.positions.arc_of(key_hash))
+            .is_some_and(|bundle| places(bundle.holders).all(has_room))
+    }
+
+    /// Removes some expired entries. Returns false if there are none.
+    pub(crate) fn sweep(&mut self, now: Instant, stored: &mut Stored<W>) -> bool {
+        let Some(group) = stored.entries.overdue_group(now) else { return false };
+        self.expire_group(now, stored, group as u16);
+        true
+    }
+
+    /// The tombstones are needed if epochs are turned off.
+    pub(super) fn expire_group(&mut self, now: Instant, stored: &mut Stored<W>, group: u16) {
+        let has_room = stored.entries.deleted() <= stored.entries.limits().entries_max;
+        let expires = Some(if has_room { deletion_ends(now) } else { now });
+        let tombstone = |entry: &Entry| Change {
+            place: entry.place(),
+            content: KeyValue::new(entry.content().key(), b""),
+            version: entry.version(),
+            expires,
+            writes: 0,
+            copies: entry.copies(),
+            is_deleted: true,
+        };
+        let has_expired =
+            |entry: &&Entry| !entry.is_deleted() && !entry.is_live(now) && stored.serving.has(entry.place());
+        let tombstones: Vec<Change> =
+            stored.entries.group(group.into()).iter().filter(has_expired).map(tombstone).collect();
+        for tombstone in tombstones {
+            let key_hash = tombstone.place;
+            let key = stored.entries.key_number(tombstone.content.key());
+            stored.entries.replace(tombstone);
+            self.copy(stored, key_hash, key, None);
+        }
+        stored.entries.sweep_tombstones(now, group.into());
+    }
+}

@@ -1,0 +1,160 @@
+//! Turns epochs on and off as the voters decide, and tells the voters whether the store is ready for them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use swimring_membership::{Instant, NodeId};
+use swimring_proto::epochs::{Readiness, StoreStatus};
+
+use super::Replica;
+use super::epochs::Epochs;
+use super::outages::gaps::{OutageReport, Return};
+use super::stored::durability::SavePolicy;
+use super::stored::entries::{COPIES_MAX, Entry, Room};
+use super::stored::view::{Chosen, ClusterView};
+
+/// How often, and by about how many entries, the store estimates whether more copies would fit.
+const ESTIMATED_EVERY: Duration = Duration::from_secs(1);
+const SAMPLE_ENTRIES: usize = 4_000;
+
+/// What outlasts an era.
+#[derive(Debug, Default)]
+pub(super) struct Switch {
+    /// The most copies that the settings or the values have asked for.
+    pub(super) wanted_copies: u8,
+    fitting_copies: u8,
+    estimate_at: Instant,
+    /// The store has voided its positions in these, so it could not vouch for itself there.
+    ended_eras: Vec<u64>,
+    last_request: u64,
+}
+
+impl<W> Replica<W> {
+    /// Follows a new view. To be called before any operation runs under it.
+    pub(crate) fn follow(&mut self, now: Instant, view: ClusterView) {
+        let view = Arc::new(view);
+        self.stored.follow(Arc::clone(&view));
+        let chosen = view.majority.as_ref().and_then(|majority| majority.chosen.clone());
+        let chosen = chosen.filter(|chosen| !self.switch.ended_eras.contains(&chosen.lists.era()));
+        let era = chosen.as_ref().map(|chosen| chosen.lists.era());
+        let ended = self.epochs.take_if(|epochs| Some(epochs.positions.scheme.era) != era);
+        let awaited = ended.map(|ended| self.end_era(ended));
+        match chosen {
+            Some(chosen) => self.follow_epochs(now, &view, chosen, awaited.is_some()),
+            None => {
+                self.moving.follow(now, &mut self.stored, Arc::clone(&view));
+                if let Some(awaited) = awaited {
+                    self.moving.outages.hear(
+                        now,
+                        &view.ring,
+                        awaited.into_iter().map(OutageReport::of_unknown_member).collect(),
+                    );
+                }
+            }
+        }
+        self.saving.follow(&mut self.stored, &view);
+    }
+
+    /// Returns the absent holders for which it has waited.
+    fn end_era(&mut self, mut epochs: Box<Epochs<W>>) -> Vec<NodeId> {
+        let awaited = epochs.awaited_nodes();
+        epochs.close(&mut self.stored);
+        self.switch.ended_eras.push(epochs.positions.scheme.era);
+        self.switch.last_request = epochs.last_request();
+        self.switch.wanted_copies = epochs.wanted_copies;
+        self.stored.durability.predecessors.clear();
+        self.stored.entries.log.has_positions = false;
+        awaited
+    }
+
+    fn follow_epochs(&mut self, now: Instant, view: &Arc<ClusterView>, chosen: Arc<Chosen>, had_other_era: bool) {
+        let stored = &mut self.stored;
+        let epochs = self.epochs.get_or_insert_with(|| {
+            stored.entries.log_removal_of_moved(now, Duration::ZERO);
+            stored.entries.log.has_positions = true;
+            let mut epochs = Epochs::new(stored, Arc::clone(view), Arc::clone(&chosen), self.switch.last_request);
+            epochs.wanted_copies = self.switch.wanted_copies;
+            for (key_hash, caller) in self.moving.retire(stored) {
+                epochs.inherit(now, key_hash, caller);
+            }
+            // This node was in a second cluster, whose values give way.
+            if had_other_era
+                && !stored.entries.is_empty()
+                && let Some(own) = &view.own
+            {
+                epochs.note_loss(now, own.name.to_string());
+            }
+            Box::new(epochs)
+        });
+        if chosen.lists.is_settled() {
+            // A start from the files without epochs has to know where the values are.
+            self.moving.outages.note_restored(now, stored.time(now), &chosen.ring, |_, _| Return::WithValues);
+        }
+        epochs.follow(now, stored, Arc::clone(view), chosen);
+    }
+
+    /// Sets how many copies the store's own services want, and whether it saves. To be called before the first view.
+    pub(crate) fn configure(&mut self, copies: u8, policy: SavePolicy) {
+        self.switch.wanted_copies = copies;
+        self.stored.durability.policy = policy;
+        self.stored.past.is_loading = policy != SavePolicy::Never;
+    }
+
+    pub(crate) fn follows_epochs(&self) -> bool {
+        self.epochs.is_some()
+    }
+
+    pub(crate) fn status(&self) -> StoreStatus {
+        if let Some(epochs) = &self.epochs {
+            return epochs.status(&self.stored);
+        }
+        let past = &self.stored.past;
+        let is_blank = !past.has_files && past.history.since == 0 && self.stored.entries.is_empty();
+        let majority = self.stored.view.as_ref().and_then(|view| view.majority.as_ref());
+        let has_gap = || !self.moving.outages.gaps().awaited(None, self.switch.wanted_copies).is_empty();
+        let readiness = match (is_blank, past.is_loading) {
+            _ if majority.is_none_or(|majority| majority.chosen.is_some()) => Readiness::Unable,
+            (true, true) => Readiness::Starting,
+            (true, false) => Readiness::Blank,
+            (false, false) if self.moving.has_passed_barrier() && !has_gap() => Readiness::Ready,
+            (false, _) => Readiness::Busy,
+        };
+        StoreStatus {
+            readiness,
+            wanted_copies: self.switch.wanted_copies.min(COPIES_MAX as u8),
+            fitting_copies: self.switch.fitting_copies,
+            ..StoreStatus::default()
+        }
+    }
+
+    /// Under epochs, all values get the same number of copies. Finds out how many this store could take.
+    pub(super) fn estimate_fitting_copies(&mut self, now: Instant) {
+        let Some(view) =
+            self.stored.view.as_ref().filter(|view| view.majority.is_some() && now >= self.switch.estimate_at)
+        else {
+            return;
+        };
+        self.switch.estimate_at = now + ESTIMATED_EVERY;
+        let entries = &self.stored.entries;
+        let stride = (entries.len() / SAMPLE_ENTRIES).max(1);
+        let sample = || {
+            (0..self.stored.config.layout.groups())
+                .step_by(stride)
+                .flat_map(|group| entries.group(group))
+                .filter(|entry| !entry.is_deleted())
+        };
+        let holders = |copies: u8| (usize::from(copies) + 1).min(view.ring.members().len().max(1));
+        let fits = |copies: &u8| {
+            let growth = |entry: &Entry| {
+                holders(*copies).saturating_sub(holders(entry.copies())) as f64 / holders(entry.copies()) as f64
+            };
+            let sum = |size: fn(&Entry) -> usize| {
+                sample().map(|entry| growth(entry) * size(entry) as f64).sum::<f64>().ceil() as usize * stride
+            };
+            let room = Room { entries: sum(|_| 1), bytes: sum(Entry::bytes) };
+            room.entries == 0 || entries.fits(room, 1)
+        };
+        self.switch.wanted_copies = sample().map(Entry::copies).fold(self.switch.wanted_copies, u8::max);
+        self.switch.fitting_copies = (0..=COPIES_MAX as u8).rfind(fits).unwrap_or(0);
+    }
+}
