@@ -96,6 +96,7 @@ impl Survey {
         found.extend(self.members_without_rule());
         found.extend(self.gaps());
         found.extend(self.epochs_off());
+        found.extend(self.members_without_sync());
         found.extend(self.low_expectation());
         found.extend(self.lost_writes());
         found.extend(self.short_memory());

@@ -211,9 +211,12 @@ impl Majority {
         self.state.voters.as_ref().map_or(0, |voters| voters.members.len())
     }
 
+    pub(crate) fn voters(&self) -> impl Iterator<Item = NodeId> {
+        self.state.voters.iter().flat_map(|voters| &voters.members).map(|voter| voter.node)
+    }
+
     pub fn absent_voters(&self, view: &impl Electorate) -> Vec<NodeId> {
-        let voters = self.state.voters.iter().flat_map(|voters| &voters.members).map(|voter| voter.node);
-        voters.filter(|node| *node != self.me && !view.is_candidate(*node)).collect()
+        self.voters().filter(|node| *node != self.me && !view.is_candidate(*node)).collect()
     }
 
     fn has_lease(&self, now: Instant) -> bool {

@@ -253,10 +253,10 @@ impl Reach {
             // The wait for answers was long enough, so the next round begins at once.
             Standing::Unproven(_) if reached + failed == 0 => self.due = Some(now),
             Standing::Unproven(_) => {}
-            // If only one member fails, the fault may be its own.
-            _ if failed <= reached.max(1) => self.set_standing(Standing::Reached, events),
-            // The last owner keeps its keys, because no other member would take them.
-            _ if now.since(since) >= KEYS_GIVEN_UP_AFTER && cluster.is_owned => {
+            _ if failed <= reached => self.set_standing(Standing::Reached, events),
+            // The last owner keeps its keys, because no other member would take them. A single member that fails may
+            // be at fault itself.
+            _ if failed > 1 && now.since(since) >= KEYS_GIVEN_UP_AFTER && cluster.is_owned => {
                 self.set_standing(Standing::Unproven(now), events)
             }
             _ => self.set_standing(Standing::Doubted(since), events),

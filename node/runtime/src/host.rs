@@ -246,8 +246,9 @@ impl Host {
         self.0.gossip.published.keeper.get_or_init(|| keeper);
     }
 
-    /// Sets whether the node lacks what it needs to serve keys, such as its saved values or a working disk.
+    /// With false, lets a node that saves take keys. With true, it gives them up because its disk fails.
     pub async fn withhold_keys(&self, withholds: bool) {
+        self.0.calls.set_lacks_disk(withholds);
         self.ask(ControlRequest::WithholdKeys(withholds)).await;
     }
 

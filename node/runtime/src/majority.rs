@@ -23,6 +23,8 @@ pub struct MajorityState {
     lost_at: AtomicU64,
     /// How often that has happened.
     lapses: AtomicU64,
+    /// Until when members of an earlier majority may still run their shards.
+    contested_until: AtomicU64,
     voters: AtomicUsize,
     may_leave: AtomicBool,
     /// The voters that were no members when the node first had a majority.
@@ -89,6 +91,14 @@ impl MajorityState {
 
     pub fn absent_at_first(&self) -> &[NodeId] {
         self.absent_at_first.get().map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn note_contested(&self, now: Instant) {
+        self.contested_until.store((now + LEASE).as_nanos(), Ordering::Release);
+    }
+
+    pub(crate) fn is_contested(&self, now: Instant) -> bool {
+        now.as_nanos() < self.contested_until.load(Ordering::Acquire)
     }
 
     pub fn set_store_status(&self, status: StoreStatus) {

@@ -463,7 +463,7 @@ enum DataCommand {
     #[command(flatten)]
     Transfer(transfer::Transfer),
     /// Let a cluster that starts from saved values continue without the nodes that it waits for; values that only they have are missing
-    /// until they start
+    /// until they start, or lost for good under --majority
     Resume(AdminArgs),
     /// Declare the values lost that only dead members have, at all nodes; values that were written under their keys meanwhile replace them
     GiveUp(AdminArgs),

@@ -29,7 +29,7 @@ async fn problems(node: &Swimring) -> Vec<String> {
     driven::problems(node).await.into_iter().map(|problem| problem.kind).collect()
 }
 
-async fn reports_loss(node: &Swimring) -> bool {
+pub(super) async fn reports_loss(node: &Swimring) -> bool {
     problems(node).await.iter().any(|kind| kind == "values_lost")
 }
 
@@ -80,6 +80,34 @@ fn a_graceful_stop_of_all_nodes_loses_nothing_and_reports_nothing() {
 }
 
 #[test]
+fn after_a_stop_within_a_moment_the_cluster_goes_on_without_the_node_that_was_last() {
+    crate::seeds([0]).run(async |sim| {
+        start(&sim, 3, saving).await;
+        let last = async {
+            sleep(SECOND / 3).await;
+            sim.leave(0).await;
+        };
+        tokio::join!(sim.leave(1), sim.leave(2), last);
+        let nodes = join_all([1, 2].map(|number| sim.restart(number))).await;
+        sim.settled().await;
+        assert_all_there(&nodes[0]).await;
+    });
+}
+
+#[test]
+fn a_write_waits_for_the_disk_also_while_epochs_are_off() {
+    crate::seeds([0]).run(async |sim| {
+        sim.start(3, syncing).await;
+        sim.start(1, |builder| builder.store(Store::default())).await;
+        for number in 0..3 {
+            sim.fail_disk(number, Some(DiskFault::ReadOnly));
+        }
+        let key = (0..KEYS).map(|key| key.to_string()).find(|key| sim.owner(key) == 0).unwrap();
+        assert!(numbers(&sim.node(0)).put(&key, &1).await.is_err());
+    });
+}
+
+#[test]
 fn a_failed_sync_is_never_acknowledged() {
     crate::seeds([0]).run(async |sim| {
         let nodes = start(&sim, 3, syncing).await;
@@ -125,10 +153,12 @@ fn a_map_with_more_copies_gets_them_before_its_first_write_is_acknowledged() {
 }
 
 #[test]
-fn if_two_stores_cannot_call_each_other_one_is_dropped_before_the_deadline_of_calls() {
+fn if_two_stores_cannot_call_each_other_one_is_dropped() {
     crate::seeds([0]).run(async |sim| {
         let nodes = start(&sim, 3, saving).await;
         sim.cut_calls_one_way(1, 2);
+        // Those that the dropped owner has begun may have run.
+        write_all(&nodes[0], 3).await;
         assert!(write_all(&nodes[0], 2).await.iter().all(Result::is_ok));
         sim.heal();
         sim.settled().await;

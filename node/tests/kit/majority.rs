@@ -200,10 +200,17 @@ fn a_majority_that_has_restarted_calls_nothing_absent_that_the_third_node_may_ha
         sim.partition(&[0], &[1, 2]);
         join_all([1, 2].map(|number| sim.restart(number))).await;
         sim.node(1).ready().await.unwrap();
-        assert_eq!(read_all(&sim.node(1)).await, vec![Err(MapError::MayBeMissing); KEYS as usize]);
+        let during = read_all(&sim.node(1)).await;
         sim.heal();
         sim.settled().await;
         let found = read_all(&sim.node(1)).await;
-        assert!(found.iter().all(Result::is_ok) && found.contains(&Ok(Some(1))), "{found:?}");
+        assert!(found.contains(&Ok(Some(1))), "{found:?}");
+        for answers in during.into_iter().zip(found) {
+            assert!(
+                matches!(answers, (Err(MapError::MayBeMissing), Ok(Some(1))) | (Ok(None), Ok(None))),
+                "{answers:?}"
+            );
+        }
+        assert!(super::epochs::reports_loss(&sim.node(1)).await, "some values were only at the two");
     });
 }

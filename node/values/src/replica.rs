@@ -28,6 +28,7 @@ pub use self::moving::{MESSAGE_BYTES_MAX_MIN, Merger};
 pub use self::outages::missing::Told;
 use self::saving::Saving;
 use self::stored::Stored;
+use self::stored::durability::Step;
 use self::stored::entries::{Entries, Entry, Eviction};
 pub use self::stored::requests::{Outgoing, Progress, RequestOutcome};
 pub use self::stored::tombstones::DroppedTombstones;
@@ -76,6 +77,8 @@ pub struct Replica<W> {
     /// While this is there, `moving` follows no view and has nothing to do.
     epochs: Option<Box<Epochs<W>>>,
     switch: Switch,
+    /// While a store that syncs has no epochs: the callers that wait for its disk, the earliest step first.
+    unsynced: Vec<(Step, W)>,
     /// See [`worked`](Self::worked).
     worked: AtomicUsize,
 }
@@ -89,6 +92,7 @@ impl<W> Replica<W> {
             moving: Moving::new(config),
             epochs: None,
             switch: Switch::default(),
+            unsynced: Vec::new(),
             worked: AtomicUsize::new(0),
         }
     }

@@ -357,6 +357,13 @@ impl Store {
         {
             let before = std::mem::replace(status, replica.status());
             majority.set_store_status(*status);
+            match (before.followed, status.followed) {
+                (None, Some(_)) => tracing::info!("epochs are on: each key is linearizable"),
+                (Some(_), None) => {
+                    tracing::warn!("epochs are off: keys are no longer linearizable; `swimring status` says why")
+                }
+                _ => {}
+            }
             let needs_epoch = (status.silent, status.wanted_copies) != (before.silent, before.wanted_copies);
             if needs_epoch && let Some(calls) = self.calls() {
                 calls.confirm_majority();

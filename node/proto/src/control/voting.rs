@@ -124,6 +124,13 @@ impl Control {
         self.majority.may_leave(now, &self.membership)
     }
 
+    /// Whether a voter may be cut off. If the cut has just moved, it still has a lease from the majority before.
+    #[doc(hidden)]
+    pub fn has_voter_in_doubt(&self) -> bool {
+        let is_in_doubt = |member: &Member| matches!(member.state, State::Suspect | State::Down);
+        self.majority.voters().any(|voter| self.membership.member(voter).is_none_or(is_in_doubt))
+    }
+
     pub(super) fn on_majority_message(&mut self, now: Instant, from: Peer, message: Message) {
         // A suspect gets no new lease, so its last one is over before it is removed.
         if self.membership.member(from.id).is_some_and(|member| member.state == State::Alive) {

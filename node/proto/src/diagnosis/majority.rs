@@ -35,8 +35,8 @@ impl Survey {
                 "no_majority",
                 &lacking,
                 format!("no keys are served at {who}: no majority of the {voters} voters is reachable from there"),
-                "repair the network, or start the missing members. Only if these are gone for good, run `swimring majority reset` at one \
-                 of the remaining nodes",
+                "repair the network, or start the missing members. Only if these or their state directories are gone for good, run \
+                 `swimring majority reset` at one of the remaining nodes",
             ),
         };
         Some(found)
@@ -103,6 +103,15 @@ impl Survey {
             format!("keys are not linearizable yet: {why}"),
             advice,
         ))
+    }
+
+    pub(super) fn members_without_sync(&self) -> Option<Problem> {
+        let with = |syncs| self.epochs().filter(move |(_, report)| report.is_some_and(|report| report.syncs == syncs));
+        with(true).next()?;
+        let without = Vec::from_iter(with(false).map(|(name, _)| name));
+        let text = || format!("a power cut can still lose writes: --save-sync is off at {}", names(&without));
+        (!without.is_empty())
+            .then(|| problem(Severity::Warning, "sync_off", &without, text(), "restart these members with --save-sync"))
     }
 
     pub(super) fn low_expectation(&self) -> Option<Problem> {

@@ -78,7 +78,7 @@ fn the_first_line_names_the_member_and_the_cause() {
     };
     assert_eq!(
         after(blocked),
-        "c cannot be reached for calls at c:1: a and b get no answer, and calls for 33 % of the keys fail"
+        "c cannot be reached for calls at c:1: a and b get no answer, and calls for at least 33 % of the keys fail"
     );
     let one_way = |all: &mut Survey| {
         let there = Unreachable { name: "c".into(), port: "gossip".into(), for_s: None };

@@ -50,7 +50,11 @@ impl Survey {
         for (name, saving) in self.saving() {
             let behind = duration(saving.unsaved_for_s);
             if let Some(why) = &saving.problem {
-                let text = format!("{name} has not saved its values for {behind}, and serves them from memory ({why})");
+                let syncs = self
+                    .reports()
+                    .any(|(other, report)| other == name && report.epochs.is_some_and(|epochs| epochs.syncs));
+                let meanwhile = if syncs { "has given up its keys" } else { "serves them from memory" };
+                let text = format!("{name} has not saved its values for {behind}, and {meanwhile} ({why})");
                 let advice = "free space, or repair the disk or its rights; the node tries again by itself. Until then, do not stop all nodes";
                 found.push(problem(Severity::Error, "not_saved", [name], text, advice));
             } else if saving.unsaved_for_s >= SLOW_DISK_S {

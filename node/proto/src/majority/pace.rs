@@ -25,6 +25,10 @@ const PATIENCE_PER_MEMBER: Duration = Duration::from_millis(100);
 const WAIT_PER_JOINER: Duration = Duration::from_millis(100);
 const WAIT_FOR_JOINERS_MAX: Duration = Duration::from_secs(3);
 
+/// How long a list waits once most voters have given up their keys. The others may be about to, and the next start
+/// would need the machines that happen to be last.
+const WAIT_FOR_FULL_STOP: Duration = Duration::from_millis(800);
+
 /// A node lets so long for each member pass after another one's poll, which may renew its lease too.
 const QUIET_PER_MEMBER: Duration = Duration::from_millis(8);
 
@@ -96,6 +100,13 @@ impl Majority {
         }
         let quiet = (QUIET_PER_MEMBER * members).min(ROUND_TRIP_MAX);
         (self.pace.polled_by_other_at + quiet).min(self.polled_at + quiet * members / 2).max(of_round_trip)
+    }
+
+    pub(super) fn awaits_full_stop(&self, now: Instant, view: &impl Electorate) -> bool {
+        let is_recent = self.pace.wanted_since.is_some_and(|since| now < since + WAIT_FOR_FULL_STOP);
+        is_recent
+            && self.state.lists.is_some()
+            && 2 * self.voters().filter(|voter| view.is_draining(*voter)).count() > self.count_voters()
     }
 
     pub(super) fn has_turn(&self, now: Instant, view: &impl Electorate) -> bool {

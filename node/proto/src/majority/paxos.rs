@@ -150,7 +150,9 @@ impl Majority {
             Some(Request::Prepare(ballot) | Request::Accept(ballot, _)) if highest > ballot => {
                 self.proposal = Some(Proposal::failed(now + self.rng.span(BACKOFF_MAX / 3, BACKOFF_MAX)));
             }
-            Some(Request::Prepare(ballot)) if have_voted(&|vote| vote.promised == ballot) => {
+            Some(Request::Prepare(ballot))
+                if have_voted(&|vote| vote.promised == ballot) && !self.awaits_full_stop(now, view) =>
+            {
                 let accepted = self.highest_accepted(is_whole).map(|(members, rider)| Choice {
                     members: members.into(),
                     rider: rider.cloned().unwrap_or_default(),
@@ -231,6 +233,10 @@ impl Majority {
         self.absent_since = (staying < members.len()).then(|| self.absent_since.unwrap_or(now));
         let is_brief = self.absent_since.is_some_and(|since| now < since + ABSENT_FOR_MAX);
         let keeps_absent = is_brief && wanted.len() < VOTERS_ENOUGH && 2 * staying > members.len();
-        if keeps_absent || wanted.is_empty() { members.to_vec() } else { wanted }
+        // Members that have all given up their keys are stopping together, even if some do not leave yet.
+        let is_full_stop = self.state.lists.is_some()
+            && members.iter().all(|voter| view.is_draining(voter.node))
+            && view.owners().next().is_none();
+        if keeps_absent || is_full_stop || wanted.is_empty() { members.to_vec() } else { wanted }
     }
 }

@@ -98,6 +98,21 @@ fn most_members_must_fail_for_half_a_minute_before_a_node_gives_up_its_keys() {
 }
 
 #[test]
+fn a_node_keeps_its_keys_if_the_only_other_member_cannot_dial_it() {
+    let mut reach = Reach::new(at(0));
+    reach.trust();
+    reach.complain(at(0));
+    let mut events = Vec::new();
+    while let Some(now) = reach.poll_timeout().filter(|now| *now < at(300)) {
+        if reach.handle_timeout(now, OTHERS, &mut events) > 0 {
+            let round = reach.ask(now, [node(1)]);
+            reach.handle_answer(now, node(1), round, NO, &mut events);
+        }
+        assert!(reach.may_own());
+    }
+}
+
+#[test]
 fn an_overloaded_node_that_members_cannot_dial_keeps_its_keys_for_ten_minutes() {
     let mut reach = Reach::new(at(0));
     reach.trust();

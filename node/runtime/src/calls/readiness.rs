@@ -28,12 +28,14 @@ pub enum NotReady {
     AwaitsSeeds,
     StuckRuntime,
     BlockedPort,
+    DiskFails,
+    SilentStore,
 }
 
 impl NotReady {
     /// Whether the node only owns no keys itself.
     fn forwards_calls(self) -> bool {
-        matches!(self, Self::Unreached | Self::Cordoned | Self::NoKeysYet)
+        matches!(self, Self::Unreached | Self::Cordoned | Self::NoKeysYet | Self::DiskFails)
     }
 
     /// Anonymous HTTP clients see this text, also in a header. So it is ASCII, and has no names or addresses.
@@ -65,6 +67,10 @@ impl NotReady {
             Self::BlockedPort => {
                 "most members have not answered this node on the port for calls: check the firewall (UDP)"
             }
+            Self::DiskFails => "this node has to sync its writes, and its disk fails or hangs: see its log",
+            Self::SilentStore => {
+                "another member got no answer from this node's store: check the firewall (UDP) and the load"
+            }
             Self::Cordoned => "this node is cordoned",
             Self::NoKeysYet => "this node does not take keys yet",
         }
@@ -77,6 +83,7 @@ pub(crate) struct Readiness {
     has_met_other_cluster: Arc<AtomicBool>,
     /// A lookup has failed, and none has found another node.
     are_seeds_unresolved: AtomicBool,
+    lacks_disk: AtomicBool,
     keeper: KeeperSlot,
 }
 
@@ -86,6 +93,7 @@ impl Readiness {
             name_lost: gossip.name_lost.clone(),
             has_met_other_cluster: Arc::clone(&gossip.has_met_other_cluster),
             are_seeds_unresolved: AtomicBool::new(false),
+            lacks_disk: AtomicBool::new(false),
             keeper: Arc::clone(&gossip.published.keeper),
         }
     }
@@ -101,6 +109,10 @@ impl Readiness {
 impl Calls {
     pub(crate) fn set_seeds_unresolved(&self, are_unresolved: bool) {
         self.readiness.are_seeds_unresolved.store(are_unresolved, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_lacks_disk(&self, lacks_disk: bool) {
+        self.readiness.lacks_disk.store(lacks_disk, Ordering::Relaxed);
     }
 
     pub(crate) fn has_majority(&self) -> bool {
@@ -136,6 +148,10 @@ impl Calls {
         match phase {
             Phase::Ready if own.state.is_present() && self.is_confirmed_now(&view) => None,
             Phase::Ready => Some(NotReady::NoKeysYet),
+            Phase::Joining if self.readiness.lacks_disk.load(Ordering::Relaxed) => Some(NotReady::DiskFails),
+            Phase::Joining if view.agreement().is_some_and(|agreement| agreement.has_dropped(view.me())) => {
+                Some(NotReady::SilentStore)
+            }
             Phase::Joining if seeks_seed => Some(NotReady::SeedsSilent),
             Phase::Joining => Some(NotReady::Unreached),
             Phase::Draining => Some(NotReady::Cordoned),

@@ -112,9 +112,19 @@ impl<W> Replica<W> {
     pub(crate) fn note_saved(&mut self, now: Instant, step: Step) {
         if !self.has_unsaved() {
             self.stored.durability.saved_step = step;
+            let saved = self.unsynced.partition_point(|(awaited, _)| *awaited <= step);
+            self.stored.released.extend(self.unsynced.drain(..saved).map(|(_, caller)| caller));
         }
         if let Some(epochs) = &mut self.epochs {
             epochs.on_saved(now, &mut self.stored);
+        }
+    }
+
+    /// Without epochs: lets a caller wait until this store's writes so far are on its disk, if it syncs.
+    pub(crate) fn await_disk(&mut self, caller: impl FnOnce() -> W) {
+        let step = self.stored.durability.last_step;
+        if !self.stored.durability.may_confirm(step) {
+            self.unsynced.push((step, caller()));
         }
     }
 

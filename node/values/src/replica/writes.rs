@@ -160,7 +160,10 @@ impl<W> Replica<W> {
         self.switch.wanted_copies = self.switch.wanted_copies.max(options.copies);
         match &mut self.epochs {
             Some(epochs) => epochs.copy(&mut self.stored, key_hash, change.key, edits),
-            None => self.moving.copy(now, key_hash, change, options.copies, options.awaits_copies),
+            None => {
+                self.stored.durability.next_step();
+                self.moving.copy(now, key_hash, change, options.copies, options.awaits_copies);
+            }
         }
     }
 

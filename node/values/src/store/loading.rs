@@ -81,7 +81,8 @@ impl Store {
     }
 
     /// Lets a cluster that waits for nodes with saved values go on without them. Values that only they have are
-    /// [missing](Self::gap_members) until they start with their files. Returns false if this node does not wait.
+    /// [missing](Self::gap_members) until they start with their files. Under the majority rule, they are given up for good.
+    /// Returns false if this node does not wait.
     pub fn resume(&self) -> bool {
         if let Some(now) = self.now()
             && self.follows_epochs()

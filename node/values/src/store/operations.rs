@@ -69,12 +69,12 @@ impl Copied {
             }
             return Self { copied: waiting.map(|(_, copied)| copied), majority: None };
         }
-        if replica.awaited_changes() == 0 {
-            return Self::default();
-        }
         let mut waiting = None;
-        for (_, key) in keys {
-            replica.await_copies(key.as_ref(), || waiting.get_or_insert_with(caller).0.clone());
+        replica.await_disk(|| waiting.get_or_insert_with(caller).0.clone());
+        if replica.awaited_changes() > 0 {
+            for (_, key) in keys {
+                replica.await_copies(key.as_ref(), || waiting.get_or_insert_with(caller).0.clone());
+            }
         }
         let majority = if waiting.is_some() { store.majority() } else { None };
         Self {

@@ -135,6 +135,7 @@ impl Positions {
             }
             is_equal
         });
+        bundles.shrink_to_fit();
     }
 
     /// The arcs of a group that have entries.
