@@ -315,6 +315,9 @@ impl Majority {
         if self.state.voters.is_none() && view.has_earlier_release() {
             self.extend_lease(now + LEASE);
         }
+        if self.proposal.is_none() {
+            self.pace.begin_poll();
+        }
         let request = self.next_request(now);
         let rider = self.proposal.as_ref().and_then(Proposal::rider);
         let poll = Message { rider, ..self.message(now, view, Kind::Poll(request.clone())) };
@@ -369,6 +372,10 @@ impl Majority {
             }
             if view.owns(from) && self.is_outdated_for(status.addendum.store) {
                 self.pace.stir(now);
+            }
+            // The leader may not reach that member.
+            if status.addendum.asks_to_own && self.is_unlisted(status.addendum.process_id) {
+                self.pace.note_wanted(now);
             }
             self.pace.note_poll(now, matches!(kind, Kind::Poll(Some(_))));
             let own = self.status_with_vote(view, matches!(kind, Kind::Poll(Some(Request::Prepare(_)))));
@@ -478,8 +485,7 @@ impl Majority {
         self.proposal = None;
         self.absent_since = None;
         self.obstructed_since = None;
-        self.pace.stir(now);
-        self.pace.note_wanted(now, false);
+        self.pace.note_chosen(now);
         self.begin_probation_if_dropped(now);
         self.renew_agreement();
     }

@@ -4,9 +4,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use swimring_membership::{Instant, NodeId};
+use swimring_membership::{Instant, NodeId, State};
 use swimring_proto::epochs::StoreStatus;
 use swimring_proto::majority::LEASE;
+use swimring_proto::view::View;
 
 use crate::lock::Lock;
 
@@ -23,8 +24,8 @@ pub struct MajorityState {
     lost_at: AtomicU64,
     /// How often that has happened.
     lapses: AtomicU64,
-    /// Until when members of an earlier majority may still run their shards.
-    contested_until: AtomicU64,
+    /// The members that may still run their shards under an earlier majority, and until when.
+    rivals: Lock<(Vec<NodeId>, Instant)>,
     voters: AtomicUsize,
     may_leave: AtomicBool,
     /// The voters that were no members when the node first had a majority.
@@ -93,12 +94,15 @@ impl MajorityState {
         self.absent_at_first.get().map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn note_contested(&self, now: Instant) {
-        self.contested_until.store((now + LEASE).as_nanos(), Ordering::Release);
+    pub(super) fn note_rivals(&self, now: Instant, rivals: Vec<NodeId>) {
+        *self.rivals.lock() = (rivals, now + LEASE);
     }
 
-    pub(crate) fn is_contested(&self, now: Instant) -> bool {
-        now.as_nanos() < self.contested_until.load(Ordering::Acquire)
+    /// A rival that is alive again is asked for its shards like any member.
+    pub(crate) fn is_contested(&self, now: Instant, view: &View) -> bool {
+        let (rivals, until) = &mut *self.rivals.lock();
+        rivals.retain(|rival| now < *until && view.member(*rival).is_none_or(|member| member.state != State::Alive));
+        !rivals.is_empty()
     }
 
     pub fn set_store_status(&self, status: StoreStatus) {

@@ -124,11 +124,11 @@ impl Control {
         self.majority.may_leave(now, &self.membership)
     }
 
-    /// Whether a voter may be cut off. If the cut has just moved, it still has a lease from the majority before.
+    /// The voters that may be cut off. If the cut has just moved, they still have a lease from the majority before.
     #[doc(hidden)]
-    pub fn has_voter_in_doubt(&self) -> bool {
+    pub fn voters_in_doubt(&self) -> Vec<NodeId> {
         let is_in_doubt = |member: &Member| matches!(member.state, State::Suspect | State::Down);
-        self.majority.voters().any(|voter| self.membership.member(voter).is_none_or(is_in_doubt))
+        self.majority.voters().filter(|voter| self.membership.member(*voter).is_none_or(is_in_doubt)).collect()
     }
 
     pub(super) fn on_majority_message(&mut self, now: Instant, from: Peer, message: Message) {

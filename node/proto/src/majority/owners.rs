@@ -47,6 +47,10 @@ impl Majority {
         })
     }
 
+    pub(super) fn is_unlisted(&self, process_id: u64) -> bool {
+        self.state.lists.as_ref().is_some_and(|lists| lists.owners().all(|owner| owner.process.life != process_id))
+    }
+
     pub(super) fn note_settled(&mut self, settled: EpochId) {
         if self.state.lists.as_mut().is_some_and(|lists| lists.note_settled(settled)) {
             self.is_unstored = true;

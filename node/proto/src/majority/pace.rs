@@ -46,6 +46,7 @@ pub(super) struct Pace {
     stirred_at: Instant,
     /// Since when this node has wanted another list.
     wanted_since: Option<Instant>,
+    is_still_wanted: bool,
 }
 
 impl Pace {
@@ -64,8 +65,21 @@ impl Pace {
         self.stirred_at = now;
     }
 
-    pub(super) fn note_wanted(&mut self, now: Instant, is_wanted: bool) {
-        self.wanted_since = is_wanted.then(|| self.wanted_since.unwrap_or(now));
+    pub(super) fn note_wanted(&mut self, now: Instant) {
+        self.wanted_since.get_or_insert(now);
+        self.is_still_wanted = true;
+    }
+
+    /// A wish ends only if no answer to a whole poll has renewed it.
+    pub(super) fn begin_poll(&mut self) {
+        if !std::mem::take(&mut self.is_still_wanted) {
+            self.wanted_since = None;
+        }
+    }
+
+    pub(super) fn note_chosen(&mut self, now: Instant) {
+        self.stir(now);
+        self.wanted_since = None;
     }
 }
 
@@ -133,7 +147,7 @@ impl Majority {
         if self.is_hurried() || self.leads(view) && is_watched() {
             return Some(self.polled_at + pause);
         }
-        let is_listed = lists.owners().any(|owner| owner.process.life == self.process_id);
+        let is_listed = !self.is_unlisted(self.process_id);
         let waits_since = wanted_since.or((is_listed != view.owns(self.me)).then_some(stirred_at))?;
         Some(self.turn_at(waits_since, view).max(self.polled_at + pause.max(RETRY_AFTER)))
     }

@@ -169,10 +169,17 @@ impl Majority {
     }
 
     fn propose_if_wanted(&mut self, now: Instant, view: &impl Electorate, highest: Ballot) {
-        let may_propose = if self.state.voters.is_some() { self.has_lease(now) } else { self.may_found(view) };
+        let may_propose = match &self.state.voters {
+            // A node that has its lease from another one may reach no quorum itself, and would only outbid those that do.
+            Some(voters) => self.has_lease(now) && self.is_quorum(&voters.members, |_| true),
+            None => self.may_found(view),
+        };
         let is_wanted = may_propose && (self.highest_accepted(|_| true).is_some() || self.wanted(now, view).is_some());
-        self.pace.note_wanted(now, is_wanted);
-        if is_wanted && self.has_turn(now, view) {
+        if !is_wanted {
+            return;
+        }
+        self.pace.note_wanted(now);
+        if self.has_turn(now, view) {
             let ballot = Ballot { round: highest.round.saturating_add(1), proposal: self.rng.next_u64() };
             self.proposal =
                 Some(Proposal { request: Some(Request::Prepare(ballot)), rider: None, ends: now + PROPOSAL_TAKES_MAX });

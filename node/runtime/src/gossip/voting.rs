@@ -34,9 +34,7 @@ impl Driver {
             Some(Change::Gained) => {
                 log_event!(self.log, INFO, event = "majority", voters, "this node has a majority");
                 state.note_absent(majority.absent_voters(self.control.membership()));
-                if self.control.has_voter_in_doubt() {
-                    state.note_contested(now);
-                }
+                state.note_rivals(now, self.control.voters_in_doubt());
             }
             Some(Change::Lost) => {
                 log_event!(

@@ -108,7 +108,7 @@ impl Driver {
         let host = &self.context.host;
         let term = host.calls().lease_term();
         let view = host.view();
-        let is_contested = host.calls().majority.as_ref().is_some_and(|majority| majority.is_contested(now));
+        let is_contested = host.calls().majority.as_ref().is_some_and(|majority| majority.is_contested(now, &view));
         let liveness =
             Liveness { term: term.filter(|_| view.is_confirmed() && !is_contested), removals: host.removals() };
         self.context.liveness = liveness;

@@ -222,9 +222,14 @@ impl Store {
             let ask = |record: &swimring_membership::Record| {
                 let name = record.profile().name.to_string();
                 let asked = ask(node, record.id(), question.clone());
-                async move { (name, asked.await) }
+                let clock = &clock;
+                async move { (name, asked.await, clock.now()) }
             };
             let answers = join_all(others.map(ask).collect::<Vec<_>>()).await;
+            let aged = |(name, status, arrived): (_, Option<StartStatus>, _)| {
+                (name, status.map(|status| status.after(clock.now().since(arrived))))
+            };
+            let answers: Vec<_> = answers.into_iter().map(aged).collect();
             let is_forced = saving.state().is_forced;
             // Under epochs, each arc waits for its own holders. Only a majority knows whether epochs are still on.
             let follows_epochs = self.follows_epochs();

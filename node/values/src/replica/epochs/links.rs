@@ -23,8 +23,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_m
 /// An owner that has not answered for so long is silent. Calls have a deadline of 5 s by default.
 const SILENT_AFTER: Duration = Duration::from_millis(3_500);
 
-/// From then on, the store tests whether others answer. If none does, the fault is its own.
+/// From then on, the store tests some others. Unless they all answer promptly, the fault may be its own.
 const DOUBTED_AFTER: Duration = Duration::from_secs(2);
+const TESTED_MAX: usize = 3;
 const WATCH_EVERY: Duration = Duration::from_millis(250);
 
 /// Tells the ids of these requests from those that a store has made without epochs.
@@ -60,8 +61,8 @@ pub(super) struct Links {
     last_request: u64,
     /// When to look for a silent owner next.
     watch_at: Option<Instant>,
-    /// Since when other stores have answered during the present silence.
-    others_answer_since: Option<Instant>,
+    /// When this store has last been late itself, or has found a second one slow.
+    troubled_at: Instant,
     pub(super) silent: Option<NodeId>,
 }
 
@@ -75,7 +76,7 @@ impl Links {
             in_flight: BTreeMap::new(),
             last_request,
             watch_at: None,
-            others_answer_since: None,
+            troubled_at: Instant::ORIGIN,
             silent: None,
         };
         for owner in owners {
@@ -148,9 +149,8 @@ impl Links {
 
     /// Finds out whether one of the first links, those to the `owners`, is silent.
     pub(super) fn watch(&mut self, now: Instant, owners: usize) {
-        if self.watch_at.take_if(|at| *at <= now).is_none() {
-            return;
-        }
+        let Some(due) = self.watch_at.take_if(|at| *at <= now) else { return };
+        let is_late = now.since(due) > WATCH_EVERY;
         self.silent = None;
         let present = self.all.iter().take(owners).filter(|link| link.is_present);
         let Some((since, node)) = present.filter_map(|link| Some((link.unanswered_since?, link.process.node))).min()
@@ -159,22 +159,21 @@ impl Links {
         };
         let doubted_at = since + DOUBTED_AFTER;
         self.watch_at = Some(doubted_at.max(now + WATCH_EVERY));
-        // The other answer has to be recent, and yet the silent one must have had time since.
-        let answers = self
-            .all
-            .iter()
-            .filter_map(|link| link.answered_for)
-            .max()
-            .filter(|sent| *sent >= doubted_at && now < *sent + DOUBTED_AFTER);
-        self.others_answer_since =
-            answers.and(self.others_answer_since.filter(|first| *first >= doubted_at).or(answers));
-        if self.others_answer_since.is_some_and(|first| now >= first + (SILENT_AFTER - DOUBTED_AFTER)) {
+        if now < doubted_at {
+            return;
+        }
+        let others = self.all.iter().enumerate().filter(|(_, link)| link.is_present && link.process.node != node);
+        let tested: Vec<usize> = others.map(|(place, _)| place).take(TESTED_MAX).collect();
+        let is_slow =
+            |place: &usize| self.all[*place].unanswered_since.is_some_and(|since| now.since(since) > WATCH_EVERY);
+        if tested.is_empty() || tested.iter().any(is_slow) || is_late {
+            self.troubled_at = now;
+        }
+        if now >= doubted_at.max(self.troubled_at) + (SILENT_AFTER - DOUBTED_AFTER) {
             self.silent = Some(node);
         }
-        if now >= doubted_at
-            && let Some(other) = self.all.iter().position(|link| link.is_present && link.unanswered_since.is_none())
-        {
-            self.ask_for_receipt(other);
+        for place in tested {
+            self.ask_for_receipt(place);
         }
     }
 }

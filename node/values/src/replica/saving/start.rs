@@ -86,6 +86,12 @@ impl StartStatus {
         Some(status)
     }
 
+    /// Advances its time, because it has waited for the answers of slower members. Saved values would expire that much later.
+    pub(crate) fn after(self, waited: Duration) -> Self {
+        let time = if self.time == 0 { 0 } else { self.time.saturating_add(waited.as_nanos() as u64) };
+        Self { time, ..self }
+    }
+
     fn serves(&self) -> bool {
         self.history.since > 0
     }
