@@ -13,7 +13,9 @@ use swimring_proto::epochs::Epoch;
 
 use self::claims::Claims;
 use self::links::Links;
-pub(crate) use self::message::{Receipt, is_segment};
+pub(crate) use self::message::Receipt;
+#[cfg(feature = "store")]
+pub(crate) use self::message::is_segment;
 use self::progress::PossibleLosses;
 use self::waiters::Waiters;
 use super::stored::Stored;
