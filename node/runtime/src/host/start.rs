@@ -299,7 +299,7 @@ impl Prepared {
         self.hasher
     }
 
-    /// Makes the node take no keys until [`Host::release_keys`].
+    /// Makes the node take no keys until [`Host::withhold_keys`] allows it.
     pub fn withhold_keys(&mut self, has_saved_values: bool) {
         self.has_saved_values = has_saved_values;
         self.withholds_keys = true;
