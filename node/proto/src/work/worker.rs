@@ -14,6 +14,10 @@ use crate::view::View;
 
 /// How long a node lists the work before it takes shards. Meanwhile, nodes that begin at the same time hear of each other.
 const LISTED_FOR: Duration = Duration::from_secs(2);
+/// Under the majority rule, the node must have reached a majority at least this long after it listed the work. A lease outlasts
+/// `LISTED_FOR`, so a node that has just been cut off would otherwise take shards without anyone knowing of its offer.
+const SPREADS_WITHIN: Duration = Duration::from_millis(300);
+const MAJORITY_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// For how long after it has learnt of its removal a node may still meet members from the other side of a partition.
 const REUNITED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -49,6 +53,7 @@ enum Stage {
     Unlisted,
     Listed {
         since: Instant,
+        until: Instant,
     },
     Taking,
     /// The offer stays listed until the tasks have ended.
@@ -67,6 +72,8 @@ pub struct Worker {
     /// The version of the view that the plan was last compared with.
     view_version: Option<u64>,
     liveness: Liveness,
+    /// When the node last reached a majority. `None` without the rule.
+    majority_at: Option<Instant>,
     reuniting_until: Instant,
     fences: Fences,
     tasks: BTreeMap<u32, Task>,
@@ -105,6 +112,7 @@ impl Worker {
             plan: Plan::default(),
             view_version: None,
             liveness: Liveness::default(),
+            majority_at: None,
             reuniting_until: Instant::ORIGIN,
             fences: Fences::default(),
             tasks: BTreeMap::new(),
@@ -130,6 +138,11 @@ impl Worker {
     /// Whether the offer has ended.
     pub fn is_withdrawn(&self) -> bool {
         self.stage == Stage::Withdrawing && self.tasks.is_empty()
+    }
+
+    /// Notes when a node under the majority rule last reached a majority.
+    pub fn note_majority(&mut self, at: Instant) {
+        self.majority_at = Some(at);
     }
 
     /// Follows the node's view, and carries out what is due. Call it before every other input. `liveness` has to be read before
@@ -171,8 +184,12 @@ impl Worker {
     fn advance_stage(&mut self, now: Instant, view: &View) {
         let is_ready = || view.member(view.me().node).is_some_and(|own| own.record.phase() == Phase::Ready);
         match self.stage {
-            Stage::Unlisted if is_ready() => self.stage = Stage::Listed { since: now },
-            Stage::Listed { since } if now >= since + LISTED_FOR => self.stage = Stage::Taking,
+            Stage::Unlisted if is_ready() => self.stage = Stage::Listed { since: now, until: now + LISTED_FOR },
+            Stage::Listed { since, until } if now >= until => {
+                let is_known = self.majority_at.is_none_or(|at| at >= since + SPREADS_WITHIN);
+                self.stage =
+                    if is_known { Stage::Taking } else { Stage::Listed { since, until: now + MAJORITY_CHECK_EVERY } };
+            }
             _ => {}
         }
     }
@@ -324,7 +341,7 @@ impl Worker {
     /// When [`follow`](Self::follow) has to be called, even if nothing changes.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let of_stage = match self.stage {
-            Stage::Listed { since } => Some(since + LISTED_FOR),
+            Stage::Listed { until, .. } => Some(until),
             _ => None,
         };
         let of_claim = self.claim.as_ref().and_then(Claim::poll_timeout);

@@ -113,6 +113,9 @@ impl Driver {
             Liveness { term: term.filter(|_| view.is_confirmed() && !is_contested), removals: host.removals() };
         self.context.liveness = liveness;
         for offered in self.offered.values_mut() {
+            if let Some(majority) = &host.calls().majority {
+                offered.worker.note_majority(majority.confirmed_at());
+            }
             offered.worker.follow(now, &view, liveness);
         }
         view
