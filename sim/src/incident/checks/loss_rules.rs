@@ -19,7 +19,7 @@ const TOMBSTONE_LASTS: Duration = Duration::from_secs(120);
 pub(super) struct Case<'a> {
     run: &'a Circumstances<'a>,
     miss: Miss,
-    key: usize,
+    pub(super) key: usize,
     pub(super) kind: Kind,
     pub(super) write: &'a Operation,
     pub(super) reader: &'a Operation,
@@ -66,11 +66,18 @@ impl<'a> Case<'a> {
     fn rule_of_merges(&self) -> Option<Rule> {
         if self.kind == Kind::Counter {
             None
-        } else if self.write.is_in_gap && self.write.verb == Verb::Update {
+        } else if self.is_written_in_gap() && self.write.verb == Verb::Update {
             Some(Rule::GapWrite)
         } else {
             self.has_later_rival().then_some(Rule::LaterWrite)
         }
+    }
+
+    /// A caller that has crashed has not recorded that, but the first operation that has found its write has.
+    fn is_written_in_gap(&self) -> bool {
+        let has_found = |other: &&Operation| other.found_writes().is_some_and(|found| found.contains(&self.miss.write));
+        let witness = || self.run.operations_of(self.key).map(|(_, other)| other).find(has_found);
+        self.write.is_in_gap || !self.write.is_done() && witness().is_some_and(|witness| witness.is_in_gap)
     }
 
     /// Whether a later write in the same partition has not known of this one.

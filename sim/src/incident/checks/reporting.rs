@@ -65,6 +65,12 @@ impl Aftermath<'_> {
         &self.run.history.operations[number]
     }
 
+    /// Whether the write was acknowledged, and is missed in this period.
+    fn shows_now(&self, judged: &Judged) -> bool {
+        self.operation(judged.miss.write).is_done()
+            && self.period.contains(&self.operation(judged.miss.reader).time.end)
+    }
+
     /// The status that was asked when the cluster had settled.
     fn status(&self) -> Option<&Status> {
         let is_after = |status: &&Status| self.episode.end < status.time.start && status.time.end <= self.period.end;
@@ -73,7 +79,7 @@ impl Aftermath<'_> {
 
     fn check_lost_values(&self, judged: &[Judged], findings: &mut Findings) {
         let is_loss = |judged: &&Judged| {
-            let is_now = self.operation(judged.miss.write).lost_at.is_some_and(|at| self.period.contains(&at));
+            let is_now = self.shows_now(judged);
             let is_told = match judged.rule {
                 Some(Rule::HoldersLost | Rule::Gap | Rule::MostCrashed) => true,
                 Some(Rule::LastSecond) => self.run.settings.has_majority_rule,
@@ -121,7 +127,7 @@ impl Aftermath<'_> {
             });
         }
         let has_lost_merge = |judged: &&Judged| {
-            let is_now = self.operation(judged.miss.write).lost_at.is_some_and(|at| self.period.contains(&at));
+            let is_now = self.shows_now(judged);
             judged.miss.is_loss && is_now && matches!(judged.rule, Some(Rule::LaterWrite | Rule::GapWrite))
         };
         let writes = Vec::from_iter(judged.iter().filter(has_lost_merge).map(|judged| judged.miss.write));

@@ -35,6 +35,7 @@ pub(super) fn check(run: &Circumstances<'_>, misses: &[Miss], findings: &mut Fin
         // A stale read counts once, with a write that no rule lets it miss if there is one.
         all.extend(others.into_iter().min_by_key(|judged| judged.rule));
     }
+    attribute_lost_counts(run, &mut all);
     for judged in &all {
         classify(run, judged, findings);
     }
@@ -47,6 +48,25 @@ pub(super) fn check(run: &Circumstances<'_>, misses: &[Miss], findings: &mut Fin
         }
     }
     all
+}
+
+/// A counter shows how many of its updates are lost, but not which. Each loss needs an update of its own that a rule allows to be lost.
+fn attribute_lost_counts(run: &Circumstances<'_>, all: &mut [Judged]) {
+    let is_lost_count = |judged: &Judged| judged.miss.is_loss && Case::new(run, judged.miss).kind == Kind::Counter;
+    let (allowed, open): (Vec<_>, Vec<_>) =
+        all.iter_mut().filter(|judged| is_lost_count(judged)).partition(|judged| judged.rule.is_some());
+    let mut taken = BTreeSet::from_iter(allowed.iter().map(|judged| judged.miss.write));
+    for judged in open {
+        let case = Case::new(run, judged.miss);
+        let mut earlier = run.operations_of(case.key).filter(|(number, update)| {
+            is_acknowledged_write(update) && update.time.end < case.reader.time.start && !taken.contains(number)
+        });
+        let found = earlier.find_map(|(write, _)| Some((write, Case::new(run, Miss { write, ..judged.miss }).rule()?)));
+        if let Some((write, rule)) = found {
+            taken.insert(write);
+            *judged = Judged { miss: Miss { write, ..judged.miss }, rule: Some(rule) };
+        }
+    }
 }
 
 fn classify(run: &Circumstances<'_>, &Judged { miss, rule }: &Judged, findings: &mut Findings) {
