@@ -83,6 +83,9 @@ impl Outages {
 
     pub(super) fn observe(&mut self, now: Instant, observation: &Observation<'_>) {
         let Observation { before, view, time, longest_wait, .. } = *observation;
+        if view.retaken {
+            self.trouble.note_absence();
+        }
         self.note_losses(now, observation);
         let is_new_ring = before.is_none_or(|before| before.ring.digest() != view.ring.digest());
         // A node without keys may see a ring of dead members only, under which nothing is ever written.
@@ -112,7 +115,7 @@ impl Outages {
             let is_replaced = view.others.contains_key(node);
             let is_down = view.down.iter().any(|process| process.node == *node);
             if is_replaced || is_down || leaves_in_vain {
-                let heard_at = contact.heard_at.max(self.trouble.began(time));
+                let heard_at = self.trouble.end_of_member(time, contact.heard_at);
                 let lost = Lost { name: contact.name.to_string(), life: contact.process.life, heard_at };
                 self.gaps.note_lost(now, *node, &lost);
                 self.trouble.note_loss(time);

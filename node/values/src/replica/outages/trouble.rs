@@ -12,6 +12,8 @@ const COPIED_WITHIN: Duration = Duration::from_millis(10);
 #[derive(Debug, Default)]
 pub(crate) struct Trouble {
     has_suspects: bool,
+    /// Whether this node was paused or cut off itself, and so may hear of a crash long after it.
+    was_away: bool,
     /// The HLC time at which they began.
     since: Option<u64>,
     /// When the store had last heard any peer by the first suspicion. For a lone node, that is the time of the cut.
@@ -34,11 +36,20 @@ impl Trouble {
     }
 
     /// About when a member that is lost at this HLC time has crashed or was cut off.
-    pub(super) fn began(&self, time: u64) -> u64 {
+    fn began(&self, time: u64) -> u64 {
         match self.since {
             Some(since) if self.has_suspects => since,
             _ => time.saturating_sub(SUSPECTED_AFTER.as_nanos() as u64),
         }
+    }
+
+    pub(super) fn note_absence(&mut self) {
+        self.was_away = true;
+    }
+
+    /// Until when a member that is lost at this HLC time has run, as far as this node can tell.
+    pub(super) fn end_of_member(&self, time: u64, heard_at: u64) -> u64 {
+        if self.was_away { heard_at } else { heard_at.max(self.began(time)) }
     }
 
     /// About when this node was cut off, if it has noticed anything.
@@ -61,6 +72,7 @@ impl Trouble {
     /// Forgets trouble that is over. The store calls this late: a node that was cut off may learn of its removal only after it has
     /// reached the others again.
     pub(super) fn end(&mut self) {
+        self.was_away = false;
         if !self.has_suspects {
             self.since = None;
         }
