@@ -10,6 +10,9 @@ use crate::{Instant, Member, NodeId};
 /// How long joiners wait for silent seeds. A network policy or a route can take some seconds to admit a new machine.
 const SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
 
+/// Most silent seeds that a joiner remembers.
+const ONCE_SILENT_MAX: usize = 1_024;
+
 /// What silent seeds mean for a node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
@@ -31,6 +34,8 @@ pub(super) struct Founder {
     /// The node that has answered at each seed's address, which may not be the one that it advertises.
     at_seeds: BTreeMap<SocketAddr, NodeId>,
     founded_without: BTreeSet<SocketAddr>,
+    /// The seeds that were silent while this node joined. Discovery drops a member of their cluster while it restarts.
+    once_silent: BTreeSet<SocketAddr>,
 }
 
 impl Membership {
@@ -64,7 +69,24 @@ impl Membership {
     /// How many seeds are not present members. Addresses of the other IP version do not count: a name often has both.
     pub fn count_absent_seeds(&self) -> usize {
         let is_ipv4 = self.record().profile().gossip.is_ipv4();
-        self.seeds_without(|member| member.state.is_present()).iter().filter(|seed| seed.is_ipv4() == is_ipv4).count()
+        let absent = self.with_vanished(self.seeds_without(|member| member.state.is_present()));
+        absent.iter().filter(|seed| seed.is_ipv4() == is_ipv4).count()
+    }
+
+    /// Called before the seeds change.
+    pub(super) fn note_silent_seeds(&mut self) {
+        if !self.joiner.joined && self.joiner.founder.once_silent.len() < ONCE_SILENT_MAX {
+            self.joiner.founder.once_silent = self.with_vanished(self.seeds_without(|_| true));
+        }
+    }
+
+    /// Adds the silent seeds that discovery no longer lists, while one that was silent beside them still is.
+    fn with_vanished(&self, mut silent: BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
+        let once_silent = &self.joiner.founder.once_silent;
+        if !silent.is_disjoint(once_silent) {
+            silent.extend(once_silent.iter().filter(|seed| !self.joiner.seeds.contains(seed)));
+        }
+        silent
     }
 
     /// The seeds at which there is no member that `counts`.
@@ -85,7 +107,8 @@ impl Membership {
             return BTreeSet::new();
         }
         let silent = self.seeds_without(|_| true);
-        let is_most_of_cluster = 2 * self.roster.present_count() > *expected && 2 * silent.len() < *expected;
+        let of_other_cluster = self.with_vanished(silent.clone()).len();
+        let is_most_of_cluster = 2 * self.roster.present_count() > *expected && 2 * of_other_cluster < *expected;
         if is_most_of_cluster { BTreeSet::new() } else { silent }
     }
 

@@ -126,6 +126,7 @@ impl Joiner {
 
 impl Membership {
     pub(super) fn on_seeds(&mut self, now: Instant, seeds: &[SocketAddr]) {
+        self.note_silent_seeds();
         let before = core::mem::replace(&mut self.joiner.seeds, seeds.to_vec());
         self.joiner.rng.shuffle(&mut self.joiner.seeds);
         if self.joiner.joined {
