@@ -73,7 +73,11 @@ fn check_single(run: &Circumstances<'_>, runs: &[&Run], findings: &mut Findings)
     findings.pass(Property::RunsOnce);
     for again in &runs[1..] {
         let between = runs[0].time.start..again.time.start;
-        let is_interrupted = !run.lost_in(&between).is_empty() || run.splits_in(&between).next().is_some();
+        // A crash ends the majority some seconds later, and the node can then no longer store the end of its run.
+        let has_lost_majority = run.settings.has_majority_rule
+            && run.around(&between).iter().any(|now| now.nodes.iter().all(|node| !node.is_ready));
+        let is_interrupted =
+            has_lost_majority || !run.lost_in(&between).is_empty() || run.splits_in(&between).next().is_some();
         let rule = rule_of_sides(run, &between).or(is_interrupted.then_some(Rule::Interrupted));
         findings.classify(Property::RunsOnce, between.end, rule, || describe(run, runs[0], again));
     }
