@@ -32,6 +32,8 @@ impl Formats {
 
     /// Epochs: the node's votes under the majority rule also choose the owners of values.
     pub const EPOCHS: Self = Self(256);
+    /// High fences: the node believes any fence up to [`FENCE_MAX`](crate::FENCE_MAX) at once, so they can follow the time of day.
+    pub const HIGH_FENCES: Self = Self(512);
     /// All formats that this release understands.
     pub const OWN: Self = Self(
         Self::RELAYED_PACKETS.0
@@ -42,7 +44,8 @@ impl Formats {
             | Self::EFFECTS.0
             | Self::EXCHANGES.0
             | Self::EJECTION.0
-            | Self::EPOCHS.0,
+            | Self::EPOCHS.0
+            | Self::HIGH_FENCES.0,
     );
 
     /// Whether all formats in `others` are among these.

@@ -57,7 +57,9 @@ pub use formats::Formats;
 pub use id::{Incarnation, Instance, InvalidName, NAME_BYTES_MAX, Name, NodeId, Peer};
 pub use impairment::{Fault, Impairment};
 pub use members::Members;
-pub use membership::{Delivery, Destination, Founding, Loss, Membership, Observers, Start, Transmit, observers};
+pub use membership::{
+    Delivery, Destination, FENCE_MAX, Founding, Loss, Membership, Observers, Start, Transmit, observers,
+};
 pub use offers::{OfferId, Offers, SERVICES_MAX, SHARDS_MAX, WORK_MAX, WorkOffer};
 pub use record::{
     InvalidProfile, Phase, Profile, RECORD_BYTES_MAX, Reader, Record, TAG_KEY_BYTES_MAX, TAG_VALUE_BYTES_MAX, TAGS_MAX,

@@ -31,6 +31,7 @@ use core::net::SocketAddr;
 
 use self::contacts::Contacts;
 use self::detours::Detours;
+pub use self::fence::FENCE_MAX;
 use self::fence::Fences;
 pub use self::founding::Founding;
 use self::health::LastHeard;

@@ -64,6 +64,7 @@ pub struct Builder {
     pub(crate) admin: crate::server::admin::embedded::AdminSettings,
     /// `start` reports the first error.
     work: Vec<Result<RegisteredWork, InvalidWork>>,
+    pub(crate) keys: Vec<crate::live::RegisteredKeys>,
     /// The last service name that was invalid or taken. `start` reports it.
     invalid_service: Option<String>,
 }
@@ -282,7 +283,7 @@ impl Builder {
         self.add(name, Entry::new(service).everywhere())
     }
 
-    fn add(mut self, name: &str, entry: Entry) -> Self {
+    pub(crate) fn add(mut self, name: &str, entry: Entry) -> Self {
         let replaced = self.host.services.insert(name.into(), entry);
         self.check_service_name(name, replaced.is_some())
     }
@@ -328,6 +329,13 @@ impl Builder {
     /// if they are more than half of this number, and the silent seeds are fewer than half of it.
     pub fn expected_members(mut self, members: usize) -> Self {
         self.host.expected = members;
+        self
+    }
+
+    /// Makes all fences higher than `floor`, such as the highest one in the application's database. At most 2^48. A new cluster begins by
+    /// the time of day, so it needs this only if an earlier one had a clock in the future, or if fences came from another system.
+    pub fn fence_above(mut self, floor: u64) -> Self {
+        self.host.fence_above = self.host.fence_above.max(floor);
         self
     }
 
@@ -381,6 +389,9 @@ impl Builder {
         }
         #[cfg(feature = "admin")]
         self.admin.open(&node).await?;
+        for start in self.keys {
+            start(node.clone());
+        }
         for RegisteredWork { settings, runner_at } in work {
             node.host.work().offer(settings, runner_at(node.clone()), CancellationToken::new()).await?;
         }
@@ -440,7 +451,7 @@ impl Builder {
         self.add_work(RegisteredWork::of_job(name, period, job))
     }
 
-    fn add_work(mut self, work: Result<RegisteredWork, InvalidWork>) -> Self {
+    pub(crate) fn add_work(mut self, work: Result<RegisteredWork, InvalidWork>) -> Self {
         let earlier: Vec<_> = self.work.iter().flatten().map(|earlier| &earlier.settings).collect();
         let checked = work.and_then(|work| work.settings.check(earlier.into_iter()).map(|()| work));
         self.work.push(checked);
@@ -651,6 +662,7 @@ impl From<HostSettings> for Builder {
             #[cfg(feature = "admin")]
             admin: Default::default(),
             work: Vec::new(),
+            keys: Vec::new(),
             invalid_service: None,
         }
     }

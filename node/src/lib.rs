@@ -66,6 +66,8 @@ mod environment;
 #[cfg(feature = "front")]
 pub mod front;
 #[cfg(feature = "library")]
+mod live;
+#[cfg(feature = "library")]
 mod modules;
 #[cfg(feature = "library")]
 mod node;
@@ -88,13 +90,14 @@ mod work;
 pub use {
     self::builder::Builder,
     self::environment::InvalidEnvironment,
+    self::live::{Activation, Live, LiveClient, LiveError, Reply, Subscription},
     self::modules::{arcs, certs, streaming, system, typed},
     self::node::Swimring,
     self::work::{Shard, Shards, TaskResult, Tick},
     swimring_proto::shutdown::Unfinished,
     swimring_runtime::bodies::LongStream,
     swimring_runtime::calls::CallResponse,
-    swimring_runtime::host::{CallRequest, Gathered, NameLost, NeverReady, StartError, StreamRequest},
+    swimring_runtime::host::{CallRequest, FenceTooHigh, Gathered, NameLost, NeverReady, StartError, StreamRequest},
     swimring_runtime::losses::LostMember,
     swimring_runtime::publisher::RingChange,
     swimring_runtime::service::{Handler, Request, ServiceError, handler},
@@ -147,6 +150,7 @@ pub mod rdb {
 #[doc = include_str!("../../docs/effects.md")]
 #[doc = include_str!("../../docs/work.md")]
 #[doc = include_str!("../../docs/router.md")]
+#[doc = include_str!("../../docs/live.md")]
 struct Pages;
 
 /// Compiles and runs the example in the page about tests.

@@ -391,6 +391,15 @@ impl Swimring {
         self.host.derive_key(purpose)
     }
 
+    /// Gives all calls and tasks that begin here from now on higher fences than `floor`. Other members follow by gossip. A task that the
+    /// database has refused calls this with the database's fence, and ends.
+    ///
+    /// # Errors
+    /// If `floor` is above 2^48.
+    pub async fn raise_fences_above(&self, floor: u64) -> Result<(), crate::FenceTooHigh> {
+        self.host.raise_fences_above(floor).await
+    }
+
     /// How many calls from other nodes this node has admitted and refused.
     pub fn admission_stats(&self) -> swimring_forwarder::AdmissionStats {
         self.host.admission_stats()

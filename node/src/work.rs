@@ -49,8 +49,8 @@ impl Shards {
 /// One shard, for as long as this node runs it.
 #[derive(Clone)]
 pub struct Shard {
-    assignment: Assignment,
-    node: Swimring,
+    pub(crate) assignment: Assignment,
+    pub(crate) node: Swimring,
 }
 
 impl Shard {
@@ -64,7 +64,7 @@ impl Shard {
         self.assignment.shards
     }
 
-    /// A fencing token that is higher than those of the shard's earlier owners. It stays the same while this node keeps the shard.
+    /// A fencing token that is higher than those of the shard's earlier owners. No other task of the shard has the same one.
     /// Compare it only with other fences of the same shard, not with those of calls.
     pub fn fence(&self) -> u64 {
         self.assignment.fence

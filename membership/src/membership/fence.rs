@@ -5,13 +5,13 @@
 //! earlier owners, even above one whose fence it did not know when it gained the key.
 
 use super::Membership;
-use crate::NodeId;
+use crate::{Formats, NodeId};
 
-/// How far one message can raise the highest known fence. A false fence must leave room for higher ones.
+/// How far one message can raise the highest known fence beyond `FENCE_MAX`. A false fence must leave room for higher ones.
 const LEAP_MAX: u64 = 1 << 24;
 
-/// The highest fence that a joining node accepts from its seed.
-const FIRST_MAX: u64 = 1 << 48;
+/// The highest fence that a node believes at once. Those of 0.1.3 and earlier do so only while they join.
+pub const FENCE_MAX: u64 = 1 << 48;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fences {
@@ -21,6 +21,10 @@ pub(super) struct Fences {
     version: Option<u64>,
     /// The highest known fence, this node's own included.
     heard: u64,
+    /// The fence of the time of day at which this process started, until the node has taken it.
+    of_start: Option<u64>,
+    /// Whether an earlier process of this node has known other members.
+    had_company: bool,
 }
 
 impl Membership {
@@ -29,12 +33,26 @@ impl Membership {
         self.fences.heard = self.fences.heard.max(fence);
     }
 
+    /// Makes a new cluster begin above all earlier ones, with a fence that stands for the time of day.
+    #[doc(hidden)]
+    pub fn begin_fences_at(&mut self, fence: u64, had_company: bool) {
+        self.fences.of_start = Some(fence);
+        self.fences.had_company = had_company;
+    }
+
+    /// Whether all members would follow a large step. A node that is alone may yet meet those of its last process.
+    fn may_leap(&self) -> bool {
+        self.is_joined()
+            && (self.roster.present_count() > 1 || !self.fences.had_company)
+            && self.roster.iter().all(|(_, member)| member.record.formats().contains(Formats::HIGH_FENCES))
+    }
+
     /// Raises the highest known fence to one that `from` reports. Reports of non-members are ignored.
     pub(super) fn note_fence(&mut self, from: NodeId, fence: u64) {
         if fence <= self.fences.heard || self.roster.present(from).is_none() {
             return;
         }
-        let highest = self.fences.heard.saturating_add(LEAP_MAX);
+        let highest = self.fences.heard.saturating_add(LEAP_MAX).max(FENCE_MAX);
         if fence > highest {
             self.stats.implausible += 1;
         }
@@ -46,7 +64,7 @@ impl Membership {
         if self.is_joined() {
             self.note_fence(from, fence);
         } else {
-            self.fences.heard = self.fences.heard.max(fence.min(FIRST_MAX));
+            self.fences.heard = self.fences.heard.max(fence.min(FENCE_MAX));
         }
     }
 
@@ -63,6 +81,12 @@ impl Membership {
     /// the last call.
     pub fn hold(&mut self, takes_new_fence: bool) -> u64 {
         if takes_new_fence {
+            if let Some(fence) = self.fences.of_start
+                && self.may_leap()
+            {
+                self.fences.of_start = None;
+                self.remember_fence(fence);
+            }
             self.fences.heard = self.fences.heard.saturating_add(1);
             self.fences.own = self.fences.heard;
         }
@@ -100,12 +124,12 @@ mod tests {
         let mut node = node("a");
         let member = node.id();
         node.note_fence(member, u64::MAX);
-        assert_eq!(node.fence_heard(), LEAP_MAX);
-        assert_eq!(node.stats.implausible, 1);
-        node.note_fence(member, LEAP_MAX + 7);
-        assert_eq!(node.fence_heard(), LEAP_MAX + 7);
+        assert_eq!(node.fence_heard(), FENCE_MAX);
+        node.note_fence(member, u64::MAX);
+        assert_eq!(node.fence_heard(), FENCE_MAX + LEAP_MAX);
+        assert_eq!(node.stats.implausible, 2);
         node.note_fence(member, 3);
-        assert_eq!(node.hold(true), LEAP_MAX + 8, "a new fence is above all known ones");
+        assert_eq!(node.hold(true), FENCE_MAX + LEAP_MAX + 1, "a new fence is above all known ones");
     }
 
     #[test]

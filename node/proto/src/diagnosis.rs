@@ -16,6 +16,7 @@ mod deaths;
 mod effects;
 mod impairments;
 mod limits;
+mod live;
 mod load;
 mod losses;
 mod machines;
@@ -102,6 +103,7 @@ impl Survey {
         found.extend(self.short_memory());
         found.extend(self.stuck_work());
         found.extend(self.failing_work());
+        found.extend(self.troubled_tasks());
         found.extend(self.troubled_effects());
         found.extend(self.uneven_load());
         found.extend(self.mixed_releases());

@@ -39,5 +39,7 @@ pub fn check_decoders(input: &[u8]) {
     assert_round_trip::<crate::ejection::Message>(input, buffer);
     assert_round_trip::<work::Question>(input, buffer);
     assert_round_trip::<work::Answer>(input, buffer);
+    assert_round_trip::<work::keys::Question>(input, buffer);
+    assert_round_trip::<Option<work::keys::Answer>>(input, buffer);
     assert_round_trip::<ProxiedCounts>(input, buffer);
 }

@@ -53,6 +53,9 @@ pub struct MemberReport {
     /// The owned work that it offers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub work: Vec<WorkReport>,
+    /// Its tasks for keys.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub live: Vec<LiveReport>,
     /// The effects of the values that it owns.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<EffectReport>,
@@ -145,6 +148,26 @@ pub struct HotKey {
     pub hash: String,
     /// An estimate of its recent calls.
     pub calls: u64,
+}
+
+/// A member's tasks for the keys of one name.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LiveReport {
+    pub name: String,
+    pub running: usize,
+    /// Keys that wait for their last owner, or for a turn to load.
+    pub waiting: usize,
+    pub waits_for: Vec<String>,
+    pub waited_s: u64,
+    pub loading: usize,
+    pub stopping: usize,
+    /// Tasks that cannot be aborted, because they block their threads.
+    pub overdue: usize,
+    pub tasks_max: usize,
+    /// The tasks that have failed since the last minute without a failure, and why the last one did.
+    pub failed: u64,
+    pub last_failure: Option<String>,
 }
 
 /// A member's part in one owned work.

@@ -2,17 +2,23 @@
 //!
 //! A `Plan` says which shards belong to this node. Before the node starts one, it makes a `Claim`: it asks all members that list
 //! the work whether they still run it. [`Worker`] is one node's part in one kind of work, and [`Schedule`] says when a periodic
-//! job is due.
+//! job is due. [`keys`] has the same handover for a task for each key.
 
+pub use self::fences::fence_at;
 pub use self::message::{Answer, Question, SERVICE};
+pub use self::plan::{owners_of_shards, shard_of};
 pub use self::schedule::{Next, Schedule};
-pub use self::worker::{Command, Liveness, Worker};
+pub use self::tenure::Liveness;
+pub use self::worker::{Command, Worker};
 
 mod claim;
+mod fences;
+pub mod keys;
 mod message;
 mod plan;
 mod schedule;
 mod task;
+mod tenure;
 #[cfg(test)]
 mod tests;
 mod worker;

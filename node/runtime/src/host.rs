@@ -14,6 +14,7 @@ use tokio::sync::{broadcast, oneshot, watch};
 
 pub use self::call_request::{CALL_TIMEOUT, CallRequest};
 pub use self::fan_out::{CALLS_AT_ONCE_MAX, Gathered, OWNERS_MAX};
+pub use self::fences::FenceTooHigh;
 use self::renewal::Renewal;
 use self::report::Reporters;
 pub use self::report::timestamp;
@@ -39,6 +40,7 @@ mod call_request;
 mod departures;
 mod discovery;
 mod fan_out;
+mod fences;
 mod leaving;
 mod majority;
 mod offers;

@@ -4,19 +4,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use swimring_membership::{OfferId, SHARDS_MAX, WORK_MAX, codec};
-use swimring_proto::member_report::WorkReport;
+use swimring_proto::member_report::{LiveReport, WorkReport};
 use swimring_proto::work::Question;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 pub use self::assignment::Assignment;
 pub(crate) use self::driver::{Driver, Input};
+use self::keys::KeyOwner;
+use self::shards::ShardDirectory;
+use crate::lock::Lock;
 use crate::service::{Entry, Request, ServiceError, handler};
 
 mod assignment;
 mod driver;
+pub mod keys;
+pub mod letters;
+pub mod mailboxes;
+pub mod shards;
 
 /// The longest name of work, in bytes.
 const NAME_BYTES_MAX: usize = 64;
@@ -53,6 +60,9 @@ pub enum InvalidWork {
     /// The node offers work or a job with this name already.
     #[error("this node offers {0:?} already: each kind of work and each job needs a name of its own")]
     Taken(String),
+    /// A setting of a `Live` is out of range.
+    #[error("the tasks of {0:?} need a name of at most 59 bytes, limits above 0, and times from 10 ms to ten years")]
+    Live(String),
     /// The node has reached its limit.
     #[error("a node can offer at most {WORK_MAX} kinds of work and jobs")]
     TooMany,
@@ -120,13 +130,25 @@ pub struct Work {
     cut_off: CancellationToken,
     /// Cancelled when all offers have ended.
     finished: CancellationToken,
+    pub shards: Arc<ShardDirectory>,
+    live: Arc<Lock<Vec<Arc<KeyOwner>>>>,
 }
 
 impl Work {
     pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<Input>) {
         let (inbox, inputs) = mpsc::unbounded_channel();
         let token = CancellationToken::new;
-        (Self { inbox, leaving: token(), cut_off: token(), finished: token() }, inputs)
+        (
+            Self {
+                inbox,
+                leaving: token(),
+                cut_off: token(),
+                finished: token(),
+                shards: Arc::default(),
+                live: Arc::default(),
+            },
+            inputs,
+        )
     }
 
     /// Offers work until the node leaves, or `withdrawing` is cancelled. If the node leaves or has ended, the offer ends at once.
@@ -151,7 +173,17 @@ impl Work {
 
     /// Whether a node that leaves has no more tasks.
     pub(crate) fn is_finished(&self) -> bool {
-        self.finished.is_cancelled()
+        self.finished.is_cancelled() && self.live.lock().iter().all(|owner| owner.is_empty())
+    }
+
+    /// Ends the tasks for keys that no other member would take over. The others end when their keys move.
+    pub(crate) async fn finish_last_keys(&self) {
+        let owners = self.live.lock().clone();
+        join_all(owners.iter().map(|owner| owner.finish_if_last())).await;
+    }
+
+    pub(crate) fn live_reports(&self) -> Vec<LiveReport> {
+        self.live.lock().iter().filter_map(|owner| owner.report()).collect()
     }
 
     /// Aborts all tasks.

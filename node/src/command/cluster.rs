@@ -2,6 +2,7 @@
 
 mod front;
 mod keys;
+mod live;
 mod members;
 mod table;
 mod work;
@@ -170,6 +171,7 @@ impl Endpoint {
             show_lines(members::table(&overview.members, None));
             show_lines(front::table(front::proxies(&overview.members), &front::Rates::new()));
             show_lines(work::table(reports(&overview)));
+            show_lines(live::table(reports(&overview)));
         }
         Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
     }
@@ -412,6 +414,7 @@ fn show_top(now: &Snapshot, before: Option<&Snapshot>) {
     show_lines(members::table(&now.overview.members, earlier.as_ref()));
     show_lines(front::table(proxies, &requests));
     show_lines(work::table(reports(&now.overview)));
+    show_lines(live::table(reports(&now.overview)));
 }
 
 fn show_lines(lines: Vec<String>) {

@@ -10,6 +10,8 @@ use tokio_util::sync::CancellationToken;
 const CLOSE: [u8; 4] = [0x88, 2, 0x03, 0xf4];
 /// How long one end may take to close after the other has.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// An application may drop its socket because of a move that this node learns of a little later. The client then still gets `CLOSE`.
+const MOVE_KNOWN_WITHIN: Duration = Duration::from_millis(250);
 const BUFFER_BYTES: usize = 8 << 10;
 
 /// Where the frames of the application begin and end (RFC 6455, section 5.2). Their content stays unread.
@@ -76,9 +78,14 @@ pub(crate) async fn relay(
         while !(has_to_end.is_cancelled() && frames.is_between()) {
             let count = tokio::select! {
                 biased;
-                count = from_app.read(&mut buffer) => count.ok().filter(|count| *count > 0)?,
+                count = from_app.read(&mut buffer) => count.unwrap_or(0),
                 () = has_to_end.cancelled(), if frames.is_between() => break,
             };
+            if count == 0 {
+                let is_open = frames.is_between() && !frames.has_closed;
+                is_open.then(|| timeout(MOVE_KNOWN_WITHIN, has_to_end.cancelled()))?.await.ok()?;
+                break;
+            }
             let count = frames.follow(&buffer[..count], has_to_end.is_cancelled());
             to_client.write_all(&buffer[..count]).await.ok()?;
             to_client.flush().await.ok()?;

@@ -115,7 +115,7 @@ impl Wrapped {
     /// Takes a request off its route, and gives it to the router at the owner of its key. That can be this node, if the request
     /// has something that would not reach another one.
     fn reroute(self: Arc<Self>, key: Bytes, mut head: Parts, body: Body, is_for_fallback: bool) -> Responding {
-        if has_lost_empty_segment(&head) {
+        if has_lost_empty_segment(&head) || self.ownership.is_unknown_shard(&key) {
             return respond_with(StatusCode::NOT_FOUND.into_response());
         }
         let has_body = !body.is_end_stream();

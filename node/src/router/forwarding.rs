@@ -103,8 +103,10 @@ impl Wrapped {
         let deadline = Instant::now() + PATIENCE;
         let mut pause = BACKOFF.pause(0);
         loop {
-            let opened =
-                timeout_at(deadline, calls.open_exchange(&self.ownership.service, &request.key, may_run_twice));
+            let opened = timeout_at(deadline, async {
+                let at = self.ownership.member_with_shard(&request.key).map_err(NotOpened::Failed)?;
+                calls.open_exchange(&self.ownership.service, &request.key, at, may_run_twice).await
+            });
             let why = match opened.await.unwrap_or(Err(NotOpened::Failed(Why::Deadline))) {
                 Ok(opened) => match opened.begin(first_message(request, body), body.is_last()).await {
                     Ok(exchange) => return Ok(Delivery::Taken(exchange)),

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::any_service;
+use swimring_membership::OfferId;
 use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::telemetry::client_places;
 use tokio::sync::Semaphore;
@@ -35,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 use self::application::Application;
 pub use self::key_from::KeyFrom;
 pub use self::ownership::Owned;
-use self::ownership::Ownership;
+use self::ownership::{OnShards, Ownership};
 use crate::proxying::lasting_share;
 use crate::{Builder, LONG_STREAMS_MAX, Swimring};
 
@@ -46,6 +47,7 @@ mod entry;
 mod forwarding;
 mod key_from;
 mod ownership;
+mod past_rings;
 mod responses;
 mod serving;
 #[cfg(feature = "library-test-kit")]
@@ -69,6 +71,7 @@ pub struct AtOwner {
     name: String,
     key_from: KeyFrom,
     drain: Duration,
+    shards: Option<OnShards>,
     slot: Arc<Slot>,
     /// Cancelled by [`end_streams`](Self::end_streams).
     closing: CancellationToken,
@@ -105,7 +108,14 @@ impl AtOwner {
     /// A service that finds the key of each request with `key_from`. `name` is the same at all nodes, and follows the rules of
     /// [`Builder::service`].
     pub fn new(name: &str, key_from: KeyFrom) -> Self {
-        Self { name: name.into(), key_from, drain: DRAIN, slot: Arc::default(), closing: CancellationToken::new() }
+        Self {
+            name: name.into(),
+            key_from,
+            drain: DRAIN,
+            shards: None,
+            slot: Arc::default(),
+            closing: CancellationToken::new(),
+        }
     }
 
     /// How long a streaming gRPC call may go on after its key has moved, and any response without a length after
@@ -113,6 +123,19 @@ impl AtOwner {
     #[must_use]
     pub fn drain(self, drain: Duration) -> Self {
         Self { drain: drain.min(DRAIN_MAX), ..self }
+    }
+
+    /// Runs each request at the member that runs its key's shard of the [work](Builder::work) with this name. During a handover, requests
+    /// wait until the next task has started. Each member with that work has to register this service.
+    #[must_use]
+    pub fn on_shards(self, work: &str) -> Self {
+        Self { shards: Some(OnShards { work: OfferId::of(work), by_number: false }), ..self }
+    }
+
+    /// Like [`on_shards`](Self::on_shards), but the key of a request is the number of its shard.
+    #[must_use]
+    pub fn on_shard_numbers(self, work: &str) -> Self {
+        Self { shards: Some(OnShards { work: OfferId::of(work), by_number: true }), ..self }
     }
 
     /// Returns a router that passes each request to `router` at the owner of its key. A request without a key runs at the node that
@@ -132,7 +155,7 @@ impl AtOwner {
         let mut router = router.with_state(());
         let wrapped = Arc::new(Wrapped {
             application: Application::new(router.clone()),
-            ownership: Arc::new(Ownership { node: node.clone(), service: self.name.clone() }),
+            ownership: Ownership::follow(node, &self.name, self.shards),
             key_from: self.key_from.clone(),
             drain: self.drain,
             closing: self.closing.clone(),
@@ -170,8 +193,9 @@ impl Builder {
         service.slot.is_registered.store(true, Ordering::Relaxed);
         let of_tunnels = Arc::clone(&service.slot);
         let of_exchanges = Arc::clone(&service.slot);
-        let streams = StreamService::new(false, move |stream| tunnel::serve(Arc::clone(&of_tunnels), stream))
-            .with_exchanges(move |key, exchange| serving::serve(of_exchanges.current(), key, exchange));
+        let streams =
+            StreamService::new(service.shards.is_some(), move |stream| tunnel::serve(Arc::clone(&of_tunnels), stream))
+                .with_exchanges(move |key, exchange| serving::serve(of_exchanges.current(), key, exchange));
         self.add_stream_service(&service.name, streams)
     }
 }

@@ -70,13 +70,14 @@ impl Wrapped {
     pub(super) fn ending(&self, key: Bytes, owner: NodeId) -> impl Future<Output = ()> + Send + Sync + use<> {
         let ownership = Arc::clone(&self.ownership);
         let closing = self.closing.clone();
+        let since = ownership.present(&ownership.node.view());
         async move {
             let leaving = &ownership.node.host.calls().long_streams.leaving;
             tokio::select! {
                 biased;
                 () = closing.cancelled() => {}
                 () = leaving.cancelled() => {}
-                () = ownership.moved(&key, owner) => {}
+                () = ownership.moved(&key, owner, since) => {}
             }
         }
     }

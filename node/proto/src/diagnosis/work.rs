@@ -6,7 +6,7 @@ use super::{Problem, Severity, Survey, duration, names, problem};
 use crate::member_report::WorkReport;
 
 /// A handover that takes longer than this is reported, in seconds.
-const HANDOVER_MAX_S: u64 = 30;
+pub(super) const HANDOVER_MAX_S: u64 = 30;
 /// Most ranges in a list of shards.
 const RANGES_MAX: usize = 8;
 

@@ -44,6 +44,11 @@ impl View {
 }
 
 impl Routes<'_> {
+    /// Whether the ring alone decides.
+    pub fn is_the_ring(self) -> bool {
+        self.role.is_none()
+    }
+
     /// The member that owns the key.
     #[inline]
     pub fn owner(self, key: KeyHash) -> Option<NodeId> {

@@ -31,7 +31,7 @@ pub enum Answer {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::fmt::Debug;
 
     use serde::de::DeserializeOwned;
@@ -40,7 +40,10 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn assert_golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(message: T, bytes: &[u8]) {
+    pub(in crate::work) fn assert_golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(
+        message: T,
+        bytes: &[u8],
+    ) {
         let mut written = Vec::new();
         codec::encode(&message, &mut written);
         assert_eq!(written, bytes);

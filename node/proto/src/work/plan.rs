@@ -47,13 +47,10 @@ impl Plan {
             return None;
         }
         let me = view.me().node;
-        let shards = listings.iter().map(|listing| listing.shards).min().unwrap_or_default();
-        let taker = |listing: &Listing| RingMember { id: listing.id, weight: listing.weight, zone: None };
-        let takers: Vec<RingMember> = listings.iter().map(taker).collect();
-        let owners = (0..).zip(shard_owners(work, shards, &takers));
+        let owners = (0..).zip(deal(work, &listings));
         Some(Self {
             digest,
-            shards,
+            shards: count_shards(&listings),
             own: owners.filter(|(_, owner)| *owner == me).map(|(shard, _)| shard).collect(),
             peers: listings.iter().map(|listing| listing.id).filter(|id| *id != me).collect(),
         })
@@ -64,7 +61,28 @@ impl Plan {
     }
 }
 
-fn digest(listings: &[Listing]) -> u128 {
+fn count_shards(listings: &[Listing]) -> u32 {
+    listings.iter().map(|listing| listing.shards).min().unwrap_or_default()
+}
+
+fn deal(work: OfferId, listings: &[Listing]) -> Vec<NodeId> {
+    let taker = |listing: &Listing| RingMember { id: listing.id, weight: listing.weight, zone: None };
+    let takers: Vec<RingMember> = listings.iter().map(taker).collect();
+    shard_owners(work, count_shards(listings), &takers)
+}
+
+/// The owner of each shard of a work, by its number. Empty while no member takes shards.
+pub fn owners_of_shards(view: &View, work: OfferId) -> Vec<NodeId> {
+    deal(work, &Vec::from_iter(view.members().filter_map(|member| Listing::of(member, work))))
+}
+
+/// The shard of a key. Databases outlast clusters, so it depends on no secret or setting.
+pub fn shard_of(key: &[u8], shards: u32) -> u32 {
+    let [a, b, c, d, ..] = *blake3::hash(key).as_bytes();
+    u32::from_le_bytes([a, b, c, d]) % shards
+}
+
+pub(super) fn digest(listings: &[impl Serialize]) -> u128 {
     let mut bytes = Vec::new();
     codec::encode(&listings, &mut bytes);
     let mut out = [0; 16];
@@ -75,6 +93,12 @@ fn digest(listings: &[Listing]) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_has_the_same_shard_in_every_release() {
+        // The BLAKE3 hash of "abc" begins with 64 37 b3 ac.
+        assert_eq!(shard_of(b"abc", 1_000), 0xacb3_3764 % 1_000);
+    }
 
     #[test]
     fn the_digest_is_the_same_in_every_release() {

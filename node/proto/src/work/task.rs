@@ -13,7 +13,6 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 pub(super) struct Task {
     /// The number of shards when it started.
     pub(super) shards: u32,
-    pub(super) fence: u64,
     pub(super) state: State,
     /// When it last ended by itself, and the pause after that.
     last_failure: Option<(Instant, Duration)>,
@@ -35,8 +34,8 @@ pub(super) enum State {
 }
 
 impl Task {
-    pub(super) fn new(shards: u32, fence: u64) -> Self {
-        Self { shards, fence, state: State::Running, last_failure: None }
+    pub(super) fn new(shards: u32) -> Self {
+        Self { shards, state: State::Running, last_failure: None }
     }
 
     /// Whether the task is meant to go on.

@@ -100,7 +100,7 @@ impl Cluster {
         let Node { membership, worker } = &mut self.nodes[at];
         let Some(worker) = worker else { return };
         let view = View::of(membership, Placement { arcs_log2: 8 }, &Arc::default());
-        worker.follow(now, &view, ALIVE);
+        worker.follow(now, Duration::ZERO, &view, ALIVE);
         let offer = worker.offer();
         let commands: Vec<Command> = std::iter::from_fn(|| worker.poll_command()).collect();
         self.publish(at, |membership| membership.update_offers(now, |offers| offers.work = Vec::from_iter(offer)));

@@ -6,20 +6,20 @@ use std::time::Duration;
 use swimring_membership::{Instant, NodeId, OfferId, Phase, WorkOffer};
 
 use super::claim::Claim;
+use super::fences::Fences;
 use super::message::{Answer, Question};
 use super::plan::Plan;
 use super::task::{State, Task};
+use super::tenure::{Interruption, Liveness, Tenure};
 use crate::member_report::WorkReport;
 use crate::view::View;
 
 /// How long a node lists the work before it takes shards. Meanwhile, nodes that begin at the same time hear of each other.
-const LISTED_FOR: Duration = Duration::from_secs(2);
+pub(super) const LISTED_FOR: Duration = Duration::from_secs(2);
 /// Under the majority rule, the node must have reached a majority at least this long after it listed the work. A lease outlasts
 /// `LISTED_FOR`, so a node that has just been cut off would otherwise take shards without anyone knowing of its offer.
 const SPREADS_WITHIN: Duration = Duration::from_millis(300);
 const MAJORITY_CHECK_EVERY: Duration = Duration::from_millis(100);
-/// For how long after it has learnt of its removal a node may still meet members from the other side of a partition.
-const REUNITED_WITHIN: Duration = Duration::from_secs(10);
 
 /// What the driver has to do.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,17 +33,6 @@ pub enum Command {
     Abort { shard: u32 },
     /// Send the question, and report its result with [`Worker::handle_answer`].
     Ask { peer: NodeId, question: Question },
-}
-
-/// Whether other members may have taken over this node's shards.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
-#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
-pub struct Liveness {
-    /// Numbers the periods for which the node has had its liveness lease without a break. `None`: it has none now, because it was
-    /// paused or has lost its majority.
-    pub term: Option<u64>,
-    /// How often the node has learnt that other members had removed it.
-    pub removals: u64,
 }
 
 /// How far the node's offer is.
@@ -71,34 +60,17 @@ pub struct Worker {
     plan: Plan,
     /// The version of the view that the plan was last compared with.
     view_version: Option<u64>,
-    liveness: Liveness,
+    tenure: Tenure,
     /// When the node last reached a majority. `None` without the rule.
     majority_at: Option<Instant>,
-    reuniting_until: Instant,
     fences: Fences,
+    /// The highest fence under earlier plans. Under one plan, members ask for different shards, so their fences need no order.
+    fence_of_earlier_plans: u64,
     tasks: BTreeMap<u32, Task>,
     claim: Option<Claim>,
     /// Since when shards have been waiting, through all claims.
     waiting_since: Option<Instant>,
     commands: VecDeque<Command>,
-}
-
-/// The fences under which members have asked for shards.
-#[derive(Debug, Default)]
-struct Fences {
-    /// The fence of the node's view. It covers earlier owners that no present member has heard of.
-    of_view: u64,
-    /// The highest that was asked for, by any member.
-    highest: u64,
-    /// The highest under earlier plans. Under one plan, members ask for different shards, so their fences need no order.
-    of_earlier_plans: u64,
-}
-
-impl Fences {
-    fn take_next(&mut self) -> u64 {
-        self.highest = self.highest.saturating_add(1).max(self.of_view);
-        self.highest
-    }
 }
 
 impl Worker {
@@ -111,9 +83,9 @@ impl Worker {
             stage: Stage::Unlisted,
             plan: Plan::default(),
             view_version: None,
-            liveness: Liveness::default(),
+            tenure: Tenure::default(),
             majority_at: None,
-            reuniting_until: Instant::ORIGIN,
+            fence_of_earlier_plans: 0,
             fences: Fences::default(),
             tasks: BTreeMap::new(),
             claim: None,
@@ -147,24 +119,18 @@ impl Worker {
 
     /// Follows the node's view, and carries out what is due. Call it before every other input. `liveness` has to be read before
     /// the view, because a view from before a pause proves nothing.
-    pub fn follow(&mut self, now: Instant, view: &View, liveness: Liveness) {
+    pub fn follow(&mut self, now: Instant, time_of_day: Duration, view: &View, liveness: Liveness) {
         self.advance_stage(now, view);
-        self.fences.of_view = view.fence();
+        self.fences.follow(view, time_of_day);
         let earlier_plan = self.follow_plan(view);
-        let before = std::mem::replace(&mut self.liveness, liveness);
-        let was_removed = liveness.removals != before.removals;
-        if was_removed {
-            self.reuniting_until = now + REUNITED_WITHIN;
-        }
         let meets_more = earlier_plan.as_ref().is_some_and(|earlier| self.plan.has_more_peers_than(earlier));
-        if liveness.term != before.term {
-            // Other members may start the shards at any moment.
-            self.abort_all();
-        } else if was_removed || (meets_more && now < self.reuniting_until) {
-            // Other members may have run the shards under higher fences.
-            self.stop_where(now, |_, _| true);
+        let interruption = self.tenure.follow(now, liveness, meets_more);
+        match interruption {
+            Some(Interruption::Abort) => self.abort_all(),
+            Some(Interruption::Stop) => self.stop_where(now, |_, _| true),
+            None => {}
         }
-        if earlier_plan.is_some() || liveness != before {
+        if earlier_plan.is_some() || interruption.is_some() {
             self.stop_unwanted(now);
             self.claim_anew(now);
         }
@@ -177,7 +143,7 @@ impl Worker {
             return None;
         }
         let plan = self.plan.next(view, self.work)?;
-        self.fences.of_earlier_plans = self.fences.highest;
+        self.fence_of_earlier_plans = self.fences.highest;
         Some(std::mem::replace(&mut self.plan, plan))
     }
 
@@ -196,7 +162,7 @@ impl Worker {
 
     /// The shards that this node should run.
     fn wanted(&self) -> BTreeSet<u32> {
-        let may_run = self.stage == Stage::Taking && self.liveness.term.is_some();
+        let may_run = self.stage == Stage::Taking && self.tenure.liveness.term.is_some();
         if may_run { self.plan.own.clone() } else { BTreeSet::new() }
     }
 
@@ -246,11 +212,14 @@ impl Worker {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
+        let mut fence_of_restarts = None;
         for (&shard, task) in &mut self.tasks {
             match task.state {
                 State::Resting { until } if now >= until => {
                     task.state = State::Running;
-                    self.commands.push_back(Command::Start { shard, shards: task.shards, fence: task.fence });
+                    // A database may have refused the last fence.
+                    let fence = *fence_of_restarts.get_or_insert_with(|| self.fences.take_next());
+                    self.commands.push_back(Command::Start { shard, shards: task.shards, fence });
                 }
                 State::Stopping { deadline } if now >= deadline => {
                     task.state = State::Aborted;
@@ -281,7 +250,7 @@ impl Worker {
                 continue;
             }
             claim.shards.remove(&shard);
-            self.tasks.insert(shard, Task::new(shards, fence));
+            self.tasks.insert(shard, Task::new(shards));
             self.commands.push_back(Command::Start { shard, shards, fence });
         }
         if claim.shards.is_empty() {
@@ -301,10 +270,10 @@ impl Worker {
         if question.plan != self.plan.digest || self.runs_another_count() {
             return Answer::NotYet;
         }
-        if question.fence <= self.fences.of_earlier_plans {
-            return Answer::FenceTooLow(self.fences.of_earlier_plans);
+        if question.fence <= self.fence_of_earlier_plans {
+            return Answer::FenceTooLow(self.fence_of_earlier_plans);
         }
-        self.fences.highest = self.fences.highest.max(question.fence);
+        self.fences.hear(question.fence);
         Answer::Stopping(self.tasks.keys().copied().filter(|shard| !self.plan.own.contains(shard)).collect())
     }
 
@@ -314,7 +283,7 @@ impl Worker {
         match answer {
             Some(Answer::Stopping(shards)) => claim.on_stopping(now, peer, &shards),
             Some(Answer::FenceTooLow(fence)) => {
-                self.fences.highest = self.fences.highest.max(fence);
+                self.fences.hear(fence);
                 self.claim_anew(now);
             }
             Some(Answer::NotYet) | None => claim.ask_again(now, peer),

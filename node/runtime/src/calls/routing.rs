@@ -83,7 +83,16 @@ impl Calls {
 
     /// See [`LivenessLease::term`].
     pub(crate) fn lease_term(&self) -> Option<u64> {
-        self.routing.lease.term(self.clock.now())
+        self.lease_term_at(self.clock.now())
+    }
+
+    pub(crate) fn lease_term_at(&self, now: Instant) -> Option<u64> {
+        self.routing.lease.term(now)
+    }
+
+    /// See [`Routing::peek`].
+    pub(crate) fn peek_view(&self) -> Guard<Arc<View>> {
+        self.routing.peek()
     }
 
     /// Until when no other member takes over this node's keys and shards, even if this process is paused or cut off now.

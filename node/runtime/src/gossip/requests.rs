@@ -44,6 +44,8 @@ pub(crate) enum ControlRequest {
     OfferWork(Vec<WorkOffer>, oneshot::Sender<()>),
     /// Take only higher fences from now on.
     RememberFence(u64),
+    /// Take a higher fence now.
+    RaiseFence(u64, oneshot::Sender<()>),
     /// Advertise these addresses for gossip and for calls. Answered once the published view says so.
     Move([SocketAddr; 2], oneshot::Sender<()>),
     /// Tell the other members that this node leaves. Answered when the messages were handed to the transport.
@@ -107,6 +109,15 @@ impl Driver {
             }
             ControlRequest::RememberFence(fence) => {
                 self.control.command(now, |membership| membership.remember_fence(fence))
+            }
+            ControlRequest::RaiseFence(floor, done) => {
+                if self.control.membership().fence() <= floor {
+                    self.control.command(now, |membership| {
+                        membership.remember_fence(floor);
+                        membership.hold(true);
+                    });
+                }
+                self.publish_waiters.push(done);
             }
             ControlRequest::Move([gossip, calls], done) => {
                 self.control.move_to(now, gossip, calls);

@@ -3,7 +3,7 @@
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{OptionFuture, join3};
 use swimring_membership::Instant;
 use swimring_proto::shutdown::{POLL_EVERY, Shutdown, ShutdownStep, Unfinished};
 use tokio::sync::oneshot;
@@ -52,7 +52,11 @@ impl Host {
         let work = self.work();
         let effects = OptionFuture::from(self.keeper().map(Keeper::wind_down));
         // Tasks and effects end first, so that they can store their results even at the last node. Values need the rest of the time.
-        _ = calls.within(async { tokio::time::timeout(grace / 3, join(work.finish(), effects)).await }).await;
+        _ = calls
+            .within(async {
+                tokio::time::timeout(grace / 3, join3(work.finish(), work.finish_last_keys(), effects)).await
+            })
+            .await;
         calls.long_streams.leaving.cancel();
         let mut cut_off = Unfinished::default();
         let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;

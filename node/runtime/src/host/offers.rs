@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use swimring_membership::{OfferId, Offers, SERVICES_MAX, WorkOffer};
+use swimring_membership::{Instant, OfferId, Offers, SERVICES_MAX, WorkOffer};
 use swimring_proto::view::listed_id;
+use swimring_proto::work::Liveness;
 use tokio::sync::oneshot;
 
 use super::{Host, HostSettings};
@@ -25,8 +26,17 @@ impl Host {
         _ = published.await;
     }
 
+    /// Whether tasks may run here. Read the view after this.
+    pub(crate) fn liveness(&self, now: Instant) -> Liveness {
+        let calls = self.calls();
+        let term = calls.lease_term_at(now);
+        let view = calls.peek_view();
+        let is_contested = calls.majority.as_ref().is_some_and(|majority| majority.is_contested(now, &view));
+        Liveness { term: term.filter(|_| view.is_confirmed() && !is_contested), removals: self.removals() }
+    }
+
     /// How often this node has learnt that other members had removed it.
-    pub(crate) fn removals(&self) -> u64 {
+    pub fn removals(&self) -> u64 {
         self.0.gossip.published.removals.load(Ordering::Acquire)
     }
 }

@@ -144,6 +144,7 @@ impl Host {
             majority: self.majority_report(),
             memory: report.data.as_ref().and_then(|data| self.memory(data)),
             work: self.work().reports().await,
+            live: self.work().live_reports(),
             load: Some(self.load(&view)),
             basics: Some(report),
             ..MemberReport::default()

@@ -14,6 +14,7 @@ use swimring_proto::hello::Class;
 use swimring_proto::link::LinkLimits;
 use swimring_proto::majority::LEASE;
 use swimring_proto::peers::{Peers, PeersConfig};
+use swimring_proto::work::fence_at;
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement};
 
 use super::address::{address_towards_seeds, follow_address};
@@ -21,7 +22,7 @@ use super::departures::follow_departures;
 use super::discovery::discover;
 use super::renewal::{Renewal, keep_identity};
 use super::seeds::{Discover, Seeds};
-use super::{Host, Parts, StartError, report};
+use super::{FenceTooHigh, Host, Parts, StartError, report};
 use crate::calls::long_streams::{LongStreams, StreamService};
 use crate::calls::{Calls, CallsStart, Connections, Readiness, Routing};
 use crate::gossip::{self, GossipStart};
@@ -71,6 +72,7 @@ pub struct HostSettings {
     /// With the majority rule: the expected number of members.
     pub majority: Option<usize>,
     pub expected: usize,
+    pub fence_above: u64,
 }
 
 /// A node that has its identity, its sockets and its state directory, and does not run yet.
@@ -119,6 +121,7 @@ impl HostSettings {
             journal,
             majority: None,
             expected: 1,
+            fence_above: 0,
         }
     }
 
@@ -127,6 +130,7 @@ impl HostSettings {
         if self.limits.body_bytes_max > LinkLimits::default().bytes_max {
             return Err(StartError::Bodies(self.limits.body_bytes_max));
         }
+        FenceTooHigh::check(self.fence_above)?;
         if let Some(seed) = self.seeds.iter().find(|seed| !is_seed(seed)) {
             return Err(StartError::Seed(seed.clone()));
         }
@@ -370,6 +374,10 @@ impl Prepared {
         let mut control = Control::new(clock.now(), config, PeersConfig::default(), start, fingerprint)?;
         control.command(clock.now(), |membership| membership.update_offers(clock.now(), |own| *own = offers));
         state.remind(clock.now(), &mut control);
+        control.command(clock.now(), |membership| {
+            membership.remember_fence(settings.fence_above);
+            membership.begin_fences_at(fence_at(clock.time_of_day()), !state.members().is_empty());
+        });
         let majority = settings.majority.map(|expected| {
             control
                 .command_majority(clock.now(), |majority| majority.set_time_of_day(clock.now(), clock.time_of_day()));

@@ -134,6 +134,9 @@ pub enum StartError {
         /// What is wrong with the seeds.
         why: String,
     },
+    /// The floor for fences is out of range.
+    #[error(transparent)]
+    Fence(#[from] super::FenceTooHigh),
     /// The operating system refused something else.
     #[error(transparent)]
     Io(#[from] io::Error),

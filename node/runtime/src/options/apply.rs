@@ -34,6 +34,7 @@ impl NodeOptions {
             zone: self.zone.clone(),
             weight: self.weight,
             expected: self.expect,
+            fence_above: self.fence_above.unwrap_or_default(),
             tags: self.tags(),
             membership: Settings::preset(self.preset),
             ..HostSettings::new(identity)

@@ -21,7 +21,7 @@ use crate::log_event;
 use crate::telemetry::event_log::EventLog;
 
 /// How long a member may take to answer, before it is asked again.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the driver checks whether the liveness lease is back. No view announces that.
 const LEASE_CHECK_EVERY: Duration = Duration::from_millis(100);
 
@@ -106,17 +106,14 @@ impl Driver {
     /// Tells the workers the state of the node, and returns its view.
     fn follow(&mut self, now: Instant) -> Arc<View> {
         let host = &self.context.host;
-        let term = host.calls().lease_term();
+        let liveness = host.liveness(now);
         let view = host.view();
-        let is_contested = host.calls().majority.as_ref().is_some_and(|majority| majority.is_contested(now, &view));
-        let liveness =
-            Liveness { term: term.filter(|_| view.is_confirmed() && !is_contested), removals: host.removals() };
         self.context.liveness = liveness;
         for offered in self.offered.values_mut() {
             if let Some(majority) = &host.calls().majority {
                 offered.worker.note_majority(majority.confirmed_at());
             }
-            offered.worker.follow(now, &view, liveness);
+            offered.worker.follow(now, host.clock().time_of_day(), &view, liveness);
         }
         view
     }
@@ -218,6 +215,7 @@ impl Offered {
         let calls = context.host.calls();
         calls.announce_fence(fence);
         self.assignments.insert(shard, assignment.clone());
+        context.work.shards.note_started(self.settings.id(), &assignment);
         let runner = Arc::clone(&self.runner);
         // A task of its own, so that a panic ends nothing else.
         let task = AbortOnDropHandle::new(calls.runtime().spawn(async move { runner(assignment).await }));
@@ -249,7 +247,10 @@ impl Offered {
     }
 
     fn on_ended(&mut self, now: Instant, shard: u32, result: Result<(), String>, log: &EventLog) {
-        self.assignments.remove(&shard);
+        if let Some(assignment) = self.assignments.remove(&shard) {
+            // Requests wait for the next task.
+            assignment.stopping.cancel();
+        }
         let starts_again = self.worker.handle_ended(now, shard);
         let work = &self.settings.name;
         match result {

@@ -28,7 +28,7 @@ use crate::router::entry::KeyedRequest;
 use crate::router::forwarding::PATIENCE;
 use crate::router::responses::Answered;
 use crate::streaming::StreamIo;
-use crate::{NodeId, StreamRequest};
+use crate::{NodeId, StreamRequest, Why};
 
 /// The pause after an owner has accepted a stream, and then not taken its request.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -195,7 +195,15 @@ impl Wrapped {
                 .timeout(deadline - Instant::now())
                 .idle_timeout(Duration::MAX)
                 .drain(Duration::MAX);
-            let stream = self.ownership.node.open_stream(request).await.map_err(|why| self.on_refusal(why))?;
+            let opened = match self.ownership.member_with_shard(key) {
+                Ok(at) => self.ownership.node.open_stream(at.into_iter().fold(request, StreamRequest::at)).await,
+                Err(_) => Err(Why::Gone),
+            };
+            if matches!(opened, Err(Why::Gone)) {
+                sleep(RETRY_AFTER).await;
+                continue;
+            }
+            let stream = opened.map_err(|why| self.on_refusal(why))?;
             let owner = stream.peer;
             let mut io = stream.into_io();
             match timeout_at(deadline, io.read_u8()).await {

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream};
-use swimring_forwarder::wire::{ExchangeHeader, Refusal};
+use swimring_forwarder::wire::{ExchangeHeader, Refusal, Scope};
 use swimring_forwarder::{Resolution, Unsent, Why};
 use swimring_membership::{Formats, Instance, NodeId};
 
@@ -75,18 +75,19 @@ impl Drop for Unanswered {
 }
 
 impl Calls {
-    /// Makes one attempt to open an exchange with the owner of `key`. It waits without a timeout for an owner that has been silent.
+    /// Makes one attempt to open an exchange with the owner of `key`, or the member `at`. It waits without a timeout for an owner that has been silent.
     pub async fn open_exchange(
         self: &Arc<Self>,
         service: &str,
         key: &[u8],
+        at: Option<NodeId>,
         may_run_twice: bool,
     ) -> Result<Opened, NotOpened> {
         // The owners in its view may be on the other side.
         if !self.has_majority() {
             return Err(NotOpened::Failed(Why::NoOwner));
         }
-        let to = self.owner_for_exchange(service, key)?;
+        let to = self.owner_for_exchange(service, key, at)?;
         let link = self.links.to(to);
         let permits = take_permits(&self.long_streams.permits.opened, Some(&link.long_streams.opened));
         let permits = permits.ok_or(NotOpened::Failed(Why::Overloaded))?;
@@ -104,16 +105,19 @@ impl Calls {
         Ok(opened)
     }
 
-    fn owner_for_exchange(&self, service: &str, key: &[u8]) -> Result<Instance, NotOpened> {
+    fn owner_for_exchange(&self, service: &str, key: &[u8], at: Option<NodeId>) -> Result<Instance, NotOpened> {
         if self.is_leaving() {
             return Err(NotOpened::Failed(Why::Leaving));
         }
         let view = self.routing.peek();
-        let owner = match view.routes(service).resolve(self.hash(key)) {
-            Resolution::There(owner) => owner,
-            Resolution::Here => return Err(NotOpened::Here),
-            Resolution::Nobody | Resolution::Gone => return Err(NotOpened::Failed(Why::NoOwner)),
-        };
+        let routes = view.routes(service);
+        let hash = self.hash(key);
+        let owner =
+            match at.map_or_else(|| routes.resolve(hash), |member| routes.resolve_at(member, hash, Scope::Members)) {
+                Resolution::There(owner) => owner,
+                Resolution::Here => return Err(NotOpened::Here),
+                Resolution::Nobody | Resolution::Gone => return Err(NotOpened::Failed(Why::NoOwner)),
+            };
         let formats = view.member(owner.node).map(|member| member.record.formats()).unwrap_or_default();
         if formats.contains(Formats::EXCHANGES) { Ok(owner) } else { Err(NotOpened::EarlierRelease) }
     }

@@ -1,0 +1,91 @@
+//! Tasks for keys that do not stop, do not start, or fail.
+
+use super::work::HANDOVER_MAX_S;
+use super::{Problem, Severity, Survey, duration, names, problem};
+use crate::member_report::LiveReport;
+
+impl Survey {
+    pub(super) fn troubled_tasks(&self) -> Vec<Problem> {
+        let of_members = self.reports().flat_map(|(member, report)| report.live.iter().map(move |live| (member, live)));
+        of_members.flat_map(|(member, live)| problems_of(member, live)).collect()
+    }
+}
+
+fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
+    let tasks = |count: u64| format!("{count} task{} of {}", if count == 1 { "" } else { "s" }, live.name);
+    let mut found = Vec::new();
+    let mut warn = |kind, text, advice: &str| found.push(problem(Severity::Warning, kind, [member], text, advice));
+    if live.overdue > 0 {
+        let text = format!("{member} cannot stop {}", tasks(live.overdue as u64));
+        warn(
+            "live_overdue",
+            text,
+            "a task blocks its thread, and its key waits for it. Move blocking code to a thread of its own",
+        );
+    }
+    if let Some(why) = &live.last_failure {
+        let text = format!("{} failed at {member}", tasks(live.failed));
+        warn(
+            "live_failing",
+            text,
+            &format!("the next command for a key starts its task again. The last failure: {why}"),
+        );
+    }
+    if live.waited_s > HANDOVER_MAX_S {
+        let text = format!("{member} has waited {} to start {}", duration(live.waited_s), tasks(live.waiting as u64));
+        if live.waits_for.is_empty() {
+            warn("live_waiting", text, "all turns to load are taken. Check the database, or raise `Live::at_once`");
+        } else {
+            warn(
+                "live_waiting",
+                text,
+                &format!("check that it reaches {}, and that no task is still stopping there", names(&live.waits_for)),
+            );
+        }
+    }
+    if live.running + live.waiting + live.loading + live.stopping >= live.tasks_max {
+        let text = format!("{member} has reached its limit of {}", tasks(live.tasks_max as u64));
+        warn(
+            "live_full",
+            text,
+            "it refuses commands for further keys. Add members, raise `Live::at_most`, or lower `Live::idle_after`",
+        );
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_trouble_is_named_and_a_handover_is_none() {
+        let moving = LiveReport {
+            name: "docs".into(),
+            waiting: 2,
+            waited_s: 1,
+            stopping: 5,
+            tasks_max: 10,
+            ..LiveReport::default()
+        };
+        assert!(problems_of("a", &moving).is_empty());
+        let troubled = LiveReport {
+            running: 3,
+            waited_s: 31,
+            overdue: 1,
+            failed: 4,
+            last_failure: Some("no disk".into()),
+            ..moving
+        };
+        let texts = Vec::from_iter(problems_of("a", &troubled).into_iter().map(|problem| problem.text));
+        assert_eq!(
+            texts,
+            [
+                "a cannot stop 1 task of docs",
+                "4 tasks of docs failed at a",
+                "a has waited 31 s to start 2 tasks of docs",
+                "a has reached its limit of 10 tasks of docs"
+            ]
+        );
+    }
+}

@@ -1,0 +1,133 @@
+//! How tasks begin and end: the turns to load and to save, and the time that each stage may take.
+
+use std::time::Duration;
+
+use swimring_membership::Instant;
+
+use super::table::Stage;
+use super::{Abort, Action, KeyTasks, TaskId};
+use crate::work::fences::TICK;
+
+impl<L> KeyTasks<L> {
+    /// The stages that end by time.
+    fn time_limits(&self) -> [(Stage, Duration); 4] {
+        [
+            (Stage::Loading, self.limits.load_within),
+            (Stage::Running, self.limits.idle_after),
+            (Stage::Saving, self.limits.stop_within),
+            (Stage::Resting, TICK),
+        ]
+    }
+
+    /// When [`advance`](Self::advance) has to be called, even if nothing changes.
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let ends = self.time_limits().into_iter().filter_map(|(stage, limit)| Some(self.table.first(stage)?.0 + limit));
+        ends.chain(self.quiet_until).chain(self.claim.poll_timeout()).min()
+    }
+
+    /// Carries out what is due, and gives out the free turns.
+    pub fn advance(&mut self, now: Instant, time_of_day: Duration) {
+        self.quiet_until.take_if(|until| *until <= now);
+        self.fences.follow(&self.view, time_of_day);
+        for (stage, limit) in self.time_limits() {
+            while let Some((_, slot)) = self.table.first(stage).filter(|(since, _)| *since + limit <= now) {
+                match stage {
+                    Stage::Loading => self.abort(now, slot, Abort::SlowLoad),
+                    Stage::Running => self.close_if_idle(now, slot),
+                    Stage::Saving => self.abort(now, slot, Abort::SlowStop),
+                    _ => self.claim_or_forget(now, slot),
+                }
+            }
+        }
+        while let Some(slot) = self.next_turn(Stage::Closing, Stage::Saving) {
+            self.table.set_stage(slot, Stage::Saving, now);
+            if let Some(waker) = self.table.entries[slot].waker.take() {
+                waker.wake();
+            }
+        }
+        while let Some(slot) = self.next_turn(Stage::Free, Stage::Loading).filter(|_| self.quiet_until.is_none()) {
+            self.start(now, slot);
+        }
+    }
+
+    fn next_turn(&self, waiting: Stage, busy: Stage) -> Option<usize> {
+        let (_, slot) = self.table.first(waiting)?;
+        (self.table.count(busy) < self.limits.at_once).then_some(slot)
+    }
+
+    fn start(&mut self, now: Instant, slot: usize) {
+        debug_assert!(self.may_run(&self.table.entries[slot].key) && self.claim.is_free(&self.table.entries[slot].key));
+        let term = self.tenure.liveness.term.expect("no key waits without a lease");
+        let fence = self.fence_for_start(now);
+        self.table.set_stage(slot, Stage::Loading, now);
+        let entry = &mut self.table.entries[slot];
+        debug_assert!(fence > entry.fence);
+        entry.fence = fence;
+        entry.is_unwanted = false;
+        self.actions.push_back(Action::Start { task: TaskId { slot, fence }, key: entry.key.clone(), term });
+    }
+
+    /// A fence for each task would run ahead of the time of day. A key rests for a tick, so its own tasks never share one.
+    fn fence_for_start(&mut self, now: Instant) -> u64 {
+        let highest = self.fences.highest.max(self.view.fence());
+        self.shared_fence.take_if(|(fence, since)| *since + TICK <= now || *fence < highest);
+        self.shared_fence.get_or_insert_with(|| (self.fences.take_next(), now)).0
+    }
+
+    /// The task asks for its first letter.
+    pub fn handle_loaded(&mut self, now: Instant, task: TaskId) {
+        let Some(entry) = self.table.entries.get_mut(task.slot) else { return };
+        if entry.fence != task.fence || entry.stage() != Stage::Loading {
+            return;
+        }
+        entry.used_at = now;
+        if entry.is_unwanted {
+            self.close(now, task.slot)
+        } else {
+            self.table.set_stage(task.slot, Stage::Running, now)
+        }
+    }
+
+    fn close_if_idle(&mut self, now: Instant, slot: usize) {
+        let used_at = self.table.entries[slot].used_at;
+        if used_at + self.limits.idle_after <= now {
+            self.close(now, slot)
+        } else {
+            self.table.set_stage(slot, Stage::Running, used_at)
+        }
+    }
+
+    pub(super) fn close(&mut self, now: Instant, slot: usize) {
+        self.table.set_stage(slot, Stage::Closing, now);
+        if !self.table.entries[slot].mailbox.is_empty() {
+            self.hurry(slot);
+        }
+    }
+
+    /// A task whose successor has letters saves before the others.
+    pub(super) fn hurry(&mut self, slot: usize) {
+        if self.table.entries[slot].stage() == Stage::Closing {
+            self.table.set_stage(slot, Stage::Closing, Instant::ORIGIN);
+        }
+    }
+
+    pub(super) fn abort(&mut self, now: Instant, slot: usize, why: Abort) {
+        self.table.set_stage(slot, Stage::Aborted, now);
+        let entry = &mut self.table.entries[slot];
+        // The letters of a task that was only too slow to load fail with it.
+        entry.is_unwanted = why != Abort::SlowLoad;
+        self.actions.push_back(Action::Abort(TaskId { slot, fence: entry.fence }, why));
+    }
+
+    /// A task has ended. If it has never loaded, returns its letters, which would otherwise start it again and again.
+    pub fn handle_ended(&mut self, now: Instant, task: TaskId) -> Vec<L> {
+        let entry = &mut self.table.entries[task.slot];
+        debug_assert!(entry.fence == task.fence && entry.stage().has_task());
+        let has_failed_to_load = matches!(entry.stage(), Stage::Loading | Stage::Aborted) && !entry.is_unwanted;
+        let letters = if has_failed_to_load { entry.mailbox.drain(..).collect() } else { Vec::new() };
+        entry.waker = None;
+        self.moved.remove(&task.slot);
+        self.table.set_stage(task.slot, Stage::Resting, now);
+        letters
+    }
+}

@@ -1,0 +1,179 @@
+//! Runs the tasks of the keys that this node owns. [`KeyTasks`] decides which, and when.
+
+use std::future::{poll_fn, ready};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use swimring_membership::{Instant, OfferId, codec};
+use swimring_proto::member_report::LiveReport;
+use swimring_proto::shutdown::POLL_EVERY;
+use swimring_proto::work::keys::{Delivery, KeyTasks, Question, TaskId, TaskKey, TaskLimits};
+use tokio::sync::Notify;
+use tokio::task::coop::cooperative;
+
+use self::driver::Driver;
+use super::letters::{Letter, Verdict};
+use crate::host::Host;
+use crate::lock::Lock;
+use crate::service::{Entry, Request, ServiceError, handler};
+
+mod driver;
+
+/// For how long `status` shows a failure.
+const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(60);
+
+/// Makes the task of a key. The error says why it has failed.
+pub type KeyRunner = Arc<dyn Fn(KeyInbox) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// One node's tasks of one name.
+pub struct KeyOwner {
+    name: String,
+    service: OfferId,
+    limits: TaskLimits,
+    /// `None` unless the node runs. The node holds its services, and these hold this.
+    state: Lock<Option<State>>,
+    /// Wakes the driver.
+    changed: Notify,
+}
+
+struct State {
+    host: Host,
+    tasks: KeyTasks<Letter>,
+    failures: Option<Failures>,
+}
+
+struct Failures {
+    count: u64,
+    last_at: Instant,
+    last: String,
+}
+
+/// The letters of one key's task.
+pub struct KeyInbox {
+    owner: Arc<KeyOwner>,
+    has_loaded: bool,
+    pub task: TaskId,
+    pub key: Bytes,
+}
+
+impl KeyOwner {
+    /// The members that list `service` share the keys.
+    pub fn new(name: &str, service: &str, limits: TaskLimits) -> Arc<Self> {
+        Arc::new(Self {
+            name: name.into(),
+            service: OfferId::of(service),
+            limits,
+            state: Lock::new(None),
+            changed: Notify::new(),
+        })
+    }
+
+    pub fn start(self: &Arc<Self>, host: &Host, runner: KeyRunner) {
+        let tasks = KeyTasks::new(self.service, self.limits, host.view());
+        *self.state.lock() = Some(State { host: host.clone(), tasks, failures: None });
+        host.work().live.lock().push(Arc::clone(self));
+        host.calls().spawn(Driver::new(Arc::clone(self), host.clone(), runner).run());
+    }
+
+    /// Gives access to the state once it has followed the present view.
+    fn with<T>(&self, change: impl FnOnce(Instant, &mut State) -> T) -> Option<T> {
+        let mut state = self.state.lock();
+        let state = state.as_mut()?;
+        let now = state.host.clock().now();
+        let liveness = state.host.liveness(now);
+        if state.tasks.follow(now, &state.host.calls().peek_view(), liveness) {
+            self.changed.notify_one();
+        }
+        state.failures.take_if(|failures| failures.last_at + FAILURE_SHOWN_FOR <= now);
+        Some(change(now, state))
+    }
+
+    pub fn deliver(&self, letter: Letter) -> Result<(), Verdict> {
+        let delivery =
+            self.with(|now, state| state.tasks.deliver(now, &state.task_key(&letter.key), letter, Letter::is_stale));
+        match delivery.unwrap_or(Delivery::NotOwner) {
+            Delivery::Delivered(Some(waker)) => waker.wake(),
+            Delivery::Delivered(None) => {}
+            Delivery::Queued => self.changed.notify_one(),
+            Delivery::NotOwner => return Err(Verdict::Moved),
+            Delivery::MailboxFull => return Err(Verdict::MailboxFull),
+            Delivery::TooManyTasks => return Err(Verdict::TooManyTasks),
+        }
+        Ok(())
+    }
+
+    /// Keeps the task of a key from counting as idle, until this is dropped.
+    pub async fn keep_in_use(&self, key: &Bytes) {
+        loop {
+            self.with(|now, state| state.tasks.note_use(now, &state.task_key(key)));
+            tokio::time::sleep(self.limits.idle_after / 4).await;
+        }
+    }
+
+    /// The name of [`handover_service`](Self::handover_service).
+    pub fn handover_name(&self) -> String {
+        format!("swimring.live.{:08x}", self.service.to_u32())
+    }
+
+    /// The service that answers members that want to start tasks.
+    pub fn handover_service(self: &Arc<Self>) -> Entry {
+        let owner = Arc::clone(self);
+        Entry::new(handler(move |request: Request| ready(owner.answer(&request.body)))).everywhere().uncounted()
+    }
+
+    fn answer(&self, question: &[u8]) -> Result<Bytes, ServiceError> {
+        let question: Question = codec::decode_long(question).map_err(ServiceError::new)?;
+        let answer = self.with(|_, state| state.tasks.handle_question(&question)).flatten();
+        let mut body = Vec::new();
+        codec::encode(&answer, &mut body);
+        Ok(body.into())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.with(|_, state| state.tasks.is_empty()).unwrap_or(true)
+    }
+
+    /// The tasks of the last owner end while it still has its keys, so that they can save to maps.
+    pub(super) async fn finish_if_last(&self) {
+        if self.with(|_, state| state.tasks.has_successor()) != Some(false) {
+            return;
+        }
+        self.with(|now, state| state.tasks.withdraw(now));
+        self.changed.notify_one();
+        while !self.is_empty() {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    pub(super) fn report(&self) -> Option<LiveReport> {
+        self.with(|now, state| LiveReport {
+            failed: state.failures.as_ref().map_or(0, |failures| failures.count),
+            last_failure: state.failures.as_ref().map(|failures| failures.last.clone()),
+            ..state.tasks.report(now, &self.name)
+        })
+    }
+}
+
+impl State {
+    fn task_key(&self, key: &Bytes) -> TaskKey {
+        TaskKey::new(self.host.hash(key), key.clone())
+    }
+}
+
+impl KeyInbox {
+    /// `None`: the task has to save and end.
+    pub async fn next(&mut self) -> Option<Letter> {
+        if !std::mem::replace(&mut self.has_loaded, true) {
+            self.owner.with(|now, state| state.tasks.handle_loaded(now, self.task));
+            self.owner.changed.notify_one();
+        }
+        cooperative(poll_fn(|context| match &mut *self.owner.state.lock() {
+            Some(state) => state.tasks.poll_letter(self.task, context.waker()),
+            // The node has ended, and is about to drop the task.
+            None => std::task::Poll::Pending,
+        }))
+        .await
+    }
+}

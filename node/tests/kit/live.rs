@@ -1,0 +1,248 @@
+//! A task for each key or shard: its handover, its limits and its failures.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use swimring::test_kit::Sim;
+use swimring::{Activation, Builder, Live, LiveError};
+use swimring_runtime::lock::Lock;
+use tokio::time::{sleep, timeout};
+
+use crate::key_of;
+
+const SECOND: Duration = Duration::from_secs(1);
+const TASKS: Live<Command, u64> = Live::new("tasks");
+
+/// Each is answered with the task's fence.
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Ping,
+    SaveFor(Duration),
+    Sleep(Duration),
+    Publish(u64),
+    Panic,
+}
+
+/// What all tasks have done, such as `n1 loads a`.
+#[derive(Clone, Default)]
+struct Events(Arc<Lock<Vec<String>>>);
+
+impl Events {
+    async fn start(sim: &Sim, nodes: usize, live: Live<Command, u64>) -> Self {
+        let events = Self::default();
+        sim.start(nodes, events.app(live)).await;
+        events
+    }
+
+    fn app(&self, live: Live<Command, u64>) -> impl Fn(Builder) -> Builder + use<> {
+        let events = self.clone();
+        let task = move |live| events.task(live);
+        move |builder| builder.live(live, task.clone())
+    }
+
+    async fn task(self, mut live: Activation<Command, u64>) -> Result<(), &'static str> {
+        let node = live.node().name().clone();
+        let key = live.shard().map_or(String::from_utf8_lossy(live.key()).into(), |shard| shard.number().to_string());
+        let note = |what| self.0.lock().push(format!("{node} {what} {key}"));
+        note("loads");
+        sleep(if key == "hangs" { Duration::MAX } else { SECOND / 10 }).await;
+        if key == "broken" {
+            return Err("no such row");
+        }
+        let mut saving = SECOND / 10;
+        while let Some((command, reply)) = live.next().await {
+            match command {
+                Command::Ping => {}
+                Command::SaveFor(time) => saving = time,
+                Command::Sleep(time) => sleep(time).await,
+                Command::Publish(event) => live.publish(&event),
+                Command::Panic => std::panic::resume_unwind(Box::new("a bug")),
+            }
+            reply.send(&live.fence());
+        }
+        sleep(saving).await;
+        note("saves");
+        Ok(())
+    }
+
+    fn of(&self, key: &str) -> Vec<String> {
+        self.0.lock().iter().filter_map(|event| event.strip_suffix(&format!(" {key}"))).map(String::from).collect()
+    }
+}
+
+async fn call(sim: &Sim, node: usize, key: &str, command: Command) -> Result<u64, LiveError> {
+    sim.node(node).live(TASKS).call(key, &command).await
+}
+
+fn keys_of(sim: &Sim, owner: usize, count: usize) -> Vec<String> {
+    (0..).map(|number| format!("k{number}")).filter(|key| sim.owner(key) == owner).take(count).collect()
+}
+
+#[test]
+fn the_next_owner_and_a_leave_wait_for_a_save_of_three_seconds_and_other_keys_do_not() {
+    crate::seeds([0]).twice().run(async |sim| {
+        let events = Events::start(&sim, 2, TASKS).await;
+        let [slow, quick] = keys_of(&sim, 1, 2).try_into().unwrap();
+        let first = call(&sim, 0, &slow, Command::SaveFor(3 * SECOND)).await.unwrap();
+        call(&sim, 0, &quick, Command::Ping).await.unwrap();
+        let calls = async {
+            sleep(SECOND / 20).await;
+            let (second, of_quick) = tokio::join!(
+                call(&sim, 0, &slow, Command::Ping),
+                timeout(SECOND, call(&sim, 0, &quick, Command::Ping))
+            );
+            assert!(second.unwrap() > first);
+            of_quick.unwrap().unwrap();
+        };
+        tokio::join!(sim.leave(1), calls);
+        sim.leave(0).await;
+        for key in [slow, quick] {
+            assert_eq!(events.of(&key), ["n1 loads", "n1 saves", "n0 loads", "n0 saves"]);
+        }
+    });
+}
+
+#[test]
+fn saves_take_turns_and_a_key_with_a_command_goes_first() {
+    crate::seeds([0]).run(async |sim| {
+        let events = Events::start(&sim, 2, TASKS.at_once(2)).await;
+        let keys = keys_of(&sim, 1, 20);
+        for key in &keys {
+            call(&sim, 0, key, Command::SaveFor(SECOND)).await.unwrap();
+        }
+        let began = sim.elapsed();
+        let last = async {
+            sleep(SECOND / 2).await;
+            timeout(2 * SECOND, call(&sim, 0, &keys[19], Command::Ping)).await.unwrap().unwrap();
+        };
+        tokio::join!(sim.leave(1), last);
+        assert!(sim.elapsed() - began >= 10 * SECOND);
+        assert!(keys.iter().all(|key| events.of(key)[1] == "n1 saves"));
+    });
+}
+
+#[test]
+fn first_commands_share_a_load_and_an_idle_task_saves_before_the_next_one_loads() {
+    crate::seeds([0]).run(async |sim| {
+        let events = Events::start(&sim, 1, TASKS.idle_after(5 * SECOND)).await;
+        let first = join_all((0..10).map(|_| call(&sim, 0, "a", Command::SaveFor(2 * SECOND)))).await;
+        sleep(6 * SECOND).await;
+        let second = call(&sim, 0, "a", Command::Ping).await.unwrap();
+        assert!(first.into_iter().all(|fence| fence.unwrap() < second));
+        assert_eq!(events.of("a"), ["n0 loads", "n0 saves", "n0 loads"]);
+    });
+}
+
+#[test]
+fn a_subscriber_keeps_its_task_and_gets_its_events_until_it_ends() {
+    crate::seeds([0]).run(async |sim| {
+        let events = Events::start(&sim, 1, TASKS.idle_after(SECOND)).await;
+        let gateway = sim.start(1, |builder| builder).await.remove(0);
+        let (_, mut subscription) = gateway.live(TASKS).subscribe("a", &Command::Publish(1)).await.unwrap();
+        drop(gateway.live(TASKS).subscribe("b", &Command::Ping).await.unwrap());
+        sleep(10 * SECOND).await;
+        assert_eq!(events.of("b"), ["n0 loads", "n0 saves"]);
+        call(&sim, 0, "a", Command::Publish(2)).await.unwrap();
+        assert_eq!(call(&sim, 1, "a", Command::Panic).await, Err(LiveError::Unanswered));
+        for expected in [Some(1), Some(2), None, None] {
+            assert_eq!(subscription.next().await, expected);
+        }
+    });
+}
+
+#[test]
+fn each_limit_and_failure_has_its_error_and_frees_the_key() {
+    crate::seeds([0]).run(async |sim| {
+        Events::start(&sim, 1, TASKS.at_most(2).mailbox(2).load_within(SECOND)).await;
+        assert_eq!(call(&sim, 0, "broken", Command::Ping).await, Err(LiveError::NotStarted("no such row".into())));
+        assert!(matches!(call(&sim, 0, "hangs", Command::Ping).await, Err(LiveError::NotStarted(_))));
+        let three = join_all((0..3).map(|_| call(&sim, 0, "a", Command::Sleep(SECOND)))).await;
+        assert!(matches!(three[..], [Ok(_), Ok(_), Err(LiveError::MailboxFull)]), "{three:?}");
+        let both = join_all([Command::Panic, Command::Ping].map(|command| call(&sim, 0, "b", command))).await;
+        assert!(matches!(both[..], [Err(LiveError::Unanswered), Ok(_)]), "{both:?}");
+        assert_eq!(call(&sim, 0, "c", Command::Ping).await, Err(LiveError::TooManyTasks));
+        let of_later_release = sim.node(0).live(Live::<u8, u64>::new("tasks")).call("a", &99).await;
+        assert!(matches!(of_later_release, Err(LiveError::Invalid(_))));
+    });
+}
+
+#[test]
+fn a_task_that_does_not_stop_is_dropped() {
+    crate::seeds([0]).run(async |sim| {
+        let events = Events::start(&sim, 2, TASKS.stop_within(2 * SECOND)).await;
+        let key = key_of(&sim, 1);
+        call(&sim, 0, &key, Command::SaveFor(60 * SECOND)).await.unwrap();
+        sim.node(1).cordon(true).await;
+        call(&sim, 0, &key, Command::Ping).await.unwrap();
+        assert_eq!(events.of(&key), ["n1 loads", "n0 loads"]);
+    });
+}
+
+#[test]
+fn a_task_takes_no_step_after_a_pause() {
+    crate::seeds([0]).run(async |sim| {
+        let events = Events::start(&sim, 3, TASKS.idle_after(SECOND)).await;
+        let key = key_of(&sim, 2);
+        call(&sim, 0, &key, Command::SaveFor(3 * SECOND)).await.unwrap();
+        sleep(2 * SECOND).await;
+        sim.pause(2);
+        sleep(15 * SECOND).await;
+        sim.resume(2);
+        sim.settled().await;
+        call(&sim, 0, &key, Command::Ping).await.unwrap();
+        assert_eq!(events.of(&key), ["n2 loads", "n2 loads"]);
+    });
+}
+
+#[test]
+fn tasks_that_start_at_once_on_two_sides_have_different_fences_and_end_when_they_meet() {
+    crate::seeds([0]).run(async |sim| {
+        Events::start(&sim, 4, TASKS).await;
+        sim.partition(&[0, 1], &[2, 3]);
+        sleep(15 * SECOND).await;
+        let mut highest = 0;
+        for key in ["a", "b", "c", "d", "e"] {
+            let fences = BTreeSet::from_iter(
+                join_all([0, 2].map(|node| call(&sim, node, key, Command::Ping))).await.into_iter().flatten(),
+            );
+            assert_eq!(fences.len(), 2);
+            highest = fences.into_iter().fold(highest, u64::max);
+        }
+        sim.heal();
+        sim.settled().await;
+        assert!(call(&sim, 0, "a", Command::Ping).await.unwrap() > highest);
+    });
+}
+
+#[test]
+fn a_gateway_calls_shards_by_number_and_by_key_during_a_handover() {
+    const SHARDS: Live<Command, u64> = TASKS.shards(4);
+    crate::seeds([0]).run(async |sim| {
+        let events = Events::start(&sim, 2, SHARDS).await;
+        let shards = sim.start(1, |builder| builder).await[0].live(SHARDS);
+        sleep(3 * SECOND).await;
+        for number in 0..4 {
+            shards.call_shard(number, &Command::SaveFor(2 * SECOND)).await.unwrap();
+        }
+        assert!(matches!(shards.call_shard(4, &Command::Ping).await, Err(LiveError::Invalid(_))));
+        let calls = async {
+            for number in 0..50 {
+                shards.call(format!("k{number}"), &Command::Sleep(SECOND / 20)).await.unwrap();
+            }
+        };
+        tokio::join!(sim.leave(1), calls);
+        let moved =
+            (0..4).filter(|shard| events.of(&shard.to_string()).ends_with(&["n1 saves".into(), "n0 loads".into()]));
+        assert!(moved.count() >= 2);
+
+        let before = shards.call_shard(0, &Command::Ping).await.unwrap();
+        assert_eq!(shards.call_shard(0, &Command::Panic).await, Err(LiveError::Unanswered));
+        assert!(
+            shards.call_shard(0, &Command::Ping).await.unwrap() > before,
+            "a task that starts again has a new fence"
+        );
+    });
+}
