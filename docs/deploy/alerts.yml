@@ -188,3 +188,35 @@ groups:
         annotations:
           summary: "A Redis client of {{ $labels.job }} has sent {{ $labels.command }}, which Swimring does not have."
           runbook: "Compare the client with the list of commands in docs/redis.md."
+
+      - alert: SwimringJobUnoffered
+        expr: max by (job, work) (swimring_job_trouble{trouble="unoffered"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "No member of {{ $labels.job }} offers the job {{ $labels.work }}."
+          runbook: "Start its `swimring run` or its application. If it is retired, run `swimring jobs --forget NAME`."
+
+      - alert: SwimringJobHanging
+        expr: max by (job, work) (swimring_job_trouble{trouble="hanging"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A run of the job {{ $labels.work }} takes so long that it holds up the next one."
+          runbook: "`swimring jobs` names the member. End the run there, and give the job a `--timeout`."
+
+      - alert: SwimringJobLate
+        expr: max by (job, work) (swimring_job_trouble{trouble="late"}) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A run of the job {{ $labels.work }} is due, and has not begun."
+          runbook: "Run `swimring status`. A member that offers the job has to be ready, and must not be cordoned."
+
+      - alert: SwimringJobFailed
+        expr: max by (job, work) (swimring_job_trouble{trouble="failed"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last run of the job {{ $labels.work }} has failed."
+          runbook: "`swimring jobs` says where and why. `swimring jobs --run NAME` starts another run."

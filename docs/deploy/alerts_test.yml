@@ -255,3 +255,22 @@ tests:
           - { labels: '{alertname="SwimringWritesLost", instance="a"}', value: 1 }
           - { labels: '{alertname="SwimringWritesLost", instance="b"}', value: 1 }
       - { expr: 'ALERTS', eval_time: 140m }
+
+  - name: each trouble of a job raises one alert, for as long as it lasts
+    interval: 1m
+    input_series:
+      - { series: 'swimring_job_trouble{job="swimring", instance="a", work="backup", trouble="unoffered"}', values: "0x5 1x60 0x5" }
+      - { series: 'swimring_job_trouble{job="swimring", instance="a", work="backup", trouble="hanging"}', values: "0x5 1x60 0x5" }
+      - { series: 'swimring_job_trouble{job="swimring", instance="a", work="backup", trouble="late"}', values: "0x5 1x60 0x5" }
+      - { series: 'swimring_job_trouble{job="swimring", instance="a", work="backup", trouble="failed"}', values: "0x5 1x60 0x5" }
+      - { series: 'swimring_job_trouble{job="swimring", instance="b", work="backup", trouble="failed"}', values: "0x5 1x60 0x5" }
+    promql_expr_test:
+      - { expr: 'ALERTS', eval_time: 5m }
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{alertname="SwimringJobUnoffered"}', value: 1 }
+          - { labels: '{alertname="SwimringJobHanging"}', value: 1 }
+          - { labels: '{alertname="SwimringJobLate"}', value: 1 }
+          - { labels: '{alertname="SwimringJobFailed"}', value: 1 }
+      - { expr: 'ALERTS', eval_time: 70m }

@@ -34,6 +34,8 @@ impl Formats {
     pub const EPOCHS: Self = Self(256);
     /// High fences: the node believes any fence up to [`FENCE_MAX`](crate::FENCE_MAX) at once, so they can follow the time of day.
     pub const HIGH_FENCES: Self = Self(512);
+    /// Jobs: the node keeps their records, and exchanges them with other members.
+    pub const JOBS: Self = Self(1_024);
     /// All formats that this release understands.
     pub const OWN: Self = Self(
         Self::RELAYED_PACKETS.0
@@ -45,7 +47,8 @@ impl Formats {
             | Self::EXCHANGES.0
             | Self::EJECTION.0
             | Self::EPOCHS.0
-            | Self::HIGH_FENCES.0,
+            | Self::HIGH_FENCES.0
+            | Self::JOBS.0,
     );
 
     /// Whether all formats in `others` are among these.

@@ -30,7 +30,7 @@ use crate::certs::Token;
 use crate::system::System;
 use crate::work::RegisteredWork;
 use crate::{
-    Attempt, Effect, EffectResult, Journal, LongStream, MapOf, Method, Request, ServiceError, Shard, Shards,
+    Attempt, Effect, EffectResult, Journal, LongStream, MapOf, Method, Request, Schedule, ServiceError, Shard, Shards,
     StartError, Store, Swimring, TaskResult, Tick, Turn,
 };
 
@@ -433,7 +433,7 @@ impl Builder {
     /// deploy neither repeats nor skips one, but a run that a crash has cut off begins again. A run that fails or panics is logged, and
     /// not repeated.
     ///
-    /// The job keeps its last run in a map, so this gives the node a default [store](Self::store) if it has none.
+    /// It also gives the node a default [store](Self::store) if it has none.
     ///
     /// ```
     /// use std::time::Duration;
@@ -448,7 +448,15 @@ impl Builder {
         F: Future<Output: TaskResult> + Send + 'static,
     {
         self.values.store.get_or_insert_default();
-        self.add_work(RegisteredWork::of_job(name, period, job))
+        self.add_work(RegisteredWork::of_job(name, Schedule::every(period), job))
+    }
+
+    /// Runs a job at one member at the times of a [`Schedule`]. Unlike [`every`](Self::every), it adds no store.
+    pub fn job<F>(self, name: &str, schedule: Schedule, job: impl Fn(Tick) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output: TaskResult> + Send + 'static,
+    {
+        self.add_work(RegisteredWork::of_job(name, schedule, job))
     }
 
     pub(crate) fn add_work(mut self, work: Result<RegisteredWork, InvalidWork>) -> Self {

@@ -93,7 +93,7 @@ pub use {
     self::live::{Activation, Live, LiveClient, LiveError, Reply, Subscription},
     self::modules::{arcs, certs, streaming, system, typed},
     self::node::Swimring,
-    self::work::{Shard, Shards, TaskResult, Tick},
+    self::work::{InvalidSchedule, Schedule, Shard, Shards, TaskResult, Tick},
     swimring_proto::shutdown::Unfinished,
     swimring_runtime::bodies::LongStream,
     swimring_runtime::calls::CallResponse,

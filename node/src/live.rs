@@ -96,7 +96,8 @@ impl<C, R> Live<C, R> {
 
     fn check(&self) -> Result<(), InvalidWork> {
         let TaskLimits { tasks, mailbox, at_once, idle_after, load_within, stop_within } = self.limits;
-        let settings = WorkSettings { name: self.name.into(), shards: self.shards.unwrap_or(1), stop_within };
+        let settings =
+            WorkSettings { name: self.name.into(), shards: self.shards.unwrap_or(1), stop_within, job_terms: None };
         settings.check([].iter())?;
         let is_valid = self.service().len() <= SERVICE_BYTES_MAX
             && ![tasks, mailbox, at_once].contains(&0)

@@ -9,9 +9,12 @@ use swimring_runtime::work::{Assignment, Runner, WorkSettings};
 use tokio_util::sync::CancellationToken;
 
 pub use self::jobs::Tick;
+pub use self::schedule::{InvalidSchedule, Schedule};
 use crate::Swimring;
 
 pub(crate) mod jobs;
+mod last_runs;
+mod schedule;
 
 /// Long enough to finish a batch and save a position, and well within the 30 s that orchestrators give a process to end.
 pub(crate) const STOP_WITHIN: Duration = Duration::from_secs(10);
@@ -128,7 +131,12 @@ impl RegisteredWork {
                 Box::pin(async move { assignment.enforce(running).await.unwrap_or(Ok(())) })
             })
         };
-        let settings = WorkSettings { name: shards.name.into(), shards: shards.count, stop_within: shards.stop_within };
+        let settings = WorkSettings {
+            name: shards.name.into(),
+            shards: shards.count,
+            stop_within: shards.stop_within,
+            job_terms: None,
+        };
         Self { settings, runner_at: Box::new(runner_at) }
     }
 }

@@ -15,6 +15,7 @@ mod certificates;
 mod deaths;
 mod effects;
 mod impairments;
+mod jobs;
 mod limits;
 mod live;
 mod load;
@@ -80,6 +81,7 @@ impl Survey {
         found.extend(self.unhealthy_applications());
         found.extend(self.logged_problems());
         found.extend(self.unknown_cas());
+        found.extend(self.unfinished_replacement());
         found.extend(self.broken_paths());
         found.extend(self.lost_values());
         found.extend(self.connections());
@@ -103,10 +105,22 @@ impl Survey {
         found.extend(self.short_memory());
         found.extend(self.stuck_work());
         found.extend(self.failing_work());
+        found.extend(self.declined_work());
+        found.extend(self.troubled_jobs());
+        found.extend(self.differing_offers());
         found.extend(self.troubled_tasks());
         found.extend(self.troubled_effects());
         found.extend(self.uneven_load());
         found.extend(self.mixed_releases());
+        if let Some(cause) = self.outdated_token() {
+            // Their usual advice would begin a second cluster, or give up values that are safe.
+            for symptom in
+                found.iter_mut().filter(|found| matches!(&*found.kind, "no_majority" | "joining" | "dead" | "gaps"))
+            {
+                symptom.advice = "replace the outdated token or certificate first".into();
+            }
+            found.insert(0, cause);
+        }
         found.sort_by_key(|problem| problem.severity);
         found
     }

@@ -33,6 +33,7 @@ pub mod fuzzing;
 pub mod hello;
 #[doc(hidden)]
 pub mod inbound_call;
+pub mod jobs;
 pub mod link;
 #[doc(hidden)]
 pub mod load;

@@ -53,6 +53,12 @@ pub struct MemberReport {
     /// The owned work that it offers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub work: Vec<WorkReport>,
+    /// The jobs of the whole cluster, if it keeps their records.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<crate::jobs::JobReport>,
+    /// Seconds since it last dialled a node that does not trust its CA, or whose CA it does not trust.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub met_other_ca_ago_s: Option<u64>,
     /// Its tasks for keys.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub live: Vec<LiveReport>,
@@ -190,6 +196,12 @@ pub struct WorkReport {
     pub overdue: Vec<u32>,
     /// Shards whose tasks have ended by themselves within the last minute, and are or will be started again.
     pub failing: Vec<u32>,
+    /// Whether the member takes no shards, because all its tasks kept failing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stands_back: bool,
+    /// What it offers under this name, in words. `None`: it runs 0.1.3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub terms: Option<String>,
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

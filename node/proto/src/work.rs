@@ -1,13 +1,12 @@
 //! Owned work: numbered shards, each of which runs at one member.
 //!
 //! A `Plan` says which shards belong to this node. Before the node starts one, it makes a `Claim`: it asks all members that list
-//! the work whether they still run it. [`Worker`] is one node's part in one kind of work, and [`Schedule`] says when a periodic
-//! job is due. [`keys`] has the same handover for a task for each key.
+//! the work whether they still run it. [`Worker`] is one node's part in one kind of work.
+//! [`keys`] has the same handover for a task for each key.
 
 pub use self::fences::fence_at;
 pub use self::message::{Answer, Question, SERVICE};
 pub use self::plan::{owners_of_shards, shard_of};
-pub use self::schedule::{Next, Schedule};
 pub use self::tenure::Liveness;
 pub use self::worker::{Command, Worker};
 
@@ -16,7 +15,6 @@ mod fences;
 pub mod keys;
 mod message;
 mod plan;
-mod schedule;
 mod task;
 mod tenure;
 #[cfg(test)]

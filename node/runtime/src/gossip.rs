@@ -105,6 +105,8 @@ pub(crate) struct Gossip {
     pub(crate) name_lost: watch::Receiver<Option<NameLost>>,
     /// Whether a dial has ever failed because of a certificate, or of the cluster's secret or constants.
     pub(crate) has_met_other_cluster: Arc<AtomicBool>,
+    /// When a dial has last failed because of a CA.
+    pub(crate) met_other_ca_at: Arc<Lock<Option<Instant>>>,
     /// When the application has cordoned the node, if it has.
     pub(crate) cordoned_since: Lock<Option<Instant>>,
 }
@@ -151,6 +153,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         losses: Arc::clone(&losses),
         name_lost,
         has_met_other_cluster: Arc::default(),
+        met_other_ca_at: Arc::default(),
         cordoned_since: Lock::default(),
     };
     let runtime = DriverRuntime::new(has_threads)?;
@@ -180,6 +183,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         unpublished_events: Vec::new(),
         lose_name,
         has_met_other_cluster: Arc::clone(&gossip.has_met_other_cluster),
+        met_other_ca_at: Arc::clone(&gossip.met_other_ca_at),
         dial_for_calls,
         relay: start.relay,
         majority: start.majority,
@@ -232,6 +236,8 @@ struct Driver {
     unpublished_events: Vec<Event>,
     lose_name: watch::Sender<Option<NameLost>>,
     has_met_other_cluster: Arc<AtomicBool>,
+    /// When a dial has last failed because of a CA.
+    met_other_ca_at: Arc<Lock<Option<Instant>>>,
     dial_for_calls: mpsc::Sender<(Peer, SocketAddr)>,
     relay: Arc<Relay>,
     majority: Option<Arc<MajorityState>>,
@@ -341,6 +347,9 @@ impl Driver {
             Input::DialFailed(dial, problem) => {
                 self.dials.remove(&dial);
                 self.has_met_other_cluster.fetch_or(problem.is_other_cluster(), Ordering::Relaxed);
+                if problem.is_about_a_ca() {
+                    *self.met_other_ca_at.lock() = Some(now);
+                }
                 self.control.handle_dial_failed(now, dial, problem.explain());
             }
             Input::Oneself(dial) => {

@@ -277,7 +277,7 @@ impl Host {
         self.view()
     }
 
-    async fn ask(&self, request: ControlRequest) {
+    pub(crate) async fn ask(&self, request: ControlRequest) {
         _ = self.0.gossip.inbox.send(Input::ControlRequest(request)).await;
     }
 

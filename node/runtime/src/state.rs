@@ -15,6 +15,7 @@ use std::thread::JoinHandle;
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instant, NodeId, Peer};
 use swimring_proto::control::Control;
+use swimring_proto::jobs;
 use swimring_proto::majority::Remembered;
 
 use crate::log_event;
@@ -60,6 +61,9 @@ struct Stored {
     /// The voters of the majority rule, and this node's vote. `None`: no member obeys the rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     votes: Option<Remembered>,
+    /// The records of the cluster's jobs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    jobs: Vec<jobs::Record>,
     /// Counts the changes of the votes in this process.
     #[serde(skip)]
     version: u64,
@@ -191,6 +195,15 @@ impl State {
         if let Some(votes) = self.stored.votes.clone() {
             control.command_majority(now, |majority| majority.remember(now, votes));
         }
+    }
+
+    pub(crate) fn jobs(&self) -> Vec<jobs::Record> {
+        self.stored.jobs.clone()
+    }
+
+    pub(crate) fn store_jobs(&mut self, jobs: Vec<jobs::Record>) {
+        self.stored.jobs = jobs;
+        self.submit(true);
     }
 
     pub(crate) fn store_votes(&mut self, votes: Remembered) {

@@ -20,11 +20,14 @@ use crate::service::{Entry, Request, ServiceError, handler};
 
 mod assignment;
 mod driver;
+pub mod jobs;
 pub mod keys;
 pub mod letters;
 pub mod mailboxes;
 pub mod shards;
 
+/// How long the command of a job has between SIGTERM and SIGKILL.
+pub const LAST_CALL: Duration = Duration::from_secs(5);
 /// The longest name of work, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 /// The longest time that a task may get to stop.
@@ -40,6 +43,8 @@ pub struct WorkSettings {
     pub name: String,
     pub shards: u32,
     pub stop_within: Duration,
+    /// The schedule of a job, and whatever else has to be the same at all members.
+    pub job_terms: Option<String>,
 }
 
 /// Why a node cannot offer work.
@@ -90,6 +95,11 @@ impl WorkSettings {
         }
     }
 
+    fn terms(&self) -> String {
+        let runs = self.job_terms.as_deref().unwrap_or("always");
+        if self.shards == 1 { runs.into() } else { format!("{runs}, {} shards", self.shards) }
+    }
+
     pub fn stop_within(&self) -> Duration {
         self.stop_within.min(STOP_WITHIN_MAX)
     }
@@ -131,6 +141,9 @@ pub struct Work {
     /// Cancelled when all offers have ended.
     finished: CancellationToken,
     pub shards: Arc<ShardDirectory>,
+    pub jobs: Arc<jobs::Jobs>,
+    /// Cancelled a few seconds before `cut_off`.
+    pub last_call: CancellationToken,
     live: Arc<Lock<Vec<Arc<KeyOwner>>>>,
 }
 
@@ -145,6 +158,8 @@ impl Work {
                 cut_off: token(),
                 finished: token(),
                 shards: Arc::default(),
+                jobs: Arc::default(),
+                last_call: token(),
                 live: Arc::default(),
             },
             inputs,

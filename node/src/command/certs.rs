@@ -5,11 +5,12 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use swimring::Name;
 use swimring::certs::{self, CertsError, Token};
+use swimring_runtime::transport::ca_replacement::{self, Step};
 
 #[derive(Subcommand)]
 pub(super) enum Certs {
@@ -58,9 +59,21 @@ pub(super) enum Certs {
         #[arg(long, env = "SWIMRING_DAYS", default_value_t = 365, allow_negative_numbers = true, value_parser = days)]
         days: i64,
     },
-    /// Show what the certificates in a file are for
+    /// Make the next of three steps that replace the CA, and with it the token; all nodes need each step before the next one
+    Replace {
+        /// Directory of the CA
+        #[arg(long, env = "SWIMRING_CA")]
+        ca: PathBuf,
+        /// File to write the token of this step to
+        #[arg(long, value_name = "FILE")]
+        token_file: Option<PathBuf>,
+        /// Go back from step 2 to step 1, if nodes have missed that
+        #[arg(long)]
+        back: bool,
+    },
+    /// Show what the certificates in a file or a token are for
     Show {
-        /// PEM file with one or more certificates
+        /// PEM file with one or more certificates, or a file with a token
         file: PathBuf,
     },
 }
@@ -125,7 +138,51 @@ pub(super) fn run(command: &Certs) -> Result<(), CertsError> {
             let validity = certs::validity_of(&identity.join("node.pem"))?;
             errln!("renewed the certificate in {}: {validity}", identity.display());
         }
+        Certs::Replace { ca, token_file, back } => replace(ca, token_file.as_deref(), *back)?,
         Certs::Show { file } => outln!("{}", certs::describe(file)?),
+    }
+    Ok(())
+}
+
+fn replace(ca: &Path, token_file: Option<&Path>, goes_back: bool) -> Result<(), CertsError> {
+    let write_token = || token_file.map_or(Ok(()), |path| ca_replacement::write_token(ca, path));
+    if let Some(path) = token_file {
+        check_token_file(ca, path)?;
+    }
+    let (step, new) = if goes_back { ca_replacement::go_back(ca)? } else { ca_replacement::advance(ca)? };
+    let (done, afterwards) = match step {
+        Step::TrustsBoth => ("nodes also trust", "then run this command again"),
+        Step::SignsWithNew => {
+            ("nodes sign with", "then wait 30 hours, unless a secret was stolen, and run this command again")
+        }
+        Step::TrustsOnlyNew => ("nodes trust only", "earlier tokens and certificates then admit no node"),
+    };
+    let task = match token_file {
+        Some(path) => format!("give {} to all nodes", path.display()),
+        None if step == Step::SignsWithNew => {
+            "renew the certificates of all nodes, or give them the new `swimring certs token`".into()
+        }
+        None => format!("give all nodes {}, or the new `swimring certs token`", ca.join("ca.pem").display()),
+    };
+    errln!("step {} of 3: {done} the new CA {new}", step as u8);
+    write_token()
+        .inspect_err(|_| errln!("the step is made, but its token is not written: use `swimring certs token`"))?;
+    errln!("{task}, and wait until `swimring status` shows that they have it; {afterwards}");
+    Ok(())
+}
+
+/// A file with another token shows that the directory is an outdated copy, or that the last step has not reached the nodes.
+fn check_token_file(ca: &Path, path: &Path) -> Result<(), CertsError> {
+    let present = Token::of_ca(ca)?;
+    if !path.exists() {
+        // A wrong path has to fail before the step is made.
+        return present.write(path);
+    }
+    if Token::read(path)? != present {
+        let [path, ca] = [path, ca].map(Path::display);
+        return Err(CertsError::Authority(format!(
+            "{path} is not the present token of {ca}, so one of them is outdated: compare them with `swimring certs show`. Nothing was changed"
+        )));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ mod front;
 mod keys;
 mod live;
 mod members;
-mod table;
+pub(super) mod table;
 mod work;
 
 use std::io::IsTerminal;
@@ -172,6 +172,7 @@ impl Endpoint {
             show_lines(front::table(front::proxies(&overview.members), &front::Rates::new()));
             show_lines(work::table(reports(&overview)));
             show_lines(live::table(reports(&overview)));
+            show_jobs(&overview);
         }
         Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
     }
@@ -415,6 +416,14 @@ fn show_top(now: &Snapshot, before: Option<&Snapshot>) {
     show_lines(front::table(proxies, &requests));
     show_lines(work::table(reports(&now.overview)));
     show_lines(live::table(reports(&now.overview)));
+}
+
+fn show_jobs(overview: &Status) {
+    let jobs = swimring_proto::jobs::newest_reports(reports(overview).map(|(_, report)| report));
+    if !jobs.is_empty() {
+        outln!();
+        show_lines(super::jobs::table(jobs));
+    }
 }
 
 fn show_lines(lines: Vec<String>) {

@@ -17,8 +17,14 @@ const SOCKETS: &str = "/proc/net/unix";
 impl AdminArgs {
     /// The admin endpoint that the user has named, or that of the only node that this user runs here.
     pub(super) fn address(&self) -> Result<AdminAddress, Failure> {
+        let none = "no node of this user was found on this machine: name its admin endpoint with --admin";
+        self.find_address()?.ok_or_else(|| Failure(WRONG_USAGE, none.into()))
+    }
+
+    /// `None` if no node runs here.
+    pub(super) fn find_address(&self) -> Result<Option<AdminAddress>, Failure> {
         if let Some(address) = &self.admin {
-            return Ok(address.clone());
+            return Ok(Some(address.clone()));
         }
         let user = rustix::process::geteuid().as_raw();
         let (mut found, others): (Vec<_>, Vec<_>) = sockets().into_iter().partition(|path| is_trusted(path, user));
@@ -27,10 +33,8 @@ impl AdminArgs {
             lines.join("\n")
         };
         let text = match found.len() {
-            1 => return Ok(AdminAddress::Socket(found.remove(0))),
-            0 if others.is_empty() => {
-                "no node of this user was found on this machine: name its admin endpoint with --admin".into()
-            }
+            1 => return Ok(Some(AdminAddress::Socket(found.remove(0)))),
+            0 if others.is_empty() => return Ok(None),
             0 => format!("only nodes of other users were found. If you trust them, choose one:\n{}", list(&others)),
             count => format!("{count} nodes run here, so choose one:\n{}", list(&found)),
         };

@@ -24,6 +24,7 @@ mod config;
 mod demo;
 mod effects;
 mod environment;
+mod jobs;
 mod local_node;
 mod maps;
 mod node;
@@ -189,11 +190,13 @@ enum Command {
     Certs(Certs),
     /// Run a node with the built-in key-value service
     Node(Box<node::NodeArgs>),
-    /// Run a command on one machine of the cluster: one process for each shard, or once in each period
+    /// Run a command on one machine of the cluster: one process for each shard, or on a schedule
     Run(run::RunArgs),
-    /// Kill the process groups that standard input has named when it ends; `run` starts this
+    /// List the last and next runs of all jobs; start one now, or forget one
+    Jobs(jobs::JobsArgs),
+    /// Be the parent of all processes of one run; `run` starts this
     #[command(hide = true)]
-    RunGuard,
+    RunParent,
     /// Check a configuration file, or show where each option of a node gets its value
     #[command(subcommand)]
     Config(Config),
@@ -398,8 +401,8 @@ pub(crate) fn main() -> ExitCode {
         Ok(asked) => asked,
         Err(problem) => return print_usage_error(&problem),
     };
-    // A node writes these warnings to its log.
-    if !matches!(cli.command, Command::Node(_)) {
+    // A node writes these warnings to its log, and `run` has given them before it starts a parent.
+    if !matches!(cli.command, Command::Node(_) | Command::RunParent) {
         for unused in &unused {
             errln!("swimring: {unused}");
         }
@@ -416,7 +419,8 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
         Command::Certs(command) => certs::run(&command).map(|()| ExitCode::SUCCESS).map_err(Failure::with(REFUSED)),
         Command::Config(Config::Show { config }) => config::show(config.as_deref()),
         Command::Run(args) => run::run(args),
-        Command::RunGuard => run::guard(),
+        Command::RunParent => run::parent(),
+        Command::Jobs(args) => jobs::run(&args),
         Command::Demo(args) => demo::run(&args),
         Command::Completions { shell } => Ok(completions(shell)),
         Command::Man { command } => manual(command.as_deref()),

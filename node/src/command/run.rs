@@ -1,6 +1,7 @@
-//! `swimring run`: keeps one process for each shard that belongs to the node beside it, or runs a command once in each period.
+//! `swimring run`: keeps one process for each shard that belongs to the node beside it, or runs a command on a schedule.
 
 use std::ffi::OsString;
+use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -10,23 +11,27 @@ use std::time::Duration;
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use swimring::Schedule;
 use swimring::membership::SHARDS_MAX;
 use swimring::server::admin::AdminAddress;
 use swimring_runtime::options::numbers::{seconds, whole};
-use tokio::sync::Mutex;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use self::guard::Guard;
-pub(super) use self::guard::watch as guard;
+use self::messages::Messages;
+pub(super) use self::parent::main as parent;
+use self::process::Launcher;
 pub(super) use self::process::VARIABLES;
 use self::session::{Ending, Session};
-use self::strays::Strays;
 use super::{AdminArgs, EndSignals, Failure, INTERNAL_ERROR, WRONG_USAGE};
 
-mod guard;
+mod family;
+mod messages;
+mod parent;
 mod process;
 mod session;
-mod strays;
 
 /// The pause before the node is asked again.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
@@ -38,14 +43,23 @@ const PROGRAM_NAME_MAX: usize = 48;
 #[derive(Args)]
 pub(super) struct RunArgs {
     /// Name of the work, the same on all machines that share it; for a job, by default one made of the command and its arguments
-    #[arg(long, env = "SWIMRING_WORK", value_name = "NAME", required_unless_present = "every")]
+    #[arg(long, env = "SWIMRING_WORK", value_name = "NAME", required_unless_present = "schedule")]
     work: Option<String>,
     /// Number of shards; each runs on one machine, and gets its number in SWIMRING_SHARD
     #[arg(long, env = "SWIMRING_SHARDS", value_name = "N", default_value_t = 1, value_parser = whole::<u32>(1..=SHARDS_MAX))]
     shards: u32,
     /// Run the command once in each period, such as 30s, 5m or 1d, instead of keeping it running
-    #[arg(long, env = "SWIMRING_EVERY", value_name = "TIME", value_parser = seconds(1..=PERIOD_S_MAX))]
+    #[arg(long, env = "SWIMRING_EVERY", group = "schedule", value_name = "TIME", value_parser = seconds(1..=PERIOD_S_MAX))]
     every: Option<u64>,
+    /// Run the command at the times of a crontab, such as "0 3 * * 1-5" or @daily
+    #[arg(long, env = "SWIMRING_CRON", group = "schedule", value_name = "EXPRESSION")]
+    cron: Option<String>,
+    /// Time zone of --cron, such as Europe/Berlin; by default UTC, whatever the machine has
+    #[arg(long, env = "SWIMRING_TIME_ZONE", value_name = "ZONE", requires = "cron", conflicts_with = "every")]
+    time_zone: Option<String>,
+    /// End a run of a job after this time, with SIGTERM and 5s later SIGKILL; it then counts as failed
+    #[arg(long, env = "SWIMRING_TIMEOUT", value_name = "TIME", requires = "schedule", value_parser = seconds(1..=PERIOD_S_MAX))]
+    timeout: Option<u64>,
     /// How long a process may take to end when its shard moves, before it is killed; by default 10s, and a job may finish
     #[arg(long, env = "SWIMRING_STOP_WITHIN", value_name = "TIME", value_parser = seconds(0..=86_400))]
     stop_within: Option<u64>,
@@ -68,15 +82,11 @@ struct Supervisor {
     path: String,
     /// The query with which the work is offered.
     query: String,
-    command: Vec<OsString>,
+    /// For a job without a name of its own: the full path of a program that was given by a relative one.
+    program: Option<String>,
     admin: AdminArgs,
-    address: AdminAddress,
-    guard: Guard,
-    strays: Strays,
-    /// Held while a process starts, so that signals and orders get their turn between two starts.
-    starting: Arc<Mutex<()>>,
-    /// Cancelled by the first signal: the processes stop gracefully.
-    stopping: CancellationToken,
+    launcher: Arc<Launcher>,
+    messages: Messages,
     /// Cancelled by the second signal: they are killed.
     aborting: CancellationToken,
 }
@@ -85,37 +95,57 @@ pub(super) fn run(args: RunArgs) -> Result<ExitCode, Failure> {
     // A daily job would otherwise show a mistake only on the next day.
     check_program(Path::new(&args.command[0]))?;
     let name = args.work.clone().unwrap_or_else(|| name_of(&args.command));
-    let query = args.query();
+    let query = args.query()?;
+    let program = args.program();
     let admin = AdminArgs { admin: args.admin, admin_token: args.admin_token, json: false };
-    let strays = Strays::new();
+    // A node that has not started yet is awaited, but only the user can choose among several.
+    admin.find_address()?;
+    let launcher = Launcher {
+        command: args.command,
+        files_max: raise_file_limit(args.shards),
+        lease_until: Default::default(),
+        turns: Semaphore::new(1),
+        stopping: CancellationToken::new(),
+    };
     let supervisor = Supervisor {
         path: format!("/work/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC)),
         name,
         query,
-        command: args.command,
-        address: admin.address()?,
+        program,
         admin,
-        guard: Guard::start(&strays.runner).map_err(Failure::with(INTERNAL_ERROR))?,
-        strays,
-        starting: Arc::default(),
-        stopping: CancellationToken::new(),
+        launcher: Arc::new(launcher),
+        messages: Messages::start(),
         aborting: CancellationToken::new(),
     };
-    super::client_runtime()?.block_on(async {
-        tokio::spawn(follow_signals(EndSignals::listen()?, supervisor.stopping.clone(), supervisor.aborting.clone()));
-        supervisor.offer_until_stopped().await
-    })
+    let result = super::client_runtime()?.block_on(async {
+        tokio::select! {
+            biased;
+            Err(failure) = supervisor.follow_signals() => Err(failure),
+            result = supervisor.offer_until_stopped() => result,
+        }
+    });
+    supervisor.messages.finish();
+    result
 }
 
-async fn follow_signals(mut signals: EndSignals, stopping: CancellationToken, aborting: CancellationToken) {
-    signals.received(1).await;
-    stopping.cancel();
-    signals.received(1).await;
-    aborting.cancel();
+/// Each run takes two files. Returns the earlier limit.
+fn raise_file_limit(shards: u32) -> Option<u64> {
+    let before = getrlimit(Resource::Nofile);
+    let wanted = before.current?.saturating_add(2 * u64::from(shards)).min(before.maximum.unwrap_or(u64::MAX));
+    // If this fails, a run that lacks files says so.
+    _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..before });
+    before.current
 }
 
 impl RunArgs {
-    fn query(&self) -> String {
+    fn program(&self) -> Option<String> {
+        let path = Path::new(&self.command[0]);
+        let is_ambiguous = self.work.is_none() && path.is_relative() && self.command[0].as_bytes().contains(&b'/');
+        let absolute = std::path::absolute(path).ok().filter(|_| is_ambiguous)?;
+        Some(absolute.as_os_str().as_bytes().escape_ascii().to_string())
+    }
+
+    fn query(&self) -> Result<String, Failure> {
         let mut query = format!("shards={}", self.shards);
         if let Some(seconds) = self.every {
             query += &format!("&every_ms={}", seconds * 1_000);
@@ -123,18 +153,45 @@ impl RunArgs {
         if let Some(seconds) = self.stop_within {
             query += &format!("&stop_within_ms={}", seconds * 1_000);
         }
-        query
+        if let Some(cron) = &self.cron {
+            let zone = self.time_zone.as_deref().unwrap_or("UTC");
+            drop(Schedule::cron(cron, zone).map_err(Failure::with(WRONG_USAGE))?);
+            let [cron, zone] = [cron, zone].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+            query += &format!("&cron={cron}&time_zone={zone}");
+        }
+        if let Some(seconds) = self.timeout {
+            query += &format!("&timeout_ms={}", seconds * 1_000);
+        }
+        Ok(query)
     }
 }
 
 impl Supervisor {
+    /// The first signal stops the processes gracefully, and the second one kills them. SIGHUP counts only if it can mean that the terminal is gone.
+    async fn follow_signals(&self) -> Result<(), Failure> {
+        let mut signals = EndSignals::listen()?;
+        let mut hangup = signal(SignalKind::hangup()).map_err(Failure::with(INTERNAL_ERROR))?;
+        let has_terminal = io::stderr().is_terminal();
+        loop {
+            tokio::select! {
+                () = signals.received(1) => break,
+                _ = hangup.recv() => if has_terminal { break },
+            }
+            self.messages.say("ignoring SIGHUP, because `run` has nothing to reload");
+        }
+        self.launcher.stopping.cancel();
+        signals.received(1).await;
+        self.aborting.cancel();
+        Ok(())
+    }
+
     /// Offers the work again whenever the node has left or restarted.
     async fn offer_until_stopped(&self) -> Result<ExitCode, Failure> {
         let mut last_said = String::new();
-        while let Some(opened) = self.stopping.run_until_cancelled(Session::open(self)).await {
+        while let Some(opened) = self.launcher.stopping.run_until_cancelled(Session::open(self)).await {
             let ending = match opened {
                 Ok(session) => {
-                    errln!("swimring: offering {} through {}", self.name, self.address);
+                    self.messages.say(format!("offering {} through {}", self.name, session.address));
                     last_said.clear();
                     session.run().await
                 }
@@ -142,14 +199,14 @@ impl Supervisor {
             };
             match ending {
                 Ending::Fatal(failure) => return Err(failure),
-                Ending::Interrupted(_) if self.stopping.is_cancelled() => break,
+                Ending::Interrupted(_) if self.launcher.stopping.is_cancelled() => break,
                 Ending::Interrupted(why) if why != last_said => {
-                    errln!("swimring: {why}; trying again");
+                    self.messages.say(format!("{why}; trying again"));
                     last_said = why;
                 }
                 Ending::Interrupted(_) => {}
             }
-            self.stopping.run_until_cancelled(tokio::time::sleep(RETRY_AFTER)).await;
+            self.launcher.stopping.run_until_cancelled(tokio::time::sleep(RETRY_AFTER)).await;
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -169,7 +169,7 @@ impl Admin {
         let transfers = embedded::without_transfers();
         let maps = maps::router(self.node.clone());
         let effects = super::effects::router(self.node.clone());
-        let work = work::router(self.node.clone());
+        let work = work::router(self.node.clone()).merge(super::jobs::router(self.node.clone()));
         let overviews = Overviews::new(self.node.clone(), self.expect).of_admin();
         Router::new()
             .route("/members", get(members))

@@ -7,6 +7,7 @@ pub mod dashboard;
 mod effects;
 pub mod http;
 mod http_idle;
+mod jobs;
 pub mod local_host;
 mod maps;
 pub mod overview;

@@ -10,18 +10,21 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Query, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get};
 use serde::{Deserialize, Serialize};
 use swimring_runtime::lock::Lock;
-use swimring_runtime::work::{Assignment, InvalidWork, Offer, Runner, WorkSettings};
+use swimring_runtime::work::{Assignment, InvalidWork, LAST_CALL, Offer, Runner, WorkSettings};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::Swimring;
-use crate::work::jobs::{self, Periodic};
+use crate::work::jobs::{self, Due, Ending, Periodic};
+use crate::{Schedule, Swimring};
 
+/// The header that tells two jobs with one name apart. A node of 0.1.3 would refuse a parameter that it does not know.
+#[doc(hidden)]
+pub const PROGRAM: &str = "x-swimring-program";
 /// How often the client hears for how long it may go on.
 const LEASE_EVERY: Duration = Duration::from_millis(200);
 /// How long the node keeps the shards of a client whose stream has ended, so that the client can end their processes.
@@ -87,7 +90,7 @@ struct Clients {
     /// By the name of their work.
     offers: Lock<BTreeMap<String, Offer>>,
     /// Where the end of each run is awaited.
-    runs: Lock<BTreeMap<u64, oneshot::Sender<Result<(), String>>>>,
+    runs: Lock<BTreeMap<u64, oneshot::Sender<Ending>>>,
     last_run: AtomicU64,
 }
 
@@ -104,15 +107,42 @@ pub(super) fn router(node: Swimring) -> Router {
 struct OfferQuery {
     shards: Option<u32>,
     every_ms: Option<u64>,
+    cron: Option<String>,
+    time_zone: Option<String>,
+    timeout_ms: Option<u64>,
     stop_within_ms: Option<u64>,
+}
+
+impl OfferQuery {
+    /// `None`: the work is no job.
+    fn schedule(&self) -> Result<Option<Schedule>, String> {
+        let schedule = match (self.every_ms, &self.cron, self.time_zone.as_deref()) {
+            (None, None, None) if self.timeout_ms.is_none() => return Ok(None),
+            (Some(period_ms), None, None) => Schedule::every(Duration::from_millis(period_ms)),
+            (None, Some(cron), zone) => {
+                Schedule::cron(cron, zone.unwrap_or("UTC")).map_err(|problem| problem.to_string())?
+            }
+            _ => return Err("a job has either every_ms, or cron and perhaps time_zone".into()),
+        };
+        Ok(Some(match self.timeout_ms {
+            Some(timeout_ms) => schedule.timeout(Duration::from_millis(timeout_ms)),
+            None => schedule,
+        }))
+    }
 }
 
 async fn offer(
     State(clients): State<Arc<Clients>>,
     Path(name): Path<String>,
     Query(query): Query<OfferQuery>,
+    headers: HeaderMap,
 ) -> Response {
-    match clients.open_stream(name, &query).await {
+    let schedule = match query.schedule() {
+        Ok(schedule) => schedule,
+        Err(problem) => return (StatusCode::BAD_REQUEST, format!("{problem}\n")).into_response(),
+    };
+    let program = headers.get(PROGRAM).and_then(|program| program.to_str().ok());
+    match clients.open_stream(name, &query, schedule, program).await {
         Ok(stream) => {
             let next =
                 |mut stream: EventStream| async move { Some((Ok::<_, Infallible>(stream.next().await?), stream)) };
@@ -138,13 +168,15 @@ async fn withdraw(State(clients): State<Arc<Clients>>, Path(name): Path<String>)
 #[serde(deny_unknown_fields)]
 struct EndQuery {
     failure: Option<String>,
+    #[serde(default)]
+    cut_off: bool,
 }
 
 async fn end_run(State(clients): State<Arc<Clients>>, Path(run): Path<u64>, Query(query): Query<EndQuery>) -> Response {
     match clients.runs.lock().remove(&run) {
         Some(ended) => {
             // This fails only if the node has ended.
-            _ = ended.send(query.failure.map_or(Ok(()), Err));
+            _ = ended.send((!query.cut_off).then(|| query.failure.map_or(Ok(()), Err)));
             StatusCode::NO_CONTENT.into_response()
         }
         None => (StatusCode::NOT_FOUND, "there is no such run, or it has ended already\n").into_response(),
@@ -152,15 +184,27 @@ async fn end_run(State(clients): State<Arc<Clients>>, Path(run): Path<u64>, Quer
 }
 
 impl Clients {
-    async fn open_stream(self: &Arc<Self>, name: String, query: &OfferQuery) -> Result<EventStream, InvalidWork> {
-        let periodic = query.every_ms.map(|period| Periodic::new(&name, Duration::from_millis(period))).transpose()?;
-        let usual_stop = if periodic.is_some() { jobs::STOP_WITHIN } else { crate::work::STOP_WITHIN };
-        let stop_within = query.stop_within_ms.map_or(usual_stop, Duration::from_millis);
-        let settings = WorkSettings { name: name.clone(), shards: query.shards.unwrap_or(1), stop_within };
+    async fn open_stream(
+        self: &Arc<Self>,
+        name: String,
+        query: &OfferQuery,
+        schedule: Option<Schedule>,
+        program: Option<&str>,
+    ) -> Result<EventStream, InvalidWork> {
+        let program = program.map(|program| format!(", {program:.200}")).unwrap_or_default();
+        let job_terms = schedule.as_ref().map(|schedule| format!("{schedule}{program}"));
+        let periodic = schedule.map(|schedule| Periodic::new(&name, schedule)).transpose()?;
+        let given = query.stop_within_ms.map(Duration::from_millis);
+        let (finishes_within, stops_within) = match periodic {
+            Some(_) => (given.unwrap_or(jobs::STOP_WITHIN), LAST_CALL),
+            None => (Duration::ZERO, given.unwrap_or(crate::work::STOP_WITHIN)),
+        };
+        let stop_within = finishes_within.saturating_add(stops_within);
+        let settings = WorkSettings { name: name.clone(), shards: query.shards.unwrap_or(1), stop_within, job_terms };
 
         let (sender, events) = mpsc::unbounded_channel();
         let gone = CancellationToken::new();
-        let client = Client { clients: Arc::clone(self), events: sender, gone: gone.clone() };
+        let client = Client { clients: Arc::clone(self), events: sender, gone: gone.clone(), finishes_within };
         let runner = client.runner(periodic);
         // Made before the offer, because the client may go away while this waits.
         let withdrawing = gone.child_token();
@@ -182,6 +226,8 @@ struct Client {
     events: mpsc::UnboundedSender<Event>,
     /// Cancelled when its stream has ended.
     gone: CancellationToken,
+    /// How long a run may go on when its shard has to move, before it is told to stop.
+    finishes_within: Duration,
 }
 
 impl Client {
@@ -198,8 +244,8 @@ impl Client {
         }
     }
 
-    /// Lets the client run a shard, or a job that is `due`, and waits until it has ended. `None` if it was cut off.
-    async fn run(self, assignment: Assignment, due: Option<Duration>) -> Option<Result<(), String>> {
+    /// Lets the client run a shard, or a job that is `due`, and waits until it has ended.
+    async fn run(self, assignment: Assignment, due: Option<Due>) -> Ending {
         if !assignment.is_valid() {
             return None;
         }
@@ -207,14 +253,27 @@ impl Client {
         let (report, ended) = oneshot::channel();
         self.clients.runs.lock().insert(run, report);
         let Assignment { shard, shards, fence, .. } = assignment;
-        self.tell(Event::Start(Run { run, shard, shards, fence, due_ms: due.map(|due| due.as_millis() as u64) }));
+        self.tell(Event::Start(Run {
+            run,
+            shard,
+            shards,
+            fence,
+            due_ms: due.as_ref().map(|due| due.time.as_millis() as u64),
+        }));
 
+        let mut is_stopped = false;
         let pass_on_orders = async {
-            if due.is_none() {
-                assignment.stopping.cancelled().await;
-                self.tell(Event::Stop { run });
-            }
-            assignment.aborted.cancelled().await;
+            assignment
+                .aborted
+                .run_until_cancelled(async {
+                    let timed_out = due.as_ref().map(|due| due.timed_out.clone()).unwrap_or_default();
+                    timed_out.run_until_cancelled(self.has_to_stop(&assignment)).await;
+                    is_stopped = true;
+                    self.tell(Event::Stop { run });
+                    timed_out.cancelled().await;
+                    tokio::time::sleep(LAST_CALL).await;
+                })
+                .await;
             self.tell(Event::Abort { run });
             std::future::pending().await
         };
@@ -224,12 +283,19 @@ impl Client {
         };
         let result = tokio::select! {
             biased;
-            result = ended => result.ok(),
+            result = ended => result.ok().flatten(),
             () = is_gone => None,
             () = pass_on_orders => None,
         };
         self.clients.runs.lock().remove(&run);
-        result.filter(|_| assignment.is_valid())
+        // A job that was told to stop may exit with any code, and has not done its work.
+        let is_cut_off = is_stopped && due.is_some();
+        result.filter(|_| assignment.is_valid() && !is_cut_off)
+    }
+
+    async fn has_to_stop(&self, assignment: &Assignment) {
+        assignment.stopping.cancelled().await;
+        self.clients.node.host.work().last_call.run_until_cancelled(tokio::time::sleep(self.finishes_within)).await;
     }
 
     fn tell(&self, event: Event) {

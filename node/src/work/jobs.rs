@@ -1,28 +1,30 @@
-//! Periodic jobs: work whose task waits until a run is due, runs it, and remembers it in a map.
+//! Jobs: work whose task waits until a run is due, runs it, and notes that in the job's record.
 
 use std::fmt::{self, Debug, Formatter};
-use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use swimring_proto::work::Schedule;
+use futures_util::FutureExt;
+use swimring_proto::jobs::{Calendar, FinishedRun, JobId, Record, Run};
 use swimring_runtime::log_event;
+use swimring_runtime::work::jobs::Jobs;
 use swimring_runtime::work::{Assignment, InvalidWork, Runner, WorkSettings};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
-use super::{RegisteredWork, TaskResult};
-use crate::{Map, MapError, Swimring};
+use super::last_runs::LastRun;
+use super::schedule::{Times, exact_time, millis};
+use super::{RegisteredWork, Schedule, TaskResult};
+use crate::Swimring;
 
-/// When the last run of each job was due, in milliseconds since 1970.
-const LAST_RUNS: &str = "swimring.jobs";
 /// A run that has begun may finish, however long it takes: the next owner could only begin it again.
 pub(crate) const STOP_WITHIN: Duration = Duration::MAX;
-/// How often a job that waits reads the time of day, which may jump.
+/// How often a job that waits reads its record and the time of day, which may jump.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The pause before a run is stored again after a failure.
-const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// How much of an error the record keeps.
+const ERROR_CHARS_MAX: usize = 300;
 
 /// One run of a job. See [`Builder::every`](crate::Builder::every).
 #[derive(Clone)]
@@ -33,7 +35,7 @@ pub struct Tick {
 }
 
 impl Tick {
-    /// When the run was due, which is a multiple of the period. A run that is repeated after a crash has the same time, so it can
+    /// When the run was due, or when an operator has asked for it. A run that is repeated after a crash has the same time, so it can
     /// serve as an idempotency key.
     pub fn due(&self) -> SystemTime {
         UNIX_EPOCH + self.due
@@ -56,113 +58,128 @@ impl Debug for Tick {
     }
 }
 
+/// What the code that carries out a run is told.
+pub(crate) struct Due {
+    pub(crate) time: Duration,
+    /// Cancelled at the job's timeout.
+    pub(crate) timed_out: CancellationToken,
+}
+
+/// How a run has ended. `None`: it was cut off.
+pub(crate) type Ending = Option<Result<(), String>>;
+
 impl RegisteredWork {
     pub(crate) fn of_job<F>(
         name: &str,
-        period: Duration,
+        schedule: Schedule,
         job: impl Fn(Tick) -> F + Send + Sync + 'static,
     ) -> Result<Self, InvalidWork>
     where
         F: Future<Output: TaskResult> + Send + 'static,
     {
-        let periodic = Periodic::new(name, period)?;
+        let settings = WorkSettings {
+            name: name.into(),
+            shards: 1,
+            stop_within: STOP_WITHIN,
+            job_terms: Some(schedule.to_string()),
+        };
+        let periodic = Periodic::new(name, schedule)?;
         let job = Arc::new(job);
         let runner_at = move |node: Swimring| {
             periodic.runner(node.clone(), move |assignment, due| {
                 let job = Arc::clone(&job);
-                let tick = Tick { due, fence: assignment.fence, node: node.clone() };
-                let running = catching_panics(async move { job(tick).await.into_result() });
-                async move { assignment.enforce(running).await }
+                let tick = Tick { due: due.time, fence: assignment.fence, node: node.clone() };
+                let running = AssertUnwindSafe(async move { job(tick).await.into_result() }).catch_unwind();
+                let running = running.map(|result| result.unwrap_or_else(|_| Err("it has panicked".into())));
+                async move { due.timed_out.run_until_cancelled(assignment.enforce(running)).await? }
             })
         };
-        let settings = WorkSettings { name: name.into(), shards: 1, stop_within: STOP_WITHIN };
         Ok(Self { settings, runner_at: Box::new(runner_at) })
     }
 }
 
-async fn catching_panics(run: impl Future<Output = Result<(), String>>) -> Result<(), String> {
-    let mut run = pin!(run);
-    poll_fn(|context| {
-        let polled = catch_unwind(AssertUnwindSafe(|| run.as_mut().poll(context)));
-        polled.unwrap_or_else(|_| Poll::Ready(Err("it has panicked".into())))
-    })
-    .await
-}
-
-/// The name and the period of a job.
+/// The name and the schedule of a job.
 pub(crate) struct Periodic {
     name: String,
-    schedule: Schedule,
+    schedule: Arc<Schedule>,
 }
 
 impl Periodic {
-    pub(crate) fn new(name: &str, period: Duration) -> Result<Self, InvalidWork> {
-        if period.as_millis() == 0 {
+    pub(crate) fn new(name: &str, schedule: Schedule) -> Result<Self, InvalidWork> {
+        if matches!(schedule.times, Times::Every { period_ms: 0 }) {
             return Err(InvalidWork::Period(name.into()));
         }
-        Ok(Self { name: name.into(), schedule: Schedule::new(period) })
+        Ok(Self { name: name.into(), schedule: Arc::new(schedule) })
     }
 
-    /// The task that calls `run` with each time that is due. `run` returns `None` if it was cut off, so that it has to be repeated.
-    pub(crate) fn runner<F>(
-        self,
-        node: Swimring,
-        run: impl Fn(Assignment, Duration) -> F + Send + Sync + 'static,
-    ) -> Runner
+    /// The task that calls `run` with each time that is due.
+    pub(crate) fn runner<F>(self, node: Swimring, run: impl Fn(Assignment, Due) -> F + Send + Sync + 'static) -> Runner
     where
-        F: Future<Output = Option<Result<(), String>>> + Send + 'static,
+        F: Future<Output = Ending> + Send + 'static,
     {
         let run = Arc::new(run);
         Arc::new(move |assignment| {
-            let key = match assignment.shards {
-                1 => self.name.clone(),
-                shards => format!("{} {}/{shards}", self.name, assignment.shard),
+            let id = JobId { name: self.name.clone(), shards: assignment.shards, shard: assignment.shard };
+            let job = Job {
+                last_run: LastRun::of(&node, &id),
+                id,
+                schedule: Arc::clone(&self.schedule),
+                node: node.clone(),
+                assignment,
             };
-            let job =
-                Job { key, schedule: self.schedule, last_runs: node.map(LAST_RUNS), node: node.clone(), assignment };
             let run = Arc::clone(&run);
-            Box::pin(async move { job.run_each_period(&*run).await })
+            Box::pin(async move {
+                job.run_when_due(&*run).await;
+                Ok(())
+            })
         })
     }
 }
 
 /// A job, for as long as this node runs it.
 struct Job {
-    key: String,
-    schedule: Schedule,
-    last_runs: Map<str, u64>,
+    id: JobId,
+    schedule: Arc<Schedule>,
+    last_run: LastRun,
     node: Swimring,
     assignment: Assignment,
 }
 
 impl Job {
-    async fn run_each_period<F>(&self, run: &impl Fn(Assignment, Duration) -> F) -> Result<(), String>
-    where
-        F: Future<Output = Option<Result<(), String>>>,
-    {
-        let Some(recalled) = self.unless_stopping(self.recall()).await else { return Ok(()) };
-        let mut last = recalled.map_err(|problem| {
-            format!("the job cannot find its last run, for which the ring needs members, each with a store: {problem}")
-        })?;
-        while let Some(due) = self.unless_stopping(self.wait_for_next(last)).await {
-            match run(self.assignment.clone(), due).await {
-                Some(Ok(())) => {}
-                Some(Err(problem)) => {
-                    log_event!(
-                        self.node.host.log(),
-                        WARN,
-                        event = "job_failed",
-                        job = self.key,
-                        problem,
-                        "a run of a job has failed"
-                    )
+    async fn run_when_due<F: Future<Output = Ending>>(&self, start: &impl Fn(Assignment, Due) -> F) -> Option<()> {
+        self.unless_stopping(self.adopt()).await?;
+        loop {
+            let run = self.unless_stopping(self.wait_for_next()).await?;
+            let process_id = self.node.view().me().life;
+            // The run does not wait for the keepers: if this write is lost, the next owner finds it due anyway.
+            drop(self.write(|record| {
+                record.begin(run.clone(), process_id, self.schedule.timeout.map(millis), self.times())
+            }));
+            match self.run_in_time(&run, start).await {
+                Some(result) => self.assignment.enforce(self.finish(run, result)).await?,
+                None => {
+                    self.assignment.enforce(async { self.write(Record::cut_off).await }).await?;
+                    self.unless_stopping(sleep(CHECK_EVERY)).await?;
                 }
-                None => break,
             }
-            self.assignment.enforce(self.remember(due)).await;
-            last = due;
         }
-        Ok(())
+    }
+
+    fn jobs(&self) -> &Jobs {
+        &self.node.host.work().jobs
+    }
+
+    fn times(&self) -> &Times {
+        &self.schedule.times
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.jobs().now_ms(self.node.host.clock())
+    }
+
+    /// See [`Jobs::change`].
+    fn write(&self, change: impl FnOnce(&mut Record)) -> impl Future<Output = ()> {
+        self.jobs().change(|board| board.write(&self.id, change))
     }
 
     async fn unless_stopping<T>(&self, step: impl Future<Output = T>) -> Option<T> {
@@ -170,64 +187,92 @@ impl Job {
         stopping.run_until_cancelled(self.assignment.enforce(step)).await.flatten()
     }
 
-    /// When the last run was due. If none is known, the present period counts as done: that may skip a run, but never repeats one.
-    async fn recall(&self) -> Result<Duration, MapError> {
-        match self.last_runs.get(&self.key).await {
-            Ok(Some(due_ms)) => return Ok(Duration::from_millis(due_ms)),
-            Ok(None) | Err(MapError::MayBeMissing) => {}
-            Err(problem) => return Err(problem),
-        }
-        let last = self.schedule.last_due(self.node.host.clock().time_of_day());
-        self.store(last).await?;
-        Ok(last)
+    async fn adopt(&self) {
+        let ((), last_run) = tokio::join!(self.jobs().fetch(&self.node.host), self.last_run.read());
+        let now = self.now_ms();
+        self.write(|record| {
+            record.adopt(now, self.assignment.fence, &self.times().to_string(), self.times(), last_run)
+        })
+        .await;
+        self.last_run.write(self.times().up_to(self.jobs().record(&self.id).done_ms)).await;
     }
 
-    /// Waits until the run after `last` is due, and returns that time.
-    async fn wait_for_next(&self, mut last: Duration) -> Duration {
-        let clock = self.node.host.clock();
+    async fn wait_for_next(&self) -> Run {
+        let log = self.node.host.log();
+        let job = &self.id.name;
         loop {
-            let now = clock.time_of_day();
-            if self.schedule.is_in_the_future(now, last) {
-                log_event!(
-                    self.node.host.log(),
-                    WARN,
-                    event = "job_clock",
-                    job = self.key,
-                    "the last run of a job is in the future: check the clocks; the job goes on by this node's"
-                );
-                last = self.schedule.last_due(now);
-            }
-            let next = self.schedule.next(now, last);
-            if next.due > now {
-                clock.wait_until(clock.now() + (next.due - now).min(CHECK_EVERY)).await;
+            let now = self.now_ms();
+            let record = self.jobs().record(&self.id);
+            if !record.has_schedule(&self.times().to_string()) {
+                // The other side of a partition has changed or forgotten the job.
+                self.adopt().await;
+                sleep(CHECK_EVERY).await;
                 continue;
             }
-            if next.skipped > 0 {
+            if record.is_in_the_future(now, self.times()) {
                 log_event!(
-                    self.node.host.log(),
+                    log,
                     WARN,
-                    event = "job_skipped",
-                    job = self.key,
-                    runs = next.skipped,
-                    "a job skips runs that are overdue by more than a minute"
+                    event = "job_clock",
+                    job,
+                    "the last run of a job is in the future: check the clocks; the job goes on from now"
                 );
+                self.write(|record| record.skip_to(now, self.times())).await;
+                continue;
             }
-            return next.due;
+            match record.due_run(now, self.times()) {
+                Err(next_ms) => sleep(Duration::from_millis(next_ms - now).min(CHECK_EVERY)).await,
+                Ok(run) => {
+                    if record.skips_to(&run) {
+                        log_event!(
+                            log,
+                            WARN,
+                            event = "job_skipped",
+                            job,
+                            "a job skips runs that are overdue by more than a minute"
+                        );
+                    }
+                    return Run { member: self.node.name().to_string(), began_ms: now, ..run };
+                }
+            }
         }
     }
 
-    /// Stores the run, however long that takes. If the job went on without that, its next owner would repeat runs.
-    async fn remember(&self, due: Duration) {
-        let mut has_warned = false;
-        while let Err(problem) = self.store(due).await {
-            if !std::mem::replace(&mut has_warned, true) {
-                log_event!(self.node.host.log(), WARN, event = "job_unsaved", job = self.key, %problem, "a job waits until it can store its last run");
-            }
-            tokio::time::sleep(RETRY_AFTER).await;
+    async fn run_in_time<F: Future<Output = Ending>>(
+        &self,
+        run: &Run,
+        start: &impl Fn(Assignment, Due) -> F,
+    ) -> Ending {
+        let timed_out = CancellationToken::new();
+        let mut running = pin!(start(
+            self.assignment.clone(),
+            Due { time: Duration::from_millis(run.due_ms), timed_out: timed_out.clone() }
+        ));
+        let Some(limit) = self.schedule.timeout else { return running.await };
+        if let Ok(ending) = timeout(limit, &mut running).await {
+            return ending;
         }
+        timed_out.cancel();
+        running.await;
+        Some(Err(format!("it has reached its timeout of {}", exact_time(millis(limit)))))
     }
 
-    async fn store(&self, due: Duration) -> Result<(), MapError> {
-        self.last_runs.put(&self.key, &(due.as_millis() as u64)).await.map(drop)
+    /// Waits for the keepers. If the job went on without that, its next owner could repeat many runs.
+    async fn finish(&self, run: Run, result: Result<(), String>) {
+        if let Err(problem) = &result {
+            log_event!(
+                self.node.host.log(),
+                WARN,
+                event = "job_failed",
+                job = self.id.name,
+                shard = self.id.shard,
+                problem,
+                "a run of a job has failed"
+            );
+        }
+        let failure = result.err().map(|problem| problem.chars().take(ERROR_CHARS_MAX).collect());
+        let finished = FinishedRun { run, ended_ms: self.now_ms(), failure };
+        self.write(|record| record.finish(finished, self.times())).await;
+        self.last_run.write(self.jobs().record(&self.id).done_ms).await;
     }
 }

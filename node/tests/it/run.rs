@@ -60,11 +60,11 @@ fn wait_for_owners(testbed: &Testbed, expected: &[&str]) {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_process_in_another_group_ends_with_its_run() {
+fn a_process_in_another_session_and_environment_ends_with_its_run() {
     let testbed = Testbed::new();
     let _a = testbed.start("a", &[]);
     let lock = testbed.path.join("lock");
-    let script = format!("timeout 600 flock '{}' sleep 600; exit", lock.display());
+    let script = format!("env -i setsid flock '{}' sleep 600; exit", lock.display());
     let is_locked = || !Command::new("flock").arg("-n").arg(&lock).arg("true").status().unwrap().success();
     for end in [|mut runner: Process| runner.stop(), drop] {
         let runner = start_runner(&testbed, "a", &["--work", "one"], &script);
@@ -104,7 +104,7 @@ fn processes_end_before_others_start_if_their_node_is_paused_or_killed() {
     wait_for_owners(&testbed, &["a", "a", "a", "c", "c", "c"]);
     b.signal(Signal::CONT);
     wait_for_owners(&testbed, &["a", "a", "b", "b", "c", "c"]);
-    // The locks are free only if the guard has killed the processes.
+    // The locks are free only if their parents have killed the processes.
     runners[0].signal(Signal::STOP);
     a.kill();
     wait_for_owners(&testbed, &["b", "b", "b", "c", "c", "c"]);
@@ -178,10 +178,56 @@ fn mistakes_are_refused_at_once_with_their_cause() {
         (&["--work", "a"], "COMMAND"),
         (&["--work", "a", "--shards", "0", "--", "true"], "from 1 to 4096"),
         (&["--every", "soon", "--", "true"], "such as 60"),
+        (&["--cron", "0 25 * * *", "--", "true"], "wrong hour"),
+        (&["--cron", "@daily", "--time-zone", "Berlin", "--", "true"], "not a time zone"),
+        (&["--work", "a", "--timeout", "1", "--", "true"], "--every"),
         (&["--every", "1d", "--", "echo hello"], "sh -c"),
         (&["--work", "my orders", "--", "true"], "is not a name for work"),
     ] {
         let output = run(&[&["run", "--admin", &admin], arguments].concat());
         assert_fails(&output, 2, cause);
     }
+}
+
+#[test]
+fn status_tells_of_a_failed_job_until_it_succeeds_and_of_a_retired_one_until_it_is_forgotten() {
+    let testbed = Testbed::new();
+    let [a, b] = testbed.cluster(&[]);
+    let hangs_at_first = r#"[ -e "$0" ] || { echo >>"$0"; sleep 600; }; (sleep 0.2; echo filtered >>"$0") &"#;
+    let mut runner =
+        start_runner(&testbed, "a", &["--work", "backup", "--cron", "0 3 29 2 *", "--timeout", "3"], hangs_at_first);
+    let says = |command, text| b.ask(&[command]).1.contains(text);
+    wait_until("the job is known", || says("jobs", "-02-29T03:00:00Z"));
+
+    b.stdout(&["jobs", "--run", "backup"]);
+    wait_until("the run has failed", || says("status", "the job backup failed at a") && says("jobs", "timeout of 3s"));
+    b.stdout(&["jobs", "--run", "backup"]);
+    wait_until("the next one has succeeded", || says("jobs", ": ok"));
+    assert_eq!(lines(&testbed), ["", "filtered"]);
+    assert!(!says("status", "failed"));
+
+    assert_fails(&a.run(&["jobs", "--forget", "backup"]), 3, "still offer");
+    runner.stop();
+    wait_until("the job is missed", || says("status", "no member offers the job backup"));
+    b.stdout(&["jobs", "--forget", "backup"]);
+    assert!(!says("status", "backup"));
+}
+
+#[test]
+fn check_waits_for_a_job_and_a_run_that_a_shutdown_cuts_off_gets_sigterm_and_is_repeated() {
+    let testbed = Testbed::new();
+    let [a, _b] = testbed.cluster(&[]);
+    let script = r#"trap 'echo told >>"$0"; exit 0' TERM; echo "$SWIMRING_DUE_MS" >>"$0"; sleep 600 & wait"#;
+    let start =
+        |name| start_runner(&testbed, name, &["--work", "backup", "--every", "1s", "--stop-within", "0"], script);
+    let mut first = start("a");
+    wait_until("check refuses", || {
+        a.ask(&["check"]).1.contains("the job backup has been running") && !lines(&testbed).is_empty()
+    });
+    first.signal(Signal::HUP);
+    first.stop();
+    let _second = start("b");
+    wait_until("it runs again", || lines(&testbed).len() == 3);
+    let lines = lines(&testbed);
+    assert_eq!(lines[1..], ["told", &lines[0]]);
 }

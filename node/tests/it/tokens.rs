@@ -349,3 +349,58 @@ async fn an_application_creates_a_token_and_starts_nodes_with_it() -> Result<(),
     assert_eq!(b.state_directory(), testbed.path.join("b"));
     Ok(())
 }
+
+/// The command in the manual's section "Replacing a token".
+fn make_next_step(testbed: &Testbed, more: &[&str]) -> String {
+    let manual =
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/deploying.md")).expect("the manual is there");
+    let mut section = manual.lines().skip_while(|line| *line != "### Replacing a token");
+    let command = section.find_map(|line| line.strip_prefix("swimring ")).expect("the section has a command");
+    text(&swimring().args(command.split(' ')).args(more).current_dir(&testbed.path).output().expect("it runs").stderr)
+}
+
+#[test]
+fn a_token_can_be_replaced_twice_and_no_step_admits_a_retired_one() {
+    let testbed = Testbed::new();
+    write_token(&testbed, "ca", "token");
+    let file = testbed.path_to("token");
+    let a = start(&testbed, "a", |node| node.args(["--token-file", &file]));
+    let b = start(&testbed, "b", |node| node.args(["--token-file", &file, "--seed", &a.gossip]));
+    wait_for_agreement(&[&a, &b], 2);
+    let shown = || text(&run(&["certs", "show", &file]).stdout);
+    let mut retired: Vec<String> = Vec::new();
+    for round in ["first", "second"] {
+        let stolen = token_of(&testbed, "ca");
+        assert_has_no_part_of(&stolen, &shown());
+        let fingerprint = shown().lines().last().unwrap().to_owned();
+        for step in 1..=3 {
+            assert!(make_next_step(&testbed, &[]).starts_with(&format!("step {step} of 3")));
+            assert!(retired.iter().all(|old| !shown().contains(old)));
+            for (node, differs) in [(&a, true), (&b, false)] {
+                node.signal(Signal::HUP);
+                wait_until("status tells whether all have the step", || {
+                    a.ask(&["status"]).1.contains("the CAs of") == differs
+                });
+            }
+        }
+        retired.push(fingerprint);
+        let thief = start(&testbed, round, |node| {
+            node.env("SWIMRING_TOKEN", &stolen).args(["--majority", "--expect", "3", "--seed", &a.gossip])
+        });
+        wait_until("it is told", || thief.ask(&["status"]).1.starts_with("the token or certificate of"));
+        assert!(!thief.ask(&["status"]).1.contains("majority reset"));
+        wait_for_agreement(&[&a, &b], 2);
+    }
+}
+
+#[test]
+fn a_replacement_can_go_back_one_step_and_refuses_a_directory_that_lacks_the_newest_key() {
+    let testbed = Testbed::new();
+    make_next_step(&testbed, &[]);
+    let of_first_step = token_of(&testbed, "ca");
+    make_next_step(&testbed, &[]);
+    make_next_step(&testbed, &["--back"]);
+    assert_eq!(token_of(&testbed, "ca"), of_first_step);
+    fs::remove_file(testbed.path_to("ca/new.key")).unwrap();
+    assert!(make_next_step(&testbed, &[]).contains("whose key it lacks"));
+}

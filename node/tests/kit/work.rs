@@ -12,6 +12,7 @@ use self::ledger::{Ledger, Overlap};
 
 mod jobs;
 mod ledger;
+mod singletons;
 mod trouble;
 
 const SECOND: Duration = Duration::from_secs(1);

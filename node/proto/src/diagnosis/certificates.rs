@@ -2,10 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swimring_membership::Phase;
+
 use super::{Problem, Severity, Survey, duration, names, problem};
 
 /// A certificate that expires within this time is reported, or in the last tenth of its validity if that is shorter.
 const EXPIRES_SOON_S: u64 = 7 * 86_400;
+
+/// A node dials its lost members and its seeds more often than this.
+const REFUSAL_COUNTS_FOR_S: u64 = 120;
 
 /// A CA that not all members trust.
 #[derive(Default)]
@@ -46,6 +51,53 @@ impl Survey {
             found.push(problem(Severity::Error, "authority_unknown", [signed, distrusted_by].concat(), text, &advice));
         }
         found
+    }
+
+    /// Members that have lost most of their cluster, or never joined it, although its nodes answer. No reset helps them.
+    pub(super) fn outdated_token(&self) -> Option<Problem> {
+        let refused = self
+            .reports()
+            .filter(|(_, report)| report.met_other_ca_ago_s.is_some_and(|ago| ago < REFUSAL_COUNTS_FOR_S));
+        let refused = Vec::from_iter(refused.map(|(name, _)| name));
+        let is_outside = self.lack_of_majority().is_some()
+            || self.dead.len() > self.members.len()
+            || self.members.iter().all(|member| member.phase == Phase::Joining);
+        (is_outside && !refused.is_empty()).then(|| {
+            let text = format!(
+                "the token or certificate of {} is outdated, or of another cluster: other nodes answer with another CA",
+                names(&refused)
+            );
+            problem(
+                Severity::Error,
+                "authority_outdated",
+                &refused,
+                text,
+                "give all nodes the cluster's present token or ca.pem. `swimring certs show` tells the CAs of each",
+            )
+        })
+    }
+
+    /// The next step in replacing a CA is safe only once all members have made the last one.
+    pub(super) fn unfinished_replacement(&self) -> Option<Problem> {
+        let mut by_step: BTreeMap<(BTreeSet<&String>, &String), Vec<&str>> = BTreeMap::new();
+        for (name, report) in
+            self.basics().filter(|(_, report)| !report.trusts.is_empty() && !report.authority.is_empty())
+        {
+            by_step.entry((report.trusts.iter().collect(), &report.authority)).or_default().push(name);
+        }
+        let describe = |((trusted, signer), members): (&(BTreeSet<&String>, &String), &Vec<&str>)| {
+            format!("{}: signed by {signer}, trusting {}", names(members), names(&Vec::from_iter(trusted)))
+        };
+        let details = Vec::from_iter(by_step.iter().map(describe)).join("; ");
+        let ((trusted, _), fewest) = by_step.iter().min_by_key(|(_, members)| members.len())?;
+        if by_step.len() > 1 {
+            let text = format!("the CAs of {} differ from those of other members", names(fewest));
+            let advice = format!("give all members the newest token or certificates before the next step ({details})");
+            return Some(problem(Severity::Warning, "authorities_differ", fewest, text, &advice));
+        }
+        let text = format!("all members trust {} CAs, so an old token still admits a node", trusted.len());
+        let advice = format!("`swimring certs replace` makes the next step ({details})");
+        (trusted.len() > 1).then(|| problem(Severity::Note, "authority_replacing", fewest, text, &advice))
     }
 
     pub(super) fn expiring_certificates(&self) -> Vec<Problem> {

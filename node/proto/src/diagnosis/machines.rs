@@ -21,8 +21,11 @@ impl Survey {
     /// Findings of several members count as one problem if they have the same kind and subject.
     pub(super) fn logged_problems(&self) -> Vec<Problem> {
         let mut by_kind_and_subject = BTreeMap::new();
+        // Only a member of 0.1.3 has no record that says whether a job still fails.
+        let has_own_rule =
+            |kind: &str| WITH_OWN_RULE.contains(&kind) || kind == "job_failed" && !self.has_release("0.1.3");
         for (name, report) in self.basics() {
-            for finding in report.findings.iter().filter(|finding| !WITH_OWN_RULE.contains(&&*finding.kind)) {
+            for finding in report.findings.iter().filter(|finding| !has_own_rule(&finding.kind)) {
                 let entry = by_kind_and_subject.entry((&finding.kind, &finding.about));
                 entry.or_insert_with(|| Logged { first: finding, members: Vec::new() }).members.push(name);
             }
@@ -35,6 +38,10 @@ impl Survey {
             found.push(problem(severity, &first.kind, &members, text, advice));
         }
         found
+    }
+
+    fn has_release(&self, release: &str) -> bool {
+        self.reports().any(|(_, report)| report.release.as_deref() == Some(release))
     }
 
     pub(super) fn clocks(&self) -> Vec<Problem> {

@@ -50,8 +50,22 @@ impl Survey {
         found
     }
 
+    pub(super) fn declined_work(&self) -> Vec<Problem> {
+        let describe = |(member, work): (&str, &WorkReport)| {
+            let text = format!("{member} leaves {} to other members, because it kept failing there", work.name);
+            problem(
+                Severity::Note,
+                "work_declined",
+                [member],
+                text,
+                "its log says why. It takes the work again when no other member does, or after a restart",
+            )
+        };
+        self.work().filter(|(_, work)| work.stands_back).map(describe).collect()
+    }
+
     /// Each work of each member, with the member's name.
-    fn work(&self) -> impl Iterator<Item = (&str, &WorkReport)> {
+    pub(super) fn work(&self) -> impl Iterator<Item = (&str, &WorkReport)> {
         let members = self.reports();
         members.flat_map(|(member, report)| report.work.iter().map(move |work| (member.as_str(), work)))
     }

@@ -15,6 +15,7 @@ pub(super) struct Plan {
     /// The lowest number of shards that a member offers. They differ during a deploy that changes it.
     pub(super) shards: u32,
     pub(super) own: BTreeSet<u32>,
+    pub(super) has_other_taker: bool,
     /// The other members that list the work, including those that take no shards. Sorted.
     pub(super) peers: Vec<NodeId>,
 }
@@ -51,6 +52,7 @@ impl Plan {
         Some(Self {
             digest,
             shards: count_shards(&listings),
+            has_other_taker: listings.iter().any(|listing| listing.id != me && listing.weight > 0),
             own: owners.filter(|(_, owner)| *owner == me).map(|(shard, _)| shard).collect(),
             peers: listings.iter().map(|listing| listing.id).filter(|id| *id != me).collect(),
         })

@@ -47,6 +47,11 @@ impl Task {
         self.last_failure.is_some_and(|(at, _)| now.since(at) < HEALTHY_AFTER)
     }
 
+    /// Whether it has failed at least three times in a row.
+    pub(super) fn keeps_failing(&self, now: Instant) -> bool {
+        self.is_failing(now) && self.last_failure.is_some_and(|(_, pause)| pause >= REST.pause(2))
+    }
+
     /// The task has ended by itself.
     pub(super) fn rest(&mut self, now: Instant) {
         let pause = match self.last_failure {

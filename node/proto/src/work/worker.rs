@@ -21,6 +21,11 @@ pub(super) const LISTED_FOR: Duration = Duration::from_secs(2);
 const SPREADS_WITHIN: Duration = Duration::from_millis(300);
 const MAJORITY_CHECK_EVERY: Duration = Duration::from_millis(100);
 
+/// A node whose tasks kept failing takes no shards for at least this long, so that other members get their turn.
+const STANDS_BACK_MIN: Duration = Duration::from_secs(10);
+/// It then takes its share of several shards again. A singleton stays where it works.
+const STANDS_BACK_MAX: Duration = Duration::from_secs(600);
+
 /// What the driver has to do.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
@@ -45,6 +50,10 @@ enum Stage {
         until: Instant,
     },
     Taking,
+    /// All its tasks kept failing, perhaps because of its machine.
+    StandingBack {
+        since: Instant,
+    },
     /// The offer stays listed until the tasks have ended.
     Withdrawing,
 }
@@ -68,6 +77,10 @@ pub struct Worker {
     fence_of_earlier_plans: u64,
     tasks: BTreeMap<u32, Task>,
     claim: Option<Claim>,
+    /// Asks whether another member has run the singleton of this node while it counted as dead.
+    audit: Option<Claim>,
+    /// The fence of the task that has started last, or of the last audit since.
+    own_fence: u64,
     /// Since when shards have been waiting, through all claims.
     waiting_since: Option<Instant>,
     commands: VecDeque<Command>,
@@ -89,6 +102,8 @@ impl Worker {
             fences: Fences::default(),
             tasks: BTreeMap::new(),
             claim: None,
+            audit: None,
+            own_fence: 0,
             waiting_since: None,
             commands: VecDeque::new(),
         }
@@ -127,7 +142,9 @@ impl Worker {
         let interruption = self.tenure.follow(now, liveness, meets_more);
         match interruption {
             Some(Interruption::Abort) => self.abort_all(),
-            Some(Interruption::Stop) => self.stop_where(now, |_, _| true),
+            Some(Interruption::Stop) if self.plan.shards != 1 => self.stop_where(now, |_, _| true),
+            Some(Interruption::Stop) => self.begin_audit(now),
+            None if earlier_plan.is_some() && self.audit.is_some() => self.begin_audit(now),
             None => {}
         }
         if earlier_plan.is_some() || interruption.is_some() {
@@ -135,6 +152,27 @@ impl Worker {
             self.claim_anew(now);
         }
         self.handle_timeout(now);
+    }
+
+    /// A member that was cut off has declared all others dead, even if it ran nothing. One that has run the singleton knows a higher fence.
+    fn begin_audit(&mut self, now: Instant) {
+        self.own_fence = self.own_fence.saturating_add(1);
+        self.fences.hear(self.own_fence);
+        let is_running = self.tasks.values().any(Task::is_active);
+        self.audit = is_running.then(|| Claim::new(now, self.own_fence, [0].into(), &self.plan.peers));
+    }
+
+    fn on_audit_answer(&mut self, now: Instant, peer: NodeId, answer: Option<Answer>) {
+        let Some(audit) = &mut self.audit else { return };
+        match answer {
+            Some(Answer::NotYet) | None => audit.ask_again(now, peer),
+            Some(Answer::Stopping(shards)) if shards.is_empty() => audit.on_stopping(now, peer, &shards),
+            Some(_) => {
+                self.stop_where(now, |_, _| true);
+                self.claim_anew(now);
+            }
+        }
+        self.audit.take_if(|audit| audit.holdouts().next().is_none());
     }
 
     /// Takes the plan of the view. Returns the earlier one if they differ.
@@ -151,12 +189,24 @@ impl Worker {
         let is_ready = || view.member(view.me().node).is_some_and(|own| own.record.phase() == Phase::Ready);
         match self.stage {
             Stage::Unlisted if is_ready() => self.stage = Stage::Listed { since: now, until: now + LISTED_FOR },
+            Stage::StandingBack { since } if self.has_stood_back_enough(now.since(since)) => {
+                self.stage = Stage::Taking;
+                self.claim_anew(now);
+            }
             Stage::Listed { since, until } if now >= until => {
                 let is_known = self.majority_at.is_none_or(|at| at >= since + SPREADS_WITHIN);
                 self.stage =
                     if is_known { Stage::Taking } else { Stage::Listed { since, until: now + MAJORITY_CHECK_EVERY } };
             }
             _ => {}
+        }
+    }
+
+    fn has_stood_back_enough(&self, time: Duration) -> bool {
+        if self.plan.has_other_taker {
+            self.plan.shards > 1 && time >= STANDS_BACK_MAX
+        } else {
+            time >= STANDS_BACK_MIN
         }
     }
 
@@ -198,6 +248,9 @@ impl Worker {
     fn claim_anew(&mut self, now: Instant) {
         let mut missing = self.wanted();
         missing.retain(|shard| !self.tasks.get(shard).is_some_and(Task::is_active));
+        if !self.tasks.values().any(Task::is_active) {
+            self.audit = None;
+        }
         if missing.is_empty() {
             self.end_claim();
         } else {
@@ -219,6 +272,7 @@ impl Worker {
                     task.state = State::Running;
                     // A database may have refused the last fence.
                     let fence = *fence_of_restarts.get_or_insert_with(|| self.fences.take_next());
+                    self.own_fence = fence;
                     self.commands.push_back(Command::Start { shard, shards: task.shards, fence });
                 }
                 State::Stopping { deadline } if now >= deadline => {
@@ -228,7 +282,7 @@ impl Worker {
                 _ => {}
             }
         }
-        if let Some(claim) = &mut self.claim {
+        for claim in self.claim.iter_mut().chain(&mut self.audit) {
             let question = Question { work: self.work, plan: self.plan.digest, fence: claim.fence };
             for peer in claim.take_due(now) {
                 self.commands.push_back(Command::Ask { peer, question: question.clone() });
@@ -250,6 +304,7 @@ impl Worker {
                 continue;
             }
             claim.shards.remove(&shard);
+            self.own_fence = fence;
             self.tasks.insert(shard, Task::new(shards));
             self.commands.push_back(Command::Start { shard, shards, fence });
         }
@@ -279,6 +334,9 @@ impl Worker {
 
     /// Handles the result of a question. `None`: the call has failed.
     pub fn handle_answer(&mut self, now: Instant, peer: NodeId, question: &Question, answer: Option<Answer>) {
+        if self.audit.as_ref().is_some_and(|audit| audit.fence == question.fence) {
+            return self.on_audit_answer(now, peer, answer);
+        }
         let Some(claim) = self.claim.as_mut().filter(|claim| claim.fence == question.fence) else { return };
         match answer {
             Some(Answer::Stopping(shards)) => claim.on_stopping(now, peer, &shards),
@@ -295,6 +353,11 @@ impl Worker {
     pub fn handle_ended(&mut self, now: Instant, shard: u32) -> bool {
         if let Some(task) = self.tasks.get_mut(&shard).filter(|task| task.state == State::Running) {
             task.rest(now);
+            if !self.plan.peers.is_empty() && self.tasks.values().all(|task| task.keeps_failing(now)) {
+                self.stage = Stage::StandingBack { since: now };
+                self.stop_unwanted(now);
+                self.claim_anew(now);
+            }
             return true;
         }
         self.tasks.remove(&shard);
@@ -313,7 +376,7 @@ impl Worker {
             Stage::Listed { until, .. } => Some(until),
             _ => None,
         };
-        let of_claim = self.claim.as_ref().and_then(Claim::poll_timeout);
+        let of_claim = self.claim.iter().chain(&self.audit).filter_map(Claim::poll_timeout);
         self.tasks.values().filter_map(Task::poll_timeout).chain(of_stage).chain(of_claim).min()
     }
 
@@ -333,6 +396,8 @@ impl Worker {
             stopping: shards_where(&|task| !task.is_active()),
             overdue: shards_where(&|task| task.state == State::Aborted),
             failing: shards_where(&|task| task.is_active() && task.is_failing(now)),
+            stands_back: matches!(self.stage, Stage::StandingBack { .. }),
+            terms: None,
         }
     }
 

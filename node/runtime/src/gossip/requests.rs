@@ -44,6 +44,8 @@ pub(crate) enum ControlRequest {
     OfferWork(Vec<WorkOffer>, oneshot::Sender<()>),
     /// Take only higher fences from now on.
     RememberFence(u64),
+    /// Write the records of jobs to the state directory.
+    StoreJobs(Vec<swimring_proto::jobs::Record>),
     /// Take a higher fence now.
     RaiseFence(u64, oneshot::Sender<()>),
     /// Advertise these addresses for gossip and for calls. Answered once the published view says so.
@@ -119,6 +121,7 @@ impl Driver {
                 }
                 self.publish_waiters.push(done);
             }
+            ControlRequest::StoreJobs(records) => self.state.store_jobs(records),
             ControlRequest::Move([gossip, calls], done) => {
                 self.control.move_to(now, gossip, calls);
                 tracing::info!(%gossip, %calls, "this node is now advertised at another address");

@@ -12,6 +12,7 @@ use super::Host;
 use crate::gossip::ControlRequest;
 use crate::keeper::Keeper;
 use crate::log_event;
+use crate::work::LAST_CALL;
 
 /// How long a node that leaves waits until the other voters can do without its vote.
 const VOTE_HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
@@ -61,6 +62,9 @@ impl Host {
         let mut cut_off = Unfinished::default();
         let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;
         loop {
+            if clock.now() + LAST_CALL.min(grace / 4) >= shutdown.last() {
+                work.last_call.cancel();
+            }
             let unfinished = calls.unfinished();
             let is_voter = clock.now() < votes_until && self.is_needed_as_voter();
             let has_leftovers = self.keeper().is_some_and(Keeper::has_leftovers);

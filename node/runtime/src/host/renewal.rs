@@ -164,6 +164,7 @@ impl Host {
             return Ok(false);
         }
         renewal.tls.renew(&new).map_err(|problem| renewal.source.error_in("node.key", problem.to_string()))?;
+        *self.0.gossip.met_other_ca_at.lock() = None;
         if cas_changed {
             self.close_distrusted().await;
         }

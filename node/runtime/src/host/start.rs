@@ -326,6 +326,8 @@ impl Prepared {
         let (work, work_inputs) = Work::new();
         self.add_service(swimring_proto::work::SERVICE, work.service());
         self.add_service(report::LOAD_SERVICE, report::load_service(answering.clone()));
+        work.jobs.merge(self.state.jobs());
+        self.add_service(work::jobs::SERVICE, work.jobs.service(Clock::new(Arc::clone(self.system()))));
         let local = self.gossip_socket.local_addr();
         let remembered = self.state.members();
         let (parts, seeds) = self.assemble(work.clone())?;
@@ -333,6 +335,7 @@ impl Prepared {
         answering.set(Arc::downgrade(&host.0)).expect("it is set once");
 
         let started = before_joining(host.clone());
+        work.jobs.start(&host);
         host.calls().spawn(work::Driver::new(host.clone(), work).run(work_inputs));
         tokio::spawn(follow_departures(host.clone()));
         tokio::spawn(keep_identity(host.clone()));

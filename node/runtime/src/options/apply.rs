@@ -1,7 +1,5 @@
 //! Turns options into the settings of a node, for `swimring node` and `Builder::from_env` alike.
 
-use std::sync::Arc;
-
 use swimring_membership::Settings;
 
 use super::given::Given;
@@ -40,7 +38,7 @@ impl NodeOptions {
             ..HostSettings::new(identity)
         };
         if let Some(path) = self.seed_file.clone() {
-            host.discover = Some(Arc::new(move || Box::pin(seed_file::read(path.clone()))));
+            host.discover = Some(seed_file::SeedFile::discover(path, host.log.clone()));
         }
         if self.majority {
             alone::warn_if_own_majority(&host.log, self.expect);

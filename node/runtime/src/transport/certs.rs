@@ -180,10 +180,10 @@ impl NewCa {
 
 /// A CA, ready to sign.
 pub(super) struct Ca {
-    cluster: Name,
+    pub(super) cluster: Name,
     /// The whole content of `ca.pem`.
-    pem: String,
-    certificate: CertificateDer<'static>,
+    pub(super) pem: String,
+    pub(super) certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -326,11 +326,14 @@ pub fn validity_of(path: &Path) -> Result<String, CertsError> {
     Ok(format!("{words} {}", validity.not_after))
 }
 
-/// Describes the certificates in a file, as text for a person, with an empty line between them.
+/// Describes the certificates in a PEM file or a token, as text for a person, with an empty line between them.
 ///
 /// # Errors
 /// If the file contains no certificate, or an invalid one.
 pub fn describe(path: &Path) -> Result<String, CertsError> {
+    if let Some(token) = Token::read_if_token(path)? {
+        return token.describe(describe_one).map_err(|problem| invalid(path, problem));
+    }
     let described = read_certificates(path)?.iter().map(describe_one).collect::<Result<Vec<_>, _>>();
     Ok(described.map_err(|problem| invalid(path, problem))?.join("\n\n"))
 }

@@ -162,7 +162,7 @@ impl Identity {
     }
 }
 
-fn ca_fingerprint(ca: &CertificateDer<'_>) -> String {
+pub(super) fn ca_fingerprint(ca: &CertificateDer<'_>) -> String {
     blake3::hash(ca).to_hex()[..FINGERPRINT_DIGITS].to_owned()
 }
 

@@ -277,7 +277,7 @@ pub(crate) fn explain_peer_certificate(reason: &str) -> Option<String> {
     if let Some((_, problem)) = reason.split_once("Misnamed(\"") {
         Some(problem.trim_end_matches(['"', ')']).to_owned())
     } else if reason.ends_with("UnknownIssuer") {
-        Some("the peer's certificate is from an authority that is not in ca.pem (UnknownIssuer): it belongs to another cluster, or has another token".into())
+        Some("the peer's certificate is from an authority that is not in ca.pem (UnknownIssuer): it belongs to another cluster, or has another token, perhaps because one of the two is outdated".into())
     } else if reason.contains("certificate not valid yet") {
         Some(format!("compare the clocks of this machine and the peer ({reason})"))
     } else if reason.contains("certificate expired") {

@@ -81,6 +81,29 @@ impl Token {
         Ok(token)
     }
 
+    /// `None` if the file cannot be read, or has something else.
+    pub(super) fn read_if_token(path: &Path) -> Result<Option<Self>, InvalidToken> {
+        refuse_token_as_path(path)?;
+        let Ok(bytes) = read_start(path, FILE_BYTES_MAX) else { return Ok(None) };
+        match Self::decode(&bytes) {
+            Err(_) if !contains_token(&String::from_utf8_lossy(&bytes)) => Ok(None),
+            decoded => decoded.map(Some),
+        }
+    }
+
+    /// Its CAs, and no secret.
+    pub(super) fn describe(
+        &self,
+        describe_ca: fn(&CertificateDer<'_>) -> Result<String, String>,
+    ) -> Result<String, String> {
+        let mut text = format!("token of cluster {}", self.cluster);
+        for ca in &self.cas {
+            let role = if *ca == self.signer { "signs with" } else { "also trusts" };
+            text += &format!("\n\n{role} the {}", describe_ca(ca)?);
+        }
+        Ok(text)
+    }
+
     /// Writes the token to a new file that only its owner can read.
     ///
     /// # Errors

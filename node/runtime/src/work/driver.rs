@@ -155,7 +155,10 @@ impl Driver {
                 }
             }
             Input::Report(reply) => {
-                let report = |offered: &Offered| offered.worker.report(now, &offered.settings.name, view);
+                let report = |offered: &Offered| WorkReport {
+                    terms: Some(offered.settings.terms()),
+                    ..offered.worker.report(now, &offered.settings.name, view)
+                };
                 _ = reply.send(self.offered.values().map(report).collect());
             }
         }

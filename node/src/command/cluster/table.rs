@@ -7,13 +7,13 @@ const COLUMN_WIDTH_MAX: usize = 40;
 
 /// A column, with its title.
 #[derive(Copy, Clone)]
-pub(super) enum Column {
+pub(in crate::command) enum Column {
     Left(&'static str),
     Right(&'static str),
 }
 
 /// The titles, and at most [`MEMBERS_MAX`] rows. Control characters in cells become spaces.
-pub(super) fn lines<const N: usize>(columns: [Column; N], rows: &[[String; N]]) -> Vec<String> {
+pub(in crate::command) fn lines<const N: usize>(columns: [Column; N], rows: &[[String; N]]) -> Vec<String> {
     let titles = columns.map(|(Column::Left(title) | Column::Right(title))| title.to_owned());
     let shown: Vec<&[String; N]> = [&titles].into_iter().chain(rows.iter().take(MEMBERS_MAX)).collect();
     let widest = |column: usize| shown.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);

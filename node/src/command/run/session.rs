@@ -6,14 +6,15 @@ use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use swimring::server::work::{Event, Run};
+use swimring::server::admin::AdminAddress;
+use swimring::server::work::{Event, PROGRAM, Run};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Duration, Instant};
+use tokio::time::Duration;
 
 use super::Supervisor;
-use super::guard::Notice;
-use super::process::{Ended, Orders, Process};
+use super::parent::uptime;
+use super::process::{Ended, Orders, Outcome, Process};
 use crate::command::client::{self, TIMEOUT, UNKNOWN_COMMAND};
 use crate::command::{Failure, REFUSED, WRONG_USAGE};
 
@@ -35,22 +36,25 @@ enum Input {
 
 pub(super) struct Session<'a> {
     supervisor: &'a Supervisor,
+    pub(super) address: AdminAddress,
     token: Option<String>,
     events: Events,
     /// By the number of their run.
     orders: BTreeMap<u64, Orders>,
     processes: JoinSet<Ended>,
-    /// When other machines may start the shards, unless the node says otherwise.
-    lease_until: Instant,
     is_withdrawing: bool,
 }
 
 impl<'a> Session<'a> {
     pub(super) async fn open(supervisor: &'a Supervisor) -> Result<Self, Ending> {
-        let Supervisor { address, path, query, .. } = supervisor;
+        let Supervisor { path, query, program, .. } = supervisor;
+        let address = &supervisor.admin.address().map_err(|Failure(_, problem)| Ending::Interrupted(problem))?;
         // A node writes the file at its start.
         let token = supervisor.admin.token().map_err(|Failure(_, problem)| Ending::Interrupted(problem))?;
-        let request = Request::builder().uri(format!("{path}?{query}"));
+        let mut request = Request::builder().uri(format!("{path}?{query}"));
+        if let Some(program) = program {
+            request = request.header(PROGRAM, program);
+        }
         let response =
             tokio::time::timeout(TIMEOUT, client::open(address, token.as_deref(), request, Bytes::new())).await;
         let response = response.unwrap_or_else(|_| Err(client::Unanswered::Silent(TIMEOUT).into()));
@@ -67,7 +71,7 @@ impl<'a> Session<'a> {
             events: Events { body, unread: Vec::new() },
             orders: BTreeMap::new(),
             processes: JoinSet::new(),
-            lease_until: Instant::now(),
+            address: address.clone(),
             is_withdrawing: false,
         })
     }
@@ -75,7 +79,7 @@ impl<'a> Session<'a> {
     /// Follows the events until the stream ends, and then kills the processes that are left.
     pub(super) async fn run(mut self) -> Ending {
         let (requests, queued) = mpsc::unbounded_channel();
-        let sending = send_deletes(self.supervisor, self.token.clone(), queued);
+        let sending = send_deletes(self.address.clone(), self.token.clone(), queued);
         let why = tokio::select! {
             why = self.follow_events(requests) => why,
             why = sending => why,
@@ -91,8 +95,8 @@ impl<'a> Session<'a> {
     async fn follow_events(&mut self, deletes: mpsc::UnboundedSender<String>) -> String {
         loop {
             let input = self.next_input().await;
-            // Checked first: after a pause of this process, the events that wait are old, and the guard has killed the processes.
-            if self.is_running() && Instant::now() >= self.lease_until {
+            // Checked first: after a pause of this process, the events that wait are old, and the parents have killed the processes.
+            if self.is_running() && self.lease_left().is_zero() {
                 return "killed the processes, because the node is silent or has lost its majority, or a pause was too long".into();
             }
             // Sending fails only if the session is ending anyway.
@@ -108,14 +112,19 @@ impl<'a> Session<'a> {
 
     async fn next_input(&mut self) -> Input {
         let is_running = self.is_running();
+        let lease_left = self.lease_left();
         tokio::select! {
             biased;
             () = self.supervisor.aborting.cancelled() => Input::Over("a second signal has arrived".into()),
-            () = self.supervisor.stopping.cancelled(), if !self.is_withdrawing => Input::Signal,
+            () = self.supervisor.launcher.stopping.cancelled(), if !self.is_withdrawing => Input::Signal,
             event = self.events.next() => event.map_or_else(Input::Over, Input::Event),
-            () = tokio::time::sleep_until(self.lease_until), if is_running => Input::LeaseExpired,
+            () = tokio::time::sleep(lease_left), if is_running => Input::LeaseExpired,
             Some(ended) = self.processes.join_next() => Input::Ended(ended.expect("supervising a process does not panic")),
         }
+    }
+
+    fn lease_left(&self) -> Duration {
+        self.supervisor.launcher.lease_until.lock().saturating_sub(uptime())
     }
 
     fn is_running(&self) -> bool {
@@ -125,7 +134,7 @@ impl<'a> Session<'a> {
     /// Returns the path whose deletion withdraws the offer.
     fn on_signal(&mut self) -> String {
         if self.is_running() {
-            errln!("swimring: waiting for the processes to end; a second signal kills them");
+            self.supervisor.messages.say("waiting for the processes to end; a second signal kills them");
         }
         self.is_withdrawing = true;
         self.supervisor.path.clone()
@@ -145,47 +154,41 @@ impl<'a> Session<'a> {
                 }
             }
             Event::Lease { lease_ms, .. } => {
-                let lease = Duration::from_millis(lease_ms);
-                self.lease_until = Instant::now() + lease;
-                self.supervisor.guard.tell(&Notice::Lease(lease));
+                *self.supervisor.launcher.lease_until.lock() = uptime() + Duration::from_millis(lease_ms);
             }
             _ => {}
         }
     }
 
     fn start(&mut self, run: &Run) {
-        let Supervisor { name, command, guard, strays, starting, stopping, .. } = self.supervisor;
+        let Supervisor { name, launcher, .. } = self.supervisor;
         if run.due_ms.is_none() {
-            errln!("swimring: starting shard {} of {name} (fence {})", run.shard, run.fence);
+            self.supervisor.messages.say(format!("starting shard {} of {name} (fence {})", run.shard, run.fence));
         }
         let orders = Orders::default();
         self.orders.insert(run.run, orders.clone());
-        let process = Process {
-            run: run.clone(),
-            command: command.clone(),
-            orders,
-            guard: guard.clone(),
-            strays: strays.clone(),
-            starting: starting.clone(),
-            withdrawing: stopping.clone(),
-        };
+        let process = Process { run: run.clone(), orders, launcher: launcher.clone() };
         self.processes.spawn(process.supervise());
     }
 
     /// Returns the path whose deletion tells the node.
     fn on_ended(&mut self, ended: Ended) -> String {
-        let Ended { run, failure } = ended;
+        let Ended { run, outcome } = ended;
         self.orders.remove(&run.run);
         let name = &self.supervisor.name;
         let what =
             if run.due_ms.is_some() { format!("a run of {name}") } else { format!("shard {} of {name}", run.shard) };
         let path = format!("/runs/{}", run.run);
-        if let Some(failure) = failure {
-            errln!("swimring: {what} has failed: {failure}");
+        if matches!(outcome, Outcome::CutOff) {
+            self.supervisor.messages.say(format!("{what} was cut off"));
+            return format!("{path}?cut_off=true");
+        }
+        if let Outcome::Failed(failure) = outcome {
+            self.supervisor.messages.say(format!("{what} has failed: {failure}"));
             return format!("{path}?failure={}", utf8_percent_encode(&failure, NON_ALPHANUMERIC));
         }
         if run.due_ms.is_none() {
-            errln!("swimring: {what} has ended");
+            self.supervisor.messages.say(format!("{what} has ended"));
         }
         path
     }
@@ -196,6 +199,9 @@ async fn refusal(status: StatusCode, body: Incoming) -> Ending {
     let text = String::from_utf8_lossy(&body.unwrap_or_default().to_bytes()).trim().to_owned();
     match status {
         StatusCode::CONFLICT => Ending::Interrupted("another process offers this work through the same node".into()),
+        StatusCode::BAD_REQUEST if text.contains("unknown field") => {
+            Ending::Interrupted("--cron and --timeout need a node of 0.1.4 or later".into())
+        }
         StatusCode::BAD_REQUEST => Ending::Fatal(Failure(WRONG_USAGE, text)),
         // The node may be rolled back, and be upgraded again later.
         StatusCode::NOT_FOUND => Ending::Interrupted(UNKNOWN_COMMAND.into()),
@@ -206,14 +212,14 @@ async fn refusal(status: StatusCode, body: Incoming) -> Ending {
 
 /// Sends a `DELETE` for each path, one after the other. Returns only if one does not reach the node.
 async fn send_deletes(
-    supervisor: &Supervisor,
+    address: AdminAddress,
     token: Option<String>,
     mut paths: mpsc::UnboundedReceiver<String>,
 ) -> String {
-    let address = &supervisor.address;
     while let Some(path) = paths.recv().await {
-        match client::ask(address, token.as_deref(), Method::DELETE, &path, Bytes::new(), TIMEOUT).await {
-            Ok(response) if response.status.is_server_error() => {
+        match client::ask(&address, token.as_deref(), Method::DELETE, &path, Bytes::new(), TIMEOUT).await {
+            // A node of 0.1.3 refuses `cut_off`. The end of the stream tells it the same.
+            Ok(response) if response.status.is_server_error() || response.status == StatusCode::BAD_REQUEST => {
                 return format!("the node responds with {}", response.status);
             }
             Ok(_) => {}

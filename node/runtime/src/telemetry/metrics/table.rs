@@ -160,6 +160,10 @@ table! {
     LIVE_TASKS: Gauge = "swimring_live_tasks" by (live, state), hidden;
     /// Tasks for keys that have failed or were aborted.
     LIVE_FAILURES: Counter = "swimring_live_failures_total" by (live), hidden;
+    /// 1 while a job of the cluster is `unoffered`, `hanging` or `late`, or its last run has `failed`.
+    JOB_TROUBLE: Gauge = "swimring_job_trouble" by (work, trouble), hidden;
+    /// When the last run of a job has ended, as Unix time.
+    JOB_ENDED: Gauge = "swimring_job_last_run_timestamp_seconds" by (work) in Seconds, hidden;
     /// Commands that Redis clients have sent.
     REDIS_COMMANDS: Counter = "swimring_redis_commands_total";
     /// Commands of Redis clients that do not exist here.

@@ -89,6 +89,19 @@ impl DialError {
         }
     }
 
+    /// Whether one of the two nodes does not trust the CA of the other.
+    pub(crate) fn is_about_a_ca(&self) -> bool {
+        match self {
+            Self::Connection(quinn::ConnectionError::ConnectionClosed(close)) => {
+                tls_alert(close.error_code) == Some(UNKNOWN_CA)
+            }
+            Self::Connection(quinn::ConnectionError::TransportError(error)) => {
+                tls_alert(error.code) == Some(UNKNOWN_CA)
+            }
+            _ => false,
+        }
+    }
+
     /// Whether one of the two certificates was refused.
     pub(crate) fn is_about_a_certificate(&self) -> bool {
         match self {
@@ -101,6 +114,7 @@ impl DialError {
 
 /// The TLS alert for a certificate that has expired, and also for one that is not valid yet.
 const CERTIFICATE_EXPIRED: u64 = 45;
+const UNKNOWN_CA: u64 = 48;
 /// The TLS alert of a peer that does not speak the requested protocol.
 const NO_APPLICATION_PROTOCOL: u64 = 120;
 
