@@ -99,10 +99,22 @@ impl<C, R> Live<C, R> {
         let settings =
             WorkSettings { name: self.name.into(), shards: self.shards.unwrap_or(1), stop_within, job_terms: None };
         settings.check([].iter())?;
-        let is_valid = self.service().len() <= SERVICE_BYTES_MAX
-            && ![tasks, mailbox, at_once].contains(&0)
-            && [idle_after, load_within, stop_within].iter().all(|time| (TIME_MIN..=TIME_MAX).contains(time));
-        if is_valid { Ok(()) } else { Err(InvalidWork::Live(settings.name)) }
+        let needs = |what: String| Err(InvalidWork::Live(self.name.into(), what));
+        if self.service().len() > SERVICE_BYTES_MAX {
+            return needs("a name of at most 59 bytes".into());
+        }
+        for (setting, limit) in [("at_most", tasks), ("mailbox", mailbox), ("at_once", at_once)] {
+            if limit == 0 {
+                return needs(format!("at least 1 for `{setting}`"));
+            }
+        }
+        for (setting, time) in [("idle_after", idle_after), ("load_within", load_within), ("stop_within", stop_within)]
+        {
+            if !(TIME_MIN..=TIME_MAX).contains(&time) {
+                return needs(format!("10 ms to ten years for `{setting}`"));
+            }
+        }
+        Ok(())
     }
 }
 

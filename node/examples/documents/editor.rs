@@ -9,7 +9,7 @@ use crate::document::{Command, DOCUMENTS};
 
 pub(crate) fn router(node: Swimring) -> Router {
     let open = async move |Path(name): Path<String>, upgrade: WebSocketUpgrade| {
-        upgrade.on_upgrade(async move |socket| {
+        upgrade.max_message_size(4_096).on_upgrade(async move |socket| {
             if let Err(problem) = edit(&node, &name, socket).await {
                 eprintln!("an editor has to connect again: {problem}");
             }

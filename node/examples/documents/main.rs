@@ -27,7 +27,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let connection = Connection::open("documents.sqlite")?;
     connection.execute_batch(SCHEMA)?;
     let database = Arc::new(Mutex::new(connection));
-    let node = Builder::from_env()?.live(DOCUMENTS, move |live| document(live, database)).start().await?;
+    let task = async move |live| {
+        document(live, database)
+            .await
+            .inspect_err(|problem| eprintln!("a document has lost its unsaved edits: {problem}"))
+    };
+    let node = Builder::from_env()?.live(DOCUMENTS, task).start().await?;
     println!("http://{}", listener.local_addr()?);
     tokio::select! {
         served = axum::serve(listener, editor::router(node.clone())) => served?,

@@ -162,6 +162,8 @@ pub struct HotKey {
 pub struct LiveReport {
     pub name: String,
     pub running: usize,
+    /// Those of `running` that have not asked for their next command for 30 s.
+    pub stuck: usize,
     /// Keys that wait for their last owner, or for a turn to load.
     pub waiting: usize,
     pub waits_for: Vec<String>,

@@ -66,8 +66,8 @@ pub enum InvalidWork {
     #[error("this node offers {0:?} already: each kind of work and each job needs a name of its own")]
     Taken(String),
     /// A setting of a `Live` is out of range.
-    #[error("the tasks of {0:?} need a name of at most 59 bytes, limits above 0, and times from 10 ms to ten years")]
-    Live(String),
+    #[error("the tasks of {0:?} need {1}")]
+    Live(String, String),
     /// The node has reached its limit.
     #[error("a node can offer at most {WORK_MAX} kinds of work and jobs")]
     TooMany,
@@ -188,13 +188,17 @@ impl Work {
 
     /// Whether a node that leaves has no more tasks.
     pub(crate) fn is_finished(&self) -> bool {
-        self.finished.is_cancelled() && self.live.lock().iter().all(|owner| owner.is_empty())
+        self.finished.is_cancelled() && self.live.lock().iter().all(|owner| owner.is_finished())
     }
 
     /// Ends the tasks for keys that no other member would take over. The others end when their keys move.
     pub(crate) async fn finish_last_keys(&self) {
         let owners = self.live.lock().clone();
         join_all(owners.iter().map(|owner| owner.finish_if_last())).await;
+    }
+
+    pub(crate) fn count_unsaved_tasks(&self) -> usize {
+        self.live_reports().iter().map(|live| live.running + live.stopping + live.overdue).sum()
     }
 
     pub(crate) fn live_reports(&self) -> Vec<LiveReport> {

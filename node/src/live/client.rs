@@ -182,6 +182,9 @@ impl<C: Serialize, R: DeserializeOwned> LiveClient<C, R> {
     }
 
     async fn subscribe_once(&self, attempt: Attempt) -> Result<(R, Subscription<R>), LiveError> {
+        if attempt.request.len() > frames::FRAME_BYTES_MAX {
+            return Err(LiveError::Invalid("the command has more than 16 MiB".into()));
+        }
         let mut request =
             StreamRequest::new(self.live.service(), attempt.key).timeout(attempt.timeout).idle_timeout(Duration::MAX);
         if let Some(member) = attempt.at {
@@ -212,6 +215,7 @@ fn reply_in<R: DeserializeOwned>(response: Bytes) -> Result<R, LiveError> {
         Verdict::MailboxFull => Err(LiveError::MailboxFull),
         Verdict::TooManyTasks => Err(LiveError::TooManyTasks),
         Verdict::NotStarted(why) => Err(LiveError::NotStarted(why)),
+        Verdict::ReplyTooLong => Err(CallError::Executed("the reply has more than 16 MiB".into()).into()),
         Verdict::Unanswered => Err(LiveError::Unanswered),
         Verdict::UnknownCommand => {
             Err(LiveError::Invalid("the owner does not know this command: its `Live` differs".into()))

@@ -11,7 +11,7 @@ use crate::LongStream;
 use crate::streaming::StreamIo;
 
 /// The same as for the body of a call.
-const FRAME_BYTES_MAX: usize = 16 << 20;
+pub(super) const FRAME_BYTES_MAX: usize = 16 << 20;
 
 pub(super) struct FrameReader(FramedRead<ReadHalf<StreamIo>, LengthDelimitedCodec>);
 pub(super) struct FrameWriter(WriteHalf<StreamIo>);
@@ -32,10 +32,7 @@ impl FrameReader {
 impl FrameWriter {
     pub(super) async fn write(&mut self, frame: Bytes) -> io::Result<()> {
         if frame.len() > FRAME_BYTES_MAX {
-            tracing::warn!(
-                bytes = frame.len(),
-                "a subscription ends, because its command, its reply or an event has more than 16 MiB"
-            );
+            tracing::warn!(bytes = frame.len(), "a subscription ends, because an event has more than 16 MiB");
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let length = (frame.len() as u32).to_be_bytes();

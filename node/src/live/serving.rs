@@ -132,7 +132,10 @@ async fn send_all(
     response: impl Future<Output = Bytes>,
     mut events: mpsc::Receiver<Bytes>,
 ) -> io::Result<()> {
-    writer.write(response.await).await?;
+    let response = response.await;
+    writer
+        .write(if response.len() <= frames::FRAME_BYTES_MAX { response } else { enclose(&Verdict::ReplyTooLong, &[]) })
+        .await?;
     while let Some(event) = events.recv().await {
         writer.write(event).await?;
     }

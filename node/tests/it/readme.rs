@@ -24,7 +24,7 @@ const NOT_RUN: [&str; 4] = [
     // That runs this test.
     "cargo test --workspace",
     // It needs the reader's script. `run.rs` runs jobs.
-    "swimring run --every 5m -- ./backup.sh",
+    r#"swimring run --work backup --cron "0 3 * * 1-5" --time-zone Europe/Berlin -- ./backup.sh"#,
     // A larger demo, which takes minutes.
     "cargo run -- demo --nodes 10 --rate 500 --rolling 3",
 ];

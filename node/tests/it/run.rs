@@ -204,13 +204,13 @@ fn status_tells_of_a_failed_job_until_it_succeeds_and_of_a_retired_one_until_it_
     b.stdout(&["jobs", "--run", "backup"]);
     wait_until("the next one has succeeded", || says("jobs", ": ok"));
     assert_eq!(lines(&testbed), ["", "filtered"]);
-    assert!(!says("status", "failed"));
+    wait_until("status no longer warns", || says("status", "all well"));
 
     assert_fails(&a.run(&["jobs", "--forget", "backup"]), 3, "still offer");
     runner.stop();
     wait_until("the job is missed", || says("status", "no member offers the job backup"));
     b.stdout(&["jobs", "--forget", "backup"]);
-    assert!(!says("status", "backup"));
+    wait_until("it is gone", || !says("status", "backup"));
 }
 
 #[test]

@@ -246,3 +246,26 @@ fn a_gateway_calls_shards_by_number_and_by_key_during_a_handover() {
         );
     });
 }
+
+#[test]
+fn nodes_that_all_leave_keep_their_majority_until_the_last_one_has_saved() {
+    crate::seeds([0]).run(async |sim| {
+        let events = Events::default();
+        let app = events.app(TASKS);
+        sim.start(3, move |builder| app(builder).majority(3)).await;
+        let key = key_of(&sim, 2);
+        call(&sim, 0, &key, Command::SaveFor(8 * SECOND)).await.unwrap();
+        timeout(15 * SECOND, join_all((0..3).map(|node| sim.leave(node)))).await.unwrap();
+        assert_eq!(events.of(&key), ["n2 loads", "n2 saves"]);
+    });
+}
+
+#[test]
+fn a_long_command_is_not_idle_and_a_short_leave_counts_the_tasks_that_it_drops() {
+    crate::seeds([0]).run(async |sim| {
+        Events::start(&sim, 1, TASKS.idle_after(SECOND).stop_within(5 * SECOND)).await;
+        call(&sim, 0, "a", Command::Sleep(8 * SECOND)).await.unwrap();
+        call(&sim, 0, "a", Command::SaveFor(4 * SECOND)).await.unwrap();
+        assert_eq!(sim.node(0).leave(2 * SECOND).await.own, 1);
+    });
+}

@@ -23,6 +23,14 @@ fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
             "a task blocks its thread, and its key waits for it. Move blocking code to a thread of its own",
         );
     }
+    if live.stuck > 0 {
+        let text = format!("{} at {member} took no command in the last 30 s", tasks(live.stuck as u64));
+        warn(
+            "live_stuck",
+            text,
+            "a task waits for something, and its callers wait for it. Give its queries and calls a timeout",
+        );
+    }
     if let Some(why) = &live.last_failure {
         let text = format!("{} failed at {member}", tasks(live.failed));
         warn(

@@ -30,6 +30,9 @@ mod turns;
 /// A task that was aborted this long ago blocks its thread.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 
+/// A task that has not asked for its next letter for so long is reported.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
+
 /// A key with its hash, which makes comparisons quick.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
@@ -166,6 +169,11 @@ impl<L> KeyTasks<L> {
         self.plan.has_other_owner
     }
 
+    /// If all members give up their keys: whether the others have saved all their tasks. It asks them from now on.
+    pub fn await_other_saves(&mut self) -> bool {
+        self.has_successor() || self.claim.await_all()
+    }
+
     /// Stops all tasks for good.
     pub fn withdraw(&mut self, now: Instant) {
         self.is_withdrawn = true;
@@ -234,6 +242,7 @@ impl<L> KeyTasks<L> {
             return Delivery::MailboxFull;
         }
         entry.mailbox.push_back(letter);
+        entry.busy_since.get_or_insert(now);
         entry.used_at = now;
         match found {
             Some(_) if is_running => return Delivery::Delivered(entry.waker.take()),
@@ -251,14 +260,20 @@ impl<L> KeyTasks<L> {
     }
 
     /// The next letter of a task that has loaded. `None`: the task has to save and end.
-    pub fn poll_letter(&mut self, task: TaskId, waker: &Waker) -> Poll<Option<L>> {
+    pub fn poll_letter(&mut self, now: Instant, task: TaskId, waker: &Waker) -> Poll<Option<L>> {
         let Some(entry) = self.table.entries.get_mut(task.slot).filter(|entry| entry.fence == task.fence) else {
             return Poll::Ready(None);
         };
         match entry.stage() {
-            Stage::Running if !entry.mailbox.is_empty() => Poll::Ready(entry.mailbox.pop_front()),
+            Stage::Running if !entry.mailbox.is_empty() => {
+                entry.busy_since = Some(now);
+                Poll::Ready(entry.mailbox.pop_front())
+            }
             // An aborted task must not begin to save.
             Stage::Running | Stage::Closing | Stage::Aborted => {
+                if entry.busy_since.take().is_some() {
+                    entry.used_at = now;
+                }
                 entry.waker = Some(waker.clone());
                 Poll::Pending
             }
@@ -306,10 +321,12 @@ impl<L> KeyTasks<L> {
     pub fn report(&self, now: Instant, name: &str) -> LiveReport {
         let count = |stage| self.table.count(stage);
         let longest = |stage| self.table.first(stage).map_or(Duration::ZERO, |(since, _)| now.since(since));
+        let running = self.table.entries.iter().map(|(_, entry)| entry).filter(|entry| entry.stage() == Stage::Running);
         let awaited = self.claim.awaited().filter_map(|peer| self.view.member(peer));
         LiveReport {
             name: name.into(),
             running: count(Stage::Running),
+            stuck: running.filter(|entry| entry.busy_since.is_some_and(|since| since + STUCK_AFTER <= now)).count(),
             waiting: count(Stage::Claimed) + count(Stage::Free),
             waits_for: awaited.map(|member| member.record.profile().name.to_string()).collect(),
             waited_s: longest(Stage::Claimed).max(longest(Stage::Free)).as_secs(),

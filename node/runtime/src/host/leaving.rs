@@ -60,6 +60,7 @@ impl Host {
             .await;
         calls.long_streams.leaving.cancel();
         let mut cut_off = Unfinished::default();
+        let mut unsaved_tasks = 0;
         let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;
         loop {
             if clock.now() + LAST_CALL.min(grace / 4) >= shutdown.last() {
@@ -72,6 +73,7 @@ impl Host {
             match shutdown.next(clock.now(), unfinished, calls.connections().open_count()) {
                 ShutdownStep::GiveUpKeys => self.ask_by(shutdown.last(), ControlRequest::Drain).await,
                 ShutdownStep::StopAccepting => {
+                    unsaved_tasks = work.count_unsaved_tasks();
                     work.cut_off();
                     calls.stop_accepting();
                 }
@@ -99,7 +101,7 @@ impl Host {
             );
         }
         self.close().await;
-        cut_off
+        Unfinished { own: cut_off.own + unsaved_tasks, ..cut_off }
     }
 
     /// Sends a request to the gossip thread, and waits for the answer until `deadline`.

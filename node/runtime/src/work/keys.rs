@@ -131,7 +131,14 @@ impl KeyOwner {
         Ok(body.into())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// Whether a node that leaves may end. If all leave, the others need its vote until they have saved.
+    pub(super) fn is_finished(&self) -> bool {
+        let is_needed = self.with(|_, state| state.host.calls().majority.is_some() && !state.tasks.await_other_saves());
+        self.changed.notify_one();
+        self.is_empty() && is_needed != Some(true)
+    }
+
+    fn is_empty(&self) -> bool {
         self.with(|_, state| state.tasks.is_empty()).unwrap_or(true)
     }
 
@@ -168,9 +175,11 @@ impl KeyInbox {
         if !std::mem::replace(&mut self.has_loaded, true) {
             self.owner.with(|now, state| state.tasks.handle_loaded(now, self.task));
             self.owner.changed.notify_one();
+            // tokio runs a woken task on the same thread. The driver must not wait there behind a command that blocks.
+            tokio::task::yield_now().await;
         }
         cooperative(poll_fn(|context| match &mut *self.owner.state.lock() {
-            Some(state) => state.tasks.poll_letter(self.task, context.waker()),
+            Some(state) => state.tasks.poll_letter(state.host.clock().now(), self.task, context.waker()),
             // The node has ended, and is about to drop the task.
             None => std::task::Poll::Pending,
         }))

@@ -42,6 +42,7 @@ pub enum Verdict {
     /// The task got the command, and has dropped it.
     Unanswered,
     UnknownCommand,
+    ReplyTooLong,
 }
 
 /// A head, after its length in two bytes, and a body.

@@ -40,6 +40,8 @@ pub(super) struct Entry<L> {
     /// Orders the entries of one stage. Usually the time at which that began.
     since: Instant,
     pub(super) used_at: Instant,
+    /// Since when a running task has had a letter, without asking for the next one.
+    pub(super) busy_since: Option<Instant>,
     pub(super) fence: u64,
     /// Whether a task that is loading has to end.
     pub(super) is_unwanted: bool,
@@ -83,6 +85,7 @@ impl<L> Table<L> {
             stage,
             since: now,
             used_at: now,
+            busy_since: None,
             fence: 0,
             is_unwanted: false,
             mailbox: VecDeque::with_capacity(1),

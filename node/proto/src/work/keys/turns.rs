@@ -8,6 +8,9 @@ use super::table::Stage;
 use super::{Abort, Action, KeyTasks, TaskId};
 use crate::work::fences::TICK;
 
+/// No caller waits longer for a command. A task counts as idle from then on.
+const COMMAND_MAX: Duration = Duration::from_secs(300);
+
 impl<L> KeyTasks<L> {
     /// The stages that end by time.
     fn time_limits(&self) -> [(Stage, Duration); 4] {
@@ -89,7 +92,9 @@ impl<L> KeyTasks<L> {
     }
 
     fn close_if_idle(&mut self, now: Instant, slot: usize) {
-        let used_at = self.table.entries[slot].used_at;
+        let entry = &self.table.entries[slot];
+        // Further letters do not keep a task that has stopped reading them.
+        let used_at = entry.busy_since.map_or(entry.used_at, |since| now.min(since + COMMAND_MAX));
         if used_at + self.limits.idle_after <= now {
             self.close(now, slot)
         } else {

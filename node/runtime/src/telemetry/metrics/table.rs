@@ -156,7 +156,7 @@ table! {
     EFFECTS: Gauge = "swimring_effects" by (effect, state);
     /// Attempts of effects and messages.
     EFFECT_ATTEMPTS: Counter = "swimring_effect_attempts_total" by (effect, outcome);
-    /// Tasks for keys: `waiting`, `loading`, `running`, `stopping`, or `overdue` because they block their threads.
+    /// Tasks for keys: `waiting`, `loading`, `running`, `stuck` in one command, `stopping`, or `overdue` because they block their threads.
     LIVE_TASKS: Gauge = "swimring_live_tasks" by (live, state), hidden;
     /// Tasks for keys that have failed or were aborted.
     LIVE_FAILURES: Counter = "swimring_live_failures_total" by (live), hidden;

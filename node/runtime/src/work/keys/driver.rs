@@ -187,7 +187,8 @@ impl Driver {
         let counts = [
             ("waiting", report.waiting),
             ("loading", report.loading),
-            ("running", report.running),
+            ("running", report.running - report.stuck),
+            ("stuck", report.stuck),
             ("stopping", report.stopping),
             ("overdue", report.overdue),
         ];
