@@ -132,7 +132,7 @@ const MAY_USE_IT: [(&str, &str); 19] = [
     ("transport/identity.rs", "`OperatingSystem`"),
     ("transport/identity_text.rs", "`OperatingSystem`"),
     ("transport/ca_replacement.rs", "replaces a CA, outside a node"),
-("transport/certs.rs", "creates identities, outside a node"),
+    ("transport/certs.rs", "creates identities, outside a node"),
     ("transport/socket_directory.rs", "for the admin endpoint and the commands, outside a node"),
     ("transport/tls.rs", "checks an identity when the operating system reads it"),
     ("transport/server_certificate.rs", "for the TCP listeners of clients, outside a node"),

@@ -62,8 +62,12 @@ fn deployments_use_existing_options_and_variables() {
     let is_of_node = |variable: &str| ROWS.iter().any(|row| row.variable == Some(variable));
     let exists = |variable: &str| is_of_node(variable) || sources.contains(&format!("env = \"{variable}\""));
     // One that acts once, such as `--forget`, is only a field below its attribute.
-let has_no_variable = |option: &str| sources.lines().zip(sources.lines().skip(1)).any(|(attribute, field)| attribute.contains("#[arg(long") && field.trim().starts_with(&format!("{option}:")));
-let mut variables_seen = 0;
+    let has_no_variable = |option: &str| {
+        sources.lines().zip(sources.lines().skip(1)).any(|(attribute, field)| {
+            attribute.contains("#[arg(long") && field.trim().starts_with(&format!("{option}:"))
+        })
+    };
+    let mut variables_seen = 0;
     let mut options_seen = 0;
     for file in deployment_files() {
         let text = read(&file);
@@ -74,7 +78,11 @@ let mut variables_seen = 0;
         // Most options have a variable: `--listen-calls` is `SWIMRING_LISTEN_CALLS`.
         for option in options(&text) {
             let variable = format!("SWIMRING_{}", option.replace('-', "_").to_uppercase());
-            assert!(exists(&variable) || has_no_variable(option), "{} uses --{option}, which does not exist", file.display());
+            assert!(
+                exists(&variable) || has_no_variable(option),
+                "{} uses --{option}, which does not exist",
+                file.display()
+            );
             options_seen += 1;
         }
     }

@@ -81,6 +81,7 @@ impl Survey {
         found.extend(self.unhealthy_applications());
         found.extend(self.logged_problems());
         found.extend(self.unknown_cas());
+        found.extend(self.refused_members());
         found.extend(self.unfinished_replacement());
         found.extend(self.broken_paths());
         found.extend(self.lost_values());

@@ -167,7 +167,7 @@ fn replace(ca: &Path, token_file: Option<&Path>, goes_back: bool) -> Result<(), 
     errln!("step {} of 3: {done} the new CA {new}", step as u8);
     write_token()
         .inspect_err(|_| errln!("the step is made, but its token is not written: use `swimring certs token`"))?;
-    errln!("{task}, and wait until `swimring status` shows that they have it; {afterwards}");
+    errln!("{task}, and wait until `swimring status` shows that all are at this step; {afterwards}");
     Ok(())
 }
 
@@ -181,7 +181,7 @@ fn check_token_file(ca: &Path, path: &Path) -> Result<(), CertsError> {
     if Token::read(path)? != present {
         let [path, ca] = [path, ca].map(Path::display);
         return Err(CertsError::Authority(format!(
-            "{path} is not the present token of {ca}, so one of them is outdated: compare them with `swimring certs show`. Nothing was changed"
+            "{path} is not the present token of {ca}, so nothing was changed. If the directory is the newer of the two, run `swimring certs token --ca {ca} > {path}`, and give that to all nodes first"
         )));
     }
     Ok(())

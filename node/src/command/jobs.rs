@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use swimring_proto::diagnosis::duration;
@@ -19,10 +20,10 @@ const COLUMNS: [Column; 5] = [Left("JOB"), Left("SCHEDULE"), Left("STATE"), Left
 #[derive(Args)]
 pub(super) struct JobsArgs {
     /// Start an extra run of this job now, or as soon as its present run has ended
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     run: Option<String>,
     /// Forget a job that no member offers any more
-    #[arg(long, value_name = "NAME", conflicts_with = "run")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), conflicts_with = "run")]
     forget: Option<String>,
     #[command(flatten)]
     options: AdminArgs,
@@ -47,11 +48,11 @@ pub(super) fn run(args: &JobsArgs) -> Result<ExitCode, Failure> {
         outln!("{}", serde_json::json!(listing));
     } else if let Some(name) = &args.run {
         let when = if listing.jobs.iter().any(|job| job.running.is_some()) { "after its present run" } else { "now" };
-        outln!("{name} runs {when}; `swimring jobs` shows the result");
+        outln!("{name} is due {when}; `swimring jobs` shows the result");
     } else if let Some(name) = &args.forget {
         outln!("forgot {name}");
     } else if listing.jobs.is_empty() {
-        errln!("swimring: the cluster has no jobs");
+        errln!("swimring: no job has a record; members of 0.1.3 keep none");
     } else {
         outln!("{}", table(&listing.jobs).join("\n"));
     }

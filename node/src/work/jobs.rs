@@ -270,7 +270,8 @@ impl Job {
                 "a run of a job has failed"
             );
         }
-        let failure = result.err().map(|problem| problem.chars().take(ERROR_CHARS_MAX).collect());
+        let shard = if self.id.shards == 1 { String::new() } else { format!("shard {}: ", self.id.shard) };
+        let failure = result.err().map(|problem| (shard + &problem).chars().take(ERROR_CHARS_MAX).collect());
         let finished = FinishedRun { run, ended_ms: self.now_ms(), failure };
         self.write(|record| record.finish(finished, self.times())).await;
         self.last_run.write(self.jobs().record(&self.id).done_ms).await;

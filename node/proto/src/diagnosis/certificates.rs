@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swimring_membership::Phase;
 
 use super::{Problem, Severity, Survey, duration, names, problem};
+use crate::member_report::MemberReport;
 
 /// A certificate that expires within this time is reported, or in the last tenth of its validity if that is shorter.
 const EXPIRES_SOON_S: u64 = 7 * 86_400;
@@ -18,6 +19,10 @@ struct DistrustedCa<'a> {
     /// The members whose certificates it has signed.
     signed: Vec<&'a str>,
     distrusted_by: BTreeSet<&'a str>,
+}
+
+fn is_refused(report: &MemberReport) -> bool {
+    report.met_other_ca_ago_s.is_some_and(|ago| ago < REFUSAL_COUNTS_FOR_S)
 }
 
 impl Survey {
@@ -55,16 +60,14 @@ impl Survey {
 
     /// Members that have lost most of their cluster, or never joined it, although its nodes answer. No reset helps them.
     pub(super) fn outdated_token(&self) -> Option<Problem> {
-        let refused = self
-            .reports()
-            .filter(|(_, report)| report.met_other_ca_ago_s.is_some_and(|ago| ago < REFUSAL_COUNTS_FOR_S));
+        let refused = self.reports().filter(|(_, report)| is_refused(report));
         let refused = Vec::from_iter(refused.map(|(name, _)| name));
         let is_outside = self.lack_of_majority().is_some()
             || self.dead.len() > self.members.len()
             || self.members.iter().all(|member| member.phase == Phase::Joining);
         (is_outside && !refused.is_empty()).then(|| {
             let text = format!(
-                "the token or certificate of {} is outdated, or of another cluster: other nodes answer with another CA",
+                "the token or certificate of {} has another CA than the other nodes: one side is outdated, or of another cluster",
                 names(&refused)
             );
             problem(
@@ -72,7 +75,23 @@ impl Survey {
                 "authority_outdated",
                 &refused,
                 text,
-                "give all nodes the cluster's present token or ca.pem. `swimring certs show` tells the CAs of each",
+                "give all nodes the cluster's newest token or ca.pem. `swimring certs show` tells the CAs of each",
+            )
+        })
+    }
+
+    /// The same, as the rest of the cluster sees it.
+    pub(super) fn refused_members(&self) -> Option<Problem> {
+        let dead = Vec::from_iter(self.dead.iter().map(|dead| &dead.name));
+        let is_refused = self.reports().any(|(_, report)| is_refused(report));
+        (is_refused && !dead.is_empty() && self.outdated_token().is_none()).then(|| {
+            let text = format!("a node answers with another CA, perhaps {}", names(&dead));
+            problem(
+                Severity::Warning,
+                "authority_outdated",
+                &dead,
+                text,
+                "give all nodes the cluster's newest token, or renew their certificates",
             )
         })
     }
@@ -95,8 +114,14 @@ impl Survey {
             let advice = format!("give all members the newest token or certificates before the next step ({details})");
             return Some(problem(Severity::Warning, "authorities_differ", fewest, text, &advice));
         }
-        let text = format!("all members trust {} CAs, so an old token still admits a node", trusted.len());
-        let advice = format!("`swimring certs replace` makes the next step ({details})");
+        let signs_with_newest = self.basics().all(|(_, report)| report.trusts.last() == Some(&report.authority));
+        let step = if signs_with_newest { 2 } else { 1 };
+        let text = format!(
+            "all present members are at step {step} of 3 in replacing the CA, so an old token still admits a node"
+        );
+        let advice = format!(
+            "if no member is missing, and `swimring certs replace` has last said step {step}, it can make the next one ({details})"
+        );
         (trusted.len() > 1).then(|| problem(Severity::Note, "authority_replacing", fewest, text, &advice))
     }
 

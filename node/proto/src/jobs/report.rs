@@ -111,7 +111,8 @@ impl JobReport {
     fn add(&mut self, record: &Record, offers: &Offers) {
         let is_running = record.process_id.is_some_and(|process| offers.process_ids.contains(&process));
         let cut_off = record.present.as_ref().filter(|_| !is_running);
-        let next_ms = cut_off.map_or(record.next_ms, |run| run.due_ms);
+        let asked_ms = (!is_running && record.asked_ms > record.served_ms).then_some(record.asked_ms);
+        let next_ms = cut_off.map(|run| run.due_ms).into_iter().chain(asked_ms).fold(record.next_ms, u64::min);
         if is_running && self.now_ms > record.hangs_from_ms {
             self.troubles.insert(Trouble::Hanging);
         }

@@ -7,7 +7,7 @@ use swimring_membership::{Backoff, Instant};
 /// The pause before a task that has ended by itself starts again. It doubles while the task keeps ending.
 const REST: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// A task that has not ended by itself for this long counts as healthy again.
-const HEALTHY_AFTER: Duration = Duration::from_secs(60);
+pub(super) const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct Task {

@@ -9,7 +9,7 @@ use super::claim::Claim;
 use super::fences::Fences;
 use super::message::{Answer, Question};
 use super::plan::Plan;
-use super::task::{State, Task};
+use super::task::{HEALTHY_AFTER, State, Task};
 use super::tenure::{Interruption, Liveness, Tenure};
 use crate::member_report::WorkReport;
 use crate::view::View;
@@ -79,6 +79,8 @@ pub struct Worker {
     claim: Option<Claim>,
     /// Asks whether another member has run the singleton of this node while it counted as dead.
     audit: Option<Claim>,
+    /// When the node last began to stand back. Soon after that, one failure is enough to do so again.
+    stood_back_at: Option<Instant>,
     /// The fence of the task that has started last, or of the last audit since.
     own_fence: u64,
     /// Since when shards have been waiting, through all claims.
@@ -103,6 +105,7 @@ impl Worker {
             tasks: BTreeMap::new(),
             claim: None,
             audit: None,
+            stood_back_at: None,
             own_fence: 0,
             waiting_since: None,
             commands: VecDeque::new(),
@@ -353,7 +356,10 @@ impl Worker {
     pub fn handle_ended(&mut self, now: Instant, shard: u32) -> bool {
         if let Some(task) = self.tasks.get_mut(&shard).filter(|task| task.state == State::Running) {
             task.rest(now);
-            if !self.plan.peers.is_empty() && self.tasks.values().all(|task| task.keeps_failing(now)) {
+            let is_relapse = self.stood_back_at.is_some_and(|at| now.since(at) < HEALTHY_AFTER);
+            let keeps_failing = |task: &Task| task.keeps_failing(now) || is_relapse && task.is_failing(now);
+            if !self.plan.peers.is_empty() && self.tasks.values().all(keeps_failing) {
+                self.stood_back_at = Some(now);
                 self.stage = Stage::StandingBack { since: now };
                 self.stop_unwanted(now);
                 self.claim_anew(now);

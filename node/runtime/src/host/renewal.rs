@@ -12,6 +12,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::Host;
 use crate::gossip::ControlRequest;
+use crate::lock::Lock;
 use crate::log_event;
 use crate::telemetry::metrics;
 use crate::transport::identity::{Identity, IdentityError, Validity};
@@ -33,6 +34,8 @@ pub(crate) struct Renewal {
     valid_until: AtomicU64,
     /// The number of days left when the expiry was last logged.
     days_logged: AtomicU64,
+    /// Why the source could not be used when it was last read.
+    problem: Lock<Option<String>>,
     tls: Tls,
     clock: Clock,
 }
@@ -49,7 +52,15 @@ pub(super) struct CertificateSummary {
 impl Renewal {
     pub(crate) fn new(source: IdentitySource, identity: Identity, tls: Tls, clock: Clock) -> Self {
         let valid_until = AtomicU64::new(identity.validity().until);
-        Self { source, held: Mutex::new(identity), valid_until, days_logged: AtomicU64::new(u64::MAX), tls, clock }
+        Self {
+            source,
+            held: Mutex::new(identity),
+            valid_until,
+            days_logged: AtomicU64::new(u64::MAX),
+            problem: Lock::default(),
+            tls,
+            clock,
+        }
     }
 
     /// Exports the expiry as a metric, and logs once a day that the certificate is about to expire.
@@ -121,7 +132,26 @@ impl Host {
             Err(_) => metrics::finding("identity_unusable"),
         }
         renewal.watch_validity(&held);
+        self.log_usability(renewed.as_ref().err().map(ToString::to_string));
         renewed
+    }
+
+    /// `status` and `check` go by these events, because a node with an unusable source would not start again.
+    fn log_usability(&self, problem: Option<String>) {
+        let source = self.0.renewal.source.noun();
+        if std::mem::replace(&mut *self.0.renewal.problem.lock(), problem.clone()) == problem {
+            return;
+        }
+        match problem {
+            Some(problem) => log_event!(
+                self.log(),
+                WARN,
+                event = "identity_unusable",
+                problem,
+                "cannot use the {source}; the node keeps its current identity"
+            ),
+            None => log_event!(self.log(), INFO, event = "identity_usable", "the {source} can be used again"),
+        }
     }
 
     async fn replace_identity(&self, held: &mut Identity) -> Result<bool, IdentityError> {
@@ -191,7 +221,6 @@ pub(crate) async fn keep_identity(node: Host) {
     let renewal = &node.0.renewal;
     renewal.watch_validity(&*renewal.held.lock().await);
     let source = renewal.source.noun();
-    let mut logged_problem = None;
     loop {
         // Wake up when the certificate expires, to log that at once.
         let wait = match renewal.left() {
@@ -203,29 +232,9 @@ pub(crate) async fn keep_identity(node: Host) {
             () = tokio::time::sleep(wait) => {}
             () = node.ended() => return,
         }
-        let problem = match node.renew_identity().await {
-            Ok(is_new) => {
-                if is_new && !renewal.has_token() {
-                    tracing::info!("the {source} has changed: new connections use the new identity");
-                }
-                None
-            }
-            Err(problem) => Some(problem.to_string()),
-        };
-        if problem != logged_problem
-            && let Some(problem) = &problem
-        {
-            log_event!(
-                node.log(),
-                WARN,
-                event = "identity_unusable",
-                problem,
-                "cannot use the {source}; the node keeps its current identity"
-            );
+        // It logs its errors.
+        if matches!(node.renew_identity().await, Ok(true)) && !renewal.has_token() {
+            tracing::info!("the {source} has changed: new connections use the new identity");
         }
-        if problem.is_none() && logged_problem.is_some() {
-            log_event!(node.log(), INFO, event = "identity_usable", "the {source} can be used again");
-        }
-        logged_problem = problem;
     }
 }

@@ -156,7 +156,9 @@ impl Seeds {
         }
     }
 
-    fn replace_discovered(&mut self, seeds: Vec<String>) {
+    fn replace_discovered(&mut self, mut seeds: Vec<String>) {
+        let mut seen = BTreeSet::new();
+        seeds.retain(|seed| seen.insert(seed.clone()));
         if seeds.len() > DISCOVERED_MAX && !self.has_logged_limit {
             self.has_logged_limit = true;
             tracing::info!(seeds = seeds.len(), "only the first {DISCOVERED_MAX} discovered seeds are used");

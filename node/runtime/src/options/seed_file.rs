@@ -48,7 +48,7 @@ impl SeedFile {
     }
 
     fn read(&self) -> Result<Vec<String>, String> {
-        let parsed = parse(&text_file::read(&self.path)?);
+        let parsed = parse(&text_file::read_lossy(&self.path)?);
         let complaint = parsed.complaint();
         if parsed.seeds.is_empty() {
             return Err(complaint.unwrap_or("the file has no seeds".into()));

@@ -7,12 +7,21 @@ const BYTES_MAX: u64 = 1 << 20;
 
 /// Fails with the reason, which does not name the file.
 pub fn read(path: &Path) -> Result<String, String> {
+    decode(&read_bytes(path)?).ok_or_else(|| "the file is neither UTF-8 nor UTF-16: save it again as UTF-8".into())
+}
+
+/// For a file in which only ASCII counts, so that its comments may have any encoding.
+pub(super) fn read_lossy(path: &Path) -> Result<String, String> {
+    let bytes = read_bytes(path)?;
+    Ok(decode(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into()))
+}
+
+fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     let size = std::fs::metadata(path).map_err(|problem| problem.to_string())?.len();
     if size > BYTES_MAX {
         return Err(format!("the file may have at most {BYTES_MAX} bytes"));
     }
-    let bytes = std::fs::read(path).map_err(|problem| problem.to_string())?;
-    decode(&bytes).ok_or_else(|| "the file is neither UTF-8 nor UTF-16: save it again as UTF-8".into())
+    std::fs::read(path).map_err(|problem| problem.to_string())
 }
 
 /// The text of a file as editors save it: UTF-8, or UTF-16 with a byte-order mark.

@@ -194,9 +194,8 @@ impl Jobs {
                     metrics::gauge!(JOB_TROUBLE, "work" => job.name.clone(), "trouble" => trouble.name())
                         .set(u8::from(job.troubles.contains(&trouble)));
                 }
-                if let Some(last) = job.last {
-                    metrics::gauge!(JOB_ENDED, "work" => job.name).set(last.ended_ms as f64 / 1e3);
-                }
+                let ended_s = job.last.map_or(f64::NAN, |last| last.ended_ms as f64 / 1e3);
+                metrics::gauge!(JOB_ENDED, "work" => job.name).set(ended_s);
             }
             shown = names;
             sleep(GAUGES_EVERY).await;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use swimring::server::work::Run;
 use swimring_runtime::lock::Lock;
 use tokio::process::{Child, Command};
@@ -123,7 +123,7 @@ impl Process {
         let first = channel.read().await;
         drop(turn);
         let last = match first {
-            Some(Notice::Began(group)) => self.pass_on_orders(&mut channel, group).await,
+            Some(Notice::Began(group)) => self.pass_on_orders(&parent, &mut channel, group).await,
             other => other,
         };
         let status = parent.wait().await?;
@@ -161,13 +161,15 @@ impl Process {
     }
 
     /// Returns the parent's last notice. `None` if the parent was killed.
-    async fn pass_on_orders(&self, channel: &mut Channel, group: i32) -> Option<Notice> {
+    async fn pass_on_orders(&self, parent: &Child, channel: &mut Channel, group: i32) -> Option<Notice> {
         let mut is_stopped = false;
         let last = loop {
+            resume(parent);
             tokio::select! {
                 biased;
                 notice = channel.read() => break notice,
                 () = self.orders.abort.cancelled() => {
+                    resume(parent);
                     channel.write(Order::Kill).await;
                     break channel.read().await;
                 }
@@ -185,5 +187,13 @@ impl Process {
             _ = kill_process_group(group, Signal::KILL);
         }
         last
+    }
+}
+
+/// A parent that was paused would carry out no order, and ignore the end of the lease.
+fn resume(parent: &Child) {
+    if let Some(parent) = parent.id().and_then(|id| Pid::from_raw(id as i32)) {
+        // This fails if it has just ended.
+        _ = kill_process(parent, Signal::CONT);
     }
 }
