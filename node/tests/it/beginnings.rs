@@ -43,9 +43,9 @@ fn a_new_cluster_is_healthy_as_soon_as_it_serves() {
     nodes[0].wait_for_log("\"attempts\":2");
     for number in 1..seeds.len() {
         nodes.push(start(&testbed, &format!("n{number}"), &seeds, &seeds[number]));
-        wait_for_agreement(&nodes.iter().collect::<Vec<_>>(), number + 1);
-        wait_until_healthy(&nodes[0], number + 1);
     }
+    // They begin once no seed is silent.
+    wait_for_agreement(&nodes.iter().collect::<Vec<_>>(), seeds.len());
     for node in &nodes {
         wait_until_healthy(node, seeds.len());
         let (shown, _) = status(node);
