@@ -74,8 +74,8 @@ impl Board {
 
     /// Empty records stay, so that a member that was away does not bring the job back.
     pub fn forget(&mut self, name: &str) {
-        for Record { id, fence, revision, asked_ms, .. } in self.of_job(name) {
-            self.merge(Record { id, fence, revision: revision + 1, served_ms: asked_ms, ..Record::default() });
+        for Record { id, resets, revision, asked_ms, .. } in self.of_job(name) {
+            self.merge(Record { id, resets: resets + 1, revision, served_ms: asked_ms, ..Record::default() });
         }
     }
 

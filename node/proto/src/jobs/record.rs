@@ -43,7 +43,9 @@ pub struct FinishedRun {
 #[serde(default)]
 pub struct Record {
     pub id: JobId,
-    /// That of its last writer. With `revision`, it orders two versions.
+    /// How often `done_ms` was set back on purpose.
+    pub(super) resets: u64,
+    /// That of its last writer.
     pub(super) fence: u64,
     pub(super) revision: u64,
     /// In words. Empty: the job is new, or was forgotten.
@@ -95,6 +97,7 @@ impl Record {
     }
 
     pub fn skip_to(&mut self, done_ms: u64, calendar: &impl Calendar) {
+        self.resets += u64::from(done_ms < self.done_ms);
         self.done_ms = done_ms;
         self.next_ms = calendar.after(done_ms);
     }
@@ -142,7 +145,7 @@ impl Record {
 
     pub fn finish(&mut self, finished: FinishedRun, calendar: &impl Calendar) {
         if finished.run.is_extra {
-            self.served_ms = finished.run.due_ms;
+            self.served_ms = self.served_ms.max(finished.run.due_ms);
         } else {
             self.skip_to(self.done_ms.max(finished.run.due_ms), calendar);
         }
@@ -151,10 +154,15 @@ impl Record {
         self.last = Some(finished);
     }
 
+    /// Progress counts before the fence: the other side of a partition may have a higher fence and fewer runs.
+    fn version(&self) -> [u64; 5] {
+        [self.resets, self.done_ms, self.served_ms, self.fence, self.revision]
+    }
+
     /// Returns whether this record has changed.
     pub(super) fn merge(&mut self, other: Self) -> bool {
         let asked_ms = self.asked_ms.max(other.asked_ms);
-        let is_later = (other.fence, other.revision) > (self.fence, self.revision);
+        let is_later = other.version() > self.version();
         if is_later {
             *self = other;
         }
@@ -222,9 +230,18 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn only_a_reset_takes_finished_runs_back() {
+        let mut record = done_at(20, &Every(2));
+        assert!(!record.merge(Record { fence: 9, ..done_at(14, &Every(2)) }));
+        let mut reset = record.clone();
+        reset.skip_to(0, &Every(2));
+        assert!(record.merge(reset));
+    }
+
+    #[test]
     fn a_record_has_the_same_fields_in_every_release() {
         let json = serde_json::json!({
-            "id": { "name": "a", "shards": 2, "shard": 1 }, "fence": 3, "revision": 4, "schedule": "every 5s", "done_ms": 6, "next_ms": 7,
+            "id": { "name": "a", "shards": 2, "shard": 1 }, "resets": 0, "fence": 3, "revision": 4, "schedule": "every 5s", "done_ms": 6, "next_ms": 7,
             "present": null, "process_id": 8, "hangs_from_ms": 9, "asked_ms": 10, "served_ms": 11,
             "last": { "due_ms": 1, "is_extra": false, "member": "m", "began_ms": 2, "ended_ms": 3, "failure": "f" },
         });
