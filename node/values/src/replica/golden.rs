@@ -4,7 +4,9 @@ use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{Placement, Ring, RingMember};
 
 use super::moving::conflicts::Replaced;
-use super::moving::message::{Appended, Request, RequestOptions, Response, decode_request, decode_with_appended};
+use super::moving::message::{
+    Appended, Request, RequestOptions, Response, Separation, decode_request, decode_with_appended,
+};
 use super::outages::Losses;
 use super::outages::gaps::{Gaps, Lost};
 use super::stored::encoding::encode;
@@ -58,6 +60,7 @@ fn the_fields_of_0_1_4_follow_those_of_0_1_3() {
     let (_, options) = decode_request(&[2, 3, 0, 0, 1, 9]).unwrap();
     assert_eq!(options.apart_since, Some(9));
 
-    let appended = Appended { silent_seeds: [([10, 0, 0, 1], 7).into()].into(), ..Appended::default() };
-    assert_eq!(encode(&appended), [0, 0, 0, 0, 0, 0, 0, 1, 0, 10, 0, 0, 1, 7]);
+    let separation = Separation { silent_seeds: [([10, 0, 0, 1], 7).into()].into(), apart_since: Some(9) };
+    let appended = Appended { separation, ..Appended::default() };
+    assert_eq!(encode(&appended), [0, 0, 0, 0, 0, 0, 0, 1, 0, 10, 0, 0, 1, 7, 1, 9]);
 }

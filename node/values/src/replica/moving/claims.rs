@@ -10,7 +10,7 @@ use swimring_ring::{KeyHash, Ring};
 
 use super::group_map::GroupMap;
 use super::group_set::GroupSet;
-use super::message::{self, Appended, Cursor, HeldGroup, Items, RequestOptions, Response};
+use super::message::{self, Appended, Cursor, HeldGroup, Items, RequestOptions, Response, Separation};
 use super::peer::{Kind, Peer};
 use super::requests::Sent;
 use super::{MESSAGE_BYTES, Moving};
@@ -43,7 +43,7 @@ pub(super) struct Claims<W> {
     last_number: u64,
     /// Whether the store has stopped serving cells, and has not claimed them yet.
     needs_renewal: bool,
-    /// What was given up under this ring, by group, in case the claimant has to ask again.
+    /// What was given up under this ring and before the barrier, by group, in case the claimant has to ask again.
     given: GroupMap<Given>,
     /// Whether this node's share of the ring has changed since the last barrier. It may then win back cells that it has told another
     /// claimant it does not serve, and must not get them from a store whose ring is older than that answer.
@@ -59,7 +59,8 @@ pub(super) struct Claims<W> {
 /// The cells of a group that this node has given to a claimant.
 #[derive(Debug)]
 struct Given {
-    to: NodeId,
+    /// The next process of that node lacks the entries, so it has to ask the nodes with the copies.
+    to: Instance,
     cells: Vec<u16>,
 }
 
@@ -160,6 +161,7 @@ impl<W> Claims<W> {
     }
 
     pub(super) fn note_barrier_passed(&mut self, owns_keys: bool) {
+        self.forget_given();
         self.may_win_back = false;
         self.is_established = owns_keys;
     }
@@ -170,7 +172,7 @@ impl<W> Claims<W> {
     }
 
     /// Adds to the cells of a group that were given to this claimant under the present ring, and returns them all.
-    fn note_given(&mut self, claimant: NodeId, group: u16, cells: &[u16]) -> &[u16] {
+    fn note_given(&mut self, claimant: Instance, group: u16, cells: &[u16]) -> &[u16] {
         if cells.is_empty() && self.given.get(group).is_none_or(|given| given.to != claimant) {
             return &[];
         }
@@ -360,7 +362,7 @@ impl<W> Moving<W> {
                 // Claims of many entries take a while. An owner that is still busy with them can use no offers.
                 self.claims.expected_until = now + CLAIMED_WITHIN;
             }
-            let all_given = self.claims.note_given(from.node, *group, &served);
+            let all_given = self.claims.note_given(from, *group, &served);
             // The claimant may have passed on what it was given earlier, and have won it back under a later ring.
             let given = if has_other_ring { &served } else { all_given };
             if has_other_ring && given.is_empty() {
@@ -395,7 +397,10 @@ impl<W> Moving<W> {
             conflicts: Vec::new(),
             has_other_ring,
             is_established: Some(self.claims.is_established && !has_other_ring),
-            silent_seeds: self.outages.gaps().silent_seeds.awaited().clone(),
+            separation: Separation {
+                silent_seeds: self.outages.gaps().silent_seeds.awaited().clone(),
+                apart_since: self.outages.apart_since(from.node),
+            },
         };
         codec::encode(&appended, &mut response);
         response

@@ -314,7 +314,7 @@ impl<W> Moving<W> {
                 break;
             }
         }
-        let request = items.request(now, time, bytes)?;
+        let request = items.request(now, time, bytes, self.outages.apart_since(node))?;
         for change in &collections {
             self.set_follows(stored, change, sent.peer, true);
         }
@@ -366,7 +366,7 @@ impl<W> Moving<W> {
         for entry in &sent.entries {
             peer.sent.insert(entry.key, entry.version);
         }
-        Some((sent, items.request(now, time, bytes)?))
+        Some((sent, items.request(now, time, bytes, self.outages.apart_since(node))?))
     }
 
     /// The peer that has sent a message at this HLC time.

@@ -146,21 +146,30 @@ impl<'a> Items<'a> {
     }
 
     /// The request to keep them, which has about so many bytes. `None` if there are none.
-    pub(super) fn request(mut self, now: Instant, time: u64, bytes: usize) -> Option<Vec<u8>> {
+    pub(super) fn request(
+        mut self,
+        now: Instant,
+        time: u64,
+        bytes: usize,
+        apart_since: Option<u64>,
+    ) -> Option<Vec<u8>> {
         let bases = std::mem::take(&mut self.bases);
         if self.is_empty() {
             return None;
         }
         let items = self.list(now);
-        Some(if bases.is_empty() {
-            encode_long(&Request::Copy { time, items }, 0, bytes)
-        } else {
-            encode_long(&Request::Edits { time, items, bases }, 0, bytes)
-        })
+        let request =
+            if bases.is_empty() { Request::Copy { time, items } } else { Request::Edits { time, items, bases } };
+        let mut body = encode_long(&request, 0, bytes);
+        // The longest entries fill a message.
+        if apart_since.is_some() && bytes < super::MESSAGE_BYTES_MAX_MIN / 2 {
+            codec::encode(&RequestOptions { apart_since, ..RequestOptions::default() }, &mut body);
+        }
+        Some(body)
     }
 }
 
-/// What may follow a claim since 0.1.3, and an offer since 0.1.4.
+/// What may follow a claim since 0.1.3, and offers and copies since 0.1.4.
 #[derive(Copy, Clone, PartialEq, Debug, Default, Serialize)]
 pub(crate) struct RequestOptions {
     /// Whether the claimant takes cells from a store with another ring. See [`Appended::has_other_ring`].
@@ -198,8 +207,22 @@ pub(crate) struct Appended {
     /// Whether the responder owned keys at the last barrier, and members have only joined since. `None`: it does not say.
     pub(crate) is_established: Option<bool>,
     /// Since 0.1.4.
-    #[serde(skip_serializing_if = "Seeds::is_empty")]
+    #[serde(skip_serializing_if = "Separation::is_none")]
+    pub(crate) separation: Separation,
+}
+
+/// From whom the responder is or was cut off.
+#[derive(PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Separation {
     pub(crate) silent_seeds: Seeds,
+    /// See [`RequestOptions::apart_since`].
+    pub(crate) apart_since: Option<u64>,
+}
+
+impl Separation {
+    fn is_none(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 pub(crate) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Appended), Malformed> {
@@ -210,8 +233,8 @@ pub(crate) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Append
     let (conflicts, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (has_other_ring, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (is_established, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let silent_seeds = codec::decode_long(rest).unwrap_or_default();
-    Ok((response, Appended { missing, history, outages, conflicts, has_other_ring, is_established, silent_seeds }))
+    let separation = codec::decode_long(rest).unwrap_or_default();
+    Ok((response, Appended { missing, history, outages, conflicts, has_other_ring, is_established, separation }))
 }
 
 #[cfg(test)]

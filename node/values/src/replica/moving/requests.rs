@@ -266,11 +266,16 @@ impl<W> Moving<W> {
             Response::Have { time, .. } | Response::Copied { time, .. } | Response::Offered { time, .. } => time,
         };
         peer.note_success(now, sent.at);
+        if let Some(since) = appended.separation.apart_since.filter(|_| !self.barrier.is_passed()) {
+            self.outages.hear_apart(peer.process, since);
+        }
         let counts = time >= peer.counts_since && !appended.has_other_ring;
         let source = Source { holder: counts.then_some(sent.peer), apart_since: self.outages.apart_since(sent.to) };
         stored.clock.hear(now, time);
         match response {
-            Response::Have { groups, items, .. } => {
+            Response::Have { groups, mut items, .. } => {
+                let behind = Duration::from_nanos(stored.time(now).saturating_sub(time));
+                deduct_delay(&mut items, behind.min(now.since(sent.at)));
                 peer.other_ring.succeed();
                 peer.seniority = match appended.is_established {
                     None => Seniority::Unknown,
@@ -280,7 +285,7 @@ impl<W> Moving<W> {
                 self.outages.hear_missing(now, appended.missing);
                 stored.hear_history(now, appended.history);
                 self.hear_outages(now, appended.outages);
-                self.outages.silent_seeds().inherit(now, &appended.silent_seeds);
+                self.outages.silent_seeds().inherit(now, &appended.separation.silent_seeds);
                 for item in &items {
                     // What this store refuses stays with the other process, which offers it again.
                     _ = self.merge(now, stored, item, source);

@@ -223,7 +223,9 @@ impl Gaps {
     /// When a process was last heard before it was lost. `None` if it is not lost.
     pub(super) fn heard_at(&self, process: Instance) -> Option<u64> {
         let losses = self.outages.iter().filter_map(|outage| outage.lost.get(&process.node));
-        losses.filter(|lost| lost.life == process.life).map(|lost| lost.heard_at).min()
+        let of_process = losses.filter(|lost| lost.life == process.life);
+        // The stores that have heard it know better.
+        of_process.min_by_key(|lost| (lost.was_never_heard(), lost.heard_at)).map(|lost| lost.heard_at)
     }
 
     /// Whether it knows under which ring the values are.

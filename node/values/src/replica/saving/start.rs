@@ -152,14 +152,19 @@ impl Resumption {
     /// Adds the lacking members to the saved outages. They are not lost under the rings that the starting nodes have formed since.
     pub(crate) fn losses_with_lacking(&self) -> Losses {
         let mut losses = self.losses.clone();
-        let has_owned_keys = |node: NodeId| self.losses.outages.iter().any(|outage| outage.involves(node));
-        for (node, name) in self.lacking.iter().filter(|(node, _)| has_owned_keys(**node)) {
+
+        for (node, name) in self.lacking.iter().filter(|(node, _)| self.has_owned_keys(**node)) {
             let lost = Lost { name: name.clone(), life: 0, heard_at: self.served_until };
             for outage in &mut losses.outages {
                 outage.note_lost(*node, &lost);
             }
         }
         losses
+    }
+
+    /// Whether a member owned keys when the cluster stopped.
+    fn has_owned_keys(&self, node: NodeId) -> bool {
+        self.losses.outages.iter().any(|outage| outage.involves(node))
     }
 
     /// What the node's directory has when it goes on at this HLC time.
@@ -336,7 +341,8 @@ impl Start {
         let own = round.own.saved.iter().find(|saved| saved.node == self.name && !saved.facts.is_damaged)?;
         let me = self.id_of(&self.name)?;
         let lost_at = resumption.losses.outages.iter().filter_map(|outage| outage.heard_at(me));
-        let mut needed = lost_at.chain(resumption.lacking.contains_key(&me).then_some(resumption.served_until));
+        let was_needed_at_stop = resumption.lacking.contains_key(&me) && resumption.has_owned_keys(me);
+        let mut needed = lost_at.chain(was_needed_at_stop.then_some(resumption.served_until));
         needed.all(|time| !own.facts.coverage.ends_before(time)).then_some(own.facts.coverage)
     }
 
