@@ -126,6 +126,8 @@ pub struct NodeState {
     pub present: Nodes,
     /// An index of [`History::rings`].
     pub ring: Option<usize>,
+    /// Likewise. Under the majority rule, this ring places the values, and the other one routes the calls.
+    pub ring_of_epoch: Option<usize>,
     pub has_gap: bool,
     /// Whether it waits for nodes with saved values.
     pub awaits_nodes: bool,

@@ -117,10 +117,15 @@ impl<'a> Circumstances<'a> {
         node.ring.map_or(&[], |ring| &self.history.rings[ring][key])
     }
 
+    /// The nodes that have the value of a key. An epoch may drop a silent owner before the view does.
+    fn holders_of_value(&self, node: &NodeState, key: usize) -> &'a [usize] {
+        node.ring_of_epoch.map_or_else(|| self.holders(node, key), |ring| &self.history.rings[ring][key])
+    }
+
     /// The holders of a key in each ring that a ready node had in a period.
     pub(super) fn holders_in(&self, period: &Period, key: usize) -> BTreeSet<&'a [usize]> {
         let nodes = self.around(period).iter().flat_map(|snapshot| &snapshot.nodes).filter(|node| node.is_ready);
-        nodes.map(|node| self.holders(node, key)).filter(|holders| !holders.is_empty()).collect()
+        nodes.map(|node| self.holders_of_value(node, key)).filter(|holders| !holders.is_empty()).collect()
     }
 
     pub(super) fn ends_in(&self, period: &Period) -> impl Iterator<Item = &ProcessEnd> {
@@ -141,7 +146,8 @@ impl<'a> Circumstances<'a> {
                 // What the next process of a lost node holds is not lost with the first one.
                 let down = now.nodes_with(|node| !node.process.exists());
                 let lost = &lost & &(&self.lost_in(&(now.at..episode.end)) | &down);
-                let holders = now.nodes.iter().filter(|node| node.is_ready).map(|node| self.holders(node, key));
+                let holders =
+                    now.nodes.iter().filter(|node| node.is_ready).map(|node| self.holders_of_value(node, key));
                 all.extend(
                     holders.filter(|holders| !holders.is_empty() && holders.iter().all(|holder| lost.contains(holder))),
                 );

@@ -1,10 +1,12 @@
 //! Writes the state of the cluster into the history.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use swimring_membership::{Member, NodeId, Phase};
 use swimring_proto::diagnosis::Severity;
 use swimring_redis::commands::tag;
+use swimring_ring::Ring;
 use tokio::time::{sleep, timeout};
 
 use super::actions::COMMAND_TIMEOUT;
@@ -72,7 +74,8 @@ impl Stage {
             is_cordoned: view.member(node.id()).is_some_and(|own| own.record.phase() == Phase::Draining),
             is_ejected: view.member(node.id()).is_some_and(|own| own.record.is_ejected()),
             present: self.present_in(&view).into_values().collect(),
-            ring: Some(self.record_ring(&node)),
+            ring: Some(self.record_ring(&node, view.ring())),
+            ring_of_epoch: ring_of_epoch(&view).map(|ring| self.record_ring(&node, &ring)),
             has_gap: store.is_some_and(|store| !store.gap_members().is_empty()),
             awaits_nodes: store.is_some_and(Store::is_awaiting_nodes),
             has_dropped_tombstones: store.is_some_and(|store| store.dropped_tombstones().deletions > 0),
@@ -80,23 +83,26 @@ impl Stage {
     }
 
     fn present_in(&self, view: &View) -> BTreeMap<NodeId, usize> {
+        self.numbers_of(view.members().filter(|member| member.is_in_service()))
+    }
+
+    fn numbers_of<'a>(&self, members: impl Iterator<Item = &'a Member>) -> BTreeMap<NodeId, usize> {
         let first = self.sim.shared().lock().first;
         let number_of =
             |member: &Member| member.record.profile().name.as_str().strip_prefix('n')?.parse::<usize>().ok();
-        let present = view.members().filter(|member| member.is_in_service());
-        present.filter_map(|member| Some((member.record.id(), number_of(member)? - first))).collect()
+        members.filter_map(|member| Some((member.record.id(), number_of(member)? - first))).collect()
     }
 
-    /// Returns the index of the ring of a node.
-    fn record_ring(&self, node: &Swimring) -> usize {
+    /// Returns the index of a ring of a node.
+    fn record_ring(&self, node: &Swimring, ring: &Ring) -> usize {
         let view = node.view();
         let next = self.history().rings.len();
-        let index = *self.sim.shared().lock().stage.rings.entry(view.ring().digest()).or_insert(next);
+        let index = *self.sim.shared().lock().stage.rings.entry(ring.digest()).or_insert(next);
         if index == next {
-            let numbers = self.present_in(&view);
+            let numbers = self.numbers_of(view.members());
             let count = 1 + usize::from(node.values.store().map_or(0, Store::copies));
             let holders_of = |key: &Key| {
-                let owners = view.ring().owners(node.hash(tag(key.name.as_bytes())), count);
+                let owners = ring.owners(node.hash(tag(key.name.as_bytes())), count);
                 owners.iter().filter_map(|owner| numbers.get(&owner.id).copied()).collect()
             };
             let mut history = self.history();
@@ -106,13 +112,22 @@ impl Stage {
         index
     }
 
-    /// For each running member in the view of a node: whether it says that a key is in a gap.
+    /// For each running member in the view of a node, and each owner to which these would redirect it: whether it says
+    /// that a key is in a gap.
     pub fn gap_reports(&self, caller: &Swimring, key: &str) -> Vec<bool> {
         let hash = caller.hash(tag(key.as_bytes()));
         let running = self.sim.numbers();
-        let members = self.present_in(&caller.view()).into_values().filter(|member| running.contains(member));
+        let mut members = BTreeSet::from_iter(self.present_in(&caller.view()).into_values());
+        members.retain(|member| running.contains(member));
+        if members.len() < running.len() {
+            for view in members.clone().into_iter().map(|member| self.sim.node(member).view()) {
+                let owner = view.ring().owner(hash).ok().and_then(|owner| view.member(owner));
+                members
+                    .extend(self.numbers_of(owner.into_iter()).into_values().filter(|owner| running.contains(owner)));
+            }
+        }
         let has_gap = |store: &Store| !store.awaited_members(Some(hash)).is_empty();
-        members.map(|member| self.sim.node(member).values.store().is_some_and(has_gap)).collect()
+        members.into_iter().map(|member| self.sim.node(member).values.store().is_some_and(has_gap)).collect()
     }
 
     /// Whether no effect and no message waits at any node.
@@ -140,6 +155,12 @@ impl Stage {
         self.history().statuses.push(status);
         true
     }
+}
+
+/// `None` also while the view lacks an owner of the epoch, as in a process that has just started.
+fn ring_of_epoch(view: &View) -> Option<Arc<Ring>> {
+    let owners = view.agreement()?.lists.as_ref()?.present().ring_members();
+    owners.iter().all(|owner| view.member(owner.id).is_some()).then(|| view.ring_of(&owners))
 }
 
 fn is_settled(states: &[NodeState], running: &[Swimring]) -> bool {
