@@ -9,7 +9,7 @@ use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use swimring::forwarder::wire::Refusal;
-use swimring::server::admin::{AdminAddress, DataAnswer, Lookup, Members, RingLines};
+use swimring::server::admin::{AdminAddress, DataAnswer, Lookup, MemberTable, RingLines};
 use swimring::server::http::VALUE_BYTES_MAX;
 use swimring::server::kv::Keys;
 use swimring::server::readiness::{Health, HealthReport};
@@ -284,7 +284,7 @@ fn width<'a>(texts: impl Iterator<Item = &'a str>, usual: usize) -> usize {
     texts.map(|text| text.chars().count()).max().unwrap_or_default().max(usual)
 }
 
-fn show_members(members: &Members) {
+fn show_members(MemberTable { members, ejected, .. }: &MemberTable) {
     let all = || members.members.iter();
     let names = width(all().map(|m| &*m.name), 20);
     let addresses = width(all().map(|m| &*m.gossip), 22);
@@ -299,12 +299,17 @@ fn show_members(members: &Members) {
         "GOSSIP"
     );
     for m in all() {
+        let phase = match &*m.state {
+            // A member that is gone owns no keys, whatever phase it reported last.
+            "down" | "left" => "-",
+            _ if ejected.contains(&m.name) => "ejected",
+            _ => &m.phase,
+        };
         outln!(
             "{:<names$} {:<8} {:<9} {:>8} {:>6.2}% {:<addresses$} {}",
             m.name,
             m.state,
-            // A member that is gone owns no keys, whatever phase it reported last.
-            if m.state == "down" || m.state == "left" { "-" } else { &m.phase },
+            phase,
             m.incarnation,
             m.share * 100.0,
             m.gossip,

@@ -99,6 +99,18 @@ pub struct Members {
     pub members: Vec<MemberLine>,
 }
 
+/// The whole response to `members`, since 0.1.4.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MemberTable {
+    /// What all releases send.
+    #[serde(flatten)]
+    pub members: Members,
+    /// The names of the members that are ejected. Their phase is `joining`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ejected: Vec<String>,
+}
+
 /// The response to `lookup`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
@@ -257,14 +269,17 @@ fn member_line(member: &Member, arcs: u32, all: u32) -> MemberLine {
     }
 }
 
-async fn members(State(admin): State<Admin>) -> Json<Members> {
+async fn members(State(admin): State<Admin>) -> Json<MemberTable> {
     let node = &admin.node;
-    Json(Members {
+    let view = node.view();
+    let members = Members {
         cluster: node.cluster().to_string(),
         own: node.name().to_string(),
-        view: format!("{:032x}", node.view().digest()),
+        view: format!("{:032x}", view.digest()),
         members: member_lines(node),
-    })
+    };
+    let ejected = view.members().filter(|member| member.record.is_ejected());
+    Json(MemberTable { members, ejected: ejected.map(|member| member.record.profile().name.to_string()).collect() })
 }
 
 /// All members that a node knows, sorted by name.

@@ -23,7 +23,9 @@ impl Survey {
                 "find the code that blocks its tokio workers, with a dump of its threads".into(),
             )
         } else {
-            let remedy = format!("allow UDP to and from {calls} in its firewall, or check --advertise-calls");
+            let remedy = format!(
+                "allow UDP to and from {calls} in its firewall, and check --advertise-calls and that the MTU is at least 1,280"
+            );
             ("calls_unreachable", "port for calls", "blocked", remedy)
         };
         let is_on_probation = impairment.is_ejected && member.answered && *name != self.me;

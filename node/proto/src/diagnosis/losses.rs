@@ -72,8 +72,9 @@ impl Survey {
             if count == 1 { "key" } else { "keys each" },
             duration(ago_s)
         );
-        let advice = "the logs of the owners name the hashes of the keys. To keep both sides from writing, start all nodes with \
-                      --majority; to keep the writes of both, give the map a merge function";
+        let advice = "the logs of the owners name the hashes of the keys. The count can include writes that timed out. \
+                      To keep both sides from writing, start all nodes with --majority; \
+                      to keep the writes of both, give the map a merge function";
         let severity = if ago_s < LOST_WRITES_WARN_S { Severity::Warning } else { Severity::Note };
         Some(problem(severity, "lost_writes", Vec::from_iter(losses.map(|(name, _)| name)), text, advice))
     }
