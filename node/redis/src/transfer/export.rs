@@ -181,13 +181,20 @@ pub async fn page(values: &Values, from: &Position, allow_dead: bool) -> Result<
         let attempt = ask_owners(node, from).await;
         // Checked afterwards: a member may have died while it was asked.
         let dead = Vec::from_iter(dead_members(node)).join(", ");
+        let awaited = values.store().map(|store| store.awaited_members(None)).unwrap_or_default().join(", ");
+        if !awaited.is_empty() && values.store().is_some_and(|store| store.follows_epochs()) {
+            return Err(format!(
+                "under the majority rule, no export is possible while keys wait for these members: {awaited}; bring them back, \
+                 or run `swimring data give-up` if they are lost for good"
+            ));
+        }
         if !allow_dead && !dead.is_empty() {
             return Err(format!(
                 "these members are dead or cut off, and may have values that no other member has: {dead}; start them \
                  again, or use --allow-dead to export what the others have"
             ));
         }
-        let awaited = values.store().map(|store| store.awaited_members(None)).unwrap_or_default().join(", ");
+
         if !allow_dead && !awaited.is_empty() {
             return Err(format!(
                 "values may be missing that only these members have: {awaited}; bring them back, or run `swimring data give-up` \
