@@ -306,12 +306,11 @@ impl Builder {
     /// Stops the minority of a partition. The side with more than half of the members serves, or that with half of them
     /// and the oldest one. Set it at all nodes. Default: both sides serve.
     ///
-    /// It does not make values linearizable. The minority's unacknowledged writes can take effect after the partition.
-    /// If nodes also restart, old values can return, and two sides can serve. `docs/guarantees.md` has the details.
+    /// Each key of the store is then linearizable or refused. `docs/guarantees.md` has the whole promise, and what it assumes.
     ///
     /// A node that has reached no majority for 4 s gives up its keys, is not [ready](Swimring::is_ready), runs no timers, and refuses
     /// calls as not executed. The other side takes over after that, so recovery from a crash takes about 2 s longer. That side refuses
-    /// the keys whose values [may be missing](crate::MapError::MayBeMissing), except to replace them.
+    /// the keys whose values [may be missing](crate::MapError::MayBeMissing).
     ///
     /// `expected_members` matters only for a new cluster, which begins once more than half of them are there. From then on, the
     /// members count each other as they join and leave, and remember that in their [state directories](Self::state).

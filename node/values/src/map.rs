@@ -60,6 +60,8 @@ pub(super) mod wire;
 const AT_ONCE_MAX: usize = 256;
 
 /// How many other nodes keep a copy of a value, at most 2, and what waits for them.
+///
+/// Under the majority rule, all values get as many copies as any has asked for, and replies wait for them.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Copies {
@@ -138,6 +140,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// [`delete`](Self::delete) still work, because they do not depend on it. Owners that run 0.1.2 or earlier do not refuse.
     ///
     /// Default: such a key reads as absent, and what a method makes of it is dropped when the real value returns.
+    /// Under the majority rule, all operations on such a key fail in any case.
     #[must_use]
     pub fn refusing_in_gaps(mut self) -> Self {
         self.raw.policy.in_gap = wire::InGap::Refuse;
