@@ -105,9 +105,16 @@ fn a_node_keeps_the_voters_and_serves_the_values_of_0_1_3() {
     let status = node.stdout(&["status", "--json"]);
     assert!(status.contains("problems") && !status.contains("damaged_files"), "{status}");
 
-    let after = stored_state(&testbed, "state");
+    let after = eventually("the voters begin epochs", TIMEOUT, || {
+        Some(stored_state(&testbed, "state")).filter(|state| state["votes"]["lists"].is_object())
+    });
     assert_ne!(after["boot"], before["boot"], "the node has not written its state");
-    assert_eq!(after["votes"], before["votes"]);
+    // The choice of an epoch is a new edition of the same voters.
+    for kept in ["/votes/token", "/votes/voters/members", "/votes/voters/edition/founding"] {
+        assert!(before.pointer(kept).is_some(), "{before}");
+        assert_eq!(after.pointer(kept), before.pointer(kept), "{kept}");
+    }
+    assert_eq!(served(&node, "GET string\nGET deleted\nINCR counter"), "$1 s $-1 :44");
     stop_all(&mut [node]);
 }
 
