@@ -584,8 +584,10 @@ impl Peers {
                 Wait::Shared(address) => _ = self.seed_peers.remove(&address),
             }
         }
-        while let Some((due, timer)) = self.timers.pop_due(now) {
+        if let Some(due) = self.timers.next().filter(|due| *due <= now) {
             self.window.note_lateness(now, now.since(due));
+        }
+        while let Some((_, timer)) = self.timers.pop_due(now) {
             match timer {
                 Timer::Dial(dial) => {
                     self.commands.push_back(Command::Abort { dial });

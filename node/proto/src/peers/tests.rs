@@ -420,9 +420,25 @@ fn a_dial_that_has_waited_for_the_end_of_a_partition_does_not_delay_the_next_det
 #[test]
 fn a_node_whose_timers_are_late_gives_its_dials_more_time() {
     let (mut peers, _) = dialling_many();
-    peers.handle_timeout(Instant::from_millis(530));
+    for _ in 0..2 {
+        let due = peers.poll_timeout().expect("dials are in progress");
+        peers.handle_timeout(due + Duration::from_millis(500));
+    }
     run_until(&mut peers, Instant::from_millis(5_000));
     assert_eq!(peers.poll_command(), None, "no dial is given up, and none is added");
+}
+
+#[test]
+fn one_long_pause_does_not_delay_the_next_detection() {
+    let mut peers = peers(1);
+    peers.route(Instant::ORIGIN, target(2));
+    let now = Instant::from_millis(20_000);
+    peers.handle_timeout(now);
+    for number in 3..6 {
+        peers.route(now, target(number));
+    }
+    run_until(&mut peers, now + Duration::from_secs(1));
+    assert!((3..6).all(|number| !peers.is_dial_pending(target(number))), "their silence counts");
 }
 
 #[test]

@@ -26,6 +26,9 @@ const OVERDUE_MIN: Duration = Duration::from_millis(30);
 const OVERDUE_MAX: Duration = Duration::from_secs(8);
 /// How often a handshake waits for a thread at one of its ends.
 const HANDSHAKE_STEPS: u32 = 4;
+/// One late timer raises the estimate to this at most, or by this factor. It may be due to a single pause, which slows no later dial.
+const AFTER_ONE_PAUSE: Duration = Duration::from_millis(250);
+const RISE_FACTOR: u32 = 8;
 /// How long a measurement says something about the next dials.
 const ESTIMATE_LASTS: Duration = Duration::from_secs(30);
 
@@ -80,11 +83,15 @@ impl DialWindow {
 
     /// How long a dial may take before it is overdue.
     pub(super) fn patience(&mut self, now: Instant) -> Duration {
+        self.forget_old_estimate(now);
+        (self.typical * OVERDUE_FACTOR).clamp(OVERDUE_MIN, OVERDUE_MAX)
+    }
+
+    fn forget_old_estimate(&mut self, now: Instant) {
         if now.since(self.measured_at) > ESTIMATE_LASTS {
             self.typical = Duration::ZERO;
             self.recent = ResponseTimes::default();
         }
-        (self.typical * OVERDUE_FACTOR).clamp(OVERDUE_MIN, OVERDUE_MAX)
     }
 
     pub(super) fn note_success(&mut self, now: Instant, target: Target, took: Duration) {
@@ -99,9 +106,11 @@ impl DialWindow {
         self.measured_at = now;
     }
 
-    /// Notes how late a timer has fired. That reveals overload even if no dial succeeds.
+    /// Notes how late the first of the due timers has fired. That reveals overload even if no dial succeeds.
     pub(super) fn note_lateness(&mut self, now: Instant, late: Duration) {
-        let expected = (late * HANDSHAKE_STEPS).min(OVERDUE_MAX);
+        self.forget_old_estimate(now);
+        let highest = (self.typical * RISE_FACTOR).clamp(AFTER_ONE_PAUSE, OVERDUE_MAX);
+        let expected = (late * HANDSHAKE_STEPS).min(highest);
         // Timers are always a little late.
         if expected > self.typical.max(OVERDUE_MIN) {
             self.note_duration(now, expected);
