@@ -30,6 +30,7 @@ pub enum Founding {
 pub(super) struct Founder {
     /// `None`: the node waits for no seed.
     waits_until: Option<Instant>,
+    /// 0: the node waits for each silent seed.
     expected: usize,
     /// The node that has answered at each seed's address, which may not be the one that it advertises.
     at_seeds: BTreeMap<SocketAddr, NodeId>,
@@ -44,6 +45,12 @@ impl Membership {
     pub fn await_silent_seeds(&mut self, now: Instant, expected: usize) {
         self.joiner.founder.waits_until = Some(now + SEEDS_AWAITED_FOR);
         self.joiner.founder.expected = expected;
+    }
+
+    /// Makes [that wait](Self::await_silent_seeds) apply however few seeds are silent. For seeds that may leave out members of their
+    /// cluster, as a list of running machines does.
+    pub fn await_each_silent_seed(&mut self) {
+        self.joiner.founder.expected = 0;
     }
 
     /// Notes which node has answered at the address of a seed. It may be this one.

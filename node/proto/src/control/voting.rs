@@ -110,6 +110,14 @@ impl Control {
         self.command_majority(now, |majority| majority.obey(expected));
     }
 
+    /// The seeds may leave out members that are down. Under the rule, one silent seed then delays a founding: it may stand for a whole cluster.
+    #[doc(hidden)]
+    pub fn note_listed_seeds(&mut self, now: Instant) {
+        if self.majority.lease_until().is_some() {
+            self.command(now, Membership::await_each_silent_seed);
+        }
+    }
+
     /// See [`Majority::reset`].
     #[doc(hidden)]
     pub fn reset_majority(&mut self, now: Instant) -> bool {

@@ -21,6 +21,8 @@ impl Survey {
         let (lacking, reports): (Vec<&String>, Vec<MajorityReport>) = lacking.unzip();
         let who = names(&lacking);
         let found = match reports.iter().map(|report| report.voters).max()? {
+            // The problem `joining` names the seeds.
+            0 if self.reports().any(|(_, report)| !report.awaited_seeds.is_empty()) => return None,
             0 => problem(
                 Severity::Error,
                 "no_majority",
@@ -28,7 +30,8 @@ impl Survey {
                 format!(
                     "no keys are served at {who}: a new cluster begins once more than half of --expect are there, and most seeds"
                 ),
-                "start the other members, or begin without them with `swimring majority reset`",
+                "start the other members, or open the network to them. Only if they have no cluster, begin without them with \
+                 `swimring majority reset`",
             ),
             voters => problem(
                 Severity::Error,

@@ -19,6 +19,8 @@ pub(crate) enum ControlRequest {
     /// Answered once everything that is known now is in the published view.
     Publish(oneshot::Sender<()>),
     Seeds(Vec<SocketAddr>),
+    /// The seeds may leave out members that are down, so one silent seed may stand for a whole cluster.
+    SeedsAreListed,
     /// Give up the keys for good. Answered once the published view says so.
     Drain(oneshot::Sender<()>),
     /// Give up the keys while this is true. Answered once the published view says so.
@@ -81,6 +83,7 @@ impl Driver {
                 self.control.command(now, |membership| membership.join(now, &seeds));
                 self.seeds = seeds;
             }
+            ControlRequest::SeedsAreListed => self.control.note_listed_seeds(now),
             ControlRequest::Drain(done) => {
                 self.draining = true;
                 self.control.command_majority(now, |majority| majority.begin_to_leave(now));

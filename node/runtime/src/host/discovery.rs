@@ -59,6 +59,9 @@ pub(super) async fn discover(node: Host, mut seeds: Seeds, remembered: Vec<Socke
             found.dedup();
             // An empty list would make a node that has not joined yet begin a cluster of its own.
             if found != last && !found.is_empty() {
+                if seeds.are_listed() {
+                    node.ask(ControlRequest::SeedsAreListed).await;
+                }
                 node.ask(ControlRequest::Seeds(found.clone())).await;
                 last = found;
             }

@@ -78,6 +78,15 @@ impl Seeds {
         !self.fixed.is_empty() || self.discover.is_some()
     }
 
+    /// Whether the seeds come from a list of running machines: a function, a file, or a name with several addresses of one IP version.
+    pub(super) fn are_listed(&self) -> bool {
+        let names_several = |addresses: &Vec<SocketAddr>| {
+            let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
+            ipv4 > 1 || addresses.len() - ipv4 > 1
+        };
+        self.discover.is_some() || self.addresses.values().any(names_several)
+    }
+
     pub(super) fn local(&self) -> SocketAddr {
         self.local
     }
