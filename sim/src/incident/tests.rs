@@ -60,6 +60,16 @@ fn a_partition_costs_writes_or_with_the_majority_rule_availability() {
 }
 
 #[test]
+fn the_lost_writes_of_a_side_that_restarts_from_its_files_are_counted_and_a_mere_crash_counts_none() {
+    let counted = |steps: &str| {
+        let plan = format!("nodes 3 ; options --save /values --expect 3 ; data keys=5 kinds=registers ; {steps}");
+        run(&plan).history.reported_lost_writes
+    };
+    assert!(counted("at 0s cut n1 for 12s ; then crash n1 for 100ms") > 0);
+    assert_eq!(counted("at 2s crash n1 for 8s"), 0);
+}
+
+#[test]
 fn an_update_on_a_value_from_outdated_files_erases_no_later_write() {
     let (_, rules) = allowed(
         "nodes 3 ; options --save /values --expect 3 ; data keys=10 kinds=lists deadline=1s

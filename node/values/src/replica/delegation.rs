@@ -11,9 +11,9 @@ use swimring_ring::KeyHash;
 use super::epochs::Receipt;
 use super::moving::conflicts::LostWrites;
 use super::moving::message::answer_under_epochs;
+use super::saving::start::Saved;
 use super::stored::counter::Writer;
 use super::stored::entries::KeyValue;
-use super::stored::log::Checkpoint;
 use super::{Access, Merger, Outgoing, Progress, Replica, RequestOutcome, WatcherId};
 
 impl<W> Replica<W> {
@@ -236,9 +236,9 @@ impl<W> Replica<W> {
         self.moving.handle_request(now, &mut self.stored, from, body)
     }
 
-    pub(crate) fn note_starting(&mut self, now: Instant, process: Instance, checkpoint: &Checkpoint, is_waiting: bool) {
+    pub(crate) fn note_starting(&mut self, now: Instant, process: Instance, saved: &Saved, is_waiting: bool) {
         if self.epochs.is_none() {
-            self.moving.note_starting(now, &mut self.stored, process, checkpoint, is_waiting);
+            self.moving.note_starting(now, &mut self.stored, process, saved, is_waiting);
         }
     }
 

@@ -21,6 +21,7 @@ use self::checks::Checks;
 use self::claims::Claims;
 use self::conflicts::Conflicts;
 use self::copies::AwaitedCopies;
+use self::delays::FirstDeadlines;
 use self::guesses::Guesses;
 use self::holders::KnownHolders;
 use self::majority::Majority;
@@ -38,6 +39,7 @@ mod checks;
 mod claims;
 pub(super) mod conflicts;
 mod copies;
+mod delays;
 mod group_map;
 mod group_set;
 mod guesses;
@@ -87,6 +89,7 @@ pub(super) struct Moving<W> {
     outdated: OutdatedBases,
     barrier: Barrier,
     conflicts: Conflicts,
+    first_deadlines: FirstDeadlines,
     majority: Majority,
     merger: Option<Arc<dyn Merger>>,
 }
@@ -108,6 +111,7 @@ impl<W> Moving<W> {
             outdated: OutdatedBases::default(),
             barrier: Barrier::default(),
             conflicts: Conflicts::default(),
+            first_deadlines: FirstDeadlines::default(),
             majority: Majority::default(),
             merger: None,
         }

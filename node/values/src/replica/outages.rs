@@ -15,8 +15,9 @@ use self::gaps::{Gaps, Lost, OutageReport, Return};
 use self::lost_values::RecentLosses;
 use self::missing::{Missing, Told};
 use self::silent_seeds::SilentSeeds;
-use self::trouble::Trouble;
+use self::trouble::{SUSPECTED_AFTER, Trouble};
 use super::stored::entries::{Entry, deletion_ends};
+use super::stored::past::Coverage;
 use super::stored::versions::written_at;
 use super::stored::view::ClusterView;
 
@@ -152,6 +153,16 @@ impl Outages {
     pub(super) fn hear_apart(&mut self, from: Instance, since: u64) {
         if let Some(contact) = self.contacts.get_mut(&from.node).filter(|contact| contact.process == from) {
             contact.apart_since = Some(contact.apart_since.map_or(since, |known| known.min(since)));
+        }
+    }
+
+    /// Files that go on long after their process was lost show that it was cut off before it ended.
+    pub(super) fn note_files(&mut self, process: Instance, coverage: Coverage) {
+        let losses = self.gaps.lost().filter(|(node, _)| **node == process.node);
+        let Some(heard_at) = losses.map(|(_, lost)| lost.heard_at).max().filter(|time| *time > 0) else { return };
+        let suspected_at = heard_at + SUSPECTED_AFTER.as_nanos() as u64;
+        if coverage.from <= heard_at && suspected_at < coverage.until {
+            self.hear_apart(process, heard_at);
         }
     }
 

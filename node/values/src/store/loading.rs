@@ -62,9 +62,9 @@ pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
             let Some((store, calls)) = store.get().and_then(|store| Some((store, store.calls()?))) else {
                 return Ok(StartStatus::default().encode().into());
             };
-            for Saved { checkpoint, .. } in &theirs.saved {
+            for saved in &theirs.saved {
                 store.change(|replica| {
-                    replica.note_starting(request.received, request.caller, checkpoint, theirs.is_waiting)
+                    replica.note_starting(request.received, request.caller, saved, theirs.is_waiting)
                 });
             }
             Ok::<Bytes, ServiceError>(store.start_status(&calls.clock).encode().into())

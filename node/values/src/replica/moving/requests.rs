@@ -9,12 +9,12 @@ use swimring_membership::{Backoff, Instance, Instant, NodeId};
 use super::Moving;
 use super::claims::{AskedGroup, Seniority};
 use super::conflicts::Source;
+use super::delays::deduct_delay;
 use super::message::{self, Appended, Request, Response};
 use super::peer::Kind;
 use super::window::Window;
-use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::PeerId;
-use crate::replica::stored::requests::{Outgoing, RequestOutcome, held_up_for};
+use crate::replica::stored::requests::{Outgoing, RequestOutcome};
 use crate::replica::stored::{Stored, VersionRef};
 
 /// How long to wait after a request has failed. It doubles with each further failure.
@@ -272,8 +272,10 @@ impl<W> Moving<W> {
         let counts = time >= peer.counts_since && !appended.has_other_ring;
         let source = Source { holder: counts.then_some(sent.peer), apart_since: self.outages.apart_since(sent.to) };
         stored.clock.hear(now, time);
+        self.first_deadlines.on_response(now, stored, time, now.since(sent.at));
         match response {
             Response::Have { groups, mut items, .. } => {
+                self.first_deadlines.note(now, stored, time, &items);
                 let behind = Duration::from_nanos(stored.time(now).saturating_sub(time));
                 deduct_delay(&mut items, behind.min(now.since(sent.at)));
                 peer.other_ring.succeed();
@@ -363,6 +365,7 @@ impl<W> Moving<W> {
             self.outages.hear_apart(from, since);
         }
         if let Request::Copy { time, items } | Request::Edits { time, items, .. } = &mut request {
+            self.first_deadlines.note(now, stored, *time, items);
             deduct_delay(items, Duration::from_nanos(stored.time(now).saturating_sub(*time)));
         }
         match request {
@@ -375,12 +378,5 @@ impl<W> Moving<W> {
             Request::Edits { time, items, bases } => self.handle_copies(now, stored, from, time, &items, &bases),
             Request::Barrier(question) => self.handle_barrier_question(now, stored, from, &question),
         }
-    }
-}
-
-/// Shortens the lifetimes in a message that a partition has held up.
-fn deduct_delay(items: &mut [Item<'_>], delay: Duration) {
-    for ttl_ms in items.iter_mut().filter_map(|item| item.ttl_ms.as_mut()) {
-        *ttl_ms = ttl_ms.saturating_sub(held_up_for(delay).as_millis() as u64);
     }
 }

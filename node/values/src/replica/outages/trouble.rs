@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// About how long after a crash or a cut the first member is suspected.
-const SUSPECTED_AFTER: Duration = Duration::from_millis(1_500);
+pub(super) const SUSPECTED_AFTER: Duration = Duration::from_millis(1_500);
 /// About how long after a write its copy is sent, at the latest.
 const COPIED_WITHIN: Duration = Duration::from_millis(10);
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimring_membership::Instance;
 
 /// The clocks of two stores may differ by the least of these delays, and no request is older than the longest.
-const HELD_UP_FOR: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(10);
+pub(crate) const HELD_UP_FOR: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(10);
 
 /// A request for another process.
 #[derive(Clone, PartialEq, Eq, Debug)]
