@@ -24,7 +24,7 @@ use super::files::{Files, Series};
 use super::saving::{Saving, Writer};
 use super::{Replica, Store};
 use crate::replica::GROUPS_LOG2;
-use crate::replica::saving::start::{Awaited, Resumption, Saved, Start, StartStatus};
+use crate::replica::saving::start::{Awaited, Resumption, Start, StartStatus};
 
 /// The service with which a store that starts asks the others.
 pub(crate) const SERVICE: &str = "swimring.store.start";
