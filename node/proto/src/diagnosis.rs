@@ -68,6 +68,15 @@ pub struct Problem {
     pub advice: String,
 }
 
+/// Lists why a node is outside its cluster before the symptoms. Their usual advice would begin a second cluster, or give up values that are safe.
+fn put_first(found: &mut Vec<Problem>, cause: Problem, advice: &str) {
+    for symptom in found.iter_mut().filter(|found| matches!(&*found.kind, "no_majority" | "joining" | "dead" | "gaps"))
+    {
+        symptom.advice = advice.into();
+    }
+    found.insert(0, cause);
+}
+
 impl Survey {
     /// Everything that an operator should know, the most important first.
     pub fn problems(&self) -> Vec<Problem> {
@@ -114,13 +123,12 @@ impl Survey {
         found.extend(self.uneven_load());
         found.extend(self.mixed_releases());
         if let Some(cause) = self.outdated_token() {
-            // Their usual advice would begin a second cluster, or give up values that are safe.
-            for symptom in
-                found.iter_mut().filter(|found| matches!(&*found.kind, "no_majority" | "joining" | "dead" | "gaps"))
-            {
-                symptom.advice = "replace the outdated token or certificate first".into();
-            }
-            found.insert(0, cause);
+            put_first(&mut found, cause, "replace the outdated token or certificate first");
+        } else if self.is_alone_without_cluster()
+            && let Some(at) = found.iter().position(|found| found.kind == "seed_unknown")
+        {
+            let cause = Problem { severity: Severity::Error, ..found.remove(at) };
+            put_first(&mut found, cause, "correct the seeds first");
         }
         found.sort_by_key(|problem| problem.severity);
         found

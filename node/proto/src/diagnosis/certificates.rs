@@ -119,10 +119,13 @@ impl Survey {
         let text = format!(
             "all present members are at step {step} of 3 in replacing the CA, so an old token still admits a node"
         );
+        let when = if signs_with_newest { " after 30 hours, or at once if a secret was stolen" } else { "" };
         let advice = format!(
-            "if no member is missing, and `swimring certs replace` has last said step {step}, it can make the next one ({details})"
+            "if no member is missing, and `swimring certs replace` has last said step {step}, it can make the next one{when} ({details})"
         );
-        (trusted.len() > 1).then(|| problem(Severity::Note, "authority_replacing", fewest, text, &advice))
+        // A node that is locked out does not know the step of its cluster.
+        let is_replacing = trusted.len() > 1 && self.outdated_token().is_none();
+        is_replacing.then(|| problem(Severity::Note, "authority_replacing", fewest, text, &advice))
     }
 
     pub(super) fn expiring_certificates(&self) -> Vec<Problem> {

@@ -93,11 +93,9 @@ fn describe(job: &JobReport, trouble: Trouble) -> Option<Problem> {
                 since(last.ended_ms),
                 last.failure.as_ref()?
             );
-            warn(
-                Some(&last.run.member),
-                text,
-                &format!("this stays until a run succeeds. `swimring jobs --run {name}` starts one"),
-            )
+            let when = if job.troubles.contains(&Trouble::Unoffered) { " once a member offers the job" } else { "" };
+            let advice = format!("this stays until a run succeeds. `swimring jobs --run {name}` starts one{when}");
+            warn(Some(&last.run.member), text, &advice)
         }
     }
 }

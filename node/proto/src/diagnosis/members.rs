@@ -25,6 +25,11 @@ impl Survey {
         )]
     }
 
+    /// Whether the asking node has met no other since it started.
+    pub(super) fn is_alone_without_cluster(&self) -> bool {
+        self.dead.is_empty() && matches!(&*self.members, [only] if only.phase == Phase::Joining)
+    }
+
     pub(super) fn joining(&self) -> Vec<Problem> {
         if let Some((_, report)) = self.reports().find(|(_, report)| !report.awaited_seeds.is_empty()) {
             let text = format!("the new nodes wait for silent seeds: {}", names(&report.awaited_seeds));

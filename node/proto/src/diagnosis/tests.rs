@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use swimring_membership::{Phase, State};
 
 use super::*;
-use crate::member_report::{LostValues, MemberReport};
+use crate::member_report::{LostValues, MajorityReport, MemberReport};
 use crate::report::{DeathImpact, Finding, Report, Unreachable};
 
 pub(super) fn member(name: &str) -> SurveyedMember {
@@ -134,6 +134,20 @@ fn transient_findings_are_only_notes() {
         assert_eq!(problems.len(), 1, "it is still shown: {problems:?}");
         assert_eq!(changed.restart_blockers(), [""; 0]);
     }
+}
+
+#[test]
+fn a_node_that_cannot_find_its_seeds_is_not_advised_to_begin_a_cluster() {
+    let majority = MajorityReport { has_majority: false, voters: 0 };
+    let mut alone = reporting([MemberReport { majority: Some(majority), ..MemberReport::default() }]);
+    alone.members.truncate(1);
+    alone.members[0].phase = Phase::Joining;
+    let advises_reset = |survey: &Survey| survey.problems().iter().any(|found| found.advice.contains("majority reset"));
+    assert!(advises_reset(&alone));
+
+    report(&mut alone, 0).findings.push(Finding { kind: "seed_unknown".into(), ..Finding::default() });
+    assert_eq!(alone.problems()[0].kind, "seed_unknown");
+    assert!(!advises_reset(&alone));
 }
 
 #[test]
