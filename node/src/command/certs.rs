@@ -167,7 +167,8 @@ fn replace(ca: &Path, token_file: Option<&Path>, goes_back: bool) -> Result<(), 
     errln!("step {} of 3: {done} the new CA {new}", step as u8);
     write_token()
         .inspect_err(|_| errln!("the step is made, but its token is not written: use `swimring certs token`"))?;
-    errln!("{task}, and wait until `swimring status` shows that all are at this step; {afterwards}");
+    let sign = if step == Step::TrustsOnlyNew { "no longer mentions CAs" } else { "shows that all are at this step" };
+    errln!("{task}, and wait until `swimring status` {sign}; {afterwards}");
     Ok(())
 }
 

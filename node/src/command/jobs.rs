@@ -52,7 +52,7 @@ pub(super) fn run(args: &JobsArgs) -> Result<ExitCode, Failure> {
     } else if let Some(name) = &args.forget {
         outln!("forgot {name}");
     } else if listing.jobs.is_empty() {
-        errln!("swimring: no job has a record; members of 0.1.3 keep none");
+        errln!("swimring: no jobs are recorded (only members of 0.1.4 or later record them)");
     } else {
         outln!("{}", table(&listing.jobs).join("\n"));
     }

@@ -87,6 +87,7 @@ fn start_failure(problem: StartError) -> Failure {
         StartError::Profile(_)
         | StartError::Config(_)
         | StartError::Seed(_)
+        | StartError::SyncAlone
         | StartError::Unspecified(_)
         | StartError::NoName { .. }
         | StartError::OtherNode { .. } => WRONG_USAGE,

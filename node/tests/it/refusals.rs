@@ -247,6 +247,7 @@ fn wrong_usage_exits_with_2() {
         vec!["node", "--identity", &identity, "--nonsense"],
         vec!["node", "--identity", &identity, "--listen", "127.0.0.1:0", "--tag", &long],
         vec!["node", "--identity", &identity, "--listen", "127.0.0.1:0", "--weight", "2000"],
+        vec!["node", "--identity", &identity, "--listen", "127.0.0.1:0", "--save-sync"],
         vec!["node", "--identity", &identity, "--name", "Not A Name"],
         vec!["node", "--identity", &identity, "--listen", "0.0.0.0:0"],
         vec!["node", "--identity", &identity, "--seed", "nowhere"],

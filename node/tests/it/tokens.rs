@@ -178,7 +178,7 @@ fn no_output_has_the_token() {
     let mistaken = ["--config", &config, "--seed-file", &file, "--seed", &a.gossip, "--log", "trace"];
     let b = start(&testbed, "b", |node| node.args(mistaken));
     wait_for_agreement(&[&a, &b], 2);
-    b.wait_for_log("line 1 has something else than HOST:PORT");
+    b.wait_for_log("line 1 has an entry that is not HOST:PORT");
     for node in [&a, &b] {
         let (code, bundle) = node.ask(&["bundle"]);
         assert_eq!(code, Some(0), "{bundle}");

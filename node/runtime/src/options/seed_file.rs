@@ -57,7 +57,7 @@ impl SeedFile {
             let seed = self.path.display();
             match complaint {
                 Some(problem) => {
-                    log_event!(self.log, WARN, event = "seed_unknown", %seed, problem, "using only the other lines of the seed file")
+                    log_event!(self.log, WARN, event = "seed_unknown", %seed, problem, "using only the valid entries of the seed file")
                 }
                 None => {
                     log_event!(self.log, INFO, event = "seed_known", %seed, "all lines of the seed file are valid again")
@@ -73,9 +73,9 @@ impl Parsed {
     fn complaint(&self) -> Option<String> {
         match &Vec::from_iter(self.bad_lines.iter().take(NAMED_MAX).map(ToString::to_string))[..] {
             [] => None,
-            [line] => Some(format!("line {line} has something else than HOST:PORT")),
+            [line] => Some(format!("line {line} has an entry that is not HOST:PORT")),
             lines => Some(format!(
-                "{} lines have something else than HOST:PORT, first {}",
+                "{} lines have an entry that is not HOST:PORT, among them lines {}",
                 self.bad_lines.len(),
                 lines.join(", ")
             )),

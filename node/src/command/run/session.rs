@@ -180,7 +180,7 @@ impl<'a> Session<'a> {
             if run.due_ms.is_some() { format!("a run of {name}") } else { format!("shard {} of {name}", run.shard) };
         let path = format!("/runs/{}", run.run);
         if matches!(outcome, Outcome::CutOff) {
-            self.supervisor.messages.say(format!("{what} was cut off"));
+            self.supervisor.messages.say(format!("{what} was stopped before its end; `swimring jobs` shows why"));
             return format!("{path}?cut_off=true");
         }
         if let Outcome::Failed(failure) = outcome {
