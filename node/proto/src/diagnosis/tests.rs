@@ -138,7 +138,7 @@ fn transient_findings_are_only_notes() {
 
 #[test]
 fn a_node_that_cannot_find_its_seeds_is_not_advised_to_begin_a_cluster() {
-    let majority = MajorityReport { has_majority: false, voters: 0 };
+    let majority = MajorityReport { has_majority: false, voters: 0, expected: Some(3) };
     let mut alone = reporting([MemberReport { majority: Some(majority), ..MemberReport::default() }]);
     alone.members.truncate(1);
     alone.members[0].phase = Phase::Joining;

@@ -238,7 +238,8 @@ impl<W> Replica<W> {
 
     pub(crate) fn note_starting(&mut self, now: Instant, process: Instance, saved: &Saved, is_waiting: bool) {
         if self.epochs.is_none() {
-            self.moving.note_starting(now, &mut self.stored, process, saved, is_waiting);
+            let Saved { checkpoint, facts, .. } = saved;
+            self.moving.note_starting(now, &mut self.stored, process, checkpoint, facts.coverage, is_waiting);
         }
     }
 

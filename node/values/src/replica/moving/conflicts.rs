@@ -119,9 +119,7 @@ impl<W> Moving<W> {
         }
         let held = stored.entries.find(item.key_hash(), item.key.0)?;
         let overlooks = |guess: u64, real: u64| is_guess(guess) && !is_guess(real) && real < written_at(guess);
-        // Between the end of a partition and the barrier, both sides already build on each other's writes.
-        let has_seen_it = source.holder.is_some_and(|holder| held.is_at(holder));
-        let are_apart = !has_seen_it && source.is_apart(held.version()) && source.is_apart(item.version);
+        let are_apart = source.is_apart(held.version()) && source.is_apart(item.version);
         let loses_guess = overlooks(held.version(), item.version) && !item.is_deleted
             || overlooks(item.version, held.version()) && !held.is_deleted();
         let is_conflict = (are_apart || loses_guess) && !are_both_kept(held, item);

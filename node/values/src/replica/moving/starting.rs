@@ -5,26 +5,27 @@ use swimring_membership::{Instance, Instant, NodeId};
 
 use super::Moving;
 use crate::replica::outages::Losses;
-use crate::replica::saving::start::Saved;
 use crate::replica::stored::Stored;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::Change;
+use crate::replica::stored::log::Checkpoint;
 use crate::replica::stored::past::Coverage;
 use crate::replica::stored::versions::written_at;
 
 impl<W> Moving<W> {
-    /// Notes that a process starts with these files. `is_waiting`: it lacks those of other nodes.
+    /// Notes that a process starts with files that end with this checkpoint. `is_waiting`: it lacks those of other nodes.
     pub(crate) fn note_starting(
         &mut self,
         now: Instant,
         stored: &mut Stored<W>,
         process: Instance,
-        Saved { checkpoint, facts, .. }: &Saved,
+        checkpoint: &Checkpoint,
+        coverage: Coverage,
         is_waiting: bool,
     ) {
         self.outages.note_starting(now, process);
         if !self.barrier.is_passed() && !self.majority.is_on() {
-            let coverage = Coverage { until: checkpoint.complete_until, ..facts.coverage };
+            let coverage = Coverage { until: checkpoint.complete_until, ..coverage };
             self.outages.note_files(process, coverage);
         }
         stored.versions.unsettle_after(checkpoint.complete_until);
