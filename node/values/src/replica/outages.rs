@@ -109,13 +109,15 @@ impl Outages {
         // A member that leaves while no member owns keys hands nothing over. If this store has values, the whole
         // cluster is stopping.
         let leaves_in_vain = view.ring.members().is_empty() && !has_values;
+        // A member that has left while this node counted as dead may have handed its values to one that this node has lost.
+        let leaves_elsewhere = self.trouble.was_away() && self.gaps.are_being_restored();
         self.contacts.retain(|node, contact| {
             if view.has_other(contact.process) {
                 return true;
             }
             let is_replaced = view.others.contains_key(node);
             let is_down = view.down.iter().any(|process| process.node == *node);
-            if is_replaced || is_down || leaves_in_vain {
+            if is_replaced || is_down || leaves_in_vain || leaves_elsewhere {
                 let heard_at = self.trouble.end_of_member(time, contact.heard_at);
                 let lost = Lost { name: contact.name.to_string(), life: contact.process.life, heard_at };
                 self.gaps.note_lost(now, *node, &lost);

@@ -1,4 +1,5 @@
-//! Writes in a gap that build on a value from saved files. A lost member may have a later value, which they must not erase.
+//! Writes in a gap that build on a value from saved files, or from a node that was handing it over. A lost member may have a
+//! later value, which they must not erase.
 //!
 //! Such a write gets the lowest version above its base, so any later real value wins. That version does not show when it
 //! was written, so only its writer can count the loss.
@@ -36,8 +37,6 @@ impl<W> Moving<W> {
         key: &[u8],
         copies: u8,
     ) -> Option<u64> {
-        // Without files, no value in a gap is older than the partition.
-        stored.past.coverage?;
         let lost_at = self.outages.gaps().lost_at(key_hash, copies)?;
         let base = stored
             .entries

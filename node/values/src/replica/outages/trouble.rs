@@ -47,6 +47,10 @@ impl Trouble {
         self.was_away = true;
     }
 
+    pub(super) fn was_away(&self) -> bool {
+        self.was_away
+    }
+
     /// Until when a member that is lost at this HLC time has run, as far as this node can tell.
     pub(super) fn end_of_member(&self, time: u64, heard_at: u64) -> u64 {
         if self.was_away { heard_at } else { heard_at.max(self.began(time)) }
