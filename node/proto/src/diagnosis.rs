@@ -138,6 +138,9 @@ impl Survey {
     pub fn summary(&self, problems: &[Problem]) -> String {
         match problems.iter().find(|problem| problem.severity < Severity::Note) {
             Some(dead) if dead.kind == "dead" => return self.headline_of_deaths(&dead.members),
+            Some(missing) if missing.kind == "missing" && problems.iter().any(|other| other.kind == "gaps") => {
+                return format!("{}, and some values may be missing", missing.text);
+            }
             Some(worst) => return worst.text.clone(),
             None => {}
         }
