@@ -15,6 +15,15 @@ const SAVED_WITHIN: Duration = Duration::from_secs(1);
 /// A store keeps the tombstone of a deletion for this long, however many it has.
 const TOMBSTONE_LASTS: Duration = Duration::from_secs(120);
 
+/// Whether a holder of a key has crashed before it had saved a write, and new processes have then gone on from their files.
+pub(super) fn has_resumed_without(run: &Circumstances<'_>, key: usize, write: &Operation, period: &Period) -> bool {
+    let may_resume = run.settings.has_majority_rule && run.settings.saves && !run.settings.syncs;
+    let unsaved = run.lost_in(&(write.time.start..write.time.end + SAVED_WITHIN));
+    let is_unsaved =
+        run.holders_in(&write.time, key).iter().any(|holders| holders.iter().any(|holder| unsaved.contains(holder)));
+    may_resume && is_unsaved && run.has_resumed(period)
+}
+
 /// A missed write, with all that the rules ask about it.
 pub(super) struct Case<'a> {
     run: &'a Circumstances<'a>,
@@ -179,13 +188,7 @@ impl<'a> Case<'a> {
                 self.run.lost_holders(&self.period, self.key).iter().any(|holders| holders.iter().any(is_gone));
             return (self.reader.is_in_gap && lacks_holder).then_some(Rule::Gap);
         }
-        let unsaved = self.run.lost_in(&(self.write.time.start..self.write.time.end + SAVED_WITHIN));
-        let is_unsaved = self
-            .run
-            .holders_in(&self.write.time, self.key)
-            .iter()
-            .any(|holders| holders.iter().any(|holder| unsaved.contains(holder)));
-        (is_unsaved && self.run.has_resumed(&self.period)).then_some(Rule::MostCrashed)
+        has_resumed_without(self.run, self.key, self.write, &self.period).then_some(Rule::MostCrashed)
     }
 
     /// While a holder is silent, the owner puts the copy at any other node.

@@ -85,10 +85,12 @@ fn check_sides(run: &Circumstances<'_>, phase: &Phase, late: &Period, findings: 
     for side in &sides {
         let has_lost = first_answer(side).is_none() && !answers.is_empty();
         match voters.size_of(side, sides.len()) {
-            Size::Large => check_serves(run, phase, &(side & &voters.certain), findings),
+            Size::Large => check_serves(run, phase, side, &(side & &voters.certain), findings),
             Size::Small => check_stops(run, side, late, findings),
             _ if has_lost => check_stops(run, side, late, findings),
-            Size::Half if is_ready(side) || !sides.iter().any(is_ready) => check_serves(run, phase, side, findings),
+            Size::Half if is_ready(side) || !sides.iter().any(is_ready) => {
+                check_serves(run, phase, side, side, findings)
+            }
             Size::Half | Size::Unknown => {}
         }
     }
@@ -115,15 +117,17 @@ fn check_stops(run: &Circumstances<'_>, side: &Nodes, late: &Period, findings: &
     }
 }
 
-/// Only the nodes that reach all others of the side well have to be ready.
-fn check_serves(run: &Circumstances<'_>, phase: &Phase, side: &Nodes, findings: &mut Findings) {
+/// Only the voters of a side that reach all others well have to be ready.
+fn check_serves(run: &Circumstances<'_>, phase: &Phase, side: &Nodes, voters: &Nodes, findings: &mut Findings) {
     let due = phase.period.start + run.settings.detection..phase.period.end;
     let reaches = |one: usize, other: usize| {
         let links = &phase.nodes[one].1;
         [&links.without_gossip, &links.without_calls, &links.poor].iter().all(|bad| !bad.contains(&other))
     };
-    let is_central = |node: &&usize| side.iter().all(|other| reaches(**node, *other) && reaches(*other, **node));
-    for node in side.iter().filter(is_central).filter(|_| !due.is_empty()) {
+    // A node always reaches itself, even if its port for calls is blocked.
+    let partners = if voters.len() > 1 { voters } else { side };
+    let is_central = |node: &&usize| partners.iter().all(|other| reaches(**node, *other) && reaches(*other, **node));
+    for node in voters.iter().filter(is_central).filter(|_| !due.is_empty()) {
         let mut snapshots = run.history.during(&due).iter().filter(|snapshot| snapshot.at < due.end);
         let holds = snapshots.all(|snapshot| is_serving(&snapshot.nodes[*node]));
         findings

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::circumstances::Circumstances;
+use super::loss_rules::has_resumed_without;
 use crate::incident::application::inbox_of;
 use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{Period, Run, Task};
@@ -92,6 +93,8 @@ fn check_messages(run: &Circumstances<'_>, keys: [usize; 2], findings: &mut Find
     let since = run.history.operations[*first].time.start..run.history.end;
     let has_lost_holders = keys.iter().any(|key| !run.lost_holders(&(Duration::ZERO..since.end), *key).is_empty());
     let rule = rule_of_sides(run, &since).or(has_lost_holders.then_some(Rule::HoldersLost));
+    let is_unsaved = keys.iter().any(|key| has_resumed_without(run, *key, &run.history.operations[*first], &since));
+    let rule = rule.or(is_unsaved.then_some(Rule::MostCrashed));
     let rule = rule.or(run.settings.has_small_stores.then_some(Rule::StoreFull));
     findings.classify(Property::MessageArrives, since.end, rule, || {
         format!(
