@@ -1,6 +1,7 @@
 //! The majority rule as applications use it.
 
 use swimring_proto::member_report::MajorityReport;
+use swimring_proto::view::View;
 use tokio::sync::oneshot;
 
 use super::Host;
@@ -12,9 +13,16 @@ impl Host {
     }
 
     pub async fn reset_majority(&self) -> bool {
+        let epoch_of = |view: &View| Some(view.agreement()?.lists.as_ref()?.epoch());
+        let before = epoch_of(&self.view());
         let (answer, is_reset) = oneshot::channel();
         self.ask(ControlRequest::ResetMajority(answer)).await;
-        is_reset.await == Ok(true)
+        let is_reset = is_reset.await == Ok(true);
+        if is_reset && before.is_some() {
+            // The operator's next command may give up values, and that covers only the epochs that the store has left.
+            self.wait_for(|view| epoch_of(view) != before).await;
+        }
+        is_reset
     }
 
     pub(super) fn majority_report(&self) -> Option<MajorityReport> {
