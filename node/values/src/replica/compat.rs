@@ -100,6 +100,7 @@ impl From<StoreView> for ClusterView {
             has_suspects: false,
             retaken,
             is_ejected: false,
+            ejected: Vec::new(),
             founded_without: Default::default(),
             majority: None,
         }

@@ -31,6 +31,8 @@ mod trouble;
 pub(super) struct Outages {
     me: Instance,
     contacts: BTreeMap<NodeId, Contact>,
+    /// The lost processes that were ejected, and never cut off. They have acknowledged no write that waits for copies.
+    merely_ejected: Vec<Instance>,
     trouble: Trouble,
     gaps: Gaps,
     missing: Missing,
@@ -74,6 +76,7 @@ impl Outages {
         Self {
             me,
             contacts: BTreeMap::new(),
+            merely_ejected: Vec::new(),
             trouble: Trouble::default(),
             gaps: Gaps::default(),
             missing: Missing::default(),
@@ -111,9 +114,14 @@ impl Outages {
         let leaves_in_vain = view.ring.members().is_empty() && !has_values;
         // A member that has left while this node counted as dead may have handed its values to one that this node has lost.
         let leaves_elsewhere = self.trouble.was_away() && self.gaps.are_being_restored();
+        self.merely_ejected.retain(|process| view.ejected.contains(process) || view.has_other(*process));
         self.contacts.retain(|node, contact| {
             if view.has_other(contact.process) {
                 return true;
+            }
+            self.merely_ejected.retain(|process| *process != contact.process);
+            if view.ejected.contains(&contact.process) && contact.apart_since.is_none() {
+                self.merely_ejected.push(contact.process);
             }
             let is_replaced = view.others.contains_key(node);
             let is_down = view.down.iter().any(|process| process.node == *node);
@@ -142,7 +150,8 @@ impl Outages {
             // What a side without a majority has written alone, it has not acknowledged.
             if !obeys_majority && contact.apart_since.is_none() {
                 let cut_at = self.trouble.cut_at().unwrap_or(contact.heard_at);
-                contact.apart_since = lost_at.or(was_declared_dead.then_some(cut_at));
+                let cut_off_at = lost_at.filter(|_| !self.merely_ejected.contains(&other.process));
+                contact.apart_since = cut_off_at.or(was_declared_dead.then_some(cut_at));
             }
             // The side that has gone on knows better which of its members have handed over.
             if has_stopped && lost_at.is_some() && !other.joins {
@@ -183,6 +192,7 @@ impl Outages {
         return_of: impl Fn(NodeId, &Lost) -> Return,
     ) {
         self.gaps.note_restored(now, ring, return_of);
+        self.merely_ejected.retain(|process| !self.contacts.contains_key(&process.node));
         for contact in self.contacts.values_mut() {
             contact.heard_at = time;
             contact.apart_since = None;

@@ -32,6 +32,12 @@ fn an_impaired_member_loses_its_keys_and_shards_within_15_s_and_returns_by_itsel
 }
 
 #[test]
+fn writes_that_a_blocked_member_could_not_acknowledge_do_not_count_as_lost() {
+    let plan = "nodes 3 ; data rate=40 keys=10 kinds=lists deadline=1s ; at 0s firewall n2 port=calls for 15s";
+    assert_eq!(run(plan).history.reported_lost_writes, 0);
+}
+
+#[test]
 fn a_short_stall_or_one_accuser_ejects_no_member() {
     assert_eq!(most_ejected(&lossless("nodes 3 ; at 0s stuck n2 for 6s every 8s times 2")), 0);
     assert_eq!(most_ejected(&lossless("nodes 2 ; at 0s firewall n2 port=calls for 20s")), 0);

@@ -22,6 +22,8 @@ pub(crate) struct ClusterView {
     pub(crate) others: BTreeMap<NodeId, PresentMember>,
     /// The processes of members that are down or ejected. They may come back with outdated entries.
     pub(crate) down: Vec<Instance>,
+    /// Those of them that are ejected, and still gossip.
+    pub(crate) ejected: Vec<Instance>,
     pub(crate) has_suspects: bool,
     /// Whether other nodes owned this node's keys for a time.
     pub(crate) retaken: bool,
@@ -106,14 +108,29 @@ impl ClusterView {
             present.map(|member| (member.record.id(), PresentMember::of(&member.record))).collect();
         let own = others.remove(&me);
         let is_ejected = view.member(me).is_some_and(|own| own.record.is_ejected());
-        let down = view
-            .members()
-            .filter(|member| !member.is_in_service() && member.state != State::Left && member.record.id() != me);
-        let down = down.map(|member| member.record.instance()).collect();
+        let down = || {
+            view.members()
+                .filter(|member| !member.is_in_service() && member.state != State::Left && member.record.id() != me)
+        };
+        let ejected = down().filter(|member| member.state.is_present());
+        let ejected = ejected.map(|member| member.record.instance()).collect();
+        let down = down().map(|member| member.record.instance()).collect();
         let has_suspects = view.members().any(|member| member.state == State::Suspect);
         let founded_without =
             if let Founding::Without(seeds) = view.founding() { seeds.clone() } else { BTreeSet::new() };
-        Self { ring, owned, own, others, down, has_suspects, retaken, is_ejected, founded_without, majority: None }
+        Self {
+            ring,
+            owned,
+            own,
+            others,
+            down,
+            ejected,
+            has_suspects,
+            retaken,
+            is_ejected,
+            founded_without,
+            majority: None,
+        }
     }
 
     pub(crate) fn present(&self) -> impl Iterator<Item = &PresentMember> {
