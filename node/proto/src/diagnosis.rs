@@ -88,12 +88,14 @@ impl Survey {
         found.extend(self.unsaved_values());
         found.extend(self.silence());
         found.extend(self.unhealthy_applications());
+        found.extend(self.lost_values());
+        found.extend(self.gaps());
+        found.extend(self.lost_writes());
         found.extend(self.logged_problems());
         found.extend(self.unknown_cas());
         found.extend(self.refused_members());
         found.extend(self.unfinished_replacement());
         found.extend(self.broken_paths());
-        found.extend(self.lost_values());
         found.extend(self.connections());
         found.extend(self.full_applications());
         found.extend(self.clocks());
@@ -107,11 +109,9 @@ impl Survey {
         found.extend(self.draining());
         found.extend(self.moving_values());
         found.extend(self.members_without_rule());
-        found.extend(self.gaps());
         found.extend(self.epochs_off());
         found.extend(self.members_without_sync());
         found.extend(self.low_expectation());
-        found.extend(self.lost_writes());
         found.extend(self.short_memory());
         found.extend(self.stuck_work());
         found.extend(self.failing_work());
@@ -138,8 +138,9 @@ impl Survey {
     pub fn summary(&self, problems: &[Problem]) -> String {
         match problems.iter().find(|problem| problem.severity < Severity::Note) {
             Some(dead) if dead.kind == "dead" => return self.headline_of_deaths(&dead.members),
-            Some(missing) if missing.kind == "missing" && problems.iter().any(|other| other.kind == "gaps") => {
-                return format!("{}, and some values may be missing", missing.text);
+            Some(missing) if missing.kind == "missing" => {
+                let cost = self.missing_values().map(|values| format!(", and {values}")).unwrap_or_default();
+                return format!("{}{cost}", missing.text);
             }
             Some(worst) => return worst.text.clone(),
             None => {}

@@ -8,7 +8,8 @@ impl Survey {
     /// Whether an operator should hear of a death first: it is recent, and no other member has replaced the dead one.
     pub(crate) fn is_news(&self, death: &Death) -> bool {
         let is_replaced = self.expected > 1 && self.members.len() >= self.expected;
-        death.ago_s < DEATH_IS_NEWS_S && !is_replaced
+        let may_have_values = self.gap_members().contains(&death.name);
+        death.ago_s < DEATH_IS_NEWS_S && (!is_replaced || may_have_values)
     }
 
     /// Recent deaths are one problem, because they probably have one cause.
@@ -39,7 +40,10 @@ impl Survey {
     /// The first line of `status` for a problem of [`deaths`](Self::deaths).
     pub(super) fn headline_of_deaths(&self, members: &[String]) -> String {
         let is_safe = self.death_impact().is_some() && self.missing_values().is_none() && self.lost_writes().is_none();
-        match self.missing_values().or(is_safe.then_some("no value was lost")) {
+        let has_silent = self.members.iter().any(|member| !member.answered && !self.is_late(member));
+        let rest =
+            if has_silent { Some("not all others answer calls") } else { is_safe.then_some("no value was lost") };
+        match self.missing_values().or(rest) {
             Some(values) => format!("{}, and {values}", have_vanished(members)),
             None => have_vanished(members),
         }
@@ -48,7 +52,7 @@ impl Survey {
     /// The worst that any member knows.
     pub(super) fn missing_values(&self) -> Option<&'static str> {
         if self.lost_values().is_some_and(|loss| loss.severity < Severity::Note) {
-            return Some("some values are lost");
+            return Some(if self.may_lose_only_writes() { "some writes may be lost" } else { "some values are lost" });
         }
         (self.gaps().is_some() || self.has_lost_values()).then_some("some values may be missing")
     }

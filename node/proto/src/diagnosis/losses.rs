@@ -10,6 +10,10 @@ use crate::report::DeathImpact;
 const LOST_WRITES_WARN_S: u64 = 600;
 const LOST_WRITES_NOTED_S: u64 = 86_400;
 
+fn is_seed(gap_member: &str) -> bool {
+    gap_member.parse::<SocketAddr>().is_ok()
+}
+
 impl Survey {
     /// What the last deaths have cost. `None` if no member knows of one, or if there are no values. If members disagree,
     /// the one that saw no loss counts, because releases before 0.1.4 add up deaths that were seconds apart.
@@ -26,31 +30,48 @@ impl Survey {
         self.death_impact().is_some_and(|impact| impact.loses_values)
     }
 
+    /// Whether keys go on from saved files after a loss.
+    pub(super) fn may_lose_only_writes(&self) -> bool {
+        self.is_linearizable() && self.data().all(|data| data.saving.is_some())
+    }
+
     /// Gaps that have ended without their values.
     pub(super) fn lost_values(&self) -> Option<Problem> {
         let losses = self.members.iter().filter_map(|member| member.report.lost_values.as_ref());
         let ago = duration(losses.clone().map(|lost| lost.ago_s).min()?);
         let members = Vec::from_iter(losses.flat_map(|lost| &lost.members).collect::<BTreeSet<_>>());
         let who = if members.is_empty() { "the dead members".into() } else { names(&members) };
-        if self.is_linearizable() && self.data().all(|data| data.saving.is_some()) {
+        if self.may_lose_only_writes() {
             let text = format!("writes that only {who} had may be lost (noticed {ago} ago)");
             let advice = "a crash of all nodes with a key costs its last second, unless they run with --save-sync; lost files cost all its values";
             return Some(problem(Severity::Warning, "values_lost", &members, text, advice));
         }
         let text = format!("the values that only {who} had are lost (noticed {ago} ago)");
-        let advice = "store them again if you can; --save, --copies 2, and a --zone for each machine or rack make this less likely";
+        let advice = "store again what is absent, if you can; --save, --copies 2, and a --zone for each machine or rack make this less likely";
         // A cluster without any value has probably had none to lose.
         let severity = if self.has_values() { Severity::Warning } else { Severity::Note };
         Some(problem(severity, "values_lost", &members, text, advice))
     }
 
+    /// The members, and the addresses of the silent seeds, that may have missing values.
+    pub(super) fn gap_members(&self) -> BTreeSet<&String> {
+        self.members.iter().flat_map(|member| &member.report.gap_members).collect()
+    }
+
+    /// Absent members may be cut off, and their restart would then lose the missing values for good.
+    pub(super) fn absent_holders(&self) -> Option<String> {
+        let is_absent = |name: &&String| !is_seed(name) && self.members.iter().all(|member| member.name != **name);
+        let absent = Vec::from_iter(self.gap_members().into_iter().filter(is_absent));
+        (!absent.is_empty()).then(|| format!("some values may be only at {}: see `swimring status`", names(&absent)))
+    }
+
     pub(super) fn gaps(&self) -> Option<Problem> {
-        let lost: BTreeSet<&String> = self.members.iter().flat_map(|member| &member.report.gap_members).collect();
+        let lost = self.gap_members();
         if lost.is_empty() {
             return None;
         }
         let lost = Vec::from_iter(lost);
-        if lost.iter().all(|member| member.parse::<SocketAddr>().is_ok()) {
+        if lost.iter().all(|member| is_seed(member)) {
             let text = format!("values may be missing: the cluster began without its seeds at {}", names(&lost));
             let advice = "start these seeds, or open the network to them. If they are gone for good, remove them from the seeds, \
                           and run `swimring data give-up`";

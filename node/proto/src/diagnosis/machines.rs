@@ -102,6 +102,7 @@ fn severity_and_advice(kind: &str) -> (Severity, &'static str) {
         "handshake_refused" => (Severity::Note, "if a node should join from there, check its certificate"),
         "seed_unknown" => (Severity::Note, "if this lasts, correct --seed, --seed-file or the DNS"),
         "ejected" => (Severity::Note, "find the cause in its log: each further ejection lasts longer"),
+        "writes_lost" => (Severity::Note, "its log names the hashes of the keys"),
         "paused" => (Severity::Note, "it runs again; if this repeats, its machine is overloaded"),
         _ => (Severity::Warning, "see its log"),
     }

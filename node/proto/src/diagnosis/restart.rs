@@ -24,6 +24,7 @@ impl Survey {
             }
         }
         reasons.extend(self.problems().into_iter().filter(blocks_restart).map(|problem| problem.text));
+        reasons.extend(self.absent_holders());
         reasons.extend(self.long_runs());
         if self.members.len() < 2 {
             reasons.push("there is no other member that could take the keys".into());

@@ -285,6 +285,33 @@ fn no_member_is_restarted_while_values_move_or_one_is_missing() {
 }
 
 #[test]
+fn no_member_is_restarted_while_absent_ones_may_have_the_only_copies() {
+    let with_gap =
+        |member: &str| reporting([MemberReport { gap_members: vec![member.into()], ..MemberReport::default() }]);
+    assert_eq!(with_gap("d").restart_blockers(), ["some values may be only at d: see `swimring status`"]);
+    assert_eq!(with_gap("10.0.0.4:7946").restart_blockers(), [""; 0]);
+
+    let mut grown = with_gap("d");
+    grown.dead.push(Death { name: "d".into(), ago_s: 4, by: Vec::new() });
+    assert_eq!(grown.summary(&grown.problems()), "d is dead or cut off, and some values may be missing");
+}
+
+#[test]
+fn the_first_line_hides_no_gap_behind_a_logged_warning_and_no_silent_member_behind_a_dead_one() {
+    let after_reset = after(|all| {
+        report(all, 0).findings.push(Finding { kind: "majority_reset".into(), ..Finding::default() });
+        all.members[0].report.gap_members = vec!["c".into()];
+    });
+    assert_eq!(after_reset, "the values of some keys may be missing: they were only at c");
+    let after_crash = after(|all| {
+        all.expected = 4;
+        all.dead.push(Death { name: "d".into(), ago_s: 4, by: Vec::new() });
+        all.members[2].answered = false;
+    });
+    assert_eq!(after_crash, "d is dead or cut off, and not all others answer calls");
+}
+
+#[test]
 fn long_lists_of_names_are_cut() {
     assert_eq!(names(&["a"]), "a");
     assert_eq!(names(&["a", "b", "c", "d"]), "a, b, c and d");
