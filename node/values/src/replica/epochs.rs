@@ -25,6 +25,7 @@ use super::stored::view::{Chosen, ClusterView};
 
 mod claims;
 mod evidence;
+mod frame;
 mod links;
 mod message;
 mod progress;

@@ -9,6 +9,7 @@ use swimring_membership::{Backoff, Instance, Instant, NodeId};
 use swimring_proto::epochs::Owner;
 
 use super::Epochs;
+use super::frame::Target;
 use super::message::{Message, Receipt, Segment};
 use super::stream::{Inbound, Outbound};
 use super::waiters::Obstacle;
@@ -117,6 +118,11 @@ impl Links {
 
     pub(super) fn send(&mut self, place: usize, message: &Message<'_>) {
         self.all[place].outbound.push(message);
+        self.ready.insert(place);
+    }
+
+    pub(super) fn send_write(&mut self, place: usize, target: Target, write: &Message<'_>) {
+        self.all[place].outbound.push_write(target, write);
         self.ready.insert(place);
     }
 

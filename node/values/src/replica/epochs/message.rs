@@ -106,6 +106,11 @@ pub(super) enum Message<'a> {
     MayHaveLost(BTreeSet<String>),
     /// An operator has given up the absent holders of all earlier epochs.
     GiveUp,
+    /// From an owner: a write whose value a later write of the same frame replaces.
+    Overwritten {
+        arc: ArcId,
+        count: u64,
+    },
 }
 
 /// What a process tells an owner of itself, once it has stopped confirming for earlier epochs.

@@ -11,7 +11,7 @@ use super::message::{Message, Receipt, Segment};
 use super::reporting::BOUND_FOR;
 use super::stream::Inbound;
 use crate::replica::stored::Stored;
-use crate::replica::stored::arcs::{Arcs, GROUPS};
+use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::{Change, Edited, Merged, Room};
 use crate::replica::stored::positions::{Bundle, Position, PositionNote, Positions, Replacement};
@@ -113,6 +113,9 @@ impl<W> Epochs<W> {
             Message::Write { count, is_edit, item } => {
                 self.apply_write(stored, frame, count, is_edit, &item).ok_or(Malformed::Body)?
             }
+            Message::Overwritten { arc, count } => {
+                self.bundle_before(arc, count).ok_or(Malformed::Body)?.position.count = count;
+            }
             Message::Stamp { group, arcs, kept } => self.apply_stamp(stored, frame, group, arcs, kept),
             Message::Entry(item) => {
                 let arc = self.positions.arc_of(item.key_hash());
@@ -153,6 +156,12 @@ impl<W> Epochs<W> {
         Ok(())
     }
 
+    /// The bundle of an arc, if the write with this count is its next one.
+    fn bundle_before(&mut self, arc: ArcId, count: u64) -> Option<&mut Bundle> {
+        let base = Position { stamp: self.epoch(), count: count.checked_sub(1)? };
+        self.positions.bundle_mut(arc).filter(|bundle| bundle.position == base)
+    }
+
     /// `None` if the write does not follow from what this store has.
     fn apply_write(
         &mut self,
@@ -163,8 +172,7 @@ impl<W> Epochs<W> {
         item: &Item<'_>,
     ) -> Option<()> {
         let arc = self.positions.arc_of(item.key_hash());
-        let base = Position { stamp: self.epoch(), count: count.checked_sub(1)? };
-        let bundle = self.positions.bundle_mut(arc).filter(|bundle| bundle.position == base)?;
+        let bundle = self.bundle_before(arc, count)?;
         stored.hear_version(frame.now, item.version);
         if is_edit {
             let Item { version, writes, copies, key, value, .. } = *item;

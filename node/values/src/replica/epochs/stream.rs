@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
-use swimring_membership::codec;
 
+use super::frame::{OpenFrame, Target};
 use super::message::{Message, Receipt, Segment};
 use crate::replica::stored::durability::Step;
 
@@ -24,7 +24,7 @@ pub(super) struct Piece {
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
     /// The messages of the next frame, and the first change among them.
-    open: Vec<u8>,
+    open: OpenFrame,
     first_open_step: Option<Step>,
     /// The segments that are not known to have arrived, from the number `received` on.
     pieces: VecDeque<Piece>,
@@ -39,7 +39,11 @@ pub(super) struct Outbound {
 
 impl Outbound {
     pub(super) fn push(&mut self, message: &Message<'_>) {
-        codec::encode(message, &mut self.open);
+        self.open.push(message);
+    }
+
+    pub(super) fn push_write(&mut self, target: Target, write: &Message<'_>) {
+        self.open.push_write(target, write);
     }
 
     /// Notes that the last message carries this change.
@@ -72,7 +76,7 @@ impl Outbound {
     }
 
     fn cut_frame(&mut self) {
-        let frame = std::mem::take(&mut self.open);
+        let frame = std::mem::take(&mut self.open).close();
         self.piece_bytes += frame.len();
         if frame.len() <= SEGMENT_BYTES_MAX {
             self.pieces.push_back(Piece { bytes: frame, ends_frame: true });
@@ -142,7 +146,7 @@ impl Inbound {
 #[cfg(test)]
 mod tests {
     use swimring_membership::Rng;
-    use swimring_membership::codec::Slice;
+    use swimring_membership::codec::{self, Slice};
     use swimring_proto::epochs::EpochId;
 
     use super::*;

@@ -6,6 +6,7 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::Epochs;
+use super::frame::Target;
 use super::message::{Message, item_of};
 use super::stamping::places;
 use crate::replica::stored::Stored;
@@ -31,7 +32,7 @@ impl<W> Epochs<W> {
         let value = edits.map_or_else(|| entry.whole(), Cow::from);
         let write = Message::Write { count, is_edit: edits.is_some(), item: item_of(entry, &value) };
         for place in places(bundle.holders) {
-            self.links.send(place, &write);
+            self.links.send_write(place, Target { arc, key }, &write);
             self.links[place].outbound.note_step(bundle.changed_in);
         }
     }
