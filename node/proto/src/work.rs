@@ -11,6 +11,7 @@ pub use self::tenure::Liveness;
 pub use self::worker::{Command, Worker};
 
 mod claim;
+mod confirmation;
 mod fences;
 pub mod keys;
 mod message;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use swimring_membership::{Instant, NodeId, OfferId, Phase, WorkOffer};
 
 use super::claim::Claim;
+use super::confirmation::Confirmation;
 use super::fences::Fences;
 use super::message::{Answer, Question};
 use super::plan::Plan;
@@ -18,8 +19,8 @@ use crate::view::View;
 pub(super) const LISTED_FOR: Duration = Duration::from_secs(2);
 /// Under the majority rule, the node must have reached a majority at least this long after it listed the work. A lease outlasts
 /// `LISTED_FOR`, so a node that has just been cut off would otherwise take shards without anyone knowing of its offer.
-const SPREADS_WITHIN: Duration = Duration::from_millis(300);
-const MAJORITY_CHECK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const SPREADS_WITHIN: Duration = Duration::from_millis(300);
+pub(super) const MAJORITY_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// A node whose tasks kept failing takes no shards for at least this long, so that other members get their turn.
 const STANDS_BACK_MIN: Duration = Duration::from_secs(10);
@@ -72,6 +73,7 @@ pub struct Worker {
     tenure: Tenure,
     /// When the node last reached a majority. `None` without the rule.
     majority_at: Option<Instant>,
+    confirmation: Confirmation,
     fences: Fences,
     /// The highest fence under earlier plans. Under one plan, members ask for different shards, so their fences need no order.
     fence_of_earlier_plans: u64,
@@ -100,6 +102,7 @@ impl Worker {
             view_version: None,
             tenure: Tenure::default(),
             majority_at: None,
+            confirmation: Confirmation::default(),
             fence_of_earlier_plans: 0,
             fences: Fences::default(),
             tasks: BTreeMap::new(),
@@ -141,6 +144,11 @@ impl Worker {
         self.advance_stage(now, view);
         self.fences.follow(view, time_of_day);
         let earlier_plan = self.follow_plan(view);
+        if let Some(majority_at) = self.majority_at {
+            let earlier_peers = earlier_plan.iter().flat_map(|plan| &plan.peers);
+            let former_peers = earlier_peers.filter(|peer| self.plan.peers.binary_search(peer).is_err());
+            self.confirmation.follow(now, view, former_peers.copied(), majority_at);
+        }
         let meets_more = earlier_plan.as_ref().is_some_and(|earlier| self.plan.has_more_peers_than(earlier));
         let interruption = self.tenure.follow(now, liveness, meets_more);
         match interruption {
@@ -155,6 +163,11 @@ impl Worker {
             self.claim_anew(now);
         }
         self.handle_timeout(now);
+    }
+
+    /// Whether shards would start sooner if the node renewed its majority lease now.
+    pub fn awaits_majority(&self, now: Instant) -> bool {
+        self.claim.is_some() && self.confirmation.is_due(now)
     }
 
     /// A member that was cut off has declared all others dead, even if it ran nothing. One that has run the singleton knows a higher fence.
@@ -295,7 +308,7 @@ impl Worker {
     }
 
     fn start_free_shards(&mut self) {
-        if self.runs_another_count() {
+        if self.runs_another_count() || self.confirmation.is_awaited() {
             return;
         }
         let Some(claim) = &mut self.claim else { return };
@@ -383,7 +396,8 @@ impl Worker {
             _ => None,
         };
         let of_claim = self.claim.iter().chain(&self.audit).filter_map(Claim::poll_timeout);
-        self.tasks.values().filter_map(Task::poll_timeout).chain(of_stage).chain(of_claim).min()
+        let of_confirmation = self.confirmation.poll_timeout();
+        self.tasks.values().filter_map(Task::poll_timeout).chain(of_stage).chain(of_claim).chain(of_confirmation).min()
     }
 
     /// What operators see of this work at this node.

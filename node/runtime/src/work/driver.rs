@@ -114,6 +114,9 @@ impl Driver {
                 offered.worker.note_majority(majority.confirmed_at());
             }
             offered.worker.follow(now, host.clock().time_of_day(), &view, liveness);
+            if offered.worker.awaits_majority(now) {
+                host.calls().confirm_majority();
+            }
         }
         view
     }

@@ -1,0 +1,57 @@
+//! Under the majority rule, a node that has lost a peer starts no shard until it has reached a majority again.
+//!
+//! A node that has just been cut off still has its lease. It may take a member for dead that has refuted, and still runs its shards.
+
+use std::time::Duration;
+
+use swimring_membership::{Instant, NodeId, Phase, State};
+
+use super::worker::{MAJORITY_CHECK_EVERY, SPREADS_WITHIN};
+use crate::majority::LEASE;
+use crate::view::View;
+
+#[derive(Debug, Default)]
+pub(super) struct Confirmation {
+    /// The node has to reach a majority at this time or later.
+    counts_from: Option<Instant>,
+    checked_at: Instant,
+}
+
+impl Confirmation {
+    /// `former_peers` have just ceased to list the work. `majority_at`: when the node last reached a majority.
+    pub(super) fn follow(
+        &mut self,
+        now: Instant,
+        view: &View,
+        former_peers: impl Iterator<Item = NodeId>,
+        majority_at: Instant,
+    ) {
+        let doubts_end = former_peers.filter_map(|peer| doubt_after(view, peer)).map(|doubt| now + doubt);
+        self.counts_from = doubts_end.chain(self.counts_from).max().filter(|from| majority_at < *from);
+        self.checked_at = now;
+    }
+
+    pub(super) fn is_awaited(&self) -> bool {
+        self.counts_from.is_some()
+    }
+
+    /// Whether a majority would count now.
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.counts_from.is_some_and(|from| from <= now)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.counts_from.map(|from| from.max(self.checked_at + MAJORITY_CHECK_EVERY))
+    }
+}
+
+/// For how long after the loss of this peer a majority proves nothing. `None` if it has withdrawn its offer.
+fn doubt_after(view: &View, peer: NodeId) -> Option<Duration> {
+    let peer = view.member(peer)?;
+    let has_restarted = peer.is_in_service() && peer.record.phase() == Phase::Joining;
+    if has_restarted && view.members().any(|member| member.state == State::Down) {
+        // It has forgotten whether it has renewed the lease of such a member.
+        return Some(LEASE);
+    }
+    (peer.state == State::Down).then_some(SPREADS_WITHIN)
+}
