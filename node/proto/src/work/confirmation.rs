@@ -27,7 +27,8 @@ impl Confirmation {
         majority_at: Instant,
     ) {
         let doubts_end = former_peers.filter_map(|peer| doubt_after(view, peer)).map(|doubt| now + doubt);
-        self.counts_from = doubts_end.chain(self.counts_from).max().filter(|from| majority_at < *from);
+        let has_dead = || view.members().any(|member| member.state == State::Down);
+        self.counts_from = doubts_end.chain(self.counts_from).max().filter(|from| majority_at < *from && has_dead());
         self.checked_at = now;
     }
 
@@ -49,8 +50,8 @@ impl Confirmation {
 fn doubt_after(view: &View, peer: NodeId) -> Option<Duration> {
     let peer = view.member(peer)?;
     let has_restarted = peer.is_in_service() && peer.record.phase() == Phase::Joining;
-    if has_restarted && view.members().any(|member| member.state == State::Down) {
-        // It has forgotten whether it has renewed the lease of such a member.
+    if has_restarted {
+        // It has forgotten whether it has renewed the lease of a member that counts as dead here.
         return Some(LEASE);
     }
     (peer.state == State::Down).then_some(SPREADS_WITHIN)
