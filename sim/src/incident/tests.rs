@@ -70,11 +70,11 @@ fn the_lost_writes_of_a_side_that_restarts_from_its_files_are_counted_and_a_mere
 }
 
 #[test]
-fn the_first_line_of_the_status_tells_of_a_gap_although_no_member_is_known_as_dead() {
+fn the_first_line_of_the_status_tells_of_a_loss_although_no_member_is_known_as_dead() {
     let plan = "nodes 5 ; options --majority --save /values --expect 5 ; data keys=5 kinds=registers ; \
                 at 1s crash nodes(n1 n2 n3 n4 n5) ; at 2s start nodes(n1 n2 n3) ; at 25s start nodes(n4 n5)";
     let summaries = Vec::from_iter(run(plan).history.statuses.into_iter().map(|status| status.summary));
-    let truth = "3 of 5 expected members are here, and some values may be missing";
+    let truth = "3 of 5 expected members are here, and some writes may be lost";
     assert!(summaries.iter().any(|summary| summary == truth), "{summaries:?}");
 }
 

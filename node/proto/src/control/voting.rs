@@ -133,9 +133,14 @@ impl Control {
     }
 
     /// The voters that may be cut off. If the cut has just moved, they still have a lease from the majority before.
+    /// If this node `was_cut_off` itself, a voter that has left may have returned meanwhile.
     #[doc(hidden)]
-    pub fn voters_in_doubt(&self) -> Vec<NodeId> {
-        let is_in_doubt = |member: &Member| matches!(member.state, State::Suspect | State::Down);
+    pub fn voters_in_doubt(&self, was_cut_off: bool) -> Vec<NodeId> {
+        let is_in_doubt = |member: &Member| match member.state {
+            State::Alive => false,
+            State::Suspect | State::Down => true,
+            State::Left => was_cut_off,
+        };
         self.majority.voters().filter(|voter| self.membership.member(*voter).is_none_or(is_in_doubt)).collect()
     }
 

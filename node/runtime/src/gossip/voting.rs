@@ -34,7 +34,7 @@ impl Driver {
             Some(Change::Gained) => {
                 log_event!(self.log, INFO, event = "majority", voters, "this node has a majority");
                 state.note_absent(majority.absent_voters(self.control.membership()));
-                state.note_rivals(now, self.control.voters_in_doubt());
+                state.note_rivals(now, self.control.voters_in_doubt(state.lapses() > 0));
             }
             Some(Change::Lost) => {
                 log_event!(
