@@ -217,6 +217,65 @@ fn tasks_that_start_at_once_on_two_sides_have_different_fences_and_end_when_they
     });
 }
 
+/// The keys whose tasks run at any node.
+#[derive(Clone, Default)]
+struct Running(Arc<Lock<Vec<Vec<u8>>>>);
+
+/// Keeps a key in [`Running`].
+struct Entry(Running, Vec<u8>);
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        let Self(Running(keys), key) = self;
+        let mut keys = keys.lock();
+        let at = keys.iter().position(|other| other == key).unwrap();
+        keys.remove(at);
+    }
+}
+
+impl Running {
+    /// Answers with the number of tasks that its key has.
+    async fn task(self, mut live: Activation<Command, u64>) -> Result<(), &'static str> {
+        let key = live.key().to_vec();
+        self.0.lock().push(key.clone());
+        let _entry = Entry(self.clone(), key.clone());
+        while let Some((_, reply)) = live.next().await {
+            let tasks = self.0.lock().iter().filter(|other| **other == key).count();
+            reply.send(&(tasks as u64));
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn a_node_that_has_missed_a_refutation_behind_a_cut_starts_no_second_task() {
+    let plan = "plan 2 ; nodes 3 ; options --majority --expect 3
+        at 2286ms cut n1 for 3800ms
+        at 6086ms cut n2 for 2940ms
+        at 9s cut n1 for 2280ms
+        then crash n3 for 0s";
+    crate::seeds([0]).run(async |sim| {
+        let running = Running::default();
+        let task = move |live| running.task(live);
+        let nodes = sim.start_for(plan, move |builder| builder.live(TASKS, task.clone()).start()).await;
+        let keep_calling = async |caller: usize| {
+            let tasks = nodes[caller % 2].live(TASKS);
+            let key = format!("k{}", caller / 2);
+            loop {
+                if let Ok(Ok(count)) = timeout(SECOND / 5, tasks.call(&key, &Command::Ping)).await {
+                    assert_eq!(count, 1, "tasks of {key}");
+                }
+                sleep(SECOND / 10).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = sim.play(plan) => {}
+            _ = join_all((0..16).map(keep_calling)) => {}
+        }
+    });
+}
+
 #[test]
 fn a_gateway_calls_shards_by_number_and_by_key_during_a_handover() {
     const SHARDS: Live<Command, u64> = TASKS.shards(4);

@@ -1,6 +1,6 @@
-//! Under the majority rule, a node that has lost a peer starts no shard until it has reached a majority again.
+//! Under the majority rule, a node that has lost a peer starts no shard and no task for a key until it has reached a majority again.
 //!
-//! A node that has just been cut off still has its lease. It may take a member for dead that has refuted, and still runs its shards.
+//! A node that has just been cut off still has its lease. It may take a member for dead that has refuted, and still runs its tasks.
 
 use std::time::Duration;
 
@@ -18,17 +18,20 @@ pub(super) struct Confirmation {
 }
 
 impl Confirmation {
-    /// `former_peers` have just ceased to list the work. `majority_at`: when the node last reached a majority.
-    pub(super) fn follow(
-        &mut self,
-        now: Instant,
-        view: &View,
-        former_peers: impl Iterator<Item = NodeId>,
-        majority_at: Instant,
-    ) {
-        let doubts_end = former_peers.filter_map(|peer| doubt_after(view, peer)).map(|doubt| now + doubt);
+    /// Follows a change of the peers that list the work. `present` is sorted.
+    pub(super) fn follow_peers(&mut self, now: Instant, view: &View, earlier: &[NodeId], present: &[NodeId]) {
+        let obeys_rule = view.agreement().is_some();
+        if obeys_rule {
+            let former = earlier.iter().filter(|peer| present.binary_search(peer).is_err());
+            let doubts_end = former.filter_map(|peer| doubt_after(view, *peer)).map(|doubt| now + doubt);
+            self.counts_from = doubts_end.chain(self.counts_from).max();
+        }
+    }
+
+    /// `majority_at`: when the node last reached a majority.
+    pub(super) fn follow_majority(&mut self, now: Instant, view: &View, majority_at: Instant) {
         let has_dead = || view.members().any(|member| member.state == State::Down);
-        self.counts_from = doubts_end.chain(self.counts_from).max().filter(|from| majority_at < *from && has_dead());
+        self.counts_from.take_if(|from| *from <= majority_at || !has_dead());
         self.checked_at = now;
     }
 

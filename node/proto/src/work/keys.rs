@@ -16,6 +16,7 @@ use self::claim::Claim;
 pub use self::claim::{Answer, Question};
 use self::plan::Plan;
 use self::table::{Stage, Table};
+use super::confirmation::Confirmation;
 use super::fences::Fences;
 use super::tenure::{Interruption, Liveness, Tenure};
 use super::worker::LISTED_FOR;
@@ -115,6 +116,7 @@ pub struct KeyTasks<L> {
     plan: Plan,
     tenure: Tenure,
     claim: Claim,
+    confirmation: Confirmation,
     /// The first node of a plan neither starts tasks nor answers until then, so that nodes which begin together hear of each other.
     quiet_until: Option<Instant>,
     is_withdrawn: bool,
@@ -137,6 +139,7 @@ impl<L> KeyTasks<L> {
             plan: Plan::default(),
             tenure: Tenure::default(),
             claim: Claim::default(),
+            confirmation: Confirmation::default(),
             quiet_until: None,
             is_withdrawn: false,
             table: Table::new(),
@@ -157,11 +160,18 @@ impl<L> KeyTasks<L> {
         if self.plan.lists_me && !earlier.lists_me && self.plan.peers.is_empty() {
             self.quiet_until = Some(now + LISTED_FOR);
         }
+        self.confirmation.follow_peers(now, view, &earlier.peers, &self.plan.peers);
         let interruption = self.tenure.follow(now, liveness, self.plan.has_more_peers_than(&earlier));
         if self.plan.digest != earlier.digest || interruption.is_some() {
             self.review_all(now, interruption);
         }
         true
+    }
+
+    /// Notes when a node under the majority rule last reached a majority. Returns whether it should renew its lease now.
+    pub fn follow_majority(&mut self, now: Instant, majority_at: Instant) -> bool {
+        self.confirmation.follow_majority(now, &self.view, majority_at);
+        self.confirmation.is_due(now) && self.plan.lists_me
     }
 
     /// Whether another member would take the keys of this one.

@@ -144,10 +144,11 @@ impl Worker {
         self.advance_stage(now, view);
         self.fences.follow(view, time_of_day);
         let earlier_plan = self.follow_plan(view);
+        if let Some(earlier) = &earlier_plan {
+            self.confirmation.follow_peers(now, view, &earlier.peers, &self.plan.peers);
+        }
         if let Some(majority_at) = self.majority_at {
-            let earlier_peers = earlier_plan.iter().flat_map(|plan| &plan.peers);
-            let former_peers = earlier_peers.filter(|peer| self.plan.peers.binary_search(peer).is_err());
-            self.confirmation.follow(now, view, former_peers.copied(), majority_at);
+            self.confirmation.follow_majority(now, view, majority_at);
         }
         let meets_more = earlier_plan.as_ref().is_some_and(|earlier| self.plan.has_more_peers_than(earlier));
         let interruption = self.tenure.follow(now, liveness, meets_more);

@@ -25,7 +25,7 @@ impl<L> KeyTasks<L> {
     /// When [`advance`](Self::advance) has to be called, even if nothing changes.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let ends = self.time_limits().into_iter().filter_map(|(stage, limit)| Some(self.table.first(stage)?.0 + limit));
-        ends.chain(self.quiet_until).chain(self.claim.poll_timeout()).min()
+        ends.chain(self.quiet_until).chain(self.claim.poll_timeout()).chain(self.confirmation.poll_timeout()).min()
     }
 
     /// Carries out what is due, and gives out the free turns.
@@ -48,7 +48,8 @@ impl<L> KeyTasks<L> {
                 waker.wake();
             }
         }
-        while let Some(slot) = self.next_turn(Stage::Free, Stage::Loading).filter(|_| self.quiet_until.is_none()) {
+        let may_start = self.quiet_until.is_none() && !self.confirmation.is_awaited();
+        while let Some(slot) = self.next_turn(Stage::Free, Stage::Loading).filter(|_| may_start) {
             self.start(now, slot);
         }
     }

@@ -79,6 +79,11 @@ impl Driver {
     /// Returns when it has to be called again.
     fn advance(&mut self) -> Instant {
         let advanced = self.owner.with(|now, state| {
+            if let Some(majority) = &self.host.calls().majority
+                && state.tasks.follow_majority(now, majority.confirmed_at())
+            {
+                self.host.calls().confirm_majority();
+            }
             state.tasks.advance(now, self.host.clock().time_of_day());
             let actions: Vec<Action> = std::iter::from_fn(|| state.tasks.poll_action(now)).collect();
             (now, actions, state.tasks.poll_timeout())
