@@ -215,13 +215,6 @@ pub struct Agreement {
     pub is_confirmed: bool,
 }
 
-impl Agreement {
-    /// Whether the present list has dropped this process as silent.
-    pub fn has_dropped(&self, process: Instance) -> bool {
-        self.lists.as_ref().is_some_and(|lists| lists.silent == Some(process.life))
-    }
-}
-
 /// Whether a store can begin to follow epochs.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Readiness {

@@ -100,6 +100,17 @@ pub struct Remembered {
     accepted: Option<Rider>,
 }
 
+/// A node's place among the voters.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+pub struct Standing {
+    /// How many voters there are. 0: none yet.
+    pub voters: usize,
+    /// Whether its state directory is one of them.
+    pub has_vote: bool,
+    /// Whether it stays without keys, because its store was silent.
+    pub is_on_probation: bool,
+}
+
 /// The last answer of a member.
 #[derive(Clone, Debug)]
 struct LastAnswer {
@@ -209,6 +220,14 @@ impl Majority {
     /// How many voters there are. 0: none yet.
     pub fn count_voters(&self) -> usize {
         self.state.voters.as_ref().map_or(0, |voters| voters.members.len())
+    }
+
+    pub fn standing(&self) -> Standing {
+        Standing {
+            voters: self.count_voters(),
+            has_vote: self.state.voters.as_ref().is_some_and(|voters| voters.members.contains(&self.as_voter())),
+            is_on_probation: self.is_on_probation(),
+        }
     }
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = NodeId> {

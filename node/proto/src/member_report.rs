@@ -206,11 +206,17 @@ pub struct WorkReport {
     pub terms: Option<String>,
 }
 
-#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MajorityReport {
     pub has_majority: bool,
     /// How many members count for a majority. 0: the cluster has not begun, or a member runs 0.1.2 or earlier.
     pub voters: usize,
+    /// Whether it is not one of them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_vote: bool,
+    /// Whether it stays without keys, because its store was silent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_on_probation: bool,
     /// Its `--expect`. `None`: it runs 0.1.3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<usize>,

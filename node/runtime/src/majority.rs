@@ -1,12 +1,12 @@
 //! What the gossip thread tells the rest of a node about its majority.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use swimring_membership::{Instant, NodeId, State};
 use swimring_proto::epochs::StoreStatus;
-use swimring_proto::majority::LEASE;
+use swimring_proto::majority::{LEASE, Standing};
 use swimring_proto::view::View;
 
 use crate::lock::Lock;
@@ -26,7 +26,7 @@ pub struct MajorityState {
     lapses: AtomicU64,
     /// The members that may still run their shards under an earlier majority, and until when.
     rivals: Lock<(Vec<NodeId>, Instant)>,
-    voters: AtomicUsize,
+    standing: Lock<Standing>,
     may_leave: AtomicBool,
     /// The voters that were no members when the node first had a majority.
     absent_at_first: OnceLock<Vec<NodeId>>,
@@ -54,8 +54,14 @@ impl MajorityState {
         Self { expected, ..Self::default() }
     }
 
-    pub(super) fn update(&self, now: Instant, lease_until: Instant, voters: usize, may_leave: bool) -> Option<Change> {
-        self.voters.store(voters, Ordering::Relaxed);
+    pub(super) fn update(
+        &self,
+        now: Instant,
+        lease_until: Instant,
+        standing: Standing,
+        may_leave: bool,
+    ) -> Option<Change> {
+        *self.standing.lock() = standing;
         self.may_leave.store(may_leave, Ordering::Relaxed);
         let until_before = self.lease_until.swap(lease_until.as_nanos(), Ordering::AcqRel);
         let had_lease = until_before > 0 && self.lost_at.load(Ordering::Acquire) == 0;
@@ -113,8 +119,8 @@ impl MajorityState {
         *self.store.lock()
     }
 
-    pub(crate) fn voters(&self) -> usize {
-        self.voters.load(Ordering::Relaxed)
+    pub fn standing(&self) -> Standing {
+        *self.standing.lock()
     }
 
     pub(crate) fn may_leave(&self) -> bool {

@@ -20,6 +20,8 @@ impl Survey {
         let lacking = self.obeying().filter(|(_, report)| !report.has_majority);
         let (lacking, reports): (Vec<&String>, Vec<MajorityReport>) = lacking.unzip();
         let who = names(&lacking);
+        let voteless = Vec::from_iter(self.obeying().filter(|(_, report)| report.lacks_vote).map(|(name, _)| name));
+        let remark = if voteless.is_empty() { String::new() } else { format!("; {} cannot vote", names(&voteless)) };
         let found = match reports.iter().map(|report| report.voters).max()? {
             // The problem `joining` names the seeds.
             0 if self.reports().any(|(_, report)| !report.awaited_seeds.is_empty()) => return None,
@@ -37,7 +39,9 @@ impl Survey {
                 Severity::Error,
                 "no_majority",
                 &lacking,
-                format!("no keys are served at {who}: no majority of the {voters} voters is reachable from there"),
+                format!(
+                    "no keys are served at {who}: no majority of the {voters} voters is reachable from there{remark}"
+                ),
                 "repair the network, or start the missing members. Only if these or their state directories are gone for good, run \
                  `swimring majority reset` at one of the remaining nodes",
             ),

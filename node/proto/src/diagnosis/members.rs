@@ -53,9 +53,14 @@ impl Survey {
             return vec![problem(Severity::Error, "joining", NO_MEMBERS, text, "this should take a few seconds")];
         }
         let mut found = Vec::new();
-        for member in &self.members {
-            if member.phase == Phase::Joining && uptime_s(member) > JOINS_WITHIN_S && member.report.impairment.is_none()
-            {
+        for member in self.members.iter().filter(|member| member.report.impairment.is_none()) {
+            if member.report.majority.is_some_and(|majority| majority.is_on_probation) {
+                let text =
+                    format!("{} has given up its keys, because its store has not answered another member", member.name);
+                let advice = "check its disk, its load and its links to each member. It returns by itself after 3 s, and \
+                              waits twice as long each further time, up to 5 minutes";
+                found.push(problem(Severity::Error, "silent_store", [&member.name], text, advice));
+            } else if member.phase == Phase::Joining && uptime_s(member) > JOINS_WITHIN_S {
                 let text = format!("{} takes no keys yet: no other member reaches both of its ports", member.name);
                 let advice = "open both UDP ports in its firewall, and check --advertise";
                 found.push(problem(Severity::Error, "joining", [&member.name], text, advice));

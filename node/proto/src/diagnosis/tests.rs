@@ -138,7 +138,7 @@ fn transient_findings_are_only_notes() {
 
 #[test]
 fn a_node_that_cannot_find_its_seeds_is_not_advised_to_begin_a_cluster() {
-    let majority = MajorityReport { has_majority: false, voters: 0, expected: Some(3) };
+    let majority = MajorityReport { expected: Some(3), ..MajorityReport::default() };
     let mut alone = reporting([MemberReport { majority: Some(majority), ..MemberReport::default() }]);
     alone.members.truncate(1);
     alone.members[0].phase = Phase::Joining;
@@ -148,6 +148,27 @@ fn a_node_that_cannot_find_its_seeds_is_not_advised_to_begin_a_cluster() {
     report(&mut alone, 0).findings.push(Finding { kind: "seed_unknown".into(), ..Finding::default() });
     assert_eq!(alone.problems()[0].kind, "seed_unknown");
     assert!(!advises_reset(&alone));
+}
+
+#[test]
+fn a_member_that_has_returned_too_late_to_vote_is_named() {
+    let mut stopped = healthy();
+    for member in 0..3 {
+        let majority = MajorityReport { voters: 4, lacks_vote: member == 2, ..MajorityReport::default() };
+        report(&mut stopped, member).majority = Some(majority);
+    }
+    let text = &stopped.problems()[0].text;
+    assert!(text.ends_with("no majority of the 4 voters is reachable from there; c cannot vote"), "{text}");
+}
+
+#[test]
+fn a_member_on_probation_is_not_taken_for_a_joiner_behind_a_firewall() {
+    let mut changed = healthy();
+    changed.members[1].phase = Phase::Joining;
+    let majority = MajorityReport { has_majority: true, voters: 3, is_on_probation: true, ..MajorityReport::default() };
+    report(&mut changed, 1).majority = Some(majority);
+    let kinds = Vec::from_iter(changed.problems().into_iter().map(|found| found.kind.to_string()));
+    assert!(kinds.contains(&"silent_store".into()) && !kinds.contains(&"joining".into()), "{kinds:?}");
 }
 
 #[test]

@@ -149,7 +149,7 @@ impl Calls {
             Phase::Ready if own.state.is_present() && self.is_confirmed_now(&view) => None,
             Phase::Ready => Some(NotReady::NoKeysYet),
             Phase::Joining if self.readiness.lacks_disk.load(Ordering::Relaxed) => Some(NotReady::DiskFails),
-            Phase::Joining if view.agreement().is_some_and(|agreement| agreement.has_dropped(view.me())) => {
+            Phase::Joining if self.majority.as_ref().is_some_and(|majority| majority.standing().is_on_probation) => {
                 Some(NotReady::SilentStore)
             }
             Phase::Joining if seeks_seed => Some(NotReady::SeedsSilent),

@@ -30,7 +30,7 @@ impl Driver {
             return Duration::MAX;
         };
         let voters = majority.count_voters();
-        match state.update(now, lease_until, voters, self.control.may_leave(now)) {
+        match state.update(now, lease_until, majority.standing(), self.control.may_leave(now)) {
             Some(Change::Gained) => {
                 log_event!(self.log, INFO, event = "majority", voters, "this node has a majority");
                 state.note_absent(majority.absent_voters(self.control.membership()));

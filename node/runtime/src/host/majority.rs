@@ -27,9 +27,12 @@ impl Host {
 
     pub(super) fn majority_report(&self) -> Option<MajorityReport> {
         let majority = self.0.calls.majority.as_ref()?;
+        let standing = majority.standing();
         Some(MajorityReport {
             has_majority: self.has_majority(),
-            voters: majority.voters(),
+            voters: standing.voters,
+            lacks_vote: !standing.has_vote,
+            is_on_probation: standing.is_on_probation,
             expected: Some(majority.expected),
         })
     }

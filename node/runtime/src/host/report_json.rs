@@ -94,7 +94,10 @@ mod tests {
         });
         let sent = json!({ "front": { "running_max": 7 }, "supplements": { "a": supplement } });
         let received = decode(&to_vec(&sent).unwrap()).unwrap();
-        assert_eq!(received.majority, Some(MajorityReport { has_majority: true, voters: 3, expected: None }));
+        assert_eq!(
+            received.majority,
+            Some(MajorityReport { has_majority: true, voters: 3, ..MajorityReport::default() })
+        );
         let written: Value = from_slice(&encode("a".into(), received)).unwrap();
         assert_eq!(written["supplements"]["a"], supplement);
         assert_eq!(written["front"]["running_max"], 7);
