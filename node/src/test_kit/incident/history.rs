@@ -128,6 +128,9 @@ pub struct NodeState {
     pub ring: Option<usize>,
     /// Likewise. Under the majority rule, this ring places the values, and the other one routes the calls.
     pub ring_of_epoch: Option<usize>,
+    /// Under the majority rule: how many voters it knows of, and whether it is one of them.
+    pub voters: usize,
+    pub has_vote: bool,
     pub has_gap: bool,
     /// Whether it waits for nodes with saved values.
     pub awaits_nodes: bool,

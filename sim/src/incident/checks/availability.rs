@@ -139,12 +139,12 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
     let members = phase.nodes_with(|process| process != Process::Spare);
     let mut intact = phase.nodes_with(Process::exists);
     intact.retain(|node| run.history.disk_losses.iter().all(|loss| loss.node != *node));
-    // A node that has never been ready has no vote.
-    let voters: Nodes = run.history.snapshots.iter().flat_map(|now| now.nodes_with(|node| node.is_ready)).collect();
-    let awaits_majority = run.settings.has_majority_rule && 2 * (&intact & &voters).len() <= voters.len();
-    let awaits_files = intact != members && last.nodes.iter().any(|node| node.awaits_nodes);
+    let votes = last.nodes_with(|node| node.has_vote).len();
+    let voters = last.nodes.iter().map(|node| node.voters).max().unwrap_or_default();
+    let awaits_majority = run.settings.has_majority_rule && 2 * votes <= voters;
+    let awaits_files = last.nodes.iter().any(|node| node.awaits_nodes);
     let is_off = phase.nodes_with(Process::exists).is_empty();
-    let rule = (awaits_majority || awaits_files || is_off).then_some(Rule::AwaitsMembers);
+    let rule = (intact != members && (awaits_majority || awaits_files) || is_off).then_some(Rule::AwaitsMembers);
     findings.classify(Property::Recovers, due, rule, || {
         let unready = last.nodes_with(|node| node.process.exists() && !is_serving(node)).len();
         format!(

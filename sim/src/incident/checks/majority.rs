@@ -5,12 +5,14 @@ use std::time::Duration;
 use super::circumstances::{Circumstances, Phase, is_serving};
 use crate::incident::anomalies::SNAPSHOT_DELAY;
 use crate::incident::findings::{Findings, Property};
-use crate::incident::history::{Nodes, Outcome, Period, Process, overlap};
+use crate::incident::history::{NodeState, Nodes, Outcome, Period, Process, Snapshot, overlap};
 
 /// A minority has to stop within this time after a cut.
 const STOPS_WITHIN: Duration = Duration::from_secs(4);
 /// The voters are the running nodes once the cluster has been settled for this long, and perhaps some dead ones.
 const VOTERS_FOLLOW_WITHIN: Duration = Duration::from_secs(5);
+/// Among so few voters, an absent one stays for minutes.
+const VOTERS_KEPT: usize = 3;
 
 /// How a side compares with half of the voters.
 #[derive(Copy, Clone, PartialEq, Eq)]
@@ -63,6 +65,26 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
         let late = phase.period.start + STOPS_WITHIN..phase.period.end;
         if !late.is_empty() && !run.has_given_up(&(Duration::ZERO..late.end)) {
             check_sides(run, phase, &late, findings);
+        }
+    }
+    check_votes(run, findings);
+}
+
+/// The check of recovery believes what the nodes say of their votes.
+fn check_votes(run: &Circumstances<'_>, findings: &mut Findings) {
+    let ready_if_settled = |now: &Snapshot| now.nodes_with(|node| now.is_settled && node.is_ready);
+    for (period, ready) in run.history.periods(ready_if_settled) {
+        let due = period.start + VOTERS_FOLLOW_WITHIN;
+        if ready.is_empty() || period.end <= due {
+            continue;
+        }
+        let now = &run.history.during(&(due..period.end))[0];
+        let running = now.nodes_with(|node| node.process.exists()).len();
+        for node in ready {
+            let NodeState { has_vote, voters, .. } = now.nodes[node];
+            findings.check(Property::VotersFollow, due, has_vote && voters <= running.max(VOTERS_KEPT), || {
+                format!("{} has no vote, or counts absent members among its {voters} voters", run.history.name(node))
+            });
         }
     }
 }

@@ -67,6 +67,7 @@ impl Stage {
         let node = self.sim.node(number);
         let view = node.view();
         let store = node.values.store();
+        let standing = node.host.calls().majority.as_ref().map(|majority| majority.standing()).unwrap_or_default();
         NodeState {
             process,
             links,
@@ -76,6 +77,8 @@ impl Stage {
             present: self.present_in(&view).into_values().collect(),
             ring: Some(self.record_ring(&node, view.ring())),
             ring_of_epoch: ring_of_epoch(&view).map(|ring| self.record_ring(&node, &ring)),
+            voters: standing.voters,
+            has_vote: standing.has_vote,
             has_gap: store.is_some_and(|store| !store.gap_members().is_empty()),
             awaits_nodes: store.is_some_and(Store::is_awaiting_nodes),
             has_dropped_tombstones: store.is_some_and(|store| store.dropped_tombstones().deletions > 0),
