@@ -47,11 +47,14 @@ pub(super) struct Reconciler {
     /// Records that were announced because they are too long for a datagram, and that this node has requested, with the time
     /// after which it may ask again. They are treated like rumours when they arrive.
     announced: BTreeMap<NodeId, (Incarnation, Instant)>,
+    /// The incarnations at which this node had removed members that are present again, until it has told them.
+    untold_removals: BTreeMap<NodeId, Incarnation>,
 }
 
 impl Reconciler {
     pub(super) fn forget(&mut self, id: NodeId) {
         self.differing.remove(&id);
+        self.untold_removals.remove(&id);
     }
 
     /// Notes an announcement. Returns whether to request the record: not if an earlier request may still be answered within
@@ -288,6 +291,20 @@ impl Membership {
         let (state, incarnation) = self.roster.belief(id)?;
         let record = self.roster.get(id).map(|member| Blob(member.record.bytes().to_vec()));
         Some(RowBody { id, state, incarnation, record })
+    }
+
+    /// A process that this node had removed is present again. Through a third node, it may have heard only of a suspicion.
+    pub(super) fn note_return(&mut self, id: NodeId, removed: Incarnation) {
+        if self.overlay.is_neighbour(id) {
+            self.reconciler.untold_removals.insert(id, removed);
+        }
+    }
+
+    /// Waits for a message of the peer, because there may be no connection to it before.
+    pub(super) fn tell_of_removal(&mut self, peer: Peer) {
+        if let Some(incarnation) = self.reconciler.untold_removals.remove(&peer.id) {
+            self.send_rows(peer, alloc::vec![RowBody { id: peer.id, state: State::Down, incarnation, record: None }]);
+        }
     }
 
     fn send_rows(&mut self, to: Peer, rows: Vec<RowBody>) {

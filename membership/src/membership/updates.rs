@@ -41,6 +41,7 @@ impl Membership {
         if header.digest == self.roster.digest() {
             self.share_fence(header.fence);
         }
+        self.tell_of_removal(from);
         self.on_belief(now, from, header.belief)
     }
 
@@ -225,6 +226,11 @@ impl Membership {
                     self.on_presence(now, id, true);
                     self.contacts.remove_present(peer);
                     self.timers.cancel(Timer::Reap(id));
+                    if let Some((State::Down, removed)) = before
+                        && removed.boot == incarnation.boot
+                    {
+                        self.note_return(id, removed);
+                    }
                 }
                 // A joining node also learns of members that were gone before it could list them as present.
                 (_, false) if was_present || self.timers.deadline(Timer::Reap(id)).is_none() => {

@@ -57,7 +57,8 @@ fn it_finds_the_one_machine_on_which_it_works_again_and_stays_there() {
 #[test]
 fn it_starts_anew_after_a_cut_only_if_the_other_side_has_run_it() {
     for has_majority_rule in [true, false] {
-        crate::seeds([0]).run(async |sim| {
+        // With seed 7, the owner refutes a suspicion before it meets the other side.
+        crate::seeds([7]).run(async |sim| {
             let singleton = Singleton::default();
             sim.start(
                 3,
