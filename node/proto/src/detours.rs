@@ -13,6 +13,7 @@ use std::time::Duration;
 use swimring_membership::{Instant, Membership};
 
 pub mod packet;
+pub mod parts;
 
 /// How long a node answers through the relay through which it was last asked.
 const ANSWERED_FOR: Duration = Duration::from_secs(3);

@@ -25,6 +25,7 @@ where
 pub fn check_decoders(input: &[u8]) {
     _ = Hello::decode(input);
     _ = HelloReply::decode(input);
+    _ = detours::parts::Reassembly::default().add(input);
     if let Some(Ok(message)) = ReachMessage::decode(input) {
         assert_eq!(ReachMessage::decode(&message.encode()), Some(Ok(message)));
     }

@@ -89,7 +89,8 @@ fn nodes_that_cannot_reach_each_other_call_each_other_through_a_third_one() {
     let relayed = || count(&recorder, r#"swimring_packets_relayed_total{outcome="passed_on"}"#);
     // All nodes run on this thread.
     metrics::with_local_recorder(&recorder, || {
-        crate::seeds(0..2).run(async |sim| call_around_a_cut(sim, relayed).await);
+        // With the second seed, the cut inflates the round-trip time, so each lost packet costs over a second.
+        crate::seeds([0, 1_798_684_559_013]).run(async |sim| call_around_a_cut(sim, relayed).await);
     });
 }
 

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use quinn::AsyncUdpSocket;
 use quinn::udp::{RecvMeta, Transmit};
 use swimring_proto::detours::packet::{Envelopes, Header};
+use swimring_proto::detours::parts::{self, Reassembly};
 use swimring_proto::detours::{Detour, Detours};
 
 use super::system::Clock;
@@ -27,6 +28,7 @@ pub(crate) struct Relay {
     /// Whether any packet takes a detour, so that the others need no lock.
     is_active: AtomicBool,
     envelopes: Envelopes,
+    reassembly: Lock<Reassembly>,
     clock: Clock,
     /// Whether the socket has IPv6 forms of IPv4 addresses.
     is_ipv6: bool,
@@ -43,6 +45,7 @@ impl Relay {
             detours: Lock::default(),
             is_active: AtomicBool::new(false),
             envelopes: Envelopes::new(&blake3::derive_key("swimring 1 relayed packets", fingerprint)),
+            reassembly: Lock::default(),
             clock,
             is_ipv6: local.is_ipv6(),
             arrived: Lock::default(),
@@ -70,9 +73,14 @@ impl Relay {
             detours.own().zip(detour)?
         };
         let header = Header { from, to: Some(to), is_answer: detour.is_answer };
+        let envelope_bytes = self.envelopes.seal(header, &[]).len();
+        let send = |content: &[u8]| self.send_to(socket, detour.relay, &self.envelopes.seal(header, content));
         let mut packets = transmit.contents.chunks(transmit.segment_size.unwrap_or(transmit.contents.len()).max(1));
         // If the socket is full in between, quinn repeats all of them. The other end discards those that it has.
-        Some(packets.try_for_each(|packet| self.send_to(socket, detour.relay, &self.envelopes.seal(header, packet))))
+        Some(packets.try_for_each(|packet| match parts::split(packet, envelope_bytes) {
+            Some(parts) => parts.iter().try_for_each(|part| send(part)),
+            None => send(packet),
+        }))
     }
 
     /// Handles a relayed packet that has arrived: passes it on, or keeps it for quinn. Returns whether a member has sealed it.
@@ -94,9 +102,12 @@ impl Relay {
                     Detour { relay: canonical(relay), is_answer: header.is_answer },
                 );
                 self.is_active.store(true, Ordering::Relaxed);
+                let whole = self.reassembly.lock().add(packet);
                 let mut arrived = self.arrived.lock();
-                if arrived.len() < ARRIVED_MAX {
-                    arrived.push_back((self.in_socket_family(header.from), packet.to_vec()));
+                if let Some(packet) = whole
+                    && arrived.len() < ARRIVED_MAX
+                {
+                    arrived.push_back((self.in_socket_family(header.from), packet));
                     self.has_arrived.store(true, Ordering::Relaxed);
                 }
             }
