@@ -102,6 +102,7 @@ pub struct Remembered {
 
 /// A node's place among the voters.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
 pub struct Standing {
     /// How many voters there are. 0: none yet.
     pub voters: usize,
