@@ -155,7 +155,7 @@ fn a_member_that_has_returned_too_late_to_vote_is_named() {
     let mut stopped = healthy();
     for member in 0..3 {
         let majority = MajorityReport { voters: 4, lacks_vote: member == 2, ..MajorityReport::default() };
-        report(&mut stopped, member).majority = Some(majority);
+        stopped.members[member].report.majority = Some(majority);
     }
     let text = &stopped.problems()[0].text;
     assert!(text.ends_with("no majority of the 4 voters is reachable from there; c cannot vote"), "{text}");
@@ -166,7 +166,7 @@ fn a_member_on_probation_is_not_taken_for_a_joiner_behind_a_firewall() {
     let mut changed = healthy();
     changed.members[1].phase = Phase::Joining;
     let majority = MajorityReport { has_majority: true, voters: 3, is_on_probation: true, ..MajorityReport::default() };
-    report(&mut changed, 1).majority = Some(majority);
+    changed.members[1].report.majority = Some(majority);
     let kinds = Vec::from_iter(changed.problems().into_iter().map(|found| found.kind.to_string()));
     assert!(kinds.contains(&"silent_store".into()) && !kinds.contains(&"joining".into()), "{kinds:?}");
 }
