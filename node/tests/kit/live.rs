@@ -228,7 +228,7 @@ impl Drop for Entry {
     fn drop(&mut self) {
         let Self(Running(keys), key) = self;
         let mut keys = keys.lock();
-        let at = keys.iter().position(|other| other == key).unwrap();
+        let at = keys.iter().position(|other| other == key).expect("its task has added it");
         keys.remove(at);
     }
 }
