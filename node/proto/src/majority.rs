@@ -224,10 +224,11 @@ impl Majority {
     }
 
     pub fn standing(&self) -> Standing {
+        let is_dropped = self.state.lists.as_ref().is_some_and(|lists| lists.silent() == Some(self.process_id));
         Standing {
             voters: self.count_voters(),
             has_vote: self.state.voters.as_ref().is_some_and(|voters| voters.members.contains(&self.as_voter())),
-            is_on_probation: self.is_on_probation(),
+            is_on_probation: self.is_on_probation() || is_dropped,
         }
     }
 

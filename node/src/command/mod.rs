@@ -470,6 +470,8 @@ enum DataCommand {
     /// until they start, or lost for good under --majority
     Resume(AdminArgs),
     /// Declare the values lost that only dead members have, at all nodes; values that were written under their keys meanwhile replace them
+    ///
+    /// Under --majority this is final: these keys are absent or have older values, even if the members return with their files.
     GiveUp(AdminArgs),
 }
 

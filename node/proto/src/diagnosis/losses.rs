@@ -43,7 +43,8 @@ impl Survey {
         let who = if members.is_empty() { "the dead members".into() } else { names(&members) };
         if self.may_lose_only_writes() {
             let text = format!("writes that only {who} had may be lost (noticed {ago} ago)");
-            let advice = "a crash of all nodes with a key costs its last second, unless they run with --save-sync; lost files cost all its values";
+            let advice = "a crash of all nodes with a key costs its last second, unless they run with --save-sync; lost files and \
+                          `swimring data give-up` can cost all its writes";
             return Some(problem(Severity::Warning, "values_lost", &members, text, advice));
         }
         let text = format!("the values that only {who} had are lost (noticed {ago} ago)");

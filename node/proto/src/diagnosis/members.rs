@@ -54,10 +54,11 @@ impl Survey {
         }
         let mut found = Vec::new();
         for member in self.members.iter().filter(|member| member.report.impairment.is_none()) {
-            if member.report.majority.is_some_and(|majority| majority.is_on_probation) {
+            if member.phase == Phase::Joining && member.report.majority.is_some_and(|majority| majority.is_on_probation)
+            {
                 let text =
                     format!("{} has given up its keys, because its store has not answered another member", member.name);
-                let advice = "check its disk, its load and its links to each member. It returns by itself after 3 s, and \
+                let advice = "check its links to each member, its load and its disk. It returns by itself after 3 s, and \
                               waits twice as long each further time, up to 5 minutes";
                 found.push(problem(Severity::Error, "silent_store", [&member.name], text, advice));
             } else if member.phase == Phase::Joining && uptime_s(member) > JOINS_WITHIN_S {

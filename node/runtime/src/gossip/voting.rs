@@ -29,8 +29,17 @@ impl Driver {
         let Some((state, lease_until)) = self.majority.as_ref().zip(majority.lease_until()) else {
             return Duration::MAX;
         };
-        let voters = majority.count_voters();
-        match state.update(now, lease_until, majority.standing(), self.control.may_leave(now)) {
+        let standing = majority.standing();
+        let voters = standing.voters;
+        if standing.is_on_probation && !state.standing().is_on_probation {
+            log_event!(
+                self.log,
+                WARN,
+                event = "silent_store",
+                "another member got no answer from this node's store: this node gives up its keys for a while"
+            );
+        }
+        match state.update(now, lease_until, standing, self.control.may_leave(now)) {
             Some(Change::Gained) => {
                 log_event!(self.log, INFO, event = "majority", voters, "this node has a majority");
                 state.note_absent(majority.absent_voters(self.control.membership()));
