@@ -30,8 +30,8 @@ mod queues;
 mod upkeep;
 
 /// After this much silence on a connection, the other end is asked for its clock before it gets a call that must not run
-/// twice: it may have closed the connection, and the notice may have been lost.
-const TRUSTED_SILENCE: Duration = Duration::from_secs(3);
+/// twice: it may be gone, or its notice that it has closed the connection may be lost. Calls once a second never wait for that.
+const TRUSTED_SILENCE: Duration = Duration::from_millis(1_500);
 /// The same for the request of an exchange that must not run twice. If it were sent to a process that has just crashed, its
 /// outcome would be unknown. A longer time fails more requests in a crash, and a shorter one costs more round trips.
 const TRUSTED_SILENCE_OF_EXCHANGES: Duration = Duration::from_millis(5);

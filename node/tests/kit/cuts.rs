@@ -58,6 +58,19 @@ fn both_halves_of_a_partition_serve_and_merge_without_removing_a_healthy_member(
     });
 }
 
+#[test]
+fn a_write_for_an_owner_that_was_cut_off_two_seconds_ago_waits_for_the_next_owner() {
+    crate::seeds([0]).run(async |sim| {
+        let nodes = sim.start(3, |builder| app(builder).majority(3)).await;
+        let key = key_of(&sim, 2);
+        let values = values(&nodes[0]);
+        values.put(&key, &"before".into()).await.unwrap();
+        sim.partition(&[0, 1], &[2]);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        values.put(&key, &"after".into()).await.expect("it was not sent into the cut");
+    });
+}
+
 /// Breaks the link between two of three nodes for longer than a connection may be silent.
 async fn call_around_a_cut(sim: Sim, relayed: impl Fn() -> u64) {
     let nodes = sim.start(3, impatient).await;
