@@ -257,10 +257,12 @@ impl<'a> Round<'a> {
 
     /// Whether all members have answered, and know which processes are gone. Only then are the gaps known.
     fn knows_gaps(&self) -> bool {
-        let agrees = |status: &StartStatus| {
-            status.addendum.members.is_none() || status.addendum.members == self.own.addendum.members
-        };
-        self.answers.iter().all(|(_, status)| status.as_ref().is_some_and(agrees))
+        self.answers.iter().all(|(_, status)| status.as_ref().is_some_and(|status| self.agrees_with(status)))
+    }
+
+    /// Whether another store knows the same processes, or cannot say.
+    fn agrees_with(&self, status: &StartStatus) -> bool {
+        status.addendum.members.is_none() || status.addendum.members == self.own.addendum.members
     }
 
     /// The lower median of the machines' estimates, so that clocks which are ahead count only if most are.
@@ -299,13 +301,23 @@ impl Start {
         if is_forced {
             return Ok(resumption);
         }
+        let has_doubtful_files = own.saved.iter().any(|saved| resumption.is_doubtful(saved));
         if !round.is_running() {
             self.await_members(now, &round, &resumption)?;
             self.await_files(&round, &resumption)?;
-        } else if own.saved.iter().any(|saved| resumption.is_doubtful(saved)) && !round.knows_gaps() {
+        } else if has_doubtful_files && !round.knows_gaps() || self.may_overlook_a_member(&round) {
             return Err(Awaited::Answers);
         }
         Ok(resumption)
+    }
+
+    /// Whether the files name a member that this node has not met, and that the serving ones may see. This node would
+    /// neither claim values from it, nor notice its loss.
+    fn may_overlook_a_member(&self, round: &Round<'_>) -> bool {
+        let met: BTreeSet<&String> = round.answers.iter().map(|(name, _)| name).chain([&self.name]).collect();
+        let has_met_all = round.needed().iter().all(|name| met.contains(name));
+        let mut serving = round.others().filter(|status| status.serves() || status.is_earlier);
+        !has_met_all && !serving.any(|status| round.agrees_with(status))
     }
 
     fn resumption(&self, round: &Round<'_>) -> Resumption {
@@ -476,6 +488,20 @@ mod tests {
             awaits("c"),
             "a had handed over to c"
         );
+    }
+
+    #[test]
+    fn a_node_joins_without_a_member_of_its_files_only_if_a_serving_one_sees_the_same_processes() {
+        let seeing = |members| Addendum { members: Some(members), ..Addendum::default() };
+        let awaited = |named, seen_by_b| {
+            let own = StartStatus { saved: vec![saved("a", 100, named, 1)], addendum: seeing(1), ..Default::default() };
+            let of_b = StartStatus { history: OLD, addendum: seeing(seen_by_b), ..Default::default() };
+            let mut start = Start::new(Name::new("test").unwrap(), "a".into(), 3, 1);
+            start.decide(Instant::from_millis(1_000), &own, &[("b".into(), Some(of_b))], false).err()
+        };
+        assert_eq!(awaited("abc", 2), Some(Awaited::Answers));
+        assert_eq!(awaited("abc", 1), None, "b does not see c either");
+        assert_eq!(awaited("ab", 2), None, "a has met all members of its files");
     }
 
     #[test]
