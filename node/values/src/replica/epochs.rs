@@ -12,6 +12,7 @@ use swimring_membership::{Instance, Instant};
 use swimring_proto::epochs::Epoch;
 
 use self::claims::Claims;
+use self::clocks::Clocks;
 use self::links::Links;
 pub(crate) use self::message::Receipt;
 #[cfg(feature = "store")]
@@ -24,6 +25,7 @@ use super::stored::positions::{Positions, Scheme};
 use super::stored::view::{Chosen, ClusterView};
 
 mod claims;
+mod clocks;
 mod evidence;
 mod frame;
 mod links;
@@ -75,6 +77,7 @@ pub(super) struct Epochs<W> {
     waiters: Waiters<W>,
     /// Until when each owner may read under this store's last confirmation, by the id of its process.
     leases: BTreeMap<u64, Instant>,
+    clocks: Clocks,
     /// The most copies that a value has asked for.
     pub(super) wanted_copies: u8,
     /// An operator has given up the absent holders of the epochs before this one.
@@ -107,6 +110,7 @@ impl<W> Epochs<W> {
             claims: Claims::default(),
             waiters: Waiters::default(),
             leases: BTreeMap::new(),
+            clocks: Clocks::default(),
             wanted_copies: 0,
             given_up_before: 0,
             losses: PossibleLosses::default(),
@@ -206,6 +210,7 @@ impl<W> Epochs<W> {
     pub(super) fn handle_timeout(&mut self, now: Instant, stored: &mut Stored<W>) -> bool {
         if self.next_routine <= now {
             self.next_routine = now + ROUTINE_EVERY;
+            self.clocks.retain(|process| self.view.has_other(process));
             stored.versions.note_routine(self.chosen.lists.is_settled());
         }
         self.links.handle_timeout(now);

@@ -15,7 +15,6 @@ use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::{Change, Edited, Merged, Room};
 use crate::replica::stored::positions::{Bundle, Position, PositionNote, Positions, Replacement};
-use crate::replica::stored::requests::held_up_for;
 
 /// A frame while its messages take effect.
 struct Frame {
@@ -23,7 +22,7 @@ struct Frame {
     /// The place of its link.
     from: usize,
     /// What the sender's clock shows now, at least.
-    clock_ms: u64,
+    clock: Duration,
     /// The group and the arcs whose entries follow.
     receives: (u16, Arcs),
     /// The groups of which fetched arcs have arrived.
@@ -32,7 +31,7 @@ struct Frame {
 
 impl Frame {
     fn expiry_of(&self, item: &Item<'_>) -> Option<Instant> {
-        item.ttl_ms.map(|deadline| self.now + Duration::from_millis(deadline.saturating_sub(self.clock_ms)))
+        item.ttl_ms.map(|deadline| self.now + Duration::from_millis(deadline).saturating_sub(self.clock))
     }
 
     fn change_of<W>(&self, stored: &Stored<W>, item: &Item<'_>) -> Change {
@@ -62,8 +61,8 @@ impl<W> Epochs<W> {
         if !self.is_active || segment.epoch != self.chosen.lists.present_id() || segment.to != self.me.life {
             return None;
         }
-        let delay = held_up_for(Duration::from_nanos(stored.time(now).saturating_sub(segment.time)));
-        let clock_ms = segment.clock_ms.saturating_add(delay.as_millis() as u64);
+        let behind = Duration::from_nanos(stored.time(now).saturating_sub(segment.time));
+        let clock = self.clocks.hear(now, from, Duration::from_millis(segment.clock_ms), behind);
         stored.clock.hear(now, segment.time);
         let lease = self.leases.entry(from.life).or_default();
         *lease = (now + BOUND_FOR).max(*lease);
@@ -71,7 +70,7 @@ impl<W> Epochs<W> {
         self.links.resume(place);
         self.links[place].inbound.handle_segment(&segment);
         while let Some(bytes) = self.links[place].inbound.poll_frame() {
-            let frame = Frame { now, from: place, clock_ms, receives: Default::default(), fetched: Vec::new() };
+            let frame = Frame { now, from: place, clock, receives: Default::default(), fetched: Vec::new() };
             if self.apply_frame(stored, frame, &bytes).is_err() {
                 // The stream has a hole now, so nothing more of it may be confirmed.
                 self.links[place].inbound = Inbound::default();
