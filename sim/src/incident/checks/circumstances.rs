@@ -1,11 +1,12 @@
 //! What the checks ask of a history: when the cluster was split, who held a key, and who has lost its memory.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::incident::anomalies::{SNAPSHOT_DELAY, by_key, episodes};
 use crate::incident::history::{History, Links, NodeState, Nodes, Operation, Period, Process, Snapshot, overlap};
-use crate::incident::script::Command;
+use crate::incident::script::{Command, DiskAction};
 use crate::incident::settings::Settings;
 
 pub(super) struct Circumstances<'a> {
@@ -187,6 +188,14 @@ impl<'a> Circumstances<'a> {
             |text: &str| [Command::GiveUp, Command::ResetMajority].iter().any(|command| text.contains(command.word()));
         let steps = self.history.steps.iter().filter(|step| step.has_hit && gives_up(&step.text));
         steps.flat_map(|step| &step.periods).any(|given_up| overlap(given_up, period))
+    }
+
+    /// The nodes that have lost their state directories in this time.
+    pub(super) fn wiped_in(&self, time: RangeInclusive<Duration>) -> Nodes {
+        let wipes =
+            self.history.steps.iter().filter(|step| step.has_hit && step.text.contains(DiskAction::Wiped.word()));
+        let in_time = wipes.filter(|step| step.periods.iter().any(|period| time.contains(&period.start)));
+        in_time.flat_map(|step| step.nodes.clone()).collect()
     }
 }
 

@@ -28,6 +28,8 @@ enum Size {
 struct Voters {
     certain: Nodes,
     possible: Nodes,
+    /// Those whose earlier state directory may still be a voter, and is on no side.
+    wiped: Nodes,
 }
 
 impl Voters {
@@ -36,7 +38,8 @@ impl Voters {
             run.history.periods(|snapshot| snapshot.is_settled).into_iter().filter(|(_, is_settled)| *is_settled);
         let mut followed = settled.map(|(period, _)| period.start + VOTERS_FOLLOW_WITHIN..period.end.min(at));
         let since = followed.rfind(|period| period.start <= period.end).map_or(Duration::ZERO, |period| period.start);
-        let mut voters = Self { certain: run.history.all_nodes(), possible: Nodes::new() };
+        let mut voters =
+            Self { certain: run.history.all_nodes(), possible: Nodes::new(), wiped: run.wiped_in(since..=at) };
         for snapshot in run.history.during(&(since..at)) {
             let running = snapshot.nodes.iter().filter(|node| node.is_ready);
             let is_known = |node: &usize| running.clone().all(|other| other.present.contains(node));
@@ -48,7 +51,8 @@ impl Voters {
 
     fn size_of(&self, side: &Nodes, sides: usize) -> Size {
         let certain_here = (side & &self.certain).len();
-        if certain_here > (&self.possible - side).len() {
+        let possibly_absent = (&self.possible - side).union(&self.wiped).count();
+        if certain_here > possibly_absent {
             Size::Large
         } else if side.len() < (&self.certain - side).len() {
             Size::Small
