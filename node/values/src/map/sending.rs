@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use swimring_forwarder::{NotExecuted, Outcome, Why};
+use swimring_forwarder::{NotExecuted, Outcome, Unknown, Why};
 use swimring_membership::codec::Slice;
 use swimring_membership::{Backoff, Instant};
 use swimring_proto::view::View;
@@ -20,8 +20,9 @@ use swimring_runtime::typed::CallError;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::upgrade::EarlierMembers;
-use super::wire::{Action, Policy, SERVICE};
+use super::wire::{Action, Failure, Policy, Reply, SERVICE};
 use super::{Encoding, MapError};
+use crate::encode;
 use crate::node::Values;
 use crate::replica::stored::entity::CallId;
 
@@ -152,7 +153,9 @@ impl RawMap {
     }
 
     pub(super) async fn send(&self, key: &[u8], action: Action<'_>) -> Result<Bytes, MapError> {
-        Ok(self.values.calls().call(self.options(key, action)).await.into_result()?)
+        let is_repeatable_write = action.is_repeatable_write();
+        let response = self.values.calls().call(self.options(key, action)).await;
+        Ok(if is_repeatable_write { result_of_write(response, None)? } else { response.into_result()? })
     }
 
     /// Calls a method, and again under the same id until it has an answer or its deadline has passed.
@@ -189,9 +192,20 @@ impl RawMap {
         };
         let response = calls.call_with_retries(Self::retries(deadline), attempt, is_retried).await;
         metrics::method_took(method, calls.clock.now().since(begun));
-        // A refusal of the last attempt says nothing about earlier ones.
-        let refusal = |error: CallError| unknown.map_or(error, Into::into);
-        Ok(response.into_result().map_err(refusal)?)
+        Ok(result_of_write(response, unknown)?)
+    }
+}
+
+/// The result of a write that may have been repeated. `unknown`: why an earlier response had no outcome.
+///
+/// A refusal of the last attempt says nothing about earlier ones, and an owner that lacks the value cannot recall them.
+fn result_of_write(response: CallResponse, unknown: Option<Unknown>) -> Result<Bytes, CallError> {
+    // The forwarder does not say whether it has repeated a lost attempt or a refused one.
+    let doubt = unknown.or((response.repeats > 0).then_some(Unknown::Lost));
+    let body = response.into_result().map_err(|error| unknown.map_or(error, Into::into))?;
+    match doubt {
+        Some(why) if body == encode(&Reply::Failed(Failure::MayBeMissing)) => Err(why.into()),
+        _ => Ok(body),
     }
 }
 

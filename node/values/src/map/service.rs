@@ -69,7 +69,9 @@ impl Owner {
         }
         let attempt = || std::future::ready(self.attempt(&request, &operation, in_gap));
         let Step::Done((Served { reply, has_written }, copied)) = Store::retry(attempt).await else {
-            let answered = Box::pin(self.store.pass_on(SERVICE, &request, operation.action.is_repeatable())).await?;
+            // Only its caller repeats a write, because it has to know of each attempt that may have run.
+            let idempotent = operation.action.is_repeatable() && !operation.action.is_repeatable_write();
+            let answered = Box::pin(self.store.pass_on(SERVICE, &request, idempotent)).await?;
             return answered.ok_or_else(|| "the key has moved to a node without maps".into());
         };
         if !copied.exist() {

@@ -200,6 +200,11 @@ impl Action<'_> {
         matches!(self, Self::RunTimer | Self::Effect(_)) && !self.is_call()
     }
 
+    /// Whether it may be sent again, and its caller must still learn whether it has changed the value.
+    pub(super) fn is_repeatable_write(&self) -> bool {
+        matches!(self, Self::Call(..) | Self::Touch)
+    }
+
     /// Whether it may be sent again if its outcome is not known.
     pub(super) fn is_repeatable(&self) -> bool {
         !matches!(
