@@ -34,6 +34,11 @@ impl TokenBucket {
         self.tokens -= u32::from(may);
         may
     }
+
+    /// Returns tokens that were taken.
+    pub(crate) fn refund(&mut self, tokens: u32) {
+        self.tokens = self.tokens.saturating_add(tokens).min(self.burst);
+    }
 }
 
 #[cfg(test)]

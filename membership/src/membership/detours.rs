@@ -15,7 +15,7 @@ use crate::{Backoff, Formats, Instant, Member, NodeId, Peer, Rng};
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(300);
 /// How many members a search asks first. Each further time it asks twice as many as before in all, and this many more.
 const ASKED_FIRST: usize = 3;
-/// Most members that all searches together ask in a row, and how often one more may be asked. When many members die at once,
+/// Most members that all searches together ask in vain, and how often one more may be asked. When many members die at once,
 /// there is no way to them, and nearly all nodes look for one.
 const ASKED_IN_A_ROW: u32 = 64;
 const ASKED_EVERY: Duration = Duration::from_secs(1);
@@ -155,6 +155,7 @@ impl Membership {
 
     /// The next members to ask for a way to `id`: those through which this node reaches others, because a broken network may have
     /// only one bridge. Otherwise first those that are connected to `id`, and then random ones among those connected to this node.
+    /// Members that do not answer this node either come last.
     fn pick_helpers(&mut self, id: NodeId, asked: &BTreeSet<NodeId>) -> Vec<Peer> {
         let bridges: BTreeSet<NodeId> = self.detours.found.values().map(|detour| detour.through).collect();
         let observers = self.observer_reports.observers_of(id, &self.roster);
@@ -168,9 +169,12 @@ impl Membership {
             ![id, self.me.id].contains(helper) && !asked.contains(helper) && is_healthy && self.takes_detours(*helper)
         };
         groups[0].retain(is_eligible);
-        let count = if groups[0].is_empty() { asked.len() * 2 + ASKED_FIRST } else { ASKED_FIRST.min(groups[0].len()) };
+        let asks_only_bridges = asked.is_empty() && !groups[0].is_empty();
+        let count = if asks_only_bridges { ASKED_FIRST.min(groups[0].len()) } else { asked.len() * 2 + ASKED_FIRST };
+        let mut candidates = Vec::from_iter(groups.into_iter().flatten().filter(is_eligible));
+        candidates.sort_by_key(|candidate| self.detours.found.contains_key(candidate));
         let mut helpers: Vec<NodeId> = Vec::with_capacity(count);
-        for helper in groups.into_iter().flatten().filter(is_eligible) {
+        for helper in candidates {
             if helpers.len() < count && !helpers.contains(&helper) {
                 helpers.push(helper);
             }
@@ -198,6 +202,9 @@ impl Membership {
             let since = held.map_or(now, |held| held.since);
             self.detours.found.insert(id, Detour { through, since, retry_after: RETRY.pause(0) });
             self.detours.version += 1;
+        }
+        if let Some(search) = self.detours.searches.get_mut(&id) {
+            self.detours.requests.refund(core::mem::take(&mut search.asked).len() as u32);
         }
         if !self.end_search(now, id) {
             self.timers.set(Timer::Detour(id), now + RETRY.pause(0));
@@ -312,6 +319,21 @@ mod tests {
             count += asked(&mut local).len();
         }
         assert!((64..70).contains(&count), "{count}");
+    }
+
+    #[test]
+    fn searches_that_succeed_do_not_use_up_the_requests() {
+        let (mut local, others) = node_with_others(60);
+        let (bridge, targets) = others.split_first().unwrap();
+        for target in &targets[..30] {
+            local.find_detour(NOW, target.id());
+            local.on_detour_due(NOW, target.id());
+            local.on_detour_due(NOW, target.id());
+            let helpers = asked(&mut local);
+            assert!(helpers.len() > ASKED_FIRST);
+            assert!(helpers.iter().all(|helper| !local.detours.found.contains_key(&helper.id)));
+            local.take_detour(NOW, target.id(), bridge.id());
+        }
     }
 
     #[test]
