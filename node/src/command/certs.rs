@@ -145,6 +145,7 @@ pub(super) fn run(command: &Certs) -> Result<(), CertsError> {
 }
 
 fn replace(ca: &Path, token_file: Option<&Path>, goes_back: bool) -> Result<(), CertsError> {
+    let _lock = ca_replacement::lock(ca)?;
     let write_token = || token_file.map_or(Ok(()), |path| ca_replacement::write_token(ca, path));
     if let Some(path) = token_file {
         check_token_file(ca, path)?;
@@ -155,7 +156,7 @@ fn replace(ca: &Path, token_file: Option<&Path>, goes_back: bool) -> Result<(), 
         Step::SignsWithNew => {
             ("nodes sign with", "then wait 30 hours, unless a secret was stolen, and run this command again")
         }
-        Step::TrustsOnlyNew => ("nodes trust only", "earlier tokens and certificates then admit no node"),
+        Step::TrustsOnlyNew => ("nodes trust only", "tokens and certificates from before step 2 then admit no node"),
     };
     let task = match token_file {
         Some(path) => format!("give {} to all nodes", path.display()),

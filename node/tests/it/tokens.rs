@@ -394,6 +394,15 @@ fn a_token_can_be_replaced_twice_and_no_step_admits_a_retired_one() {
 }
 
 #[test]
+fn no_step_of_a_replacement_begins_during_another() {
+    let testbed = Testbed::new();
+    let before = token_of(&testbed, "ca");
+    let _other = swimring_runtime::transport::ca_replacement::lock(&testbed.path.join("ca")).unwrap();
+    assert!(make_next_step(&testbed, &[]).contains("another `swimring certs replace`"));
+    assert_eq!(token_of(&testbed, "ca"), before);
+}
+
+#[test]
 fn a_replacement_can_go_back_one_step_and_refuses_a_directory_that_lacks_the_newest_key() {
     let testbed = Testbed::new();
     make_next_step(&testbed, &[]);

@@ -9,6 +9,9 @@
 use std::path::Path;
 use std::{fs, io};
 
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+
 use super::atomic_file::replace;
 use super::certs::{Ca, CertsError, NewCa, Token};
 use super::identity::{ca_fingerprint, is_key_of};
@@ -25,6 +28,19 @@ pub enum Step {
 
 const OLD_KEY: &str = "old.key";
 const NEW_KEY: &str = "new.key";
+
+/// Keeps other processes from making steps until the result is dropped. Two first steps at once would mix the files of two new CAs.
+pub fn lock(directory: &Path) -> Result<fs::File, CertsError> {
+    let opened = fs::File::open(directory).map_err(|problem| CertsError::File(directory.into(), problem))?;
+    // Other errors mean that the file system cannot lock directories.
+    if flock(&opened, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+        return Err(CertsError::Authority(format!(
+            "another `swimring certs replace` is making a step in {}: this one has changed nothing",
+            directory.display()
+        )));
+    }
+    Ok(opened)
+}
 
 /// Makes the next step. Returns it with the fingerprint of the new CA.
 pub fn advance(directory: &Path) -> Result<(Step, String), CertsError> {
