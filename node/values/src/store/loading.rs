@@ -37,6 +37,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const POLL_EVERY: Duration = Duration::from_millis(20);
 /// Until then, commands wait for a node that has not joined its cluster. Later, they would only wait in vain.
 const JOINED_WITHIN: Duration = CALL_TIMEOUT;
+/// How often a node says that it still waits for answers, which usually take a moment.
+const WARN_EVERY: Duration = Duration::from_secs(30);
 /// How long to wait for a process that is just ending to release the directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -214,6 +216,7 @@ impl Store {
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
+        let mut warn_at = clock.now() + WARN_EVERY;
         loop {
             let view = node.view();
             let question = Bytes::from(self.start_status(&clock).encode());
@@ -239,6 +242,12 @@ impl Store {
             match start.decide(clock.now(), &self.start_status(&clock), &answers, goes_on) {
                 Ok(_) if awaits_voters => {}
                 Ok(resumption) => return resumption,
+                Err(Awaited::Answers) if clock.now() >= warn_at => {
+                    warn_at = clock.now() + WARN_EVERY;
+                    tracing::warn!(
+                        "this node serves no values yet, because members do not answer or see other members than it does; `swimring data resume` goes on without them"
+                    );
+                }
                 Err(awaited) => self.note_awaited(saving, awaited),
             }
             tokio::time::sleep((PAUSE_PER_MEMBER * answers.len() as u32).max(PAUSE_MIN)).await;
