@@ -267,6 +267,22 @@ export class Cluster {
     ];
   }
 
+  /** The second member has not heard yet that `backup` has failed. */
+  jobs(index) {
+    if (!['load', 'hostile'].includes(this.situation) || index > 1) return undefined;
+    const now_ms = 1_800_000_000_000;
+    const member = this.self;
+    const idle = { shards: 1, schedule: 'every 1m', troubles: [], running: null, last: null, next_ms: now_ms + 20_000, now_ms, revision: 1 };
+    if (index === 1) return [{ ...idle, name: 'backup' }];
+    const failure = this.situation === 'hostile' ? HOSTILE[1] : 'exit status: 3';
+    return [
+      { ...idle, name: 'audit' },
+      { ...idle, name: 'backup', revision: 2, troubles: ['failed'], last: { member, ended_ms: now_ms - 40_000, failure } },
+      { ...idle, name: 'export', troubles: ['hanging'], running: { member, began_ms: now_ms - 150_000 } },
+      { ...idle, name: 'mail', troubles: ['unoffered', 'late'], next_ms: now_ms - 90_000 },
+    ];
+  }
+
   /** In the situation `ejected`, the second member is impaired too, but keeps its keys. */
   impaired(name, index) {
     if (this.situation !== 'ejected') return {};
@@ -344,6 +360,7 @@ export class Cluster {
         report: name === dead ? null : this.report(name, i),
         load: name === dead ? undefined : this.load(i),
         work: this.work(i),
+        jobs: this.jobs(i),
         ...this.impaired(name, i),
       }))
       .sort((a, b) => (a.name < b.name ? -1 : 1));

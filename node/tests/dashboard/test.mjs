@@ -359,9 +359,9 @@ if (!real) {
   );
 
   await visit({ members: 3, situation: 'well' }, page =>
-    check('a cluster without zones, a front door, saved values, work or hot keys shows none of them', async () => {
+    check('a cluster without zones, a front door, saved values, jobs, work or hot keys shows none of them', async () => {
       await page.locator('.open').first().click();
-      assert.doesNotMatch(await text(page, 'body'), /zone|front door|application|requests|saving|on disk|who runs|hot keys/i);
+      assert.doesNotMatch(await text(page, 'body'), /zone|front door|application|requests|saving|on disk|jobs|who runs|hot keys/i);
     }),
   );
   await visit({ members: 6, situation: 'front', hash: `#token=${TOKEN}` }, async (page, { mock }) => {
@@ -424,7 +424,15 @@ if (!real) {
         'report none 0 of 1',
       ]),
     );
-    await check('hot keys and work fit a phone, and axe finds nothing serious', async () => {
+    await check('each job is shown by its newest record, and those in trouble come first', async () =>
+      assert.deepEqual(await rows('#jobs'), [
+        'mail every 1m offered nowhere late due 1 min 30 s ago none',
+        'backup every 1m has failed due in 20 s 40 s ago at a: exit status: 3',
+        'export every 1m hangs running at a for 2 min 30 s none',
+        'audit every 1m due in 20 s none',
+      ]),
+    );
+    await check('hot keys, jobs and work fit a phone, and axe finds nothing serious', async () => {
       await page.setViewportSize({ width: 320, height: 700 });
       assert(!(await isWide(page)), 'the page is too wide');
       assert.deepEqual(await violations(page), []);
@@ -451,7 +459,7 @@ if (!real) {
         await page.locator('#found dl').waitFor();
         const shown = await page.locator('#members tbody tr:not(.more) bdi').allTextContents();
         for (const name of HOSTILE) assert(shown.includes(name.replace('\u202E', '\\u202e')), `${name} is not shown as it is`);
-        for (const part of ['#front', '#work', '#hot', '#members .facts']) assert((await text(page, part)).includes(HOSTILE[1]), `${part} lacks the reason`);
+        for (const part of ['#front', '#jobs', '#work', '#hot', '#members .facts']) assert((await text(page, part)).includes(HOSTILE[1]), `${part} lacks the reason`);
         assert.equal(await page.evaluate(() => globalThis.broken), undefined);
         assert.equal(await page.locator('img, iframe, object, a, body script ~ script').count(), 0);
         assert(!(await isWide(page)), 'the page is too wide');
