@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -31,6 +30,7 @@ mod family;
 mod messages;
 mod parent;
 mod process;
+mod program;
 mod session;
 
 /// The pause before the node is asked again.
@@ -93,7 +93,7 @@ struct Supervisor {
 
 pub(super) fn run(args: RunArgs) -> Result<ExitCode, Failure> {
     // A daily job would otherwise show a mistake only on the next day.
-    check_program(Path::new(&args.command[0]))?;
+    program::check(Path::new(&args.command[0]))?;
     let name = args.work.clone().unwrap_or_else(|| name_of(&args.command));
     let query = args.query()?;
     let program = args.program();
@@ -222,18 +222,4 @@ fn name_of(command: &[OsString]) -> String {
     let is_allowed = |letter: &char| letter.is_ascii_alphanumeric() || "-_.".contains(*letter);
     let program: String = program.chars().filter(is_allowed).take(PROGRAM_NAME_MAX).collect();
     format!("{program}-{}", &hasher.finalize().to_hex()[..8])
-}
-
-fn check_program(program: &Path) -> Result<(), Failure> {
-    let is_executable =
-        |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
-    let problem = if program.as_os_str().as_bytes().contains(&b'/') {
-        (!is_executable(program)).then_some("it is not an executable file")
-    } else {
-        // Without the variable, the system has a default.
-        let Some(directories) = std::env::var_os("PATH") else { return Ok(()) };
-        let is_found = std::env::split_paths(&directories).any(|directory| is_executable(&directory.join(program)));
-        (!is_found).then_some("no directory of PATH has it; for a line of shell code, use `-- sh -c '…'`")
-    };
-    problem.map_or(Ok(()), |problem| Err(Failure(WRONG_USAGE, format!("cannot run {program:?}: {problem}"))))
 }

@@ -45,7 +45,9 @@ async fn forget(State(node): State<Swimring>, Path(name): Path<String>) -> Resul
     if !job.troubles.contains(&Trouble::Unoffered) && !job.troubles.contains(&Trouble::Late) {
         return Err((
             StatusCode::CONFLICT,
-            format!("members still offer the job {name}: stop each `swimring run` or application first\n"),
+            format!(
+                "members still offer the job {name}: stop each `swimring run` or application first. If it now runs without a schedule, try again once it is late\n"
+            ),
         ));
     }
     in_time(node.host.work().jobs.change(|board| board.forget(&name))).await?;

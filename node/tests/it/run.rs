@@ -182,11 +182,44 @@ fn mistakes_are_refused_at_once_with_their_cause() {
         (&["--cron", "@daily", "--time-zone", "Berlin", "--", "true"], "not a time zone"),
         (&["--work", "a", "--timeout", "1", "--", "true"], "--every"),
         (&["--every", "1d", "--", "echo hello"], "sh -c"),
+        (&["--every", "1d", "--", "cd /tmp && true"], "sh -c"),
         (&["--work", "my orders", "--", "true"], "is not a name for work"),
     ] {
         let output = run(&[&["run", "--admin", &admin], arguments].concat());
         assert_fails(&output, 2, cause);
     }
+}
+
+/// Another process writes the file. A child of this one could inherit it while it is open, and it would then be too busy to run.
+fn write_script(testbed: &Testbed, text: &str) -> String {
+    let path = testbed.path_to("script");
+    let written = Command::new("sh").args(["-c", r#"printf %s "$1" >"$0" && chmod +x "$0""#, &path, text]).status();
+    assert!(written.expect("the shell runs").success());
+    path
+}
+
+#[test]
+fn a_script_that_cannot_run_is_refused_at_once_with_its_cause() {
+    let testbed = Testbed::new();
+    for (text, cause) in [
+        ("#!/bin/sh\r\ntrue\r\n", "CRLF"),
+        ("#! /usr/bin/env sh\r\ntrue\r\n", "CRLF"),
+        ("\u{feff}#!/bin/sh\ntrue\n", "byte-order mark"),
+        ("#!/no/shell -e\ntrue\n", r#"its interpreter "/no/shell""#),
+    ] {
+        assert_fails(&run(&["run", "--every", "1d", "--", &write_script(&testbed, text)]), 2, cause);
+    }
+}
+
+#[test]
+fn a_script_without_an_interpreter_runs_and_fails_if_its_background_work_has_to_be_stopped() {
+    let testbed = Testbed::new();
+    let node = testbed.start("a", &[]);
+    let script = write_script(&testbed, r#"sleep "$1" &"#);
+    let mut command = swimring();
+    command.args(["run", "--admin", &testbed.path_to("a.sock"), "--every", "1s", "--", &script, "600"]);
+    let _runner = Process::spawn(command.stderr(Stdio::null()));
+    wait_until("the run has failed", || node.ask(&["jobs"]).1.contains("its background processes were stopped"));
 }
 
 #[test]

@@ -78,12 +78,18 @@ fn describe(job: &JobReport, trouble: Trouble) -> Option<Problem> {
         Trouble::Late => warn(
             None,
             format!("the job {name} is {} late", since(job.next_ms)),
-            "check that a member that offers it is ready, has a weight, and is not cordoned",
+            &format!(
+                "check that a member that offers it is ready, has a weight, and is not cordoned. If it now runs without a schedule, run `swimring jobs --forget {name}`"
+            ),
         ),
         Trouble::Hanging => {
             let run = job.running.as_ref()?;
             let text = format!("the job {name} has been running at {} for {}", run.member, since(run.began_ms));
-            warn(Some(&run.member), text, "no further run begins meanwhile. End it there, and give the job a --timeout")
+            warn(
+                Some(&run.member),
+                text,
+                "no further run begins meanwhile. End it there, and give the job a --timeout. If it has one, check whether its `swimring run` is paused",
+            )
         }
         Trouble::Failed => {
             let last = job.last.as_ref()?;

@@ -1,11 +1,13 @@
 //! All processes that descend from this one. On Linux, orphans stay among them, because this one is their subreaper. Other systems
 //! know only the process group of the command.
 
+use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Command, ExitStatus};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
+use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitOptions, getpgid, getpid, kill_process, kill_process_group, setsid, test_kill_process_group, wait,
 };
@@ -19,11 +21,16 @@ pub(super) struct Family {
 
 impl Family {
     /// In a session of its own, the command has no terminal that could stop it or send it signals.
-    pub(super) fn start(command: &mut Command) -> io::Result<Self> {
+    pub(super) fn start(command: &[OsString]) -> io::Result<Self> {
         setsid()?;
         #[cfg(target_os = "linux")]
         rustix::process::set_child_subreaper(Some(getpid()))?;
-        Ok(Self { leader: Pid::from_child(&command.process_group(0).spawn()?), status: None })
+        Ok(Self { leader: Pid::from_child(&spawn(command)?), status: None })
+    }
+
+    /// Whether the command's process group has processes. A daemon such as `ssh-agent` leaves that group; `work &` does not.
+    pub(super) fn has_group(&self) -> bool {
+        test_kill_process_group(self.leader).is_ok()
     }
 
     /// Reaps the processes that have ended, and returns whether that is all of them.
@@ -35,7 +42,7 @@ impl Family {
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => return false,
-                Err(_) => return test_kill_process_group(self.leader).is_err(),
+                Err(_) => return !self.has_group(),
             }
         }
     }
@@ -49,6 +56,17 @@ impl Family {
         for process in outside_group {
             _ = kill_process(process, signal);
         }
+    }
+}
+
+/// A script without `#!` goes to the shell, as under cron.
+fn spawn(words: &[OsString]) -> io::Result<Child> {
+    let as_leader = |command: &mut Command| command.stdin(Stdio::null()).process_group(0).spawn();
+    match as_leader(Command::new(&words[0]).args(&words[1..])) {
+        Err(problem) if Errno::from_io_error(&problem) == Some(Errno::NOEXEC) => {
+            as_leader(Command::new("/bin/sh").args(["-c", r#"exec "$0" "$@""#]).args(words))
+        }
+        result => result,
     }
 }
 

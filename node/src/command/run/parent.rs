@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
@@ -129,7 +129,7 @@ async fn supervise(start: &Start, channel: &mut Channel) -> io::Result<Exit> {
     if uptime() >= lease_until {
         return Ok(Exit { is_killed: true, ..Exit::default() });
     }
-    let mut family = Family::start(Command::new(&start.command[0]).args(&start.command[1..]).stdin(Stdio::null()))?;
+    let mut family = Family::start(&start.command)?;
     channel.write(Notice::Began(family.leader.as_raw_nonzero().get())).await;
 
     let mut exit = Exit::default();
@@ -139,7 +139,10 @@ async fn supervise(start: &Start, channel: &mut Channel) -> io::Result<Exit> {
         stage = match stage {
             _ if now >= lease_until => Stage::Killing,
             Stage::Running if family.status.is_some() => Stage::Lingering { until: now + start.linger },
-            Stage::Lingering { until } if now >= until => stop(&family, now + LAST_CALL),
+            Stage::Lingering { until } if now >= until => {
+                exit.failure = family.has_group().then(|| unfinished_work(start.linger));
+                stop(&family, now + LAST_CALL)
+            }
             Stage::Stopping { until } if now >= until => Stage::Killing,
             unchanged => unchanged,
         };
@@ -164,8 +167,16 @@ async fn supervise(start: &Start, channel: &mut Channel) -> io::Result<Exit> {
     let status = family.status.unwrap_or_default();
     // A shell adds 128 to the signal that has ended its last command.
     exit.is_signalled |= status.signal().is_some() || status.code() == Some(128 + Signal::TERM.as_raw());
-    exit.failure = (!status.success()).then(|| status.to_string());
+    if !status.success() {
+        exit.failure = Some(status.to_string());
+    }
     Ok(exit)
+}
+
+fn unfinished_work(linger: Duration) -> String {
+    format!(
+        "its background processes were stopped {linger:?} after the command had ended; let the command `wait` for them"
+    )
 }
 
 fn stop(family: &Family, until: Duration) -> Stage {
