@@ -186,5 +186,6 @@ fn each_call_counts_once_through_deploys_and_crashes() {
 #[ignore = "slow"]
 fn with_a_merge_function_each_call_counts_once_through_partitions_as_well() {
     let faults = [Fault::Deploy, Fault::Crash, Fault::Partition, Fault::Partition];
-    crate::seeds([0]).run(async |sim| calls_under_faults(sim, "merged", &faults).await);
+    // With the second seed, keys move away from calls that wait for them, and the connection to their next owner breaks.
+    crate::seeds([0, 1_798_713_225_017]).run(async |sim| calls_under_faults(sim, "merged", &faults).await);
 }

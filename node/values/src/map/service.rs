@@ -69,6 +69,10 @@ impl Owner {
         }
         let attempt = || std::future::ready(self.attempt(&request, &operation, in_gap));
         let Step::Done((Served { reply, has_written }, copied)) = Store::retry(attempt).await else {
+            if matches!(operation.action, Action::Call(..)) {
+                // The caller of a method finds the next owner itself. This node could not tell it of a lost answer.
+                return Err(HandlerError::NotOwner);
+            }
             // Only its caller repeats a write, because it has to know of each attempt that may have run.
             let idempotent = operation.action.is_repeatable() && !operation.action.is_repeatable_write();
             let answered = Box::pin(self.store.pass_on(SERVICE, &request, idempotent)).await?;
