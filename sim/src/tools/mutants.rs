@@ -21,7 +21,7 @@ use serde_json::Value;
 
 /// The files and folders to copy.
 const SOURCES: [&str; 8] = ["Cargo.toml", "Cargo.lock", "membership", "ring", "forwarder", "node", "sim", "tests"];
-/// A sweep that takes longer than this counts as hanging.
+/// A sweep is stopped after this time. That is no detection: on a small machine, a sweep that finds nothing takes longer.
 const SWEEP_MAX: Duration = Duration::from_secs(1_800);
 
 /// Why a mutant could not be tried.
@@ -324,7 +324,8 @@ fn sweep(
         if std::time::Instant::now() > latest {
             let _ = child.kill();
             let _ = child.wait();
-            return Ok(Some(Row { mutant: mutant.name.clone(), oracle: "hang".into(), seeds: trial.seeds }));
+            eprintln!("swimring-sim: {}: the sweep was stopped after {SWEEP_MAX:?}, before its last seed", mutant.name);
+            return Ok(None);
         }
         std::thread::sleep(Duration::from_millis(50));
     }

@@ -80,6 +80,18 @@ fn a_restarted_process_replaces_the_connection_of_its_predecessor() {
 }
 
 #[test]
+fn a_call_for_a_restarted_process_dials_although_its_predecessor_is_connected() {
+    let now = Instant::ORIGIN;
+    let mut low = peers(1);
+    low.handle_accepted(now, ConnId(1), &hello(2, 20));
+    low.connect(now, peer(2), peer(2).address, Instance { node: peer(2).id, life: 21 });
+    let dial = dialled(&mut low);
+    low.handle_dialled(now, dial, ConnId(2), &hello(2, 21));
+    assert_eq!(low.connection(peer(2)), Some(ConnId(2)));
+    assert_eq!(low.poll_unreached(), None);
+}
+
+#[test]
 fn a_dial_for_want_of_a_connection_replaces_older_ones_unless_the_two_may_have_crossed() {
     let mut low = peers(1);
     low.route(Instant::ORIGIN, target(2));
