@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{Connection, Endpoint, RecvStream, SendStream};
+use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -117,7 +117,7 @@ struct Connected {
 }
 
 impl Connected {
-    async fn to(address: &str, config: quinn::ClientConfig) -> Result<Self, quinn::ConnectionError> {
+    async fn to(address: &str, config: quinn::ClientConfig) -> Result<Self, ConnectionError> {
         let endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port is free");
         let address = address.parse().expect("the address is valid");
         let connection =
@@ -136,6 +136,16 @@ impl Connected {
         let key = blake3::derive_key("swimring 1 hello", &hello.fingerprint);
         blake3::Hasher::new_keyed(&key).update(&secret).finalize_xof().fill(&mut fingerprint);
         Hello { fingerprint, ..hello }
+    }
+
+    /// Waits until the connection ends, and checks that the node closed it.
+    ///
+    /// The reason does not show that. A node forgets a closed connection within milliseconds, and answers a later packet with a
+    /// stateless reset, which quinn then reports instead.
+    async fn assert_closed_by_node(&self) {
+        let reason = self.connection.closed().await;
+        assert!(matches!(reason, ConnectionError::ApplicationClosed(_) | ConnectionError::Reset), "{reason}");
+        assert_ne!(self.connection.stats().frame_rx.connection_close, 0, "{reason}");
     }
 
     async fn answer_to(&mut self, hello: &[u8]) -> Option<Answer> {
@@ -221,13 +231,19 @@ fn a_client_without_a_valid_certificate_is_refused_on_both_ports() {
     let chain = scene.testbed.read("long/node.pem") + &scene.testbed.read("long/ca.pem").repeat(5);
     scene.testbed.write("long/node.pem", chain);
     for (address, alpn, class) in [(&scene.a.gossip, GOSSIP, "gossip"), (&scene.a.addresses[1], CALLS, "calls")] {
-        for (identity, count) in [(None, 1), (Some(late.as_path()), 2), (Some(long.as_path()), 3)] {
-            let refused = scene.runtime.block_on(async {
+        let mut count = 0;
+        for identity in [None, Some(late.as_path()), Some(long.as_path())] {
+            let attempt = async || {
                 // In TLS 1.3 the client's handshake completes before the server has checked its certificate.
                 match Connected::to(address, client(identity, alpn)).await {
                     Ok(connected) => connected.connection.closed().await,
                     Err(error) => error,
                 }
+            };
+            let refused = eventually("no stateless reset has replaced the reason", TIMEOUT, || {
+                count += 1;
+                let reason = scene.runtime.block_on(attempt());
+                (reason != ConnectionError::Reset).then_some(reason)
             });
             assert!(refused.to_string().contains("certificate"), "{refused}");
             scene.a.wait_for_metric(REFUSED, &[("class", class), ("reason", "certificate")], count);
@@ -291,7 +307,7 @@ fn malformed_truncated_or_later_gossip_closes_the_connection() {
     for (count, bytes) in [&[1, 1, 200, 0, 5][..], &[1, 2, 1, 0, 5], &[0xa5; 64]].into_iter().enumerate() {
         for by_stream in [false, true] {
             let connected = scene.connect(&scene.a.gossip, GOSSIP, Class::Gossip);
-            let closed = scene.runtime.block_on(async {
+            scene.runtime.block_on(async {
                 if by_stream {
                     let mut stream = connected.connection.open_uni().await.expect("a stream is allowed");
                     stream.write_all(bytes).await.expect("the data can be sent");
@@ -299,9 +315,8 @@ fn malformed_truncated_or_later_gossip_closes_the_connection() {
                 } else {
                     connected.connection.send_datagram(bytes.to_vec().into()).expect("datagrams are allowed");
                 }
-                connected.connection.closed().await
+                connected.assert_closed_by_node().await;
             });
-            assert!(closed.to_string().contains("closed by peer"), "{closed}");
             let so_far = 2 * count as u64 + u64::from(by_stream) + 1;
             scene.a.wait_for_metric("swimring_connections_malformed_total", &[("class", "gossip")], so_far);
             scene.a.wait_for_metric("swimring_membership_total", &[("kind", "malformed")], so_far);
@@ -319,11 +334,10 @@ fn malformed_oversized_or_later_call_frames_close_the_connection() {
     let long = [&u32::MAX.to_le_bytes()[..], &[1; 60]].concat();
     for (count, bytes) in [&later, &long, &vec![0; 64]].into_iter().enumerate() {
         let mut connected = scene.connect(&scene.a.addresses[1], CALLS, Class::Calls);
-        let closed = scene.runtime.block_on(async {
+        scene.runtime.block_on(async {
             connected.send.write_all(bytes).await.expect("the data can be sent");
-            connected.connection.closed().await
+            connected.assert_closed_by_node().await;
         });
-        assert!(closed.to_string().contains("closed by peer"), "{closed}");
         scene.a.wait_for_metric("swimring_connections_malformed_total", &[("class", "calls")], count as u64 + 1);
     }
     scene.assert_still_works();
