@@ -3,7 +3,7 @@
 //! tokio begins the clock of each runtime at the real time, and counts the ticks of its timers from there. A clock can only be moved
 //! forward, and timers stay exact only if it moves by whole ticks. So the clocks agree up to a fraction of a millisecond, their skew.
 
-use std::ops::Range;
+use std::cmp::min_by_key;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
@@ -15,14 +15,14 @@ const HEAD_START: Duration = Duration::from_secs(86_400);
 const TICK: Duration = Duration::from_millis(1);
 /// Into how many bands a tick is divided. Processes that start so many starts apart have their skews in the same band.
 const BANDS: u32 = 100;
-/// How many runtimes are tried for one process. Only a coarse clock of the operating system misses a band so often.
+/// How many runtimes are tried for one process. All miss their band if the clock of the operating system is coarse, or if the tries or
+/// an interrupt keep step with the ticks.
 const MAX_TRIES: usize = 2_000;
 
 /// The instant at which a simulation begins.
 pub(super) struct Epoch {
     begun: Instant,
-    /// The band of the latest process. The test has band 0.
-    band: u32,
+    skews: Skews,
 }
 
 impl Epoch {
@@ -30,7 +30,7 @@ impl Epoch {
     pub(super) fn begin() -> (Self, Runtime) {
         let runtime = paused_runtime();
         runtime.block_on(advance(HEAD_START));
-        (Self { begun: read_clock(&runtime), band: 0 }, runtime)
+        (Self { begun: read_clock(&runtime), skews: Skews::default() }, runtime)
     }
 
     /// A runtime for a process that starts at the time `now` of the simulation.
@@ -38,24 +38,42 @@ impl Epoch {
     /// The real time decides the skew of a runtime. This takes one with a higher skew than the previous process has, so that instants
     /// of two processes compare in the same way in each run.
     pub(super) fn runtime_at(&mut self, now: Duration) -> Runtime {
-        let wanted = self.next_band();
         let target = self.begun + now;
-        let mut runtime = paused_runtime();
-        for _ in 0..MAX_TRIES {
-            if wanted.contains(&skew(target - read_clock(&runtime))) {
-                break;
-            }
-            runtime = paused_runtime();
-        }
+        let runtime = self.skews.choose(paused_runtime, |runtime| skew(target - read_clock(runtime)));
         let behind = target - read_clock(&runtime);
         runtime.block_on(advance(behind + skew(behind)));
         runtime
     }
+}
 
-    fn next_band(&mut self) -> Range<Duration> {
-        self.band = self.band % (BANDS - 1) + 1;
+/// Keeps the skews of processes in the order of their starts.
+#[derive(Default)]
+struct Skews {
+    /// The band of the latest process. The test has band 0.
+    band: u32,
+    /// The skew of the latest process. It is above its band if no try has hit that.
+    latest: Duration,
+}
+
+impl Skews {
+    /// Tries clocks until one is in the next band. If none is, takes the closest one above it.
+    fn choose<Clock>(&mut self, mut try_clock: impl FnMut() -> Clock, skew_of: impl Fn(&Clock) -> Duration) -> Clock {
+        if self.band == BANDS - 1 {
+            *self = Self::default();
+        }
+        self.band += 1;
         let width = TICK / BANDS;
-        width * self.band..width * (self.band + 1)
+        let lowest = (width * self.band).max(self.latest + Duration::from_nanos(1));
+        let excess = |clock: &Clock| skew_of(clock).checked_sub(lowest).unwrap_or(TICK);
+        let mut closest = try_clock();
+        for _ in 0..MAX_TRIES {
+            if excess(&closest) < width {
+                break;
+            }
+            closest = min_by_key(closest, try_clock(), excess);
+        }
+        self.latest = skew_of(&closest);
+        closest
     }
 }
 
@@ -77,4 +95,21 @@ fn paused_runtime() -> Runtime {
     // that depends on the real time at which its timer wheel began.
     builder.global_queue_interval(1);
     builder.build().expect("a runtime without sockets needs nothing of the system")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skews_rise_in_each_round_although_no_try_hits_some_bands() {
+        let unreachable = 45..75;
+        let microseconds = (0..).map(|count| count * 37 % 1_000).filter(|skew| !unreachable.contains(skew));
+        let mut tries = microseconds.map(Duration::from_micros);
+        let mut skews = Skews::default();
+        for _ in 0..2 {
+            let round: Vec<_> = (1..BANDS).map(|_| skews.choose(|| tries.next().unwrap(), |skew| *skew)).collect();
+            assert!(round.is_sorted_by(|earlier, later| earlier < later), "{round:?}");
+        }
+    }
 }
