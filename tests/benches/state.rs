@@ -210,6 +210,7 @@ impl Pair {
             node.cordon(true).await;
             let begun = Instant::now();
             while self.stores[0].leftovers() > 0 || self.stores[1].len() < count {
+                assert!(begun.elapsed() < Duration::from_secs(600), "the values have not moved after 10 minutes");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             let took = begun.elapsed();
