@@ -55,7 +55,7 @@ spec:
             capabilities: { drop: [ALL] }
       containers:
         - name: swimring
-          image: registry.example.com/swimring:0.1.4
+          image: registry.example.com/swimring:0.1.5
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }

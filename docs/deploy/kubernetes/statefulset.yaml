@@ -37,7 +37,7 @@ spec:
                 matchLabels: { app: swimring }
       containers:
         - name: swimring
-          image: registry.example.com/swimring:0.1.4
+          image: registry.example.com/swimring:0.1.5
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
