@@ -169,3 +169,29 @@ impl NestedRouters {
         router
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use swimring_membership::codec;
+
+    use super::*;
+
+    #[test]
+    fn a_context_has_the_same_bytes_in_every_release() {
+        let context = RequestContext {
+            is_for_fallback: true,
+            client: Some(([10, 0, 0, 1], 7).into()),
+            original_uri: Some("/o".into()),
+            nesting: Some(Nesting { pattern: "/{t}".into(), path: "/p".into() }),
+            body_limit: Some(8),
+            has_span: false,
+            trace: Blob(b"t".into()),
+        };
+        let bytes = b"\x01\x01\0\x0a\0\0\x01\x07\x01\x02/o\x01\x04/{t}\x02/p\x01\x08\0\x01t";
+        for context in [context, codec::decode(bytes).unwrap()] {
+            let mut written = Vec::new();
+            codec::encode(&context, &mut written);
+            assert_eq!(written, bytes);
+        }
+    }
+}

@@ -206,6 +206,31 @@ mod tests {
         assert_eq!(encoded(Part::Panicked("p"), None), b"\0\x04\x01p");
     }
 
+    #[test]
+    fn a_request_of_0_1_4_is_read_with_each_version_of_http() {
+        let versions = [Version::HTTP_11, Version::HTTP_2, Version::HTTP_10, Version::HTTP_3, Version::HTTP_09];
+        for (number, version) in (0..).zip(versions) {
+            let bytes = Bytes::from([&REQUEST[..10], &[number], &REQUEST[11..]].concat());
+            let Some((Part::Request(head), Some(End::Complete))) = Head::decode(&bytes) else { panic!("no request") };
+            let request = head.to_request(&bytes, Body::empty()).unwrap();
+            assert_eq!(request.version(), version);
+            assert_eq!(request.method(), "PUT");
+            assert_eq!(request.uri(), "/k");
+            assert_eq!(request.headers()["a"], "b");
+            assert_eq!(head.length, Some(5));
+        }
+    }
+
+    #[test]
+    fn a_response_of_0_1_4_is_read_and_written_with_all_its_fields() {
+        let bytes = Bytes::from_static(b"\0\x01\xc9\x01\x01r\x01\x01a\x01b\x01\x01\x05");
+        let Some((Part::Response(head), None)) = Head::decode(&bytes) else { panic!("no response") };
+        let (response, _) = head.to_response(&bytes, Body::empty()).unwrap().into_parts();
+        assert_eq!(response.status, 201);
+        assert!(response.headers["a"].is_sensitive());
+        assert_eq!(encoded(Part::Response(ResponseHead::of(&response, head.length)), None), bytes);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(2_000) })]
 

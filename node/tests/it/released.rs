@@ -7,8 +7,10 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
 use serde_json::Value;
+use swimring::Schedule;
 use swimring::certs::Token;
 
 use crate::harness::http::Wire;
@@ -76,11 +78,11 @@ fn testbed_of_0_1_3() -> Testbed {
     testbed
 }
 
-/// Starts the node that has written the files of 0.1.3.
-fn start_from_0_1_3(testbed: &Testbed) -> Node {
+/// Starts the node that has written the files of 0.1.3 or 0.1.4.
+fn start_voter(testbed: &Testbed, options: &[&str]) -> Node {
     tokens::start(testbed, "c", |node| {
         node.args(["--majority", "--redis", "127.0.0.1:0", "--admin", &testbed.path_to("c.sock")]);
-        node.args(["--token-file", &testbed.path_to("token")]);
+        node.args(["--token-file", &testbed.path_to("token")]).args(options);
         node.args(["--state", &testbed.path_to("state"), "--save", &testbed.path_to("saved")])
     })
 }
@@ -99,7 +101,7 @@ fn a_node_keeps_the_voters_and_serves_the_values_of_0_1_3() {
     let testbed = testbed_of_0_1_3();
     let before = stored_state(&testbed, "state");
     assert!(before["votes"]["voters"].is_object(), "{before}");
-    let node = start_from_0_1_3(&testbed);
+    let node = start_voter(&testbed, &[]);
     wait_until("the node has its majority", || served(&node, "GET string") == "$1 s");
     assert_eq!(served(&node, "HGET hash f\nGET deleted\nINCR counter"), "$1 h $-1 :43");
     let status = node.stdout(&["status", "--json"]);
@@ -122,7 +124,7 @@ fn a_node_keeps_the_voters_and_serves_the_values_of_0_1_3() {
 #[test]
 fn a_job_finds_the_last_run_that_0_1_3_has_recorded() {
     let testbed = testbed_of_0_1_3();
-    let node = start_from_0_1_3(&testbed);
+    let node = start_voter(&testbed, &[]);
     for key in ["single", "sharded 0/2", "sharded 1/2"] {
         let record: Value = eventually("the node serves", TIMEOUT, || {
             let shown = node.run(&["get", "--map", "swimring.jobs", key]);
@@ -135,5 +137,71 @@ fn a_job_finds_the_last_run_that_0_1_3_has_recorded() {
         client.send(format!("GET /work/{job}?shards={shards}&every_ms=86400000 HTTP/1.0\r\nhost: localhost\r\n\r\n"));
         let mut lines = BufReader::new(client.stream()).lines().map_while(Result::ok);
         eventually(&format!("{job} runs"), TIMEOUT, || lines.next().filter(|line| line == "event: start"));
+    }
+}
+
+/// A testbed with the state directory and the saved files of 0.1.4, and the token of their node.
+fn testbed_of_0_1_4() -> Testbed {
+    let testbed = Testbed::new();
+    testbed.copy_golden("0.1.3", "earlier");
+    fs::rename(testbed.path.join("earlier/token"), testbed.path.join("token")).expect("the token is there");
+    testbed.copy_golden("0.1.4", ".");
+    testbed
+}
+
+#[test]
+fn a_node_continues_the_epochs_and_serves_the_values_of_0_1_4() {
+    let testbed = testbed_of_0_1_4();
+    let before = stored_state(&testbed, "state");
+    let node = start_voter(&testbed, &["--save-sync"]);
+    wait_until("the node has its majority", || served(&node, "GET string") == "$1 s");
+    assert_eq!(served(&node, "HGET hash f\nLINDEX list 1\nGET deleted\nINCR counter"), "$1 h $1 b $-1 :43");
+    let status = node.stdout(&["status", "--json"]);
+    assert!(status.contains("problems") && !status.contains("damaged_files"), "{status}");
+    assert!(!status.contains("lost_values"), "{status}");
+
+    let after = stored_state(&testbed, "state");
+    for kept in ["/votes/token", "/votes/voters/members", "/votes/lists/era"] {
+        assert!(before.pointer(kept).is_some(), "{before}");
+        assert_eq!(after.pointer(kept), before.pointer(kept), "{kept}");
+    }
+    let epoch = |state: &Value| state["votes"]["lists"]["epochs"].as_array()?.last()?[0].as_u64();
+    assert!(epoch(&after) > epoch(&before), "the new process owns keys without a new epoch: {after}");
+    stop_all(&mut [node]);
+}
+
+fn job_named<'a>(listing: &'a Value, pointer: &str, name: &str) -> &'a Value {
+    let mut jobs = listing["jobs"].as_array().into_iter().flatten();
+    jobs.find(|job| job.pointer(pointer).is_some_and(|found| found == name))
+        .unwrap_or_else(|| panic!("{listing} lacks {name}"))
+}
+
+#[test]
+fn a_node_knows_the_jobs_of_0_1_4_and_repeats_their_interrupted_run() {
+    let testbed = testbed_of_0_1_4();
+    let stored = stored_state(&testbed, "state");
+    let node = start_voter(&testbed, &["--save-sync"]);
+    wait_until("the node has its majority", || served(&node, "GET string") == "$1 s");
+    assert_eq!(job_named(&node.json(&["jobs"]), "/name", "yearly")["last"]["failure"], "exit status: 1");
+
+    let mut client = Wire::new(UnixStream::connect(&node.admin).expect("the admin socket accepts connections"));
+    client.send("GET /work/sharded?shards=2&every_ms=31536000000 HTTP/1.0\r\nhost: localhost\r\n\r\n");
+    let mut lines = BufReader::new(client.stream()).lines().map_while(Result::ok);
+    let start = eventually("the job runs", TIMEOUT, || {
+        let event: Value = serde_json::from_str(lines.next()?.strip_prefix("data: ")?).ok()?;
+        (event["event"] == "start").then_some(event)
+    });
+    assert_eq!(start["due_ms"], job_named(&stored, "/id/name", "sharded")["present"]["due_ms"]);
+}
+
+/// Another text would count as a changed schedule, which makes up for no runs.
+#[test]
+fn schedules_have_the_text_that_0_1_4_has_recorded() {
+    let stored = stored_state(&testbed_of_0_1_4(), "state");
+    for (name, schedule) in [
+        ("yearly", Schedule::cron("30 2 1 Jan *", "Europe/Berlin").expect("the schedule is valid")),
+        ("sharded", Schedule::every(Duration::from_secs(365 * 86_400))),
+    ] {
+        assert_eq!(job_named(&stored, "/id/name", name)["schedule"], schedule.to_string());
     }
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use swimring::test_kit::Sim;
-use swimring::{Activation, Builder, Live, LiveError};
+use swimring::{Activation, Builder, CallRequest, Live, LiveError, StreamRequest};
 use swimring_runtime::lock::Lock;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
 use crate::key_of;
@@ -326,5 +327,41 @@ fn a_long_command_is_not_idle_and_a_short_leave_counts_the_tasks_that_it_drops()
         call(&sim, 0, "a", Command::Sleep(8 * SECOND)).await.unwrap();
         call(&sim, 0, "a", Command::SaveFor(4 * SECOND)).await.unwrap();
         assert_eq!(sim.node(0).leave(2 * SECOND).await.own, 1);
+    });
+}
+
+/// Replies to a number with the next one, and publishes the one after that.
+async fn count_on(mut live: Activation<u8, u8>) {
+    while let Some((number, reply)) = live.next().await {
+        reply.send(&(number + 1));
+        live.publish(&(number + 2));
+    }
+}
+
+/// The test takes the place of a node of 0.1.4, with its names of services and its bytes.
+#[test]
+fn tasks_serve_the_commands_subscriptions_and_claims_of_0_1_4() {
+    const OF_KEYS: Live<u8, u8> = Live::new("keys");
+    const OF_SHARDS: Live<u8, u8> = Live::new("shards").shards(3);
+    crate::seeds([0]).run(async |sim| {
+        sim.start(1, |builder| builder.live(OF_KEYS, count_on).live(OF_SHARDS, count_on)).await;
+        let node = sim.node(0);
+        // These calls wait until the tasks run.
+        node.live(OF_KEYS).call("k", &0).await.unwrap();
+        node.live(OF_SHARDS).call_shard(2, &0).await.unwrap();
+
+        let call = async |service: &'static str, body: &'static [u8]| {
+            node.call(CallRequest::new(service, "k", body)).await.into_result().unwrap().to_vec()
+        };
+        assert_eq!(call("keys.live", &[1, 0, 0, 7]).await, [1, 0, 0, 8]);
+        assert_eq!(call("shards.live", &[3, 0, 1, 2, 3, 7]).await, [1, 0, 0, 8]);
+        assert_eq!(call("swimring.live.bf07818b", &[7, 8, 1, 9, 1, b'k']).await, [0], "the claim is of another plan");
+
+        let mut stream = node.open_stream(StreamRequest::new("keys.live", "k")).await.unwrap().into_io();
+        stream.write_all(&[0, 0, 0, 4, 1, 0, 0, 7]).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut reply_and_event = [0; 13];
+        stream.read_exact(&mut reply_and_event).await.unwrap();
+        assert_eq!(reply_and_event, [0, 0, 0, 4, 1, 0, 0, 8, 0, 0, 0, 1, 9]);
     });
 }

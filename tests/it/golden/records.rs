@@ -108,8 +108,11 @@ fn each_format_keeps_its_bit() {
         Formats::EFFECTS,
         Formats::EXCHANGES,
         Formats::EJECTION,
+        Formats::EPOCHS,
+        Formats::HIGH_FENCES,
+        Formats::JOBS,
     ];
-    assert_eq!(codec::decode(&[1, 2, 4, 8, 16, 32, 64, 128]), Ok(formats));
+    assert_eq!(codec::decode(&[1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4]), Ok(formats));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use swimring_sim::world::recording::Recording;
 use super::{file, text};
 
 /// Whether `now` contains everything in `then`. Objects may have additional fields.
-fn contains_all(now: &Value, then: &Value) -> bool {
+pub(super) fn contains_all(now: &Value, then: &Value) -> bool {
     match (now, then) {
         (Value::Object(now), Value::Object(then)) => {
             then.iter().all(|(key, then)| now.get(key).is_some_and(|now| contains_all(now, then)))

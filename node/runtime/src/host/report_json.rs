@@ -102,4 +102,37 @@ mod tests {
         assert_eq!(written["supplements"]["a"], supplement);
         assert_eq!(written["front"]["running_max"], 7);
     }
+
+    #[test]
+    fn every_field_of_0_1_4_is_read_and_written() {
+        let work = json!({
+            "name": "w", "shards": 1, "running": [], "waiting": [], "waits_for": [], "waited_s": 0,
+            "stopping": [], "overdue": [], "failing": [], "stands_back": true, "terms": "t",
+        });
+        let job = json!({
+            "name": "j", "shards": 1, "schedule": "every 5s", "troubles": ["unoffered", "hanging", "late", "failed"],
+            "running": { "due_ms": 2, "is_extra": true, "member": "a", "began_ms": 3 },
+            "last": null, "next_ms": 4, "now_ms": 5, "revision": 6,
+        });
+        let live = json!({
+            "name": "l", "running": 1, "stuck": 2, "waiting": 3, "waits_for": ["b"], "waited_s": 4, "loading": 5,
+            "stopping": 6, "overdue": 7, "tasks_max": 8, "failed": 9, "last_failure": "f",
+        });
+        let supplement = json!({
+            "release": "0.1.4",
+            "impairment": { "fault": "stuck_runtime", "is_ejected": true },
+            "awaited_seeds": ["s"],
+            "lost_values": { "members": ["b"], "ago_s": 1 },
+            "majority": { "has_majority": true, "voters": 3, "lacks_vote": true, "is_on_probation": true, "expected": 5 },
+            "epochs": { "epoch": 1, "syncs": true, "wanted_copies": 2, "fitting_copies": 3 },
+            "met_other_ca_ago_s": 1,
+            "work": [work],
+            "jobs": [job],
+            "live": [live],
+        });
+        let sent = json!({ "supplements": { "a": supplement } });
+        let received = decode(&to_vec(&sent).unwrap()).unwrap();
+        let written: Value = from_slice(&encode("a".into(), received)).unwrap();
+        assert_eq!(written["supplements"]["a"], supplement);
+    }
 }

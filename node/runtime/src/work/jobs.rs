@@ -206,3 +206,15 @@ impl Jobs {
 fn encode(exchange: &Exchange) -> Bytes {
     serde_json::to_vec(exchange).expect("records have only names, texts and numbers").into()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exchange_has_the_same_text_in_every_release() {
+        assert_eq!(SERVICE, "swimring.job-records");
+        let text = r#"{"records":[],"until":1,"has_more":true,"received":2,"clock_ms":3}"#;
+        assert_eq!(encode(&serde_json::from_str(text).unwrap()), text);
+    }
+}

@@ -76,4 +76,19 @@ mod tests {
         assert_eq!(open(vec![2, 0, 6, 9, b'r'].into()), Some((Verdict::UnknownCommand, "r".into())));
         assert_eq!(open::<Verdict>(vec![2, 0, 1].into()), None);
     }
+
+    #[test]
+    fn each_verdict_has_the_same_number_in_every_release() {
+        for (verdict, number) in [
+            (Verdict::Moved, 1),
+            (Verdict::MailboxFull, 2),
+            (Verdict::TooManyTasks, 3),
+            (Verdict::Unanswered, 5),
+            (Verdict::UnknownCommand, 6),
+            (Verdict::ReplyTooLong, 7),
+        ] {
+            assert_eq!(enclose(&verdict, b""), [1, 0, number][..]);
+            assert_eq!(open(vec![1, 0, number].into()), Some((verdict, Bytes::new())));
+        }
+    }
 }

@@ -28,6 +28,8 @@ mod claims;
 mod clocks;
 mod evidence;
 mod frame;
+#[cfg(test)]
+mod golden;
 mod links;
 mod message;
 mod progress;

@@ -1,4 +1,4 @@
-//! The bytes that 0.1.3 has added to the messages between stores. They never change.
+//! The bytes that 0.1.3 and 0.1.4 have added to the messages between stores. They never change.
 
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{Placement, Ring, RingMember};

@@ -56,3 +56,18 @@ impl Plan {
         self.peers.iter().any(|peer| other.peers.binary_search(peer).is_err())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use swimring_membership::codec;
+
+    use super::*;
+
+    /// Members of two releases hand keys over only if their digests are equal.
+    #[test]
+    fn a_listing_has_the_same_bytes_in_every_release() {
+        let mut bytes = Vec::new();
+        codec::encode(&Listing { id: NodeId::from_u128(2), process_id: 3, weight: 4, zone: Some("z") }, &mut bytes);
+        assert_eq!(bytes, [2, 3, 4, 1, 1, b'z']);
+    }
+}

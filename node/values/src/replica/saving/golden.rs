@@ -1,21 +1,47 @@
-//! The bytes that 0.1.3 has added to saved files, and to what starting nodes say about them. They never change.
+//! The bytes that 0.1.3 and 0.1.4 have added to saved files, and to what starting nodes say about them. They never change.
 
 use swimring_membership::codec;
 
 use super::notes::{Moment, Note};
 use super::start::{Addendum, Facts, Saved, StartStatus};
 use crate::replica::golden::{MISSING, OUTAGES, losses};
+use crate::replica::stored::arcs::{ArcId, Arcs, Division};
+use crate::replica::stored::durability::Seal;
 use crate::replica::stored::log::Checkpoint;
 use crate::replica::stored::past::{Coverage, History};
+use crate::replica::stored::positions::{Bundle, Position, PositionNote, Replacement, Scheme};
 
-#[test]
-fn a_note_of_losses_keeps_its_bytes() {
-    let note = Note::Losses(losses());
-    let bytes = [&[2, 0, 26, 0x80, 1][..], OUTAGES, MISSING].concat();
+#[track_caller]
+fn assert_golden_note(note: Note, bytes: &[u8]) {
     let mut written = Vec::new();
     note.encode(&mut written);
     assert_eq!(written, bytes);
-    assert_eq!(Note::decode(&codec::decode_long(&bytes).unwrap()), Some(note));
+    assert_eq!(Note::decode(&codec::decode_long(bytes).unwrap()), Some(note));
+}
+
+#[test]
+fn a_note_of_losses_keeps_its_bytes() {
+    assert_golden_note(Note::Losses(losses()), &[&[2, 0, 26, 0x80, 1][..], OUTAGES, MISSING].concat());
+}
+
+#[test]
+fn positions_and_seals_keep_their_bytes() {
+    let scheme = Scheme { era: 3, division: Division(4) };
+    let position = Position { stamp: 8, count: 9 };
+    let arcs = |number| Arcs::from_iter([number]);
+
+    let written = PositionNote::Written(ArcId { group: 5, number: 6 }, 7);
+    assert_golden_note(Note::Positions(written), &[2, 0, 6, 0x80, 2, 0, 5, 6, 7]);
+
+    let replacement = Replacement { group: 5, arcs: arcs(6), kept: arcs(7), position: Some(position) };
+    let replaced = PositionNote::Replaced(scheme, replacement);
+    assert_golden_note(Note::Positions(replaced), &[2, 0, 15, 0x80, 2, 1, 3, 4, 5, 0, 1, 6, 0, 1, 7, 1, 8, 9]);
+
+    let group = PositionNote::Group(scheme, 5, vec![Bundle::new(arcs(6), position)]);
+    assert_golden_note(Note::Positions(group), &[2, 0, 12, 0x80, 2, 2, 3, 4, 5, 1, 0, 1, 6, 8, 9]);
+
+    let seal = Seal { scheme: Some(scheme), complete_for: vec![5] };
+    assert_golden_note(Note::Seal(seal), &[2, 0, 7, 0x80, 3, 1, 3, 4, 1, 5]);
 }
 
 #[test]
