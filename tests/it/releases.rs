@@ -51,6 +51,7 @@ const DIGESTS: &[(&str, &str)] = &[
     ("0.1.1", "10325af970c4637b"),
     ("0.1.2", "c7218a24bff86484"),
     ("0.1.3", "6ce2cf536f72d336"),
+    ("0.1.4", "e25c16c3fde58cc7"),
 ];
 
 /// The compiler suggests edits to these files when the product breaks them.

@@ -9,6 +9,11 @@ use rustdoc_types::{Attribute, Crate, Id, Item, ItemEnum, ItemKind, Module, Use}
 pub(crate) const INTERNAL_CRATES: [&str; 4] =
     ["swimring_proto", "swimring_redis", "swimring_runtime", "swimring_values"];
 
+/// Items of the other crates that are hidden from the documentation, and whose source says that they may change. They count as
+/// private, so no statement names them.
+const UNSTABLE: [&str; 3] =
+    ["swimring::test_kit::incident", "swimring_sim::tools::incidents", "swimring_sim::tools::shrink::Reduction"];
+
 /// An item among all crates. rustdoc's ids count within one crate.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ItemId {
@@ -91,6 +96,12 @@ impl Api {
         self.is_in_internal_crate(id) && self.item(id).attrs.iter().any(is_hidden)
     }
 
+    /// Goes by where the item is defined, because `compat` modules give it further paths.
+    fn is_unstable(&self, id: ItemId) -> bool {
+        let summary = self.crates[id.krate].paths.get(&id.id);
+        summary.is_some_and(|summary| UNSTABLE.contains(&&*summary.path.join("::")))
+    }
+
     fn is_in_internal_crate(&self, id: ItemId) -> bool {
         let root = id.mentions(self.crates[id.krate].root);
         INTERNAL_CRATES.contains(&self.name(root))
@@ -129,6 +140,9 @@ impl Api {
 
     fn walk(&self, module: ItemId, path: &str, is_internal: bool, found: &mut Paths) {
         for export in self.exports(module) {
+            if self.is_unstable(export.item) {
+                continue;
+            }
             let path = format!("{path}::{}", export.name);
             let is_internal = is_internal || export.is_internal;
             if self.module(export.item).is_some() {
