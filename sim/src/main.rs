@@ -1,5 +1,6 @@
 //! The `swimring-sim` command: parses the arguments, runs the library, and prints what it finds.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -436,11 +437,25 @@ fn try_mutants(trial: &Trial, only: Option<&str>, patch: Option<&Path>, json: bo
     })
 }
 
+/// The largest plan. A line that names each of 65,536 nodes has half a MiB.
+const PLAN_MIB_MAX: u64 = 16;
+
+/// Counts while it reads, because devices and pipes have no size.
+fn read_limited(plan: impl Read) -> std::io::Result<String> {
+    let bytes_max = PLAN_MIB_MAX << 20;
+    let mut bytes = Vec::new();
+    plan.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > bytes_max {
+        return Err(std::io::Error::other(format!("a plan has at most {PLAN_MIB_MAX} MiB")));
+    }
+    text::read(&bytes[..])
+}
+
 fn read(path: &PathBuf) -> Result<Version<Plan, Script>, String> {
     let text = if path.as_os_str() == "-" {
-        text::read(std::io::stdin())
+        read_limited(std::io::stdin())
     } else {
-        std::fs::File::open(path).and_then(text::read)
+        std::fs::File::open(path).and_then(read_limited)
     };
     let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
     let plan = if Script::is_version_of(&text) {

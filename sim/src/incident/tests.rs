@@ -111,6 +111,15 @@ fn a_step_that_hits_nothing_says_so() {
 }
 
 #[test]
+fn a_plan_may_have_synonyms_and_the_times_of_flags() {
+    let printed = |steps: &str| Script::parse(&format!("plan 2\nnodes 3\n{steps}")).unwrap().to_string();
+    assert_eq!(
+        printed("job kill every=1m 30s ; at 30 partition n1 from n2 for 1m30s ; then 2 min kill n3 for 5min"),
+        printed("job kill every=90s ; at 30s cut n1 from n2 for 90s ; then 120s crash n3 for 300s")
+    );
+}
+
+#[test]
 fn a_wrong_plan_gets_its_line_and_the_way_out() {
     for (statement, way_out) in [
         ("at 1s cut n4 for 1s", "n1 to n3"),
@@ -120,7 +129,9 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
         ("crash n1", "at 30s crash n1"),
         ("at 1s crsh n1", "crash"),
         ("at 1s roll n1", "deploy"),
-        ("at 1 crash n1", "unit"),
+        ("at 1x crash n1", "unit"),
+        ("kill n1", "at 30s kill n1"),
+        ("link latency=30", "30ms"),
         ("at 1s disk n1 full for 1s", "--save"),
         ("at 1s pause n1 for 2s every 1s times 2", "longer"),
         ("options --majorty", "--majority"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimring::proto::hello::Class;
 use swimring_membership::WEIGHT_MAX;
 
-use super::parse::{Parsed, duration, many, node, number, pair, percent, select, side, zone_letter};
+use super::parse::{Parsed, delay, duration, many, node, number, pair, percent, select, side, zone_letter};
 use super::{Select, Side, print};
 
 /// The largest clock drift, in millionths. Clocks of real machines drift less.
@@ -303,7 +303,7 @@ pub(super) fn parse(kind: &str, words: &[&str]) -> Parsed<Action> {
         ("bridge", [a, through, b]) => Action::Bridge(side(a)?, node(through)?, side(b)?),
         ("loss", [rate, rest @ ..]) => loss(rate, rest)?,
         ("dup", [rate]) => Action::Dup(percent(rate)?),
-        ("reorder", [span]) => Action::Reorder(duration(span)?),
+        ("reorder", [span]) => Action::Reorder(delay(span)?),
         ("bursts", [loss, settings @ ..]) => Action::Bursts(bursts(loss, settings)?),
         ("hole", [bytes]) => Action::Hole(number(bytes)?, None),
         ("hole", [bytes, "of", who]) => Action::Hole(number(bytes)?, Some(select(who)?)),

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub(super) use swimring::test_kit::incident::script::words::{Parsed, duration, number, pair, percent};
-use swimring::test_kit::incident::script::words::{call, words};
+pub(super) use swimring::test_kit::incident::script::words::{Parsed, delay, duration, number, pair, percent};
+use swimring::test_kit::incident::script::words::{call, canonical, words};
 use swimring_membership::{Preset, TAGS_MAX};
 
 use self::ending::{expect, quiet};
@@ -129,13 +129,13 @@ pub(super) fn many(text: &str) -> Parsed<usize> {
 fn latency(text: &str) -> Parsed<Latency> {
     let (name, arguments) = call(text)?;
     match (name, arguments.as_slice()) {
-        ("const", [value]) => Ok(Latency::Const(duration(value)?)),
-        ("uniform", [low, high]) => match (duration(low)?, duration(high)?) {
+        ("const", [value]) => Ok(Latency::Const(delay(value)?)),
+        ("uniform", [low, high]) => match (delay(low)?, delay(high)?) {
             (low, high) if low <= high => Ok(Latency::Uniform(low, high)),
             _ => Err(format!("in {text:?} the lower bound is above the upper one")),
         },
-        ("exp", [mean]) => Ok(Latency::Exp(duration(mean)?)),
-        ("bimodal", [usual, rare, share]) => Ok(Latency::Bimodal(duration(usual)?, duration(rare)?, percent(share)?)),
+        ("exp", [mean]) => Ok(Latency::Exp(delay(mean)?)),
+        ("bimodal", [usual, rare, share]) => Ok(Latency::Bimodal(delay(usual)?, delay(rare)?, percent(share)?)),
         _ => Err(format!("{text:?} is not const(T), uniform(T,T), exp(T) or bimodal(T,T,P%)")),
     }
 }
@@ -240,7 +240,7 @@ fn link<'a>(words: impl Iterator<Item = &'a str>) -> Parsed<LinkRule> {
                 ("loss", value) => rule.loss = percent(value)?,
                 ("dup", value) => rule.dup = percent(value)?,
                 ("corrupt", value) => rule.corrupt = percent(value)?,
-                ("reorder", value) => rule.reorder = duration(value)?,
+                ("reorder", value) => rule.reorder = delay(value)?,
                 (name, _) => return Err(format!("unknown link setting {name:?}")),
             },
         }
@@ -327,7 +327,7 @@ fn step<'a>(mut words: impl Iterator<Item = &'a str>) -> Parsed<Step> {
         lasts = duration(time)?;
         words = rest.to_vec();
     }
-    let action = action::parse(kind, &words)?;
+    let action = action::parse(canonical(kind), &words)?;
     let endless = action.is_momentary();
     if endless != lasts.is_zero() {
         return Err(if endless {

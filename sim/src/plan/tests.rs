@@ -57,6 +57,36 @@ fn a_restart_belongs_to_the_crash_before_it() {
 }
 
 #[test]
+fn times_are_written_as_for_flags_or_finer() {
+    for (text, millis) in [
+        ("90", 90_000),
+        ("1e+01", 10_000),
+        ("1m30s", 90_000),
+        ("1m 30s", 90_000),
+        ("1 min 30 s", 90_000),
+        ("5min", 300_000),
+        ("1d", 86_400_000),
+        ("1.5h", 5_400_000),
+        ("10 ms", 10),
+        ("2000us", 2),
+    ] {
+        let plan = Plan::parse(&format!("plan 1\nat {text} weigh n1 2 ; at 1s loss 5% for {text}")).unwrap();
+        let expected =
+            Plan::parse(&format!("plan 1\nat {millis}ms weigh n1 2 ; at 1s loss 5% for {millis}ms")).unwrap();
+        assert_eq!(plan, expected, "{text}");
+    }
+    for text in ["", "s", "1m30", "1.5", "-1s", "5x", "367d"] {
+        assert!(duration(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn partition_and_kill_are_synonyms() {
+    let plan = Plan::parse("plan 1\nat 1s partition half for 5s ; at 9s kill n1 ; restart after=1s").unwrap();
+    assert_eq!(Plan::parse("plan 1\nat 1s cut half for 5s ; at 9s crash n1 ; restart after=1s"), Ok(plan));
+}
+
+#[test]
 fn errors_name_the_line_and_the_mistake() {
     for (text, line, part) in [
         ("world nodes=3", 1, "plan 1"),
@@ -65,9 +95,9 @@ fn errors_name_the_line_and_the_mistake() {
         ("plan 1\nat 5s weigh n1 1025", 2, "above 1024"),
         ("plan 1\nat 5s cut half", 2, "needs a duration"),
         ("plan 1\nat 5s crash n1 for 5s", 2, "no duration"),
-        ("plan 1\nat 5 crash n1", 2, "no unit"),
+        ("plan 1\nlink latency=const(5)", 2, "no unit"),
         ("plan 1\nat 5s loss 5% only words for 5s", 2, "handshakes, datagrams or streams"),
-        ("plan 1\nat 5s clock n1 offset=soon", 2, "not a unit"),
+        ("plan 1\nat 5s clock n1 offset=soon", 2, "not a time"),
         ("plan 1\nat 5s clock n1 drift=50000ppm", 2, "more than 1,000 ppm"),
         ("plan 1\nat 5s leave random(9223372036854775808)", 2, "more than 65,536"),
         ("plan 1\nat 5s loss 429496.9% for 5s", 2, "more than 100 %"),

@@ -19,7 +19,7 @@ pub(super) fn quiet<'a>(words: impl Iterator<Item = &'a str>) -> Parsed<Quiet> {
                 ("core", value) => quiet.core = core(value)?,
                 ("rest", "gone") => quiet.rest = Rest::Gone,
                 ("rest", "paused") => quiet.rest = Rest::Paused,
-                ("rest", "cut") => quiet.rest = Rest::Cut,
+                ("rest", "cut" | "partition") => quiet.rest = Rest::Cut,
                 ("rest", "deaf") => quiet.rest = Rest::Deaf,
                 ("rest", "mute") => quiet.rest = Rest::Mute,
                 ("rest", value) => return Err(format!("rest is gone, paused, cut, deaf or mute, not {value:?}")),

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::validate::Statement;
-use super::words::{Parsed, call, duration, number, pair, percent, statements, time, unknown, words};
+use super::words::{Parsed, call, canonical, delay, duration, number, pair, percent, statements, time, unknown, words};
 use super::{
     Action, Data, Limit, Link, Load, Machine, Measure, ProcessAction, Quality, Repeat, Script, Start, Step, Who, Work,
 };
@@ -96,7 +96,9 @@ impl Script {
             ["seeds", "discovered"] => self.discovers_seeds = true,
             ["seeds", ..] => return Err("write `seeds discovered`, or leave it out for the first three nodes".into()),
             ["restart", rest @ ..] => self.add_restart(rest)?,
-            other if actions().contains(&other[0]) => return Err(format!("a step needs a time: `at 30s {text}`")),
+            other if actions().contains(&canonical(other[0])) => {
+                return Err(format!("a step needs a time: `at 30s {text}`"));
+            }
             other => return Err(unknown_or_replaced(other[0], &STATEMENTS)),
         }
         Ok(Statement::Other)
@@ -247,7 +249,9 @@ fn usage(action: &str) -> String {
 }
 
 fn action(words: &[&str]) -> Parsed<Action> {
-    let first = *words.first().ok_or("a step needs an action, such as `crash n1`")?;
+    let (first, arguments) = words.split_first().ok_or("a step needs an action, such as `crash n1`")?;
+    let first = canonical(first);
+    let words = &[&[first], arguments].concat()[..];
     let setting = words.last().and_then(|last| last.split_once('='));
     let milliseconds = |text| duration(text).map(|time| time.as_millis() as i64);
     Ok(match (words, setting) {
@@ -312,7 +316,7 @@ fn link(words: &[&str]) -> Parsed<Link> {
 
 fn latency(text: &str) -> Parsed<Range<Duration>> {
     let (least, most) = text.split_once("..").unwrap_or((text, text));
-    match (duration(least), duration(most)) {
+    match (delay(least), delay(most)) {
         (Ok(least), Ok(most)) if least <= most => Ok(least..most),
         _ => Err(format!("{text:?} is no latency: write a time such as 30ms, or a range such as 20ms..40ms")),
     }

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use swimring_runtime::options::numbers::seconds;
+
 /// The longest time in a plan: a year.
 const TIME_MAX: Duration = Duration::from_secs(366 * 86_400);
+/// Words are joined to a time only up to this length, which keeps the work linear.
+const TIME_BYTES_MAX: usize = 64;
 
 pub type Parsed<T> = Result<T, String>;
 
@@ -20,7 +24,16 @@ pub fn unknown(word: &str, known: &[&str]) -> String {
     format!("{word:?} is unknown here: write one of {}", known.join(", "))
 }
 
-/// Splits text into words at white space, except within parentheses.
+/// The word that plans print for an action: `cut` for `partition`, and `crash` for `kill`.
+pub fn canonical(action: &str) -> &str {
+    match action {
+        "partition" => "cut",
+        "kill" => "crash",
+        other => other,
+    }
+}
+
+/// Splits text into words at white space, except within parentheses and within a time such as `1m 30s`.
 pub fn words(text: &str) -> Parsed<Vec<String>> {
     let mut words = Vec::new();
     let mut word = String::new();
@@ -33,7 +46,7 @@ pub fn words(text: &str) -> Parsed<Vec<String>> {
         }
         if c.is_whitespace() && depth == 0 {
             if !word.is_empty() {
-                words.push(std::mem::take(&mut word));
+                push_word(&mut words, std::mem::take(&mut word));
             }
         } else {
             word.push(c);
@@ -43,9 +56,28 @@ pub fn words(text: &str) -> Parsed<Vec<String>> {
         return Err("a parenthesis is not closed".into());
     }
     if !word.is_empty() {
-        words.push(word);
+        push_word(&mut words, word);
     }
     Ok(words)
+}
+
+fn push_word(words: &mut Vec<String>, mut word: String) {
+    while let Some(previous) = words.pop_if(|previous| continues_time(previous, &word)) {
+        word = previous + &word;
+    }
+    words.push(word);
+}
+
+fn continues_time(previous: &str, word: &str) -> bool {
+    let value = previous.rsplit('=').next().unwrap_or_default();
+    if value.is_empty() || previous.len() > TIME_BYTES_MAX {
+        return false;
+    }
+    if word.chars().all(char::is_alphabetic) {
+        value.ends_with(|last: char| last.is_ascii_digit()) && duration(&format!("{value}{word}")).is_ok()
+    } else {
+        time_of_flag(&format!("{value} {word}")).is_some()
+    }
 }
 
 pub fn pair(word: &str) -> Parsed<(&str, &str)> {
@@ -57,29 +89,42 @@ pub fn number<T: std::str::FromStr>(text: &str) -> Parsed<T> {
     text.parse().map_err(|_| format!("{text:?} is {}", if is_number { "too large" } else { "not a number" }))
 }
 
+/// Parses a time as flags take it (`90`, `5min`, `1m30s`), or a finer one (`1.5s`, `10ms`, `250us`).
 pub fn duration(text: &str) -> Parsed<Duration> {
-    let split = text
-        .find(|c: char| c.is_ascii_alphabetic())
-        .ok_or_else(|| format!("{text:?} has no unit (us, ms, s, m, h)"))?;
-    let (value, unit) = text.split_at(split);
-    let nanos: u64 = match unit {
+    let time = time_of_flag(text).or_else(|| fine_time(text));
+    let time = time.ok_or_else(|| {
+        format!("{text:?} is not a time: write 10ms, 1.5s or 1m30s, with the units us, ms, s, m, h and d")
+    })?;
+    if time <= TIME_MAX { Ok(time) } else { Err("a time is a year at most".into()) }
+}
+
+/// Parses a delay of packets or handlers. It needs a unit, because `30` would more likely mean milliseconds than seconds.
+pub fn delay(text: &str) -> Parsed<Duration> {
+    let time = duration(text)?;
+    let is_clear = time.is_zero() || text.ends_with(char::is_alphabetic);
+    if is_clear { Ok(time) } else { Err(format!("{text:?} has no unit: write {text}ms or {text}s")) }
+}
+
+fn time_of_flag(text: &str) -> Option<Duration> {
+    seconds(0..=u64::MAX)(text).ok().map(Duration::from_secs)
+}
+
+/// One number, which may have decimals, and its unit.
+fn fine_time(text: &str) -> Option<Duration> {
+    let (value, unit) = text.split_at(text.trim_end_matches(char::is_alphabetic).len());
+    let mut scale = match unit {
+        "" => return None,
         "us" => 1_000,
         "ms" => 1_000_000,
-        "s" => 1_000_000_000,
-        "m" => 60_000_000_000,
-        "h" => 3_600_000_000_000,
-        _ => return Err(format!("{unit:?} is not a unit of time (us, ms, s, m, h)")),
+        _ => time_of_flag(&format!("1{unit}"))?.as_nanos() as u64,
     };
     let (whole, fraction) = value.split_once('.').unwrap_or((value, ""));
-    let whole = number::<u64>(whole)?.checked_mul(nanos).filter(|whole| Duration::from_nanos(*whole) <= TIME_MAX);
-    let mut total = whole.ok_or("a time is a year at most")?;
-    let mut scale = nanos;
+    let mut nanos = whole.parse::<u64>().ok()?.saturating_mul(scale);
     for digit in fraction.chars() {
-        let digit = digit.to_digit(10).ok_or_else(|| format!("{text:?} is not a time"))?;
         scale /= 10;
-        total += u64::from(digit) * scale;
+        nanos = nanos.saturating_add(u64::from(digit.to_digit(10)?) * scale);
     }
-    Ok(Duration::from_nanos(total))
+    Some(Duration::from_nanos(nanos))
 }
 
 /// Parses a percentage into millionths.
