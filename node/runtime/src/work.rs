@@ -25,6 +25,8 @@ pub mod keys;
 pub mod letters;
 pub mod mailboxes;
 pub mod shards;
+#[doc(hidden)]
+pub mod times;
 
 /// How long the command of a job has between SIGTERM and SIGKILL.
 pub const LAST_CALL: Duration = Duration::from_secs(5);

@@ -10,12 +10,13 @@ use futures_util::FutureExt;
 use swimring_proto::jobs::{Calendar, FinishedRun, JobId, Record, Run};
 use swimring_runtime::log_event;
 use swimring_runtime::work::jobs::Jobs;
+use swimring_runtime::work::times::{Times, exact_time};
 use swimring_runtime::work::{Assignment, InvalidWork, Runner, WorkSettings};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::last_runs::LastRun;
-use super::schedule::{Times, exact_time, millis};
+use super::schedule::millis;
 use super::{RegisteredWork, Schedule, TaskResult};
 use crate::Swimring;
 
@@ -117,6 +118,10 @@ impl Periodic {
     where
         F: Future<Output = Ending> + Send + 'static,
     {
+        // Without an `event`, `status` stays healthy: the schedule may be just what the user wants.
+        for problem in self.schedule.times.warnings() {
+            log_event!(node.host.log(), WARN, job = self.name, problem, "a job may not run when you expect it to");
+        }
         let run = Arc::new(run);
         Arc::new(move |assignment| {
             let id = JobId { name: self.name.clone(), shards: assignment.shards, shard: assignment.shard };
