@@ -11,7 +11,6 @@ use std::time::Duration;
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use swimring::Schedule;
 use swimring::membership::SHARDS_MAX;
 use swimring::server::admin::AdminAddress;
 use swimring_runtime::options::numbers::{seconds, whole};
@@ -24,19 +23,20 @@ pub(super) use self::parent::main as parent;
 use self::process::Launcher;
 pub(super) use self::process::VARIABLES;
 use self::session::{Ending, Session};
+use self::timing::Timing;
 use super::{AdminArgs, EndSignals, Failure, INTERNAL_ERROR, WRONG_USAGE};
 
 mod family;
+mod lost_schedule;
 mod messages;
 mod parent;
 mod process;
 mod program;
 mod session;
+mod timing;
 
 /// The pause before the node is asked again.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// The longest period: a year.
-const PERIOD_S_MAX: u64 = 366 * 86_400;
 /// The part of a program's name that goes into the name of its job.
 const PROGRAM_NAME_MAX: usize = 48;
 
@@ -48,18 +48,8 @@ pub(super) struct RunArgs {
     /// Number of shards; each runs on one machine, and gets its number in SWIMRING_SHARD
     #[arg(long, env = "SWIMRING_SHARDS", value_name = "N", default_value_t = 1, value_parser = whole::<u32>(1..=SHARDS_MAX))]
     shards: u32,
-    /// Run the command once in each period, such as 30s, 5m or 1d, instead of keeping it running
-    #[arg(long, env = "SWIMRING_EVERY", group = "schedule", value_name = "TIME", value_parser = seconds(1..=PERIOD_S_MAX))]
-    every: Option<u64>,
-    /// Run the command at the times of a crontab, such as "0 3 * * 1-5" or @daily
-    #[arg(long, env = "SWIMRING_CRON", group = "schedule", value_name = "EXPRESSION")]
-    cron: Option<String>,
-    /// Time zone of --cron, such as Europe/Berlin; by default UTC, whatever the machine has
-    #[arg(long, env = "SWIMRING_TIME_ZONE", value_name = "ZONE", requires = "cron", conflicts_with = "every")]
-    time_zone: Option<String>,
-    /// End a run of a job after this time, with SIGTERM and 5s later SIGKILL; it then counts as failed
-    #[arg(long, env = "SWIMRING_TIMEOUT", value_name = "TIME", requires = "schedule", value_parser = seconds(1..=PERIOD_S_MAX))]
-    timeout: Option<u64>,
+    #[command(flatten)]
+    timing: Timing,
     /// How long a process may take to end when its shard moves, before it is killed; by default 10s, and a job may finish
     #[arg(long, env = "SWIMRING_STOP_WITHIN", value_name = "TIME", value_parser = seconds(0..=86_400))]
     stop_within: Option<u64>,
@@ -95,7 +85,8 @@ pub(super) fn run(args: RunArgs) -> Result<ExitCode, Failure> {
     // A daily job would otherwise show a mistake only on the next day.
     program::check(Path::new(&args.command[0]))?;
     let name = args.work.clone().unwrap_or_else(|| name_of(&args.command));
-    let query = args.query()?;
+    let explanation = args.timing.explain(&name).map_err(Failure::with(WRONG_USAGE))?;
+    let query = args.query();
     let program = args.program();
     let admin = AdminArgs { admin: args.admin, admin_token: args.admin_token, json: false };
     // A node that has not started yet is awaited, but only the user can choose among several.
@@ -117,6 +108,9 @@ pub(super) fn run(args: RunArgs) -> Result<ExitCode, Failure> {
         messages: Messages::start(),
         aborting: CancellationToken::new(),
     };
+    for line in explanation {
+        supervisor.messages.say(line);
+    }
     let result = super::client_runtime()?.block_on(async {
         tokio::select! {
             biased;
@@ -145,24 +139,12 @@ impl RunArgs {
         Some(absolute.as_os_str().as_bytes().escape_ascii().to_string())
     }
 
-    fn query(&self) -> Result<String, Failure> {
-        let mut query = format!("shards={}", self.shards);
-        if let Some(seconds) = self.every {
-            query += &format!("&every_ms={}", seconds * 1_000);
-        }
+    fn query(&self) -> String {
+        let mut query = format!("shards={}{}", self.shards, self.timing.query());
         if let Some(seconds) = self.stop_within {
             query += &format!("&stop_within_ms={}", seconds * 1_000);
         }
-        if let Some(cron) = &self.cron {
-            let zone = self.time_zone.as_deref().unwrap_or("UTC");
-            drop(Schedule::cron(cron, zone).map_err(Failure::with(WRONG_USAGE))?);
-            let [cron, zone] = [cron, zone].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
-            query += &format!("&cron={cron}&time_zone={zone}");
-        }
-        if let Some(seconds) = self.timeout {
-            query += &format!("&timeout_ms={}", seconds * 1_000);
-        }
-        Ok(query)
+        query
     }
 }
 

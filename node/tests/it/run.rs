@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use rustix::process::Signal;
 
@@ -263,4 +263,114 @@ fn check_waits_for_a_job_and_a_run_that_a_shutdown_cuts_off_gets_sigterm_and_is_
     wait_until("it runs again", || lines(&testbed).len() == 3);
     let lines = lines(&testbed);
     assert_eq!(lines[1..], ["told", &lines[0]]);
+}
+
+/// Starts `run` without a node. Returns what it has said when it begins to wait for one, or as an error when it refuses to start.
+fn first_words(testbed: &Testbed, variables: &[(&str, &str)]) -> Result<String, String> {
+    let log = testbed.path_to("run.log");
+    let said = || std::fs::read_to_string(&log).expect("the log exists");
+    let mut command = swimring();
+    command.args(["run", "--admin", &testbed.path_to("a.sock"), "--work", "backup", "--", "true"]);
+    command.env_remove("TZ").env_remove("CRON_TZ").envs(variables.iter().copied());
+    let mut runner = Process::spawn(command.stderr(File::create(&log).expect("the file opens")));
+    eventually("it waits or exits", TIMEOUT, || match runner.try_wait().expect("it is a child") {
+        Some(status) => {
+            assert_eq!(status.code(), Some(2), "{}", said());
+            Some(Err(said()))
+        }
+        None => said().contains("trying again").then(|| Ok(said())),
+    })
+}
+
+#[test]
+fn a_job_whose_schedule_is_empty_or_misnamed_is_refused() {
+    let testbed = Testbed::new();
+    for (name, value) in [
+        ("SWIMRING_CRON", ""),
+        ("SWIMRING_EVERY", " \r"),
+        ("SWIMRING_SCHEDULE", ""),
+        ("SWIMRING_CRONTAB", "0 3 * * *"),
+        ("SWIMRING_CORN", "nightly"),
+        ("SWIMRING_BACKUP", "@daily"),
+        ("SWIMRING_INTERVAL", "1d"),
+        ("SWIMRING_JOB_PERIOD_SECONDS", "60"),
+        ("SWIMRING_RUN_AT", "03:00"),
+        ("SWIMRING_EVRY", "1d"),
+        ("swimring_every", "1d"),
+        ("SWIMRNG_EVERY", "1d"),
+        ("SWIM_RING_CRON", "@daily"),
+        ("SWIMRING_CRON ", "@daily"),
+        ("SWIMRING_TZ", "UTC"),
+        ("SWIMRING_TIME_ZONE", "UTC"),
+        ("SWIMRING_TIMEOUT", "2h"),
+    ] {
+        let refusal = first_words(&testbed, &[(name, value)]).expect_err(name);
+        assert!(refusal.contains(name) && refusal.contains("schedule"), "{refusal}");
+    }
+}
+
+#[test]
+fn work_without_a_schedule_says_so_and_starts_beside_variables_of_other_programs() {
+    let variables = [
+        ("SWIMRING_PROBE_INTERVAL", "1s"),
+        ("SWIMRING_TIMEOUT", ""),
+        ("SWIMRING_ZONE", "east"),
+        ("SWIMRING_CRON_SERVICE_HOST", "127.0.0.1"),
+        ("BACKUP_SCHEDULE", "@daily"),
+    ];
+    let said = first_words(&Testbed::new(), &variables).unwrap();
+    assert!(said.contains("has no schedule") && said.contains("BACKUP_SCHEDULE"), "{said}");
+}
+
+#[test]
+fn a_job_tells_its_schedule_its_zone_and_its_next_run() {
+    let testbed = Testbed::new();
+    let nightly = ("SWIMRING_CRON", "0 3 * * *");
+    for (variables, parts) in [
+        ([("SWIMRING_CRON", ""), ("SWIMRING_EVERY", "24h")], ["every 1d", "00:00:00 UTC"]),
+        ([nightly, ("SWIMRING_EVERY", "")], ["0 3 * * * UTC", "03:00:00 UTC"]),
+        ([nightly, ("SWIMRING_TIME_ZONE", "\"Asia/Tokyo\"\r")], ["0 3 * * * Asia/Tokyo", "03:00:00 Asia/Tokyo"]),
+        ([nightly, ("CRON_TZ", "Asia/Tokyo")], ["ignores CRON_TZ", "03:00:00 UTC"]),
+        ([nightly, ("TZ", "Asia/Tokyo")], ["ignores TZ", "03:00:00 UTC"]),
+        ([("SWIMRING_CRON", "*/90 * * * *"), ("SWIMRING_TIMEOUT", "90")], ["--every 90m", "timeout 90s"]),
+    ] {
+        let said = first_words(&testbed, &variables).unwrap();
+        assert!(parts.iter().all(|part| said.contains(part)), "{said}");
+    }
+}
+
+#[test]
+fn a_node_logs_a_misleading_schedule() {
+    let testbed = Testbed::new();
+    let node = testbed.start("a", &[]);
+    let _runner = start_runner(&testbed, "a", &["--cron", "*/90 * * * *"], "true");
+    node.wait_for_log("--every 90m");
+}
+
+/// Runs the shell code of the supplied unit with this environment file. It prints the arguments that `swimring` would get.
+fn start_unit(testbed: &Testbed, file: &str, cron: &str) -> Output {
+    let unit = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/deploy/swimring-run@.service"));
+    let unit = unit.expect("the unit is there");
+    let (_, rest) = unit.split_once("ExecStart=/bin/sh -c '").expect("it starts a shell");
+    let (code, _) = rest.split_once("' sh %i").expect("the shell gets the name");
+    let code = code.replace("\\\n", " ").replace(r"\'", "'").replace(r"\\", r"\").replace("$$", "$");
+    let code = code.replace("/etc/swimring/work", ".").replace("/usr/local/bin/swimring", "printf '%s|'");
+    std::fs::write(testbed.path_to("backup.env"), file).expect("the file is written");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &code, "sh", "backup"]).current_dir(&testbed.path);
+    shell.env("COMMAND", r"echo \$A").env("SWIMRING_CRON", cron).output().expect("the shell runs")
+}
+
+#[test]
+fn the_unit_passes_the_schedule_as_a_flag_and_reports_what_systemd_drops() {
+    let testbed = Testbed::new();
+    let arguments = |cron| text(&start_unit(&testbed, "", cron).stdout);
+    assert_eq!(arguments(""), r"run|--work|backup|--|/bin/sh|-c|echo \$A|");
+    assert_eq!(arguments("0 3 * * *"), r"run|--work|backup|--cron=0 3 * * *|--|/bin/sh|-c|echo \$A|");
+
+    let warns = |file| text(&start_unit(&testbed, file, "").stderr).contains("backslashes");
+    assert!(warns(r"COMMAND=find . -exec rm {} \;"));
+    assert!(!warns(r"COMMAND=find . -exec rm {} \\;"));
+    assert!(!warns(r"COMMAND='find . -exec rm {} \;'"));
+    assert_fails(&start_unit(&testbed, "export SWIMRING_CRON=@daily", ""), 2, "export");
 }

@@ -125,7 +125,7 @@ pub fn unused_variables(set: &BTreeMap<String, String>, own: &[String], all: &[S
 
 /// Whether Kubernetes has set this variable for a service. A service called `swimring` sets SWIMRING_SERVICE_HOST,
 /// SWIMRING_PORT and more in every container.
-fn is_service_link(name: &str, set: &BTreeMap<String, String>) -> bool {
+pub fn is_service_link(name: &str, set: &BTreeMap<String, String>) -> bool {
     let services = set.keys().filter_map(|name| name.strip_suffix("_SERVICE_HOST"));
     let mut rests = services.filter_map(|service| name.strip_prefix(service));
     rests.any(|rest| rest.starts_with("_SERVICE_") || rest == "_PORT" || rest.starts_with("_PORT_"))
