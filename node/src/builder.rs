@@ -101,8 +101,9 @@ impl Builder {
         self
     }
 
-    /// The directory for what the node must remember across restarts: its boot counter, its fence, and the members
-    /// that it knew. Default: `state` in the identity directory.
+    /// The directory for what the node must remember across restarts: its boot counter, its fence, the members
+    /// that it knew, its vote under the [majority rule](Self::majority), and the records of jobs. Under that rule, a
+    /// cluster stops if it loses most of these directories. Default: `state` in the identity directory.
     ///
     /// With a token, the default is a directory for this node in `~/.local/state/swimring`, or below `$XDG_STATE_HOME`. If the node
     /// cannot write there, it takes one in the temporary directory or in `/dev/shm`, which a restart of the machine may empty.

@@ -8,6 +8,7 @@ use std::fmt::{self, Debug, Display, Formatter};
 
 use swimring_runtime::log_event;
 use swimring_runtime::options::given::{Given, InvalidValue};
+use swimring_runtime::options::meaning::Machine;
 use swimring_runtime::options::row::{Row, Scope};
 use swimring_runtime::options::secrets;
 use swimring_runtime::options::table::{NodeOptions, ROWS};
@@ -81,7 +82,7 @@ struct Variables(BTreeMap<String, OsString>);
 
 impl Variables {
     fn new(all: impl Iterator<Item = (OsString, OsString)>) -> Self {
-        let set = all.filter(|(_, value)| !is_blank(&value.to_string_lossy()));
+        let set = all.filter(|(_, value)| !value.to_string_lossy().trim().is_empty());
         Self(set.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect())
     }
 
@@ -96,6 +97,7 @@ impl Variables {
         let unused = self.unused();
         let mut given = Given::defaults();
         given.set_variables(|row| if row.is_embedded() { self.0.get(row.variable?).cloned() } else { None });
+        let warnings = given.interpret(&Machine::this()).map_err(InvalidEnvironment::of_value)?;
         let options = NodeOptions::parse(&given).map_err(InvalidEnvironment::of_value)?;
         let eviction = options.eviction.choice(Eviction::ALL).map_err(InvalidEnvironment::of_value)?;
         let identity = options.identity_source(&given).ok_or_else(|| InvalidEnvironment::without_identity(&unused))?;
@@ -112,6 +114,9 @@ impl Variables {
             }
         }
         self.warn(&builder, &unused);
+        for warning in warnings.into_iter().chain(options.warning()) {
+            log_event!(builder.host.log, WARN, "{warning}");
+        }
         builder.environment = Some(Deferred {
             advertise: options.advertise,
             advertise_calls: options.advertise_calls,
@@ -124,7 +129,7 @@ impl Variables {
 
     fn check(&self) -> Result<(), InvalidEnvironment> {
         // Without its file, the node would miss its seeds, and begin a cluster of its own.
-        if self.0.contains_key(CONFIG) {
+        if self.0.get(CONFIG).is_some_and(|value| !is_blank(&value.to_string_lossy())) {
             let text = format!(
                 "{CONFIG} is set, but only `swimring node` reads that file: unset it, and set each option as a variable"
             );
@@ -231,6 +236,27 @@ mod tests {
     }
 
     #[test]
+    fn quotes_and_comments_are_not_part_of_a_variable() {
+        let builder = builder(&[
+            IDENTITY,
+            ("SWIMRING_NAME", "\"a\"\r"),
+            ("SWIMRING_STATE", "'/var/lib/a'"),
+            ("SWIMRING_ZONE", "\"\""),
+            ("SWIMRING_TAG", "\"role=web,rack=#1\""),
+            ("SWIMRING_PRESET", "wan # two regions"),
+            ("SWIMRING_MAJORITY", "\"false\""),
+        ])
+        .unwrap();
+        let host = &builder.host;
+        assert_eq!(host.name, Some(Name::new("a").unwrap()));
+        assert_eq!(host.state, Some("/var/lib/a".into()));
+        assert_eq!(host.zone, None);
+        assert_eq!(host.tags, [("role".into(), "web".into()), ("rack".into(), "#1".into())]);
+        assert_eq!(host.membership, Settings::preset(Preset::Wan));
+        assert_eq!(host.majority, None);
+    }
+
+    #[test]
     fn an_error_names_the_variable_and_shows_no_token() {
         let token = Token::generate(&Name::new("test").unwrap()).unwrap();
         let directory = tempfile::tempdir().unwrap();
@@ -244,6 +270,8 @@ mod tests {
             ("SWIMRING_MAX_MEMORY", "512"),
             ("SWIMRING_PRESET", "fast"),
             ("SWIMRING_SEED", "a"),
+            ("SWIMRING_SAVE", "true"),
+            ("SWIMRING_MAJORITY", "null"),
             (CONFIG, "node.toml"),
             (TOKEN, &token[..60]),
             ("SWIMRING_TOKEN_FILE", &token),

@@ -22,6 +22,7 @@ pub use self::seeds::Discover;
 pub use self::start::{HostSettings, Prepared, is_seed};
 pub use self::start_error::StartError;
 pub use self::stream_request::StreamRequest;
+pub use self::validation::check_syncing;
 use crate::arcs::ArcEvents;
 pub use crate::calls::CALL_TIMEOUT_MAX;
 use crate::calls::{CallResponse, Calls};
@@ -52,6 +53,7 @@ mod start;
 mod start_error;
 mod stream_request;
 mod survey;
+mod validation;
 
 /// How often `Swimring::ready` checks the state when the view has not changed.
 const READY_CHECK_EVERY: Duration = Duration::from_millis(100);

@@ -14,6 +14,7 @@ use swimring::server::http::VALUE_BYTES_MAX;
 use swimring::server::kv::Keys;
 use swimring::server::readiness::{Health, HealthReport};
 use swimring_runtime::options::numbers::readable;
+use swimring_runtime::options::text_file;
 
 use super::client::{self, FullResponse};
 use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, maps, record_output_error};
@@ -86,7 +87,8 @@ impl AdminArgs {
     /// token itself, and errors end up in logs.
     pub(super) fn token(&self) -> Result<Option<String>, Failure> {
         let Some(path) = &self.admin_token else { return Ok(None) };
-        let token = std::fs::read_to_string(path)
+        let token = text_file::read(path)
+            .map_err(anyhow::Error::msg)
             .context("cannot read the file that --admin-token names (it takes a path, not the token itself)")
             .map_err(Failure::with(WRONG_USAGE))?;
         Ok(Some(token.trim().to_owned()))

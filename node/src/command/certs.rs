@@ -10,35 +10,38 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use swimring::Name;
 use swimring::certs::{self, CertsError, Token};
+use swimring_runtime::options::quoting::bare;
 use swimring_runtime::transport::ca_replacement::{self, Step};
+
+use super::value_parsers::{path, word};
 
 #[derive(Subcommand)]
 pub(super) enum Certs {
     /// Create the CA and the secret of a new cluster
     Ca {
         /// Name of the cluster
-        #[arg(long, env = "SWIMRING_CLUSTER")]
+        #[arg(long, env = "SWIMRING_CLUSTER", value_parser = word::<Name>)]
         cluster: Name,
         /// Directory to create
-        #[arg(long, env = "SWIMRING_OUT")]
+        #[arg(long, env = "SWIMRING_OUT", value_parser = path())]
         out: PathBuf,
     },
     /// Print the token with which nodes sign their own certificates; it is as secret as ca.key
     Token {
         /// Directory of the CA
-        #[arg(long, env = "SWIMRING_CA")]
+        #[arg(long, env = "SWIMRING_CA", value_parser = path())]
         ca: PathBuf,
     },
     /// Create the identity directory of a node
     Issue {
         /// Directory of the CA
-        #[arg(long, env = "SWIMRING_CA")]
+        #[arg(long, env = "SWIMRING_CA", value_parser = path())]
         ca: PathBuf,
         /// Name of the node
-        #[arg(long, env = "SWIMRING_NAME")]
+        #[arg(long, env = "SWIMRING_NAME", value_parser = word::<Name>)]
         name: Name,
         /// Directory to create
-        #[arg(long, env = "SWIMRING_OUT")]
+        #[arg(long, env = "SWIMRING_OUT", value_parser = path())]
         out: PathBuf,
         /// Additional DNS name or IP address for the certificate; can be repeated
         #[arg(long = "host", env = "SWIMRING_HOST", value_delimiter = ',', value_parser = host)]
@@ -50,10 +53,10 @@ pub(super) enum Certs {
     /// Renew the certificate of a node; a running node uses the new one within a minute
     Renew {
         /// Directory of the CA
-        #[arg(long, env = "SWIMRING_CA")]
+        #[arg(long, env = "SWIMRING_CA", value_parser = path())]
         ca: PathBuf,
         /// Identity directory of the node
-        #[arg(long, env = "SWIMRING_IDENTITY")]
+        #[arg(long, env = "SWIMRING_IDENTITY", value_parser = path())]
         identity: PathBuf,
         /// Validity of the certificate in days, from 1 to 36500
         #[arg(long, env = "SWIMRING_DAYS", default_value_t = 365, allow_negative_numbers = true, value_parser = days)]
@@ -62,7 +65,7 @@ pub(super) enum Certs {
     /// Make the next of three steps that replace the CA, and with it the token; all nodes need each step before the next one
     Replace {
         /// Directory of the CA
-        #[arg(long, env = "SWIMRING_CA")]
+        #[arg(long, env = "SWIMRING_CA", value_parser = path())]
         ca: PathBuf,
         /// File to write the token of this step to
         #[arg(long, value_name = "FILE")]
@@ -84,7 +87,7 @@ const DAYS_MAX: i64 = 36_500;
 /// A negative number creates an expired certificate, for tests. 0 is refused, because some users expect it to mean
 /// "no expiry".
 fn days(text: &str) -> Result<i64, String> {
-    match text.trim().parse() {
+    match word(text) {
         Ok(0) => Err("a certificate for 0 days expires at once".into()),
         Ok(days) if (-DAYS_MAX..=DAYS_MAX).contains(&days) => Ok(days),
         _ => Err(format!("a certificate is valid for 1 to {DAYS_MAX} days")),
@@ -93,7 +96,7 @@ fn days(text: &str) -> Result<i64, String> {
 
 /// Accepts an empty value, because an environment variable may be empty. [`run`] drops it.
 fn host(text: &str) -> Result<String, String> {
-    let text = text.trim();
+    let text = bare(text);
     let is_name = text.chars().all(|character| character.is_ascii_alphanumeric() || "-._*".contains(character));
     if is_name || text.parse::<IpAddr>().is_ok() {
         Ok(text.into())

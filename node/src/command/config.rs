@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use swimring_runtime::options::given::{Given, Setting, Source};
+use swimring_runtime::options::meaning::Machine;
+use swimring_runtime::options::parsers::switch;
 use swimring_runtime::options::row::{Form, Row};
 use swimring_runtime::options::table::ROWS;
 use swimring_runtime::options::text_file::read;
@@ -12,7 +14,7 @@ use swimring_runtime::options::variables::nearest;
 use swimring_runtime::transport::certs::contains_token;
 use toml::de::{DeTable, DeValue};
 
-use super::node::{NodeArgs, explain, given_by_environment};
+use super::node::{NodeArgs, dry_run, explain, given_by_environment};
 use super::{Failure, WRONG_USAGE};
 
 /// The table of the file that holds tags.
@@ -39,7 +41,9 @@ struct Mistake {
 /// Names the file, the line, and what is wrong there.
 pub(super) fn apply(given: &mut Given) -> Result<BTreeMap<&'static str, String>, String> {
     let mut places = BTreeMap::new();
-    let Some(path) = given.setting("config").texts.first().map(PathBuf::from) else { return Ok(places) };
+    let mut config = given.setting("config").clone();
+    config.interpret(&Machine::this()).map_err(explain)?;
+    let Some(path) = config.texts.first().map(PathBuf::from) else { return Ok(places) };
     let file = path.display();
     let text = read(&path).map_err(|problem| format!("{file}: {problem}"))?;
     let fields = parse(&text).map_err(|Mistake { line, problem }| format!("{file}, line {line}: {problem}"))?;
@@ -59,12 +63,12 @@ fn check(name: &str, values: &[String]) -> Result<&'static Row, String> {
         let nearest = nearest(name, &known).map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
         return Err(format!("there is no option {name:?}{nearest}"));
     };
-    if row.form == Form::Switch && values != ["true"] && values != ["false"] {
+    if row.form == Form::Switch && !matches!(values, [value] if switch(value).is_ok()) {
         return Err(format!("{name:?} takes true or false"));
     }
     let mut alone = Given::defaults();
     alone.set(row.id, Source::File, values);
-    match NodeArgs::parse(&alone) {
+    match NodeArgs::parse(alone) {
         Ok(_) => Ok(row),
         Err(_) if values.iter().any(|value| contains_token(value)) => Err(format!("{name:?} does not take a token")),
         // Further lines could be those of a private key.
@@ -114,26 +118,46 @@ fn single(name: &str, value: &DeValue<'_>) -> Result<String, String> {
     }
 }
 
+/// The options that `swimring node --config FILE` would have in this environment.
+struct Configuration {
+    args: NodeArgs,
+    /// See [`apply`].
+    places: BTreeMap<&'static str, String>,
+}
+
+impl Configuration {
+    /// Prints the warnings that the node would log.
+    fn read(path: Option<&Path>) -> Result<Self, Failure> {
+        let mut given = given_by_environment();
+        given.set("config", Source::CommandLine, path);
+        let places = apply(&mut given).map_err(Failure::with(WRONG_USAGE))?;
+        let args = NodeArgs::parse(given).map_err(|invalid| Failure(WRONG_USAGE, explain(invalid)))?;
+        for warning in &args.warnings {
+            errln!("swimring: {warning}");
+        }
+        Ok(Self { args, places })
+    }
+}
+
 /// Checks a file without starting a node.
 pub(super) fn check_file(path: &Path) -> Result<ExitCode, Failure> {
-    let mut given = Given::defaults();
-    given.set("config", Source::CommandLine, [path]);
-    let places = apply(&mut given).map_err(Failure::with(WRONG_USAGE))?;
-    if let Err(invalid) = given.setting("token").optional(str::parse::<swimring::certs::Token>) {
+    let Configuration { args, places } = Configuration::read(Some(path))?;
+    if let Err(invalid) = args.given.setting("token").optional(str::parse::<swimring::certs::Token>)
+        && invalid.source == Source::File
+    {
         return Err(Failure(WRONG_USAGE, format!("{}: {}", places["token"], invalid.problem)));
     }
-    outln!("{} can be used", path.display());
+    let file = path.display();
+    dry_run(args).map_err(|Failure(code, problem)| Failure(code, format!("a node would refuse {file}: {problem}")))?;
+    outln!("{file} can be used");
     Ok(ExitCode::SUCCESS)
 }
 
 /// Prints each option of a node, and where its value comes from.
 pub(super) fn show(path: Option<&Path>) -> Result<ExitCode, Failure> {
-    let mut given = given_by_environment();
-    given.set("config", Source::CommandLine, path);
-    let places = apply(&mut given).map_err(Failure::with(WRONG_USAGE))?;
-    NodeArgs::parse(&given).map_err(|invalid| Failure(WRONG_USAGE, explain(invalid)))?;
+    let Configuration { args, places } = Configuration::read(path)?;
     for row in ROWS.iter() {
-        let setting = given.setting(row.id);
+        let setting = args.given.setting(row.id);
         let Some(name) = row.field else { continue };
         let Some(value) = shown_value(setting) else { continue };
         let source = match setting.source {

@@ -30,6 +30,7 @@ mod maps;
 mod node;
 mod run;
 mod transfer;
+mod value_parsers;
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -50,6 +51,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use self::admin::Request;
 use self::certs::Certs;
 use self::cluster::Inquiry;
+use self::value_parsers::{admin_address, switch};
 
 /// The command worked, but found a problem: a check failed, or a key has no owner.
 const PROBLEM_FOUND: u8 = 1;
@@ -205,7 +207,7 @@ enum Command {
     /// Show the state of the whole cluster on one screen; the first line says whether it is healthy
     Status {
         /// Show it again every two seconds
-        #[arg(long, env = "SWIMRING_WATCH", value_parser = clap::builder::FalseyValueParser::new())]
+        #[arg(long, env = "SWIMRING_WATCH", value_parser = switch)]
         watch: bool,
         #[command(flatten)]
         options: AdminArgs,
@@ -231,7 +233,7 @@ enum Command {
     /// Show the cluster's events of the last day
     Events {
         /// Keep printing new events
-        #[arg(long, env = "SWIMRING_FOLLOW", value_parser = clap::builder::FalseyValueParser::new())]
+        #[arg(long, env = "SWIMRING_FOLLOW", value_parser = switch)]
         follow: bool,
         #[command(flatten)]
         options: AdminArgs,
@@ -303,7 +305,7 @@ enum Command {
     /// Make a node give up its keys, but stay a member
     Cordon {
         /// Do it even if no other member can take the keys, so that all calls fail
-        #[arg(long, env = "SWIMRING_FORCE", value_parser = clap::builder::FalseyValueParser::new())]
+        #[arg(long, env = "SWIMRING_FORCE", value_parser = switch)]
         force: bool,
         #[command(flatten)]
         options: AdminArgs,
@@ -359,7 +361,7 @@ enum Command {
     /// Make a node leave the cluster gracefully, and exit
     Leave {
         /// Wait until the node has left
-        #[arg(long, env = "SWIMRING_WAIT", value_parser = clap::builder::FalseyValueParser::new())]
+        #[arg(long, env = "SWIMRING_WAIT", value_parser = switch)]
         wait: bool,
         #[command(flatten)]
         options: AdminArgs,
@@ -371,19 +373,19 @@ enum Command {
 struct AdminArgs {
     /// Admin endpoint of the node: the path of its Unix socket, or 127.0.0.1:PORT; by default, that of the only node on this
     /// machine
-    #[arg(long, env = "SWIMRING_ADMIN")]
+    #[arg(long, env = "SWIMRING_ADMIN", value_parser = admin_address)]
     admin: Option<AdminAddress>,
     /// File with the token of the admin endpoint; needed for 127.0.0.1:PORT only
-    #[arg(long, env = "SWIMRING_ADMIN_TOKEN")]
+    #[arg(long, env = "SWIMRING_ADMIN_TOKEN", value_parser = value_parsers::path())]
     admin_token: Option<PathBuf>,
     /// Print one JSON object to standard output
-    #[arg(long, env = "SWIMRING_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "SWIMRING_JSON", value_parser = switch)]
     json: bool,
 }
 
 #[derive(Subcommand)]
 enum Config {
-    /// Check a configuration file
+    /// Check whether a node would start on this machine with a configuration file and the variables that are set
     Check {
         /// The file
         file: PathBuf,

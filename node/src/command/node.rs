@@ -2,6 +2,7 @@
 
 mod addresses;
 mod args;
+mod dry_run;
 mod front;
 mod journal;
 mod listeners;
@@ -10,8 +11,10 @@ mod passed_listeners;
 mod supervisor;
 #[cfg(feature = "otlp")]
 mod traces;
+mod validation;
 
 use std::io::{ErrorKind, IsTerminal};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,6 +41,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_appender::non_blocking::ErrorCounter;
 
 pub(super) use self::args::{NodeArgs, explain, given_by_environment};
+pub(super) use self::dry_run::dry_run;
 use self::listeners::{ClientServers, Listeners, RunningNode};
 use self::logging::Logging;
 use self::passed_listeners::PassedListeners;
@@ -60,6 +64,9 @@ pub(super) fn run(args: NodeArgs, unused: &[UnusedVariable]) -> Result<ExitCode,
     let (logging, log_writer) = logging::install(&args);
     for unused in unused {
         tracing::warn!("{unused}");
+    }
+    for warning in &args.warnings {
+        tracing::warn!("{warning}");
     }
     #[cfg(feature = "otlp")]
     let _traces = traces::export().map_err(Failure::with(REFUSED))?;
@@ -110,6 +117,8 @@ async fn serve(
     let _too_large =
         signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())).map_err(Failure::with(INTERNAL_ERROR))?;
     let render = install_metrics(logging.dropped).map_err(Failure::with(INTERNAL_ERROR))?;
+    let passed = passed.assign(&listeners::services(&args)).map_err(|problem| Failure(WRONG_USAGE, problem))?;
+    validation::check(&args, &listeners::services_with(&args, &passed)).map_err(Failure::with(WRONG_USAGE))?;
     let store = store(&args.options, args.eviction, OperatingSystem.memory_limit());
     let identity = args.identity.take().expect("the command line was checked").map_err(Failure::with(REFUSED))?;
     let mut host = args.options.host_settings(identity.clone());
@@ -120,9 +129,7 @@ async fn serve(
     };
     advertise::apply(&mut host, advertised, args.options.advertise_calls).map_err(Failure::with(WRONG_USAGE))?;
     make_state_directory(&host).map_err(Failure::with(REFUSED))?;
-    let passed = passed.assign(&listeners::services(&args)).map_err(|problem| Failure(WRONG_USAGE, problem))?;
     let listeners = Listeners::open(&args, passed).await.map_err(Failure::with(REFUSED))?;
-    listeners.check(&args).map_err(|problem| Failure(WRONG_USAGE, problem))?;
     if let Some(address) = listeners.reachable_http() {
         tracing::warn!(%address, "other machines can reach the --http address, and read and change all keys without a password: let a \
             firewall or a proxy protect it, or listen on 127.0.0.1");
@@ -171,13 +178,18 @@ async fn serve(
     }
 }
 
-/// The admin socket may be in the state directory. If the identity directory is missing, the start reports that.
+/// `None` if the start chooses it. If the identity directory is missing, the start reports that.
+fn known_state_directory(host: &HostSettings) -> Option<PathBuf> {
+    match (&host.state, &host.identity) {
+        (Some(state), _) => Some(state.clone()),
+        (None, IdentitySource::Directory(identity)) if identity.is_dir() => Some(identity.join("state")),
+        (None, _) => None,
+    }
+}
+
+/// The admin socket may be in the state directory.
 fn make_state_directory(host: &HostSettings) -> anyhow::Result<()> {
-    let path = match (&host.state, &host.identity) {
-        (Some(state), _) => state.clone(),
-        (None, IdentitySource::Directory(identity)) if identity.is_dir() => identity.join("state"),
-        (None, _) => return Ok(()),
-    };
+    let Some(path) = known_state_directory(host) else { return Ok(()) };
     let made = std::fs::create_dir_all(&path);
     made.with_context(|| {
         format!("cannot create the state directory {} (choose another one with --state)", path.display())

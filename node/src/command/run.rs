@@ -24,6 +24,7 @@ use self::process::Launcher;
 pub(super) use self::process::VARIABLES;
 use self::session::{Ending, Session};
 use self::timing::Timing;
+use super::value_parsers::{admin_address, path, word};
 use super::{AdminArgs, EndSignals, Failure, INTERNAL_ERROR, WRONG_USAGE};
 
 mod family;
@@ -43,7 +44,7 @@ const PROGRAM_NAME_MAX: usize = 48;
 #[derive(Args)]
 pub(super) struct RunArgs {
     /// Name of the work, the same on all machines that share it; for a job, by default one made of the command and its arguments
-    #[arg(long, env = "SWIMRING_WORK", value_name = "NAME", required_unless_present = "schedule")]
+    #[arg(long, env = "SWIMRING_WORK", value_name = "NAME", required_unless_present = "schedule", value_parser = word::<String>)]
     work: Option<String>,
     /// Number of shards; each runs on one machine, and gets its number in SWIMRING_SHARD
     #[arg(long, env = "SWIMRING_SHARDS", value_name = "N", default_value_t = 1, value_parser = whole::<u32>(1..=SHARDS_MAX))]
@@ -55,10 +56,10 @@ pub(super) struct RunArgs {
     stop_within: Option<u64>,
     /// Admin endpoint of the node: the path of its Unix socket, or 127.0.0.1:PORT; by default, that of the only node on this
     /// machine
-    #[arg(long, env = "SWIMRING_ADMIN")]
+    #[arg(long, env = "SWIMRING_ADMIN", value_parser = admin_address)]
     admin: Option<AdminAddress>,
     /// File with the token of the admin endpoint; needed for 127.0.0.1:PORT only
-    #[arg(long, env = "SWIMRING_ADMIN_TOKEN")]
+    #[arg(long, env = "SWIMRING_ADMIN_TOKEN", value_parser = path())]
     admin_token: Option<PathBuf>,
     /// The program and its arguments, after `--`
     #[arg(last = true, required = true, value_name = "COMMAND")]

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use clap::builder::FalseyValueParser;
 use hyper::{Method, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,6 +11,7 @@ use swimring::membership::codec;
 use swimring::server::admin::AdminAddress;
 use swimring::server::transfer::PATIENCE;
 
+use super::value_parsers::switch;
 use super::{AdminArgs, Failure, INTERNAL_ERROR, REFUSED, client};
 
 mod destination;
@@ -25,7 +25,7 @@ pub(super) enum Transfer {
         /// File to write, or `-` for standard output; it replaces an existing one once it is complete
         file: PathBuf,
         /// Export even if members are dead or cut off; the file then lacks the values that only they have
-        #[arg(long, env = "SWIMRING_ALLOW_DEAD", value_parser = FalseyValueParser::new())]
+        #[arg(long, env = "SWIMRING_ALLOW_DEAD", value_parser = switch)]
         allow_dead: bool,
         #[command(flatten)]
         options: AdminArgs,
@@ -35,7 +35,7 @@ pub(super) enum Transfer {
         /// File to read, or `-` for standard input
         file: PathBuf,
         /// Replace the values of keys that exist; by default, they are kept
-        #[arg(long, env = "SWIMRING_REPLACE", value_parser = FalseyValueParser::new())]
+        #[arg(long, env = "SWIMRING_REPLACE", value_parser = switch)]
         replace: bool,
         #[command(flatten)]
         options: AdminArgs,

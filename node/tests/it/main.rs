@@ -37,6 +37,7 @@ mod run;
 mod saving;
 mod scaling;
 mod sentinel;
+mod settings;
 mod several;
 mod showing;
 mod sockets;

@@ -65,7 +65,7 @@ fn seeds_can_be_separated_by_commas_spaces_or_line_breaks() {
         node
     });
     wait_for_agreement(&[&a, &joined[0], &joined[1]], 3);
-    for wrong in ["a:7946;b:7946", "http://a:7946", "\"a:7946\"", "a:7946 b"] {
+    for wrong in ["a:7946;b:7946", "http://a:7946", "\"a:7946", "a:7946 b"] {
         let (code, output) = outcome(swimring().args(["node", "--identity", &testbed.path_to("a"), "--seed", wrong]));
         assert!(code == Some(2) && output.contains("commas or spaces separate several"), "{wrong}: {code:?} {output}");
     }

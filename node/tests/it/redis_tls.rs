@@ -227,7 +227,7 @@ fn wrong_options_and_files_are_named_with_the_way_out() {
         assert!(!output.status.success() && said.contains(expected), "{expected}: {said}");
         assert!(!said.contains(&issued.key[60..90]), "{said}");
     }
-    let as_text = ["--tls-cert", &issued.key, "--tls-key", &issued.key];
+    let as_text = ["--redis-tls", "127.0.0.1:0", "--tls-cert", &issued.key, "--tls-key", &issued.key];
     let said = text(&testbed.node_command("a", "a", &[], &as_text).output().expect("the command runs").stderr);
     assert!(said.contains("write it to a file") && !said.contains(&issued.key[60..90]), "{said}");
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use swimring_forwarder::Limits;
 use swimring_runtime::calls::Calls;
-use swimring_runtime::host::{Host, Prepared, StartError};
+use swimring_runtime::host::{Host, Prepared, StartError, check_syncing};
 
 use crate::map::functions::Functions;
 use crate::map::running::Runner;
@@ -28,8 +28,8 @@ pub struct ValuesSetup {
 
 impl ValuesSetup {
     pub fn check(&self, limits: &Limits, has_majority_rule: bool) -> Result<(), StartError> {
-        if self.store.as_ref().is_some_and(|store| store.syncs() && !(store.saves() && has_majority_rule)) {
-            return Err(StartError::SyncAlone);
+        if let Some(store) = &self.store {
+            check_syncing(store.syncs(), store.saves(), has_majority_rule)?;
         }
         if let Some(name) = &self.functions.registered_twice {
             return Err(StartError::Method(name.clone()));

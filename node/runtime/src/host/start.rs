@@ -11,7 +11,6 @@ use swimring_forwarder::{Admission, Limits};
 use swimring_membership::{Config, Name, NodeId, Preset, Profile, Rng, Settings, Start};
 use swimring_proto::control::Control;
 use swimring_proto::hello::Class;
-use swimring_proto::link::LinkLimits;
 use swimring_proto::majority::LEASE;
 use swimring_proto::peers::{Peers, PeersConfig};
 use swimring_proto::work::fence_at;
@@ -22,7 +21,7 @@ use super::departures::follow_departures;
 use super::discovery::discover;
 use super::renewal::{Renewal, keep_identity};
 use super::seeds::{Discover, Seeds};
-use super::{FenceTooHigh, Host, Parts, StartError, report};
+use super::{Host, Parts, StartError, report};
 use crate::calls::long_streams::{LongStreams, StreamService};
 use crate::calls::{Calls, CallsStart, Connections, Readiness, Routing};
 use crate::gossip::{self, GossipStart};
@@ -125,33 +124,10 @@ impl HostSettings {
         }
     }
 
-    /// Validates the settings, without touching files or sockets.
-    pub fn check(&self) -> Result<(), StartError> {
-        if self.limits.body_bytes_max > LinkLimits::default().bytes_max {
-            return Err(StartError::Bodies(self.limits.body_bytes_max));
-        }
-        FenceTooHigh::check(self.fence_above)?;
-        if let Some(seed) = self.seeds.iter().find(|seed| !is_seed(seed)) {
-            return Err(StartError::Seed(seed.clone()));
-        }
-        let is_elsewhere = |seed: &&String| seed.parse().is_ok_and(|seed: SocketAddr| !seed.ip().is_loopback());
-        let listens_here = self.listen.ip().is_loopback();
-        if let Some(address) = self.advertise.filter(|address| address.is_loopback() != listens_here) {
-            log_event!(
-                self.log, WARN,
-                listen = %self.listen,
-                advertise = %address,
-                "only one of the two addresses is on loopback: other machines cannot reach this node"
-            );
-        } else if listens_here && let Some(seed) = self.seeds.iter().find(is_elsewhere) {
-            log_event!(self.log, WARN, listen = %self.listen, seed, "this node listens on loopback only: its seed on another machine cannot reach it");
-        }
-        Ok(())
-    }
-
-    /// Reads the identity, binds both ports, and opens the state directory.
+    /// Reads the identity, binds both ports, and opens the state directory. The settings have passed [`check`](Self::check).
     pub async fn prepare(mut self) -> Result<Prepared, StartError> {
         metrics::describe();
+        self.warn_if_unreachable();
         let identity = self.load_identity()?;
         if self.majority.is_some() {
             self.membership.suspicion_floor = self.membership.suspicion_floor.max(LEASE);
@@ -164,30 +140,20 @@ impl HostSettings {
         let (gossip_socket, calls_socket) = self.bind()?;
         let [gossip_port, calls_port] =
             self.advertise_ports.unwrap_or([gossip_socket.local_addr().port(), calls_socket.local_addr().port()]);
-        let fixed = std::mem::take(&mut self.seeds);
         let mut seeds = Seeds::new(
             Arc::clone(&self.system),
             gossip_socket.local_addr(),
-            fixed,
-            self.discover.take(),
+            self.seeds.clone(),
+            self.discover.clone(),
             self.log.clone(),
         );
         let state_directory = self.state_directory(&identity)?;
         let opened = open_state(self.system.as_ref(), &state_directory, identity.id(), &self.log).await;
         let state = opened.map_err(|problem| self.explain_state_error(problem, &identity))?;
         let routed = self.routed_address(&mut seeds, &state.members()).await?;
-        let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port, routed)?;
-        let calls_address = self.advertised(calls_socket.local_addr(), calls_port, routed)?;
-        self.tags.sort();
-        let mut profile = Profile {
-            name: identity.name.clone(),
-            gossip: gossip_address,
-            calls: calls_address,
-            zone: self.zone.clone(),
-            weight: self.weight,
-            tags: std::mem::take(&mut self.tags),
-        };
-        profile.validate()?;
+        let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port, routed);
+        let calls_address = self.advertised(calls_socket.local_addr(), calls_port, routed);
+        let mut profile = self.profile(identity.name.clone(), gossip_address, calls_address);
         if self.services_only {
             profile.weight = 0;
         }
@@ -207,6 +173,11 @@ impl HostSettings {
             withholds_keys: false,
             has_saved_values: false,
         })
+    }
+
+    /// Reads the credentials as a start does.
+    pub fn check_identity(&self) -> Result<(), StartError> {
+        self.load_identity().map(drop)
     }
 
     fn load_identity(&self) -> Result<Identity, StartError> {
@@ -257,36 +228,23 @@ impl HostSettings {
 
     /// The address that stands for `0.0.0.0` or `::`, if the node needs one and has seeds to find it.
     async fn routed_address(&self, seeds: &mut Seeds, remembered: &[SocketAddr]) -> Result<Option<IpAddr>, StartError> {
-        if self.advertise.is_some() || !seeds.local().ip().is_unspecified() || !seeds.is_configured() {
+        if !self.advertises_route() {
             return Ok(None);
         }
         address_towards_seeds(self.system.as_ref(), seeds, remembered).await.map(Some)
     }
 
     fn bind(&self) -> Result<(Socket, Socket), StartError> {
-        let bind =
-            |address: SocketAddr| self.system.bind(address).map_err(|source| StartError::Listen { address, source });
-        let bind_calls = |address: SocketAddr| {
-            self.system.bind(address).map_err(|source| StartError::ListenCalls { address, source })
-        };
-        if let Some(calls) = self.listen_calls {
-            return Ok((bind(self.listen)?, bind_calls(calls)?));
-        }
-        if self.listen.port() != 0 {
-            let Some(next) = self.listen.port().checked_add(1) else {
-                let source = io::Error::new(io::ErrorKind::InvalidInput, "no port for calls comes after it");
-                return Err(StartError::Listen { address: self.listen, source });
-            };
-            return Ok((bind(self.listen)?, bind_calls(SocketAddr::new(self.listen.ip(), next))?));
-        }
-        // The system chooses both ports. They need not be neighbours, because members tell each other both.
-        Ok((bind(self.listen)?, bind(self.listen)?))
+        let address = self.listen;
+        let gossip = self.system.bind(address).map_err(|source| StartError::Listen { address, source })?;
+        let address = self.calls_listen_address()?;
+        let calls = self.system.bind(address).map_err(|source| StartError::ListenCalls { address, source })?;
+        Ok((gossip, calls))
     }
 
-    fn advertised(&self, local: SocketAddr, port: u16, routed: Option<IpAddr>) -> Result<SocketAddr, StartError> {
+    fn advertised(&self, local: SocketAddr, port: u16, routed: Option<IpAddr>) -> SocketAddr {
         let own = routed.filter(|_| local.ip().is_unspecified()).unwrap_or(local.ip());
-        let address = SocketAddr::new(self.advertise.unwrap_or(own), port);
-        if address.ip().is_unspecified() || port == 0 { Err(StartError::Unspecified(address)) } else { Ok(address) }
+        SocketAddr::new(self.advertise.unwrap_or(own), port)
     }
 }
 

@@ -19,20 +19,30 @@ pub struct Resolved {
 /// Sets where other nodes reach this node, but keeps ports that are set. Fails if the options contradict each other.
 pub fn apply(host: &mut HostSettings, resolved: Option<Resolved>, calls: Option<u16>) -> Result<(), &'static str> {
     host.advertise = resolved.as_ref().map(|resolved| resolved.addresses[0]);
-    let ports = match (resolved.and_then(|resolved| resolved.port), calls) {
-        (None, None) => return Ok(()),
-        (None, Some(_)) => return Err("--advertise-calls needs --advertise HOST:PORT"),
-        (Some(gossip), Some(calls)) => [gossip, calls],
-        (Some(_), None) if host.listen_calls.is_some() => {
-            return Err("with --listen-calls, --advertise HOST:PORT needs --advertise-calls as well");
+    if let Some(ports) = ports(resolved.and_then(|resolved| resolved.port), calls, host.listen_calls)? {
+        host.advertise_ports.get_or_insert(ports);
+    }
+    Ok(())
+}
+
+/// The advertised ports for gossip and for calls, if the options name any.
+pub(super) fn ports(
+    gossip: Option<u16>,
+    calls: Option<u16>,
+    listen_calls: Option<SocketAddr>,
+) -> Result<Option<[u16; 2]>, &'static str> {
+    match (gossip, calls) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err("--advertise-calls needs --advertise HOST:PORT"),
+        (Some(gossip), Some(calls)) => Ok(Some([gossip, calls])),
+        (Some(_), None) if listen_calls.is_some() => {
+            Err("with --listen-calls, --advertise HOST:PORT needs --advertise-calls as well")
         }
         (Some(gossip), None) => {
             let calls = gossip.checked_add(1).ok_or("--advertise: no port for calls comes after 65535")?;
-            [gossip, calls]
+            Ok(Some([gossip, calls]))
         }
-    };
-    host.advertise_ports.get_or_insert(ports);
-    Ok(())
+    }
 }
 
 /// Resolves the host name periodically, and advertises the node's new address when it changes.
@@ -57,13 +67,7 @@ pub async fn follow(node: Host, option: String, listen: SocketAddr) {
 
 /// Resolves HOST or HOST:PORT. Keeps only the address family that this node listens on, if the host has such addresses.
 pub async fn resolve(option: &str, listen: SocketAddr) -> Result<Resolved, String> {
-    let with_port = option.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-    let (host, port) = match with_port {
-        // An IPv6 address contains colons itself. Its port follows a closing bracket.
-        Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
-        _ => (option, None),
-    };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let (host, port) = host_and_port(option);
     let addresses =
         tokio::net::lookup_host((host, 0)).await.map_err(|problem| format!("--advertise {option}: {problem}"))?;
     let mut addresses: Vec<IpAddr> = addresses.map(|address| address.ip()).collect();
@@ -74,4 +78,15 @@ pub async fn resolve(option: &str, listen: SocketAddr) -> Result<Resolved, Strin
         addresses.retain(|address| address.is_ipv4() == listen.is_ipv4());
     }
     Ok(Resolved { addresses, port })
+}
+
+pub(super) fn host_and_port(option: &str) -> (&str, Option<u16>) {
+    let with_port = option.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
+    let (host, port) = match with_port {
+        // An IPv6 address contains colons itself. Its port follows a closing bracket.
+        Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
+        _ => (option, None),
+    };
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    (host, port)
 }

@@ -19,17 +19,6 @@ pub fn warn_if_unintended(log: &EventLog, expect: usize, unused: &[UnusedVariabl
     }
 }
 
-/// For a node with the majority rule.
-pub fn warn_if_own_majority(log: &EventLog, expect: usize) {
-    if expect < 2 {
-        log_event!(
-            log,
-            WARN,
-            "with --majority, set --expect to the number of nodes: otherwise a single new node is a majority of its own"
-        );
-    }
-}
-
 fn hints(expect: usize, unused: &[UnusedVariable]) -> Vec<String> {
     let mut hints = Vec::new();
     if expect > 1 {

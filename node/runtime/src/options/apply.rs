@@ -1,13 +1,19 @@
 //! Turns options into the settings of a node, for `swimring node` and `Builder::from_env` alike.
 
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+
 use swimring_membership::Settings;
 
 use super::given::Given;
 use super::table::NodeOptions;
-use super::{alone, seed_file};
-use crate::host::HostSettings;
+use super::{advertise, seed_file};
+use crate::host::{HostSettings, check_syncing};
 use crate::transport::certs::InvalidToken;
 use crate::transport::identity_source::IdentitySource;
+
+/// Stands for the address of a host name that is not resolved yet.
+const ADDRESS_OF_ANY_NAME: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 impl NodeOptions {
     /// The identity from the strongest source. Within one source the last option below wins, because an image may set
@@ -19,6 +25,27 @@ impl NodeOptions {
             "token" => self.token.as_ref()?.parse().map(IdentitySource::Token),
             _ => Ok(IdentitySource::TokenFile(self.token_file.clone()?)),
         })
+    }
+
+    /// Checks how the options fit together, by the rules of a node's start. Reads no file, and resolves no name.
+    pub fn check(&self) -> Result<(), String> {
+        // No rule depends on which credentials a node has.
+        let mut host = self.host_settings(IdentitySource::Directory(PathBuf::new()));
+        let advertised = self.advertise.as_deref().map(advertise::host_and_port);
+        let gossip_port = advertised.and_then(|(_, port)| port);
+        host.advertise_ports = advertise::ports(gossip_port, self.advertise_calls, self.listen_calls)?;
+        if advertised.is_some() || self.advertises_host_name() {
+            let address = advertised.and_then(|(host, _)| host.parse().ok());
+            host.advertise = Some(address.unwrap_or(ADDRESS_OF_ANY_NAME));
+        }
+        host.check().map_err(|problem| problem.to_string())?;
+        check_syncing(self.save_sync, self.save.is_some(), self.majority).map_err(|problem| problem.to_string())
+    }
+
+    /// Whether this is a node in the container image that has no other way to find its address.
+    pub fn advertises_host_name(&self) -> bool {
+        let is_in_image = self.default_listen == Some(self.listen) && self.listen.ip().is_unspecified();
+        is_in_image && self.advertise.is_none() && !self.has_seeds()
     }
 
     /// Leaves out `--advertise`, which has to wait for DNS.
@@ -41,7 +68,6 @@ impl NodeOptions {
             host.discover = Some(seed_file::SeedFile::discover(path, host.log.clone()));
         }
         if self.majority {
-            alone::warn_if_own_majority(&host.log, self.expect);
             host.majority = Some(self.expect);
         }
         host
@@ -52,6 +78,12 @@ impl NodeOptions {
         let is_overridden = |key: &String| self.tag.iter().any(|(given, _)| given == key);
         let others = self.environment_tags.iter().filter(|(key, _)| !is_overridden(key));
         self.tag.iter().chain(others).cloned().collect()
+    }
+
+    /// About options that are valid together, and probably a mistake.
+    pub fn warning(&self) -> Option<String> {
+        let text = "with --majority, set --expect to the number of nodes: otherwise a single new node is a majority of its own";
+        (self.majority && self.expect < 2).then(|| text.into())
     }
 
     pub fn has_seeds(&self) -> bool {

@@ -4,7 +4,9 @@ use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::path::PathBuf;
 
-use super::row::{Form, Row};
+use super::meaning::{Machine, Meaning, meaning_of};
+use super::quoting::{bare, unquoted};
+use super::row::{Form, Kind, Row};
 use super::table::ROWS;
 use super::variables::is_blank;
 
@@ -18,6 +20,7 @@ pub enum Source {
 }
 
 /// The setting of each option, in the order of the table.
+#[derive(Clone)]
 pub struct Given(Vec<Setting>);
 
 /// The texts of one option, from its strongest source.
@@ -30,6 +33,7 @@ pub struct Setting {
 
 pub struct InvalidValue {
     pub row: &'static Row,
+    pub source: Source,
     pub text: OsString,
     pub problem: String,
 }
@@ -53,9 +57,18 @@ impl Given {
     /// Sets each option for which `read` finds a variable that is not blank.
     pub fn set_variables(&mut self, read: impl Fn(&Row) -> Option<OsString>) {
         for row in ROWS.iter() {
-            let text = read(row).filter(|text| !is_blank(&text.to_string_lossy()));
+            let text = read(row).filter(|text| !counts_as_unset(row, &text.to_string_lossy()));
             self.set(row.id, Source::Variable, text);
         }
+    }
+
+    /// Replaces each text with what it means, so that it can be parsed. Returns warnings about doubtful ones.
+    pub fn interpret(&mut self, machine: &Machine) -> Result<Vec<String>, InvalidValue> {
+        let mut warnings = Vec::new();
+        for setting in &mut self.0 {
+            warnings.extend(setting.interpret(machine)?);
+        }
+        Ok(warnings)
     }
 
     pub fn setting(&self, id: &str) -> &Setting {
@@ -63,14 +76,53 @@ impl Given {
     }
 }
 
+/// Empty quotes count as a value only for a secret, and if a release up to 0.1.4 has filled a directory of that name.
+fn counts_as_unset(row: &Row, text: &str) -> bool {
+    let meaning = || meaning_of(text, row.kind, Source::Variable, &Machine::this());
+    let quotes_count = || row.is_secret || matches!(meaning(), Meaning::Doubtful { .. });
+    text.trim().is_empty() || is_blank(text) && !quotes_count()
+}
+
 fn split(row: &Row, text: &OsStr) -> Vec<OsString> {
-    match text.to_str() {
-        Some(list) if row.form == Form::CommaSeparated => list.split(',').map(OsString::from).collect(),
-        _ => vec![text.into()],
-    }
+    let Some(list) = text.to_str().filter(|_| row.form == Form::CommaSeparated) else { return vec![text.into()] };
+    let list = if row.kind == Kind::Word { bare(list) } else { unquoted(list) };
+    list.split(',').map(OsString::from).collect()
 }
 
 impl Setting {
+    /// See [`Given::interpret`].
+    pub fn interpret(&mut self, machine: &Machine) -> Result<Vec<String>, InvalidValue> {
+        let mut warnings = Vec::new();
+        if self.texts.len() > 1 && !matches!(self.row.form, Form::Repeated | Form::CommaSeparated) {
+            warnings.push(format!("{} takes one value, so only the first of the list counts", self.spelling()));
+        }
+        for text in std::mem::take(&mut self.texts) {
+            let Some(unicode) = text.to_str() else {
+                self.texts.push(text);
+                continue;
+            };
+            match meaning_of(unicode, self.row.kind, self.source, machine) {
+                Meaning::Value(value) => self.texts.push(value),
+                Meaning::Off => {}
+                Meaning::Doubtful { value, doubt } => {
+                    warnings.push(format!("{} {doubt}", self.spelling()));
+                    self.texts.push(value);
+                }
+                Meaning::Unclear(problem) => return Err(self.invalid(&text, problem)),
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// The name of the option as the user has written it.
+    fn spelling(&self) -> String {
+        match self.source {
+            Source::Variable => self.row.variable.unwrap_or_default().into(),
+            Source::File => format!("the field {:?}", self.row.field.unwrap_or_default()),
+            Source::Default | Source::CommandLine => format!("--{}", self.row.flag),
+        }
+    }
+
     pub fn list<T, E: Display>(&self, parser: impl Fn(&str) -> Result<T, E>) -> Result<Vec<T>, InvalidValue> {
         let parse = |text: &OsString| {
             let unicode = text.to_str().ok_or_else(|| self.invalid(text, "it is not UTF-8"))?;
@@ -109,6 +161,6 @@ impl Setting {
     }
 
     fn invalid(&self, text: &OsStr, problem: impl Display) -> InvalidValue {
-        InvalidValue { row: self.row, text: text.into(), problem: problem.to_string() }
+        InvalidValue { row: self.row, source: self.source, text: text.into(), problem: problem.to_string() }
     }
 }

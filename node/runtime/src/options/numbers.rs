@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
+use super::quoting::bare;
+
 /// A size without a unit is at least this large. Less was surely meant in another unit.
 const PLAIN_SIZE_MIN: f64 = 1_048_576.0;
 /// An upper limit with more digits is only that of the type, so errors leave it out.
@@ -28,7 +30,7 @@ fn described<T: Display>(range: &RangeInclusive<T>) -> String {
 }
 
 fn exact(text: &str) -> Option<u64> {
-    let text = text.trim();
+    let text = bare(text);
     text.parse().ok().or_else(|| decimal(text).filter(|number| number.fract() == 0.0).map(|number| number as u64))
 }
 
@@ -69,7 +71,7 @@ pub fn seconds(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, Strin
 
 fn sum_of_times(text: &str) -> Option<u64> {
     let mut sum = 0_u64;
-    let mut rest = text.trim();
+    let mut rest = bare(text);
     if rest.is_empty() {
         return None;
     }
@@ -110,7 +112,9 @@ mod tests {
 
     #[test]
     fn whole_numbers_are_read_as_helm_writes_them() {
-        for (text, number) in [("5", 5), (" 5 ", 5), ("2e+06", 2_000_000), ("1.5e+06", 1_500_000), ("3.0", 3)] {
+        for (text, number) in
+            [("5", 5), (" 5 ", 5), ("'5'", 5), ("2e+06", 2_000_000), ("1.5e+06", 1_500_000), ("3.0", 3)]
+        {
             assert_eq!(whole(0..=u64::MAX)(text), Ok(number), "{text}");
         }
         for text in ["", "1.5", "-1", "inf", "1e300", "five", "0x5", "1e+07"] {
@@ -141,7 +145,15 @@ mod tests {
 
     #[test]
     fn times_may_have_units() {
-        for (text, expected) in [("10", 10), ("10s", 10), ("1m30s", 90), ("2h", 7_200), ("1m 5s", 65), ("1e+01", 10)] {
+        for (text, expected) in [
+            ("10", 10),
+            ("10s", 10),
+            ("1m30s", 90),
+            ("2h", 7_200),
+            ("\"2h\" # long", 7_200),
+            ("1m 5s", 65),
+            ("1e+01", 10),
+        ] {
             assert_eq!(seconds(0..=u64::MAX)(text), Ok(expected), "{text}");
         }
         for text in ["", "s", "10x", "10 seconds ago", "-1s", "500ms", "1.5s"] {

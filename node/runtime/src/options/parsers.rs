@@ -2,13 +2,18 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use super::quoting::bare;
 use crate::host::is_seed;
 
-/// The words that turn a switch off. All others turn it on.
-const OFF: [&str; 7] = ["", "n", "no", "f", "false", "off", "0"];
+const ON: [&str; 8] = ["y", "yes", "t", "true", "on", "1", "enable", "enabled"];
+const OFF: [&str; 8] = ["n", "no", "f", "false", "off", "0", "disable", "disabled"];
 
-pub fn switch(text: &str) -> Result<bool, std::convert::Infallible> {
-    Ok(!OFF.iter().any(|word| word.eq_ignore_ascii_case(text.trim())))
+pub fn switch(text: &str) -> Result<bool, &'static str> {
+    match &*bare(text).to_ascii_lowercase() {
+        word if ON.contains(&word) => Ok(true),
+        word if OFF.contains(&word) => Ok(false),
+        _ => Err("this takes true or false"),
+    }
 }
 
 pub fn tag(text: &str) -> Result<(String, String), String> {
@@ -49,6 +54,19 @@ pub fn seeds_in(list: &str) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_switch_takes_only_words_that_are_clear() {
+        for text in ["1", "True", "'yes'", "enabled # since May"] {
+            assert_eq!(switch(text), Ok(true), "{text}");
+        }
+        for text in ["0", "\"false\"", "false # not yet", "Disabled\r"] {
+            assert_eq!(switch(text), Ok(false), "{text}");
+        }
+        for text in ["null", "flase", "3", "${MAJORITY}", "\"false"] {
+            assert!(switch(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn an_ipv6_address_needs_no_brackets() {

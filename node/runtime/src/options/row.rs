@@ -17,6 +17,7 @@ pub struct Row {
     pub default: Option<&'static str>,
     pub choices: Vec<&'static str>,
     pub form: Form,
+    pub kind: Kind,
     pub scope: Scope,
     /// No output shows the value.
     pub is_secret: bool,
@@ -35,6 +36,18 @@ pub enum Form {
     /// Repeated, and split at commas.
     CommaSeparated,
     Switch,
+}
+
+/// What a value can contain, and so which mistakes in it can be corrected.
+#[derive(Copy, Clone, Default, PartialEq, Eq)]
+pub enum Kind {
+    /// A word, a number or an address. Its parser refuses what is left after quotes and comments.
+    #[default]
+    Word,
+    Text,
+    Password,
+    Path,
+    SaveDirectory,
 }
 
 /// What an option configures.

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use super::quoting::unquoted;
 use crate::transport::certs::contains_token;
 
 /// The text that replaces a secret.
@@ -23,6 +24,7 @@ pub fn redact(text: String) -> String {
             Some((option, value)) if option.starts_with("--") => value,
             _ => given,
         };
+        let value = unquoted(value);
         if is_secret(value) {
             secrets.push(value.to_owned());
         }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::meaning::is_placeholder;
 use super::parsers::seeds_in;
 use super::text_file;
 use crate::host::{Discover, is_seed};
@@ -14,8 +15,6 @@ use crate::telemetry::event_log::EventLog;
 use crate::transport::certs::contains_token;
 
 const DEFAULT_PORT: u16 = 7_946;
-/// What scripts print for a machine without an address.
-const PLACEHOLDERS: [&str; 4] = ["none", "null", "nil", "undefined"];
 /// Most bad lines that the log names.
 const NAMED_MAX: usize = 10;
 
@@ -118,9 +117,7 @@ fn is_host_name(word: &str) -> bool {
         (1..64).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
-    word.split_terminator('.').all(is_label)
-        && word.contains(char::is_alphabetic)
-        && !PLACEHOLDERS.contains(&&*word.to_lowercase())
+    word.split_terminator('.').all(is_label) && word.contains(char::is_alphabetic) && !is_placeholder(word)
 }
 
 #[cfg(test)]

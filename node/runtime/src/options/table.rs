@@ -11,6 +11,7 @@ use super::given::{Given, InvalidValue, Setting};
 use super::numbers::{seconds, size, whole};
 use super::parsers::{address, password, seeds, switch, tag};
 use super::row::Form::{AnyText, CommaSeparated, Repeated, Switch};
+use super::row::Kind::{Password, Path, SaveDirectory, Text};
 use super::row::Row;
 use super::row::Scope::{AllNodes, FrontDoor, Store};
 use super::seed_file;
@@ -48,17 +49,17 @@ macro_rules! table {
 
 table! {
     /// TOML file with options as fields, such as `seed = ["a:7946", "b:7946"]`. Options and variables override it
-    config: Option<PathBuf> = path() { value: "FILE", field: None }
+    config: Option<PathBuf> = path() { value: "FILE", kind: Path, field: None }
     /// Name of the node. With a token, by default the host name. With --identity, the name that the certificate must be
     /// for
     name: Option<Name> = optional(str::parse) { value: "NAME", scope: AllNodes }
     /// Identity directory that `swimring certs issue` created; or use a token
-    identity: Option<PathBuf> = path() { value: "DIR", scope: AllNodes }
+    identity: Option<PathBuf> = path() { value: "DIR", kind: Path, scope: AllNodes }
     /// Token that `swimring certs token` printed, with which the node signs its own certificate. Better set
     /// SWIMRING_TOKEN: other users can see the options of a process
     token: Option<String> = optional(str::parse) { value: "TOKEN", is_secret: true, form: AnyText, scope: AllNodes }
     /// File with the token; read again every minute
-    token_file: Option<PathBuf> = path() { value: "FILE", scope: AllNodes }
+    token_file: Option<PathBuf> = path() { value: "FILE", kind: Path, scope: AllNodes }
     /// UDP address to listen on for gossip
     listen: SocketAddr = one(address) { value: "IP:PORT", default: "127.0.0.1:7946", scope: AllNodes }
     /// The default of --listen in the container image. Only the variable changes that default
@@ -77,7 +78,7 @@ table! {
     /// that it remembers, and begins a cluster of its own if it finds none
     seed: Vec<Vec<String>> = list(seeds) { value: "HOST:PORT", form: Repeated, scope: AllNodes }
     /// File with further seeds, one in each line; read again every 10 s
-    seed_file: Option<PathBuf> = optional(seed_file::path) { value: "FILE", scope: AllNodes }
+    seed_file: Option<PathBuf> = optional(seed_file::path) { value: "FILE", kind: Path, scope: AllNodes }
     /// Number of members that the cluster should have; `swimring health` reports when the node sees fewer. With --save
     /// and no saved values, the node waits for this many
     expect: usize = one(whole(0..=usize::MAX)) { value: "EXPECT", default: "1", scope: AllNodes }
@@ -96,12 +97,12 @@ table! {
     /// --tls-key; by default, none
     redis_tls: Option<SocketAddr> = optional(address) { value: "IP:PORT" }
     /// PEM file with the certificate chain for --redis-tls and --front-tls; read again when it changes
-    tls_cert: Option<PathBuf> = path() { value: "FILE", form: AnyText }
+    tls_cert: Option<PathBuf> = path() { value: "FILE", kind: Path, form: AnyText }
     /// PEM file with the private key of --tls-cert, which may be the same file; read again when it changes
-    tls_key: Option<PathBuf> = path() { value: "FILE", form: AnyText }
+    tls_key: Option<PathBuf> = path() { value: "FILE", kind: Path, form: AnyText }
     /// Password for Redis clients; required unless --redis and --redis-tls are loopback addresses. Better set
     /// SWIMRING_REDIS_PASSWORD: other users can see the options of a process
-    redis_password: Option<String> = optional(password) { value: "PASSWORD", is_secret: true }
+    redis_password: Option<String> = optional(password) { value: "PASSWORD", kind: Password, is_secret: true }
     /// Most entries of the key-value store on this node; by default, 1000000, or fewer to fit into the memory limit of
     /// its cgroup
     max_entries: Option<usize> = optional(whole(0..=usize::MAX)) { value: "N", scope: Store }
@@ -111,8 +112,9 @@ table! {
     /// What a full node does with a new value, as in Redis: refuse it (`noeviction`, for sessions), or evict other
     /// values (for caches)
     eviction: Setting = unparsed() { value: "POLICY", default: "noeviction", choices: EVICTIONS, scope: Store }
-    /// Directory to save the values in, so that they survive a stop of all nodes; by default, they are in memory only
-    save: Option<PathBuf> = path() { value: "DIR", scope: Store }
+    /// Directory to save the values in, so that they survive a stop of all nodes; by default or with `off`, they are
+    /// in memory only
+    save: Option<PathBuf> = path() { value: "DIR", kind: SaveDirectory, scope: Store }
     /// Acknowledge a write only once it is on the disks, so that crashes and power cuts lose nothing; needs --save and
     /// --majority
     save_sync: bool = one(switch) { form: Switch, default: "false", scope: Store }
@@ -127,22 +129,24 @@ table! {
     linger: u64 = one(seconds(0..=3_600)) { value: "LINGER", default: "0" }
     /// Admin endpoint: the path of a Unix socket to create, or 127.0.0.1:PORT; by default, a socket in $XDG_RUNTIME_DIR
     /// or the state directory
-    admin: Setting = unparsed() { value: "ADMIN", scope: AllNodes }
+    admin: Setting = unparsed() { value: "ADMIN", kind: Path, scope: AllNodes }
     /// State directory; by default, `state` in the identity directory, or with a token a directory in
-    /// ~/.local/state/swimring. It keeps the boot counter, the fence and the addresses of peers, for one node at a
-    /// time. If it is lost, the node learns what it needs from the cluster
-    state: Option<PathBuf> = path() { value: "DIR", scope: AllNodes }
+    /// ~/.local/state/swimring. It keeps the boot counter, the fence, the addresses of peers, the node's vote and the
+    /// records of jobs, for one node at a time. If it is lost, the node learns what it needs from the cluster, but a
+    /// cluster with --majority stops if it loses most of them
+    state: Option<PathBuf> = path() { value: "DIR", kind: Path, scope: AllNodes }
     /// Tag that other members see, as KEY=VALUE; can be repeated. SWIMRING_TAG takes several, separated by commas
     tag: Vec<(String, String)> = list(tag)
-        { value: "TAGS", form: Repeated, variable: None, field: None, scope: AllNodes }
+        { value: "TAGS", kind: Text, form: Repeated, variable: None, field: None, scope: AllNodes }
     /// The tags of the variable or the file. Only there do commas separate tags
     environment_tags: Vec<(String, String)> = list(tag) {
-        value: "TAGS", form: CommaSeparated, is_hidden: true, variable: "SWIMRING_TAG", field: "tag", scope: AllNodes
+        value: "TAGS", kind: Text, form: CommaSeparated, is_hidden: true, variable: "SWIMRING_TAG",
+        field: "tag", scope: AllNodes
     }
     /// Share of the keys relative to other nodes, from 0 (none: the node forwards all calls) to 1024
     weight: u16 = one(whole(0..=1_024)) { value: "WEIGHT", default: "1", scope: AllNodes }
     /// Failure domain, such as a data centre; the first owners of a key are in different zones as far as possible
-    zone: Option<String> = optional(str::parse) { value: "ZONE", scope: AllNodes }
+    zone: Option<String> = optional(str::parse) { value: "ZONE", kind: Text, scope: AllNodes }
     /// Timing of failure detection: `lan` for one data centre, `wan` for several regions, `local` for one machine
     preset: Preset = choice(&[Preset::Lan, Preset::Wan, Preset::Local])
         { value: "PRESET", default: "lan", choices: ["lan", "wan", "local"], scope: AllNodes }

@@ -1,5 +1,7 @@
 //! Reads a small text file as editors save it.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 /// The longest file that is read, in bytes.
@@ -7,21 +9,33 @@ const BYTES_MAX: u64 = 1 << 20;
 
 /// Fails with the reason, which does not name the file.
 pub fn read(path: &Path) -> Result<String, String> {
-    decode(&read_bytes(path)?).ok_or_else(|| "the file is neither UTF-8 nor UTF-16: save it again as UTF-8".into())
+    let bytes = read_bytes(path).map_err(|problem| problem.to_string())?;
+    decode(&bytes).ok_or_else(|| "the file is neither UTF-8 nor UTF-16: save it again as UTF-8".into())
 }
 
 /// For a file in which only ASCII counts, so that its comments may have any encoding.
 pub(super) fn read_lossy(path: &Path) -> Result<String, String> {
-    let bytes = read_bytes(path)?;
+    let bytes = read_bytes(path).map_err(|problem| problem.to_string())?;
     Ok(decode(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into()))
 }
 
-fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
-    let size = std::fs::metadata(path).map_err(|problem| problem.to_string())?.len();
-    if size > BYTES_MAX {
-        return Err(format!("the file may have at most {BYTES_MAX} bytes"));
+/// Counts what it reads, because a device or a pipe has no size.
+pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > BYTES_MAX {
+        let text = format!("the file may have at most {BYTES_MAX} bytes: check that it is the right one");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
     }
-    std::fs::read(path).map_err(|problem| problem.to_string())
+    Ok(bytes)
+}
+
+/// Whether there is a file, or a directory with files.
+pub(super) fn is_in_use(path: &Path) -> bool {
+    match path.read_dir() {
+        Ok(mut entries) => entries.next().is_some(),
+        Err(_) => path.exists(),
+    }
 }
 
 /// The text of a file as editors save it: UTF-8, or UTF-16 with a byte-order mark.

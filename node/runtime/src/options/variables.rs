@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
 use super::parsers::seeds_in;
+use super::quoting::unquoted;
 use super::table::ROWS;
 use crate::host::is_seed;
 
@@ -106,8 +107,9 @@ pub fn set_variables() -> BTreeMap<String, String> {
         .collect()
 }
 
+/// Whether a variable has nothing but spaces, or empty quotes.
 pub fn is_blank(value: &str) -> bool {
-    value.trim().is_empty()
+    unquoted(value).is_empty()
 }
 
 /// The variables in `set` that are not among `own`. Those among `all` belong to other commands and are skipped, unless a node starts and

@@ -10,6 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::identity::{IdentityError, content_error};
+use crate::options::text_file;
 
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
@@ -74,7 +75,7 @@ pub(super) fn read_start(path: &Path, bytes_max: u64) -> std::io::Result<Vec<u8>
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, IdentityError> {
-    std::fs::read(path).map_err(|source| IdentityError::Read { path: path.into(), source })
+    text_file::read_bytes(path).map_err(|source| IdentityError::Read { path: path.into(), source })
 }
 
 /// The certificates or keys in the content of a file, at least one. An error is the rest of a sentence about the file.

@@ -22,6 +22,7 @@ use swimring_runtime::options::numbers::{seconds, whole};
 use self::children::{Child, Cluster};
 use self::load::Load;
 use self::report::{Joined, Kept, Killed, Left, Report, Screen};
+use super::value_parsers::switch;
 use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED};
 
 #[derive(Args)]
@@ -39,7 +40,7 @@ pub(super) struct DemoArgs {
     #[arg(long, env = "SWIMRING_ROLLING", value_name = "ROUNDS", conflicts_with = "seconds", value_parser = whole::<u16>(1..=100))]
     rolling: Option<u16>,
     /// Print one JSON object to standard output
-    #[arg(long, env = "SWIMRING_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "SWIMRING_JSON", value_parser = switch)]
     json: bool,
 }
 

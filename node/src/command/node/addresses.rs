@@ -23,8 +23,7 @@ pub(super) async fn advertised(options: &NodeOptions) -> Result<Option<Resolved>
     if let Some(host) = &options.advertise {
         return resolve(host, options.listen).await.map(Some);
     }
-    let is_in_image = options.default_listen == Some(options.listen) && options.listen.ip().is_unspecified();
-    if !is_in_image || options.has_seeds() {
+    if !options.advertises_host_name() {
         return Ok(None);
     }
     // Container runtimes write the container's address and host name into /etc/hosts, if it has a network.

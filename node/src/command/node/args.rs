@@ -1,6 +1,8 @@
 //! Makes the flags of `swimring node` from the table of options, and parses the types that the table cannot name.
 
-use clap::builder::{FalseyValueParser, OsStringValueParser, PossibleValuesParser};
+use std::ffi::{OsStr, OsString};
+
+use clap::builder::{FalseyValueParser, OsStringValueParser, PossibleValue, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, ValueHint};
@@ -9,6 +11,7 @@ use swimring::certs::InvalidToken;
 use swimring::front::FrontSettings;
 use swimring::server::admin::AdminAddress;
 use swimring_runtime::options::given::{Given, InvalidValue, Source};
+use swimring_runtime::options::meaning::Machine;
 use swimring_runtime::options::row::{Form, Row, Scope};
 use swimring_runtime::options::table::{NodeOptions, ROWS};
 use swimring_runtime::transport::identity_source::IdentitySource;
@@ -27,18 +30,26 @@ pub(in crate::command) struct NodeArgs {
     pub(super) admin: Option<AdminAddress>,
     pub(super) log: Targets,
     pub(super) front: FrontSettings,
+    /// The texts of the options, as they were understood.
+    pub(in crate::command) given: Given,
+    /// About settings that are valid, and probably a mistake.
+    pub(in crate::command) warnings: Vec<String>,
 }
 
 impl NodeArgs {
-    pub(in crate::command) fn parse(given: &Given) -> Result<Self, InvalidValue> {
-        let options = NodeOptions::parse(given)?;
+    pub(in crate::command) fn parse(mut given: Given) -> Result<Self, InvalidValue> {
+        let mut warnings = given.interpret(&Machine::this())?;
+        let options = NodeOptions::parse(&given)?;
+        warnings.extend(options.warning());
         Ok(Self {
-            identity: options.identity_source(given),
+            identity: options.identity_source(&given),
             eviction: options.eviction.choice(Eviction::ALL)?,
             admin: options.admin.optional(str::parse)?,
             log: options.log.one(log)?,
             front: front::settings(&options)?,
             options,
+            given,
+            warnings,
         })
     }
 }
@@ -54,13 +65,19 @@ pub(in crate::command) fn given_by_environment() -> Given {
 }
 
 /// Words an error as clap does for the other commands.
-pub(in crate::command) fn explain(InvalidValue { row, text, problem }: InvalidValue) -> String {
+pub(in crate::command) fn explain(InvalidValue { row, source, text, problem }: InvalidValue) -> String {
     // `redact` finds misplaced secrets only in UTF-8.
     let text = match text.to_str() {
         Some(text) if !row.is_secret => format!(" '{text}'"),
         _ => String::new(),
     };
-    format!("invalid value{text} for '--{} <{}>': {problem}", row.field.unwrap_or(row.flag), row.value)
+    let flag = row.field.unwrap_or(row.flag);
+    let usage = if row.form == Form::Switch { format!("--{flag}") } else { format!("--{flag} <{}>", row.value) };
+    let origin = match row.variable {
+        Some(variable) if source == Source::Variable => format!(" (set by {variable})"),
+        _ => String::new(),
+    };
+    format!("invalid value{text} for '{usage}': {problem}{origin}")
 }
 
 impl FromArgMatches for NodeArgs {
@@ -72,7 +89,7 @@ impl FromArgMatches for NodeArgs {
         let error = |problem: String| clap::Error::raw(ErrorKind::ValueValidation, problem + "\n");
         config::apply(&mut given).map_err(error)?;
         let hint = "\n\nFor more information, try '--help'.";
-        let args = Self::parse(&given).map_err(|invalid| error(explain(invalid) + hint))?;
+        let args = Self::parse(given).map_err(|invalid| error(explain(invalid) + hint))?;
         if args.identity.is_none() {
             let missing = "a node needs SWIMRING_TOKEN, --token-file or --identity: see `swimring certs --help`";
             return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, missing));
@@ -96,6 +113,23 @@ impl Args for NodeArgs {
     }
 }
 
+/// Shows choices in the help and in completions, and accepts any text.
+#[derive(Clone)]
+struct Choices(&'static [&'static str]);
+
+impl TypedValueParser for Choices {
+    type Value = OsString;
+
+    fn parse_ref(&self, _: &Command, _: Option<&Arg>, text: &OsStr) -> Result<OsString, clap::Error> {
+        Ok(text.into())
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(self.0.iter().map(PossibleValue::new)))
+    }
+}
+
+/// Clap accepts any value for the flag, because the table parses it, like that of the variable and the field.
 fn flag(row: &'static Row) -> Arg {
     let heading = (row.scope == Scope::FrontDoor).then_some("Front door");
     let flag = Arg::new(row.id).long(row.flag).help(row.help).help_heading(heading).hide(row.is_hidden);
@@ -108,7 +142,7 @@ fn flag(row: &'static Row) -> Arg {
     };
     let flag = flag.value_name(row.value).default_value(default_of(row));
     if !row.choices.is_empty() {
-        return flag.value_parser(PossibleValuesParser::new(&row.choices)).ignore_case(true);
+        return flag.value_parser(Choices(&row.choices));
     }
     let hint = if matches!(row.value, "FILE" | "DIR") { ValueHint::AnyPath } else { ValueHint::Unknown };
     flag.value_parser(OsStringValueParser::new()).value_hint(hint)

@@ -18,10 +18,10 @@ use swimring::server::admin::{Admin, AdminAddress, AdminListener, ChangeLog, Ren
 use swimring::server::kv::Store;
 use swimring::server::overview::Overviews;
 use swimring::server::readiness::{self, Departure};
-use swimring::server::redis::{self, RedisListener, RedisSettings, needs_password};
+use swimring::server::redis::{self, RedisListener, RedisSettings};
 use swimring::server::web::{self, WebLimits};
 use swimring::server::{ServerCertificate, client_tcp, dashboard, http, local_host};
-use swimring_runtime::options::table::LogFormat;
+use swimring_runtime::options::table::{LogFormat, NodeOptions};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -64,6 +64,21 @@ pub(super) fn services(args: &NodeArgs) -> [Service; 6] {
     ]
 }
 
+/// The services with the addresses at which they will listen. A listener that was `passed` replaces its option.
+pub(super) fn services_with(args: &NodeArgs, passed: &[Assigned]) -> Vec<Service> {
+    let mut all = services(args).to_vec();
+    all.retain(|service| passed.iter().all(|assigned| assigned.service != service.name));
+    all.extend(passed.iter().map(|assigned| Service { name: assigned.service, address: Some(assigned.address) }));
+    all
+}
+
+pub(super) fn certificate(options: &NodeOptions) -> anyhow::Result<Option<ServerCertificate>> {
+    match (&options.tls_cert, &options.tls_key) {
+        (Some(chain), Some(key)) => Ok(Some(ServerCertificate::watch(chain, key)?)),
+        _ => Ok(None),
+    }
+}
+
 /// Takes the listeners that the service manager has passed for a service. If there are none, opens the address of its option.
 async fn open_service(service: Service, passed: &mut Vec<Assigned>) -> anyhow::Result<Vec<TcpListener>> {
     let name = service.name;
@@ -89,10 +104,7 @@ impl Listeners {
         let redis_tls = open_service(redis_tls, &mut passed).await?;
         let front = open_service(front, &mut passed).await?;
         let front_tls = open_service(front_tls, &mut passed).await?;
-        let certificate = match (&args.options.tls_cert, &args.options.tls_key) {
-            (Some(chain), Some(key)) => Some(ServerCertificate::watch(chain, key)?),
-            _ => None,
-        };
+        let certificate = certificate(&args.options)?;
         let admin = match &args.admin {
             Some(address) => Some(listen_admin(address).await?),
             None => None,
@@ -104,34 +116,6 @@ impl Listeners {
     pub(super) fn reachable_http(&self) -> Option<SocketAddr> {
         let mut addresses = self.http.iter().filter_map(|listener| listener.local_addr().ok());
         addresses.find(|address| !address.ip().is_loopback())
-    }
-
-    /// Checks that the options fit the listeners. Some of those may come from the service manager, without an option.
-    pub(super) fn check(&self, args: &NodeArgs) -> Result<(), String> {
-        let mut with_tls = [("--redis-tls", &self.redis_tls), ("--front-tls", &self.front_tls)]
-            .into_iter()
-            .filter(|(_, listeners)| !listeners.is_empty());
-        match with_tls.next() {
-            Some((option, _)) if self.certificate.is_none() => {
-                return Err(format!(
-                    "{option} needs both --tls-cert and --tls-key; if one file holds both, give it twice"
-                ));
-            }
-            None if args.options.tls_cert.is_some() || args.options.tls_key.is_some() => {
-                return Err("--tls-cert and --tls-key have no effect without --redis-tls or --front-tls; --redis and --front never use TLS".into());
-            }
-            _ => {}
-        }
-        super::front::check(&args.front, self.has_front())?;
-        for (option, listeners) in [("--redis", &self.redis), ("--redis-tls", &self.redis_tls)] {
-            let is_reachable = listeners.iter().any(|listener| listener.local_addr().is_ok_and(needs_password));
-            if is_reachable && args.options.redis_password.is_none() {
-                return Err(format!(
-                    "other machines can reach the {option} address: set SWIMRING_REDIS_PASSWORD, or listen on 127.0.0.1"
-                ));
-            }
-        }
-        Ok(())
     }
 
     pub(super) fn has_front(&self) -> bool {

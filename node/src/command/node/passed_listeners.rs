@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener};
 use anyhow::Context;
 use listenfd::ListenFd;
 
-/// A service that listens on TCP.
+/// A service of the node that listens at an address.
 #[derive(Copy, Clone)]
 pub(super) struct Service {
     /// The name of its option, without dashes in front.
@@ -18,6 +18,7 @@ pub(super) struct Service {
 /// A passed listener, with the name of its service.
 pub(super) struct Assigned {
     pub(super) service: &'static str,
+    pub(super) address: SocketAddr,
     pub(super) listener: TcpListener,
 }
 
@@ -48,7 +49,7 @@ impl PassedListeners {
     /// Finds the service of each listener. Fails if one has none, because its clients would wait forever.
     pub(super) fn assign(self, services: &[Service]) -> Result<Vec<Assigned>, String> {
         let assign = |Passed { name, address, listener }| match service_of(&name, address, services) {
-            Ok(service) => Ok(Assigned { service, listener }),
+            Ok(service) => Ok(Assigned { service, address, listener }),
             Err(problem) => Err(format!(
                 "the service manager passes a socket that listens on {address}, but {problem}: correct --redis, --redis-tls, --front, \
                  --front-tls, --http or --metrics, or name the socket as the option, without dashes in front (FileDescriptorName=)"

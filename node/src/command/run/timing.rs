@@ -8,6 +8,7 @@ use swimring_runtime::options::numbers::seconds;
 use swimring_runtime::work::times::{Times, exact_time};
 
 use super::lost_schedule::{self, Variables};
+use crate::command::value_parsers::word;
 
 /// The longest period: a year.
 const PERIOD_S_MAX: u64 = 366 * 86_400;
@@ -20,10 +21,10 @@ pub(super) struct Timing {
     #[arg(long, env = "SWIMRING_EVERY", group = "schedule", value_name = "TIME", value_parser = seconds(1..=PERIOD_S_MAX))]
     every: Option<u64>,
     /// Run the command at the times of a crontab, such as "0 3 * * 1-5" or @daily
-    #[arg(long, env = "SWIMRING_CRON", group = "schedule", value_name = "EXPRESSION")]
+    #[arg(long, env = "SWIMRING_CRON", group = "schedule", value_name = "EXPRESSION", value_parser = word::<String>)]
     cron: Option<String>,
     /// Time zone of --cron, such as Europe/Berlin; by default UTC, whatever the machine has
-    #[arg(long, env = "SWIMRING_TIME_ZONE", value_name = "ZONE", conflicts_with = "every")]
+    #[arg(long, env = "SWIMRING_TIME_ZONE", value_name = "ZONE", conflicts_with = "every", value_parser = word::<String>)]
     time_zone: Option<String>,
     /// End a run of a job after this time, with SIGTERM and 5s later SIGKILL; it then counts as failed
     #[arg(long, env = "SWIMRING_TIMEOUT", value_name = "TIME", value_parser = seconds(1..=PERIOD_S_MAX))]

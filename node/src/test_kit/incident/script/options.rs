@@ -1,6 +1,7 @@
 //! The `options` of a script: flags of `swimring node`, read by the product's own table.
 
 use swimring_runtime::options::given::{Given, InvalidValue, Source};
+use swimring_runtime::options::meaning::Machine;
 use swimring_runtime::options::row::{Form, Row};
 use swimring_runtime::options::table::{NodeOptions, ROWS};
 use swimring_values::store::options::store;
@@ -78,6 +79,7 @@ impl Options {
             let flags = self.0.iter().filter(|flag| flag.id == row.id);
             given.set(row.id, Source::CommandLine, flags.map(|flag| flag.value.as_deref().unwrap_or("true")));
         }
+        given.interpret(&Machine::simulated())?;
         let options = NodeOptions::parse(&given)?;
         let eviction = options.eviction.choice(Eviction::ALL)?;
         Ok((options, eviction))

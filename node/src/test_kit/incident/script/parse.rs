@@ -92,7 +92,7 @@ impl Script {
             all @ ["at" | "then", ..] => return Ok(Statement::Step(push(&mut self.steps, step(all)?))),
             all @ ["work" | "job" | "timers", ..] => return Ok(Statement::Work(push(&mut self.work, work(all)?))),
             ["expect", rest @ ..] => return Ok(Statement::Limit(push(&mut self.limits, limit(rest)?))),
-            ["options", flags @ ..] => self.options.add(&flags.join(" "))?,
+            ["options", flags @ ..] => return self.options.add(&flags.join(" ")).map(|()| Statement::Options),
             ["seeds", "discovered"] => self.discovers_seeds = true,
             ["seeds", ..] => return Err("write `seeds discovered`, or leave it out for the first three nodes".into()),
             ["restart", rest @ ..] => self.add_restart(rest)?,

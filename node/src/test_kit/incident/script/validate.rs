@@ -18,6 +18,7 @@ const WORK_MAX: usize = 32;
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Statement {
     Nodes,
+    Options,
     Data,
     Link(usize),
     Work(usize),
@@ -33,6 +34,7 @@ fn require(holds: bool, problem: impl Into<String>) -> Parsed<()> {
 impl Script {
     pub fn validate(&self) -> Result<(), (Statement, String)> {
         let at = |statement| move |problem| (statement, problem);
+        self.validate_options().map_err(at(Statement::Options))?;
         self.validate_nodes().map_err(at(Statement::Nodes))?;
         for (index, link) in self.links.iter().enumerate() {
             self.validate_usual_link(link).map_err(at(Statement::Link(index)))?;
@@ -82,6 +84,11 @@ impl Script {
                  {OPERATIONS_PER_KEY_MAX} for each key: lower `data rate=`, or raise `data keys=`"
             ),
         )
+    }
+
+    fn validate_options(&self) -> Parsed<()> {
+        let (options, _) = self.options.values();
+        options.check()
     }
 
     fn validate_nodes(&self) -> Parsed<()> {
